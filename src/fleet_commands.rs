@@ -225,6 +225,9 @@ enum Action {
     Remove {
         /// As `muster hosts` lists it
         name: String,
+        /// Do not revoke the open invitations with which it could join again under another name
+        #[arg(long)]
+        keep_invitations: bool,
         #[command(flatten)]
         place: Place,
     },
@@ -253,10 +256,22 @@ pub(crate) async fn hosts(args: HostsArgs) -> Result<ExitCode, Failure> {
                 .await
                 .unwrap_or_else(|failure| failure.report()));
         }
-        Some(Action::Remove { name, place }) => {
-            place.ask(Command::Remove { name: Some(name) }).await?
+        Some(Action::Remove {
+            name,
+            keep_invitations,
+            place,
+        }) => {
+            let (name, revoke) = (Some(name), !keep_invitations);
+            place.ask(Command::Remove { name, revoke }).await?
         }
-        Some(Action::Leave { place }) => place.ask(Command::Remove { name: None }).await?,
+        Some(Action::Leave { place }) => {
+            place
+                .ask(Command::Remove {
+                    name: None,
+                    revoke: false,
+                })
+                .await?
+        }
         Some(Action::Voters {
             count,
             replace_after,
@@ -275,12 +290,18 @@ pub(crate) async fn hosts(args: HostsArgs) -> Result<ExitCode, Failure> {
     match outcome {
         Outcome::Removed {
             name,
-            open_invitations: 0,
-        } => println!("removed {name}"),
-        Outcome::Removed { name, .. } => {
-            println!(
-                "removed {name}\nAn open invitation could let it join again under another name: see `muster invite --list`."
-            );
+            open_invitations,
+            revoked,
+        } => {
+            println!("removed {name}");
+            for id in revoked {
+                println!("revoked the invitation {id}, with which it could have joined again");
+            }
+            if open_invitations > 0 {
+                println!(
+                    "An open invitation could let it join again under another name: see `muster invite --list`."
+                );
+            }
         }
         Outcome::Voters(settings) => {
             let (count, after) = (

@@ -24,6 +24,8 @@ services:
       - CF_ZONE_API_TOKEN
       - CF_API_EMAIL
       - CF_API_KEY
+      - HTTPS_PROXY
+      - NO_PROXY
     volumes: ["muster:/var/lib/muster", "${DOCKER_FOLDER:-/run}:/engine:ro"]
     restart: unless-stopped
 volumes:

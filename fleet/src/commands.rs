@@ -59,9 +59,9 @@ pub(crate) async fn execute(
             .await?;
             Ok(Outcome::Revoked)
         }
-        Command::Remove { name } => {
+        Command::Remove { name, revoke } => {
             let name = name.unwrap_or_else(|| node.state().name.clone());
-            remove(node, handle, &stored, &name).await
+            remove(node, handle, &stored, &name, revoke).await
         }
         Command::Voters {
             count,
@@ -224,6 +224,7 @@ async fn remove(
     handle: &Handle,
     stored: &Stored,
     name: &str,
+    revoke: bool,
 ) -> Result<Outcome, Problem> {
     let host = find(stored, name)?;
     if host.role == Role::Member && !host.leaving {
@@ -237,12 +238,18 @@ async fn remove(
         },
     );
     let conditions = vec![stored.no_later_host(), stored.unchanged(&host.key())];
-    if !keys::write(handle, conditions, vec![leaving]).await? {
+    let open = stored.invitations.iter().filter(|one| is_open(one));
+    let held = Vec::from_iter(open.filter(|one| crate::removal::may_hold(host, one)));
+    let revoked = Vec::from_iter(held.iter().filter(|_| revoke).map(|one| one.id.clone()));
+    let delete = |id: &String| keys::delete(keys::single(&keys::invitation_key(id)));
+    let writes = revoked.iter().map(delete).chain([leaving]).collect();
+    if !keys::write(handle, conditions, writes).await? {
         return Err(Problem::temporary("the table of hosts has just changed").hint("try again"));
     }
     Ok(Outcome::Removed {
         name: host.name.clone(),
-        open_invitations: stored.invitations.iter().filter(|one| is_open(one)).count(),
+        open_invitations: held.len() - revoked.len(),
+        revoked,
     })
 }
 

@@ -177,9 +177,13 @@ impl Service {
                 Reply::Refused(Problem::new(format!("{} is being removed", host.name)))
             }
             Request::Store { loopback } => return self.serve_client(stream, host, loopback).await,
-            Request::Command(Command::Remove { name: None }) => {
+            Request::Command(Command::Remove { name: None, .. }) => {
                 let name = Some(host.name.clone());
-                self.execute(Command::Remove { name }).await
+                self.execute(Command::Remove {
+                    name,
+                    revoke: false,
+                })
+                .await
             }
             Request::Command(command) if is_member => self.execute(command).await,
             Request::Unknown(_) => Reply::Refused(Problem::new(format!(

@@ -171,6 +171,9 @@ pub enum Command {
     /// `None` is the host that is asked.
     Remove {
         name: Option<String>,
+        /// Whether to revoke the invitations that the host may hold. Version 0.2 ignores this.
+        #[serde(default)]
+        revoke: bool,
     },
     /// Changes what is given, and returns the settings.
     Voters {
@@ -214,6 +217,9 @@ pub enum Outcome {
     Removed {
         name: String,
         open_invitations: usize,
+        /// The ids of the invitations that were revoked with it.
+        #[serde(default)]
+        revoked: Vec<String>,
     },
     Voters(Settings),
     /// The names of the members that do not answer, and the revision of this host's copy.

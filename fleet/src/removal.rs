@@ -1,11 +1,12 @@
-//! What the store forgets and remembers when a host is removed. A removed host returns with a new key, so only its name
-//! can tie it to the invitations that it must not use.
+//! What the store forgets and remembers when a host is removed. A removed host returns with a new key and perhaps another
+//! name, so the invitations that it may hold are revoked. The others are refused to its name.
 
-use catalog::fleet::{Host, VERSION};
+use catalog::fleet::{Host, Role, VERSION};
 use catalog::overrides::{self, Target};
 use serde::{Deserialize, Serialize};
 use store_machine::request::TxnOp;
 
+use crate::admission::Invitation;
 use crate::keys::{self, Stored};
 
 /// Followed by the host's name in lower case; the value is a [`Removal`]. Versions that do not know it leave it alone.
@@ -24,6 +25,18 @@ pub(crate) struct Removal {
 
 fn key(name: &str) -> String {
     format!("{PREFIX}{}", name.to_ascii_lowercase())
+}
+
+/// Whether a host may know the secret of an invitation. A member can make one itself, and a worker knows the one that it used.
+/// One that replaces this host is meant for its successor.
+pub(crate) fn may_hold(host: &Host, invitation: &Invitation) -> bool {
+    let terms = &invitation.terms;
+    let is_for_successor = terms
+        .replace
+        .as_ref()
+        .is_some_and(|name| name.eq_ignore_ascii_case(&host.name));
+    !is_for_successor
+        && (host.role == Role::Member || (terms.role == Role::Worker && invitation.uses > 0))
 }
 
 /// The ids of the invitations that are older than the last removal of a host with this name.

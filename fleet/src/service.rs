@@ -148,6 +148,12 @@ impl Fleet {
         self.service.has_relays.subscribe()
     }
 
+    /// The table of hosts; `None` outside a fleet.
+    #[must_use]
+    pub fn hosts(&self) -> Option<watch::Receiver<Arc<Vec<Host>>>> {
+        Some(self.service.node.get()?.hosts.subscribe())
+    }
+
     /// Where this host's clients reach the store. Excludes Unix sockets.
     #[must_use]
     pub fn client_addrs(&self) -> &[SocketAddr] {

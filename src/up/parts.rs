@@ -87,12 +87,14 @@ impl Parts {
             let mut config = config.clone();
             // After a power cut, the embedded store still names the last boot's registrator. Its lease would delay this one.
             config.takeover |= self.store.is_some() && is_first_start_of_boot(&settings.data_dir);
-            // A member of version 0.2 refuses a worker's record that has this field.
-            config.writes_origin = !settings.store.as_ref().is_some_and(|one| one.is_worker());
+            let is_worker = settings.store.as_ref().is_some_and(|one| one.is_worker());
             if let Some((fleet, _)) = &self.store {
                 config.fleet_address = fleet.own_address();
                 if settings.front.is_none() {
                     config.unpublished = fleet.has_relays();
+                }
+                if let Some(hosts) = fleet.hosts().filter(|_| is_worker) {
+                    config.worker_of = hosts;
                 }
             }
             let agent = Registrator::start(config)

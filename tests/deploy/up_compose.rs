@@ -112,11 +112,14 @@ fn the_compose_file_passes_on_every_setting_for_certificates() {
     assert!(names.contains(&"MUSTER_ACME_DIRECTORY"), "{help}");
     names.extend(["CF_DNS_API_TOKEN", "CF_ZONE_API_TOKEN"]);
     names.extend(["CF_API_EMAIL", "CF_API_KEY", "MUSTER_JOIN"]);
+    names.extend(["HTTPS_PROXY", "NO_PROXY"]);
     let folder = tempfile::tempdir().unwrap();
     let lines = String::from_iter(names.iter().map(|name| format!("{name}=given\n")));
     std::fs::write(folder.path().join(".env"), lines).unwrap();
     std::fs::copy(shipped("compose/up.yml"), folder.path().join("compose.yml")).unwrap();
     let mut compose = Command::new(programs::system("docker-compose"));
+    // The environment has precedence over the file.
+    compose.env_remove("HTTPS_PROXY").env_remove("NO_PROXY");
     compose.args(["-f", "compose.yml", "config"]);
     let config = output_of(compose.current_dir(folder.path()));
     for name in names {

@@ -94,6 +94,22 @@ fn status(container: &Container) -> Result<String, String> {
 }
 
 #[test]
+fn waiting_for_a_service_that_does_not_exist_fails_and_changes_nothing() {
+    let (host, service) = host_with_engine();
+    let _container = start(&host, Spec::web(&service));
+    let drain = |name: &str| host.try_run(&["drain", &format!("service/{name}"), "--wait"]);
+    let refusal = drain(&format!("{service}x")).unwrap_err();
+    assert!(
+        refusal.contains(&format!("did you mean service/{service}?")),
+        "{refusal}"
+    );
+    assert_eq!(overrides(&host), [""; 0]);
+    for _ in 0..2 {
+        assert!(drain(&service).unwrap().contains("out of traffic"));
+    }
+}
+
+#[test]
 fn the_last_instance_stays_also_if_the_other_one_fails_during_the_drain() {
     let (host, service) = host_with_engine();
     let old = start(

@@ -229,7 +229,7 @@ fn a_removed_host_is_refused_every_invitation_that_is_older_than_its_removal() {
     h1.start();
     let (used, unused, mut h2) = (h1.invite(&[]), h1.invite(&[]), Host::new("h2"));
     h2.join(&used);
-    h1.ask(&["hosts", "remove", "h2"]);
+    h1.ask(&["hosts", "remove", "h2", "--keep-invitations"]);
     h2.ends_as_removed();
     // As its last message advises.
     fs::remove_dir_all(h2.data()).unwrap();
@@ -238,7 +238,7 @@ fn a_removed_host_is_refused_every_invitation_that_is_older_than_its_removal() {
     // The invitation still admits others, and their removal does not end the refusal.
     let mut h3 = Host::new("h3");
     h3.join(&used);
-    h1.ask(&["hosts", "remove", "h3"]);
+    h1.ask(&["hosts", "remove", "h3", "--keep-invitations"]);
     assert_refused(&h1, &Host::new("H2"), &unused, reason);
 
     let later = h1.invite(&[]);
@@ -248,4 +248,31 @@ fn a_removed_host_is_refused_every_invitation_that_is_older_than_its_removal() {
     }
     h1.ask(&["hosts", "remove", "h2"]);
     assert_eq!(h1.entries("removed").unwrap().len(), 0);
+}
+
+#[test]
+fn a_removal_revokes_the_invitations_that_the_host_may_hold() {
+    let mut h1 = Host::new("h1");
+    h1.start();
+    let [of_worker, spare, of_member] =
+        [&["--worker"][..], &["--worker"], &[]].map(|terms| h1.invite(terms));
+    let (mut worker, mut h2, renamed) = (Host::new("w"), Host::new("h2"), Host::new("other"));
+    worker.join(&of_worker);
+    let printed = h1.ask(&["hosts", "remove", "w"]);
+    assert_eq!(
+        printed.matches("revoked the invitation").count(),
+        1,
+        "{printed}"
+    );
+    worker.ends_as_removed();
+    assert_refused(&h1, &renamed, &of_worker, "was revoked");
+
+    h2.join(&of_member);
+    let successor = h1.invite(&["--replace", "h2"]);
+    h1.ask(&["hosts", "remove", "h2"]);
+    h2.ends_as_removed();
+    for token in [&of_member, &spare] {
+        assert_refused(&h1, &renamed, token, "was revoked");
+    }
+    Host::new("h2").join(&successor);
 }

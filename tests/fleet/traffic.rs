@@ -2,7 +2,8 @@
 
 use std::net::{SocketAddr, TcpStream};
 
-use end_to_end::{http, port, wait};
+use end_to_end::docker::{Engine, Spec};
+use end_to_end::{http, port, wait, web};
 use serde_json::json;
 
 use super::Host;
@@ -79,4 +80,16 @@ fn a_removed_host_stops_the_proxy_that_it_would_keep() {
     h2.ends_as_removed();
     assert!(TcpStream::connect(front).is_err());
     h1.stop();
+}
+
+#[test]
+fn a_worker_among_current_members_names_the_bridge_of_its_containers() {
+    let [h1] = super::fleet_of();
+    let mut worker = Host::new("w").with(&["--proxy=nginx", "--internal"]);
+    worker.join(&h1.invite(&["--worker"]));
+    let service = format!("service-{}", port::free());
+    let _container = web::start_with(&Engine::of_machine(), &Spec::web(&service));
+    let record = ["ctl", "get", "--prefix", &format!("/services/{service}/")];
+    super::commands::prints(&h1, &record, &[0], &[r#""origin":{"bridge":"#]);
+    worker.stop();
 }

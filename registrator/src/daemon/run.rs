@@ -7,6 +7,7 @@ use std::time::Duration;
 use agent::Failure;
 use agent::shutdown::{FORCED, Shutdown};
 use catalog::layout::{Kind, Layout};
+use catalog::reach::{Place, is_origin_accepted};
 use catalog::route::lock;
 use store_client::connect::Connector;
 use store_client::lease::lease_id;
@@ -285,6 +286,8 @@ async fn run(
         interface: config.interface.clone(),
         fleet_address: config.fleet_address.clone(),
         unpublished: config.unpublished.clone(),
+        worker_of: config.worker_of.clone(),
+        place: place::here(&node),
         preference: config.rules.preference.clone(),
         networks_nanos: 0,
     };
@@ -356,7 +359,7 @@ pub(crate) fn rules(config: &Config, node: &str) -> Rules {
     let mut rules = config.rules.clone();
     node.clone_into(&mut rules.node);
     rules.context.definitions.lacks_policies = config.registry == config::Registry::Etcd;
-    rules.place = config.writes_origin.then(|| place::here(node));
+    rules.place = is_origin_accepted(&config.worker_of.borrow()).then(|| place::here(node));
     rules.networks = place::networks();
     rules.unpublished = *config.unpublished.borrow();
     let in_fleet = *config.fleet_address.borrow();
@@ -402,6 +405,8 @@ struct EventLoop {
     interface: Option<String>,
     fleet_address: watch::Receiver<Option<std::net::IpAddr>>,
     unpublished: watch::Receiver<bool>,
+    worker_of: watch::Receiver<std::sync::Arc<Vec<catalog::fleet::Host>>>,
+    place: Place,
     preference: Preference,
     /// Wall time at which the container networks were last read.
     networks_nanos: i64,
@@ -444,6 +449,12 @@ impl EventLoop {
                     let unpublished = *self.unpublished.borrow();
                     self.handle_input(Input::Unpublished(unpublished), &mut effects);
                     next_status.get_or_insert(last_status + STATUS_INTERVAL);
+                }
+                // Safe to cancel: a change stays pending.
+                Ok(()) = self.worker_of.changed() => {
+                    let is_accepted = is_origin_accepted(&self.worker_of.borrow());
+                    let place = is_accepted.then(|| self.place.clone());
+                    self.handle_input(Input::Place(place), &mut effects);
                 }
                 // Safe to cancel: they only wait.
                 () = sleep_until_some(deadline) => {

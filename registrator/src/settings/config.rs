@@ -89,8 +89,8 @@ pub struct Config {
     pub file_sd: Option<PathBuf>,
     /// Whether to take the lease from a running agent with the same node id.
     pub takeover: bool,
-    /// Whether records have the field `origin`.
-    pub writes_origin: bool,
+    /// For a worker, the hosts of its fleet; otherwise empty. See [`catalog::reach::is_origin_accepted`].
+    pub worker_of: watch::Receiver<std::sync::Arc<Vec<catalog::fleet::Host>>>,
     /// Whether to adopt the entries that gliderlabs registrator left for this node.
     pub cleanup: bool,
     /// Whether to publish the agent's status in the store, see [`catalog::agent`].
@@ -156,7 +156,7 @@ impl Config {
             services: None,
             file_sd: None,
             takeover: false,
-            writes_origin: true,
+            worker_of: watch::channel(std::sync::Arc::default()).1,
             cleanup: false,
             publish_status: true,
         }

@@ -213,7 +213,7 @@ async fn check_target(
     limit: Duration,
 ) -> Result<Option<Services>, String> {
     if args.wait || args.unless_last {
-        instances.check_node_exists().await?;
+        instances.check_exists().await?;
     }
     if args.unless_last {
         return Services::await_others(instances, limit).await.map(Some);

@@ -64,6 +64,8 @@ pub enum Input {
     Networks(Vec<catalog::reach::Network>),
     /// A new value of [`crate::rules::desired::Rules::unpublished`].
     Unpublished(bool),
+    /// Where the agent runs; `None` while its records must have no origin.
+    Place(Option<catalog::reach::Place>),
     /// The lease is held, with these keys attached. Replaces the agent's view of the store.
     Leased {
         lease: i64,

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::agent::{Agent, registrator_key};
 use catalog::fleet::HOSTS_PREFIX;
+use catalog::instance::label;
 use catalog::overrides::Target;
 use catalog::record::Record;
 
@@ -67,12 +68,42 @@ impl Instances<'_> {
         Ok(all)
     }
 
-    /// Fails if the target is a node that has no agent, no instance and no place in a fleet. Passes if the agents cannot
-    /// be listed, as in Consul's catalogue or without the permission.
-    pub(super) async fn check_node_exists(&self) -> Result<(), String> {
-        let Target::Node(node) = self.target else {
+    /// Fails if the target is a node or a service that the registry does not know.
+    pub(super) async fn check_exists(&self) -> Result<(), String> {
+        match self.target {
+            Target::Node(node) => self.check_node_exists(node).await,
+            Target::Service(name) => self.check_service_exists(name).await,
+            Target::Container { .. } => Ok(()),
+        }
+    }
+
+    /// A service exists if it has an instance or an override: most layouts drop drained instances. Consul lists only the
+    /// services of one agent, so any name passes there.
+    async fn check_service_exists(&self, name: &str) -> Result<(), String> {
+        if matches!(self.config.registry, Registry::Consul(_))
+            || self.store.read().await?.contains_key(&self.target.key())
+        {
             return Ok(());
+        }
+        let (all, as_label) = (self.read().await?, label(name, usize::MAX));
+        if all
+            .iter()
+            .any(|one| one.is_target || (one.record.is_none() && one.service == as_label))
+        {
+            return Ok(());
+        }
+        let hint = match syntax::spelling::nearest(name, all.iter().map(|one| one.service.as_str())) {
+            Some(name) => format!("did you mean service/{}?", printable(name)),
+            None => "`muster services` lists the names; without --wait, the override applies to future instances".to_owned(),
         };
+        Err(format!(
+            "the service {name:?} has no instance, so nothing was changed\nhint: {hint}"
+        ))
+    }
+
+    /// A node exists if it has an agent, an instance or a place in a fleet. Passes if the agents cannot be listed, as in
+    /// Consul's catalogue or without the permission.
+    async fn check_node_exists(&self, node: &str) -> Result<(), String> {
         let Some(nodes) = self.nodes().await else {
             return Ok(());
         };
