@@ -167,10 +167,10 @@ bench: deps ## benchmark against etcd (ETCD=PROGRAM), half an hour after the bui
 	$(BENCH) --document docs/benchmarks.md
 
 .PHONY: bench-proxies
-bench-proxies: deps ## benchmark `up --proxy` against Traefik and Caddy; needs h2load and the tools of `make peers`; writes docs/benchmarks.md
+bench-proxies: deps ## benchmark `up --proxy` against Traefik and Caddy; needs h2load, socat and the tools of `make peers`; writes docs/benchmarks.md
 	scripts/peers.sh
-	$(BENCH) --rounds 3 --seconds 2 $(addprefix --case proxy-,http https hop routes change certificate)
-	$(BENCH) --rounds 1 --case proxy-names --case proxy-sockets-9k --case proxy-sockets-10k --document docs/benchmarks.md
+	$(BENCH) --rounds 3 --seconds 2 $(addprefix --case proxy-,http https hop hop-post hop-large hop-closing hop-far hop-far-large routes change certificate)
+	$(BENCH) --rounds 1 --case proxy-hop-memory --case proxy-names --case proxy-sockets-9k --case proxy-sockets-10k --document docs/benchmarks.md
 
 .PHONY: bench-fleet
 bench-fleet: deps ## measure a join beside Docker Swarm's, and 50 hosts in network namespaces (MUSTER=PROGRAM); see docs/scale.md

@@ -4,6 +4,7 @@ mod agents;
 mod certificates;
 mod chain;
 mod failover;
+mod far;
 mod fleet;
 mod floor;
 mod join;
@@ -13,11 +14,13 @@ mod proxies;
 mod requests;
 mod state;
 mod streams;
+mod two_hosts;
 
 use std::pin::Pin;
 
 use end_to_end::process::Signal;
 
+use self::two_hosts::Kind;
 use crate::Result;
 use crate::args::Args;
 use crate::cluster::Store;
@@ -205,7 +208,49 @@ pub(crate) const PROXY_CASES: &[ProxyCase] = &[
         about: "HTTP with muster over two hosts, both counted; the others on one",
         headline: &[Metric::CpuUs, Metric::PerSecond],
         by_default: false,
-        run: |args, proxy| Box::pin(proxies::two_hosts(args, proxy)),
+        run: |args, proxy| Box::pin(two_hosts::requests(args, proxy, Kind::Get)),
+    },
+    ProxyCase {
+        name: "proxy-hop-post",
+        about: "the same for POSTs",
+        headline: &[Metric::CpuUs, Metric::PerSecond],
+        by_default: false,
+        run: |args, proxy| Box::pin(two_hosts::requests(args, proxy, Kind::Post)),
+    },
+    ProxyCase {
+        name: "proxy-hop-large",
+        about: "the same for responses of 1 MB",
+        headline: &[Metric::CpuUs, Metric::PerSecond],
+        by_default: false,
+        run: |args, proxy| Box::pin(two_hosts::requests(args, proxy, Kind::Large)),
+    },
+    ProxyCase {
+        name: "proxy-hop-closing",
+        about: "the same for a service that closes each connection",
+        headline: &[Metric::CpuUs, Metric::PerSecond],
+        by_default: false,
+        run: |args, proxy| Box::pin(two_hosts::requests(args, proxy, Kind::Closing)),
+    },
+    ProxyCase {
+        name: "proxy-hop-memory",
+        about: "memory of a relay: idle; with 5,000 idle connections",
+        headline: &[Metric::IdleMib, Metric::ResidentMib],
+        by_default: false,
+        run: |args, proxy| Box::pin(two_hosts::memory(args, proxy)),
+    },
+    ProxyCase {
+        name: "proxy-hop-far",
+        about: "POSTs over a link with a round trip of 30 ms and 1 % loss: median; 99th percentile",
+        headline: &[Metric::MedianMs, Metric::P99Ms],
+        by_default: false,
+        run: |args, proxy| Box::pin(async move { far::posts(args, proxy) }),
+    },
+    ProxyCase {
+        name: "proxy-hop-far-large",
+        about: "responses of 1 MB on that link; GETs beside them: median; 99th percentile",
+        headline: &[Metric::PerSecond, Metric::MedianMs, Metric::P99Ms],
+        by_default: false,
+        run: |args, proxy| Box::pin(async move { far::beside_downloads(args, proxy) }),
     },
     ProxyCase {
         name: "proxy-routes",

@@ -11,7 +11,7 @@ use end_to_end::authority::{Authority, Holder, Pair};
 use end_to_end::nginx::Nginx;
 use end_to_end::pebble::{Pebble, Release};
 use end_to_end::process::{Process, Signal};
-use end_to_end::{http, pinned, port, programs, wait};
+use end_to_end::{http, port, programs, wait};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use store_proto::etcdserverpb::request_op::Request;
@@ -19,7 +19,7 @@ use store_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
 use tempfile::TempDir;
 
 use crate::args::Args;
-use crate::grpc::{Client, PUT, TXN};
+use crate::grpc::{Client, TXN};
 use crate::{Result, usage};
 
 /// The host of the last route: last in the alphabet, and the shortest rule, which Traefik tries last.
@@ -29,12 +29,14 @@ pub(crate) const BODY: &str = "ok\n";
 
 /// `/socket` accepts the WebSocket handshake of RFC 6455, 1.3. The connection then goes on with HTTP, which a proxy
 /// passes as it would pass frames.
-const BACKEND: &str = r"pid pid; events { worker_connections 12000; } http {
+const BACKEND: &str = r"user root; pid pid; events { worker_connections 12000; } http {
     access_log off; keepalive_requests 1000000000; keepalive_timeout 10m;
     client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
     server {
         listen 127.0.0.1:PORT backlog=4096;
         location / { return 200 'ok\n'; }
+        location /closing { keepalive_timeout 0; return 200 'ok\n'; }
+        location /large { root .; sendfile on; }
         location /socket {
             add_header Upgrade websocket always;
             add_header Sec-WebSocket-Accept s3pPLMBiTxaQ9kYGzzhZRbK+xOo= always;
@@ -150,30 +152,27 @@ impl Front {
             Proxy::Traefik | Proxy::Caddy => return Ok(()),
         };
         let setup = &self.setup;
+        let [high, low] = port::free().to_be_bytes();
+        let address = |host: u8| format!("--fleet-address=127.{host}.{high}.{low}");
+        let mut invite = Command::new(&args.muster);
+        invite.args(["invite", "--quiet", &address(38), "--data-dir"]);
+        let token = String::from_utf8(invite.arg(setup.path("data")).output()?.stdout)?;
         let mut command = Command::new(&args.muster);
-        command.args(["up", "--without=registrator", "--proxy", proxy]);
-        command.arg(format!("--endpoints=http://{}", setup.control));
-        command.arg(format!("--proxy-listen=127.0.0.2:{}", port::free()));
-        command.arg("--data-dir").arg(setup.path("far"));
-        self.far = Some(Process::spawn("the second host", &mut command));
-        let mut client = Client::connect(setup.control).await?;
         // The records name the node `n`.
-        for (data, name, number) in [("far", "n", 2), ("data", "near", 1)] {
-            let hop = SocketAddr::from(([127, 0, 0, number], port::free()));
-            let (key, entry) = pinned::member(&setup.path(data), name, hop);
-            let put = PutRequest {
-                key: key.into(),
-                value: entry.to_string().into(),
-                ..Default::default()
-            };
-            client.call::<()>(PUT, &put).await?;
-            wait::try_until("the hop port", wait::LONG, || {
-                std::net::TcpStream::connect(hop).map_err(|error| error.to_string())
-            })?;
-        }
-        drop(client);
+        command.args(["up", "--without=registrator", "--node=n", "--proxy", proxy]);
+        command.args([&address(39), "--join", token.trim()]);
+        command.arg(format!(
+            "--listen-client-urls=http://127.0.0.1:{}",
+            port::free()
+        ));
+        command.arg(format!("--proxy-listen=127.0.0.1:{}", port::free()));
+        command.arg("--data-dir").arg(setup.path("far"));
+        let far = self
+            .far
+            .insert(Process::spawn("the second host", &mut command));
+        far.wait_line("muster is up", wait::LONG);
         // Lets the workers of earlier configurations end.
-        tokio::time::sleep(Duration::from_secs(3)).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
         Ok(())
     }
 
@@ -181,6 +180,17 @@ impl Front {
     pub(crate) fn cpu_seconds(&self) -> Result<f64> {
         let all = self.far.iter().chain([&self.process]);
         all.map(|one| usage::tree_cpu_seconds(one.pid())).sum()
+    }
+
+    /// The ids of the hosts' relays.
+    pub(crate) fn relays(&self) -> Vec<u32> {
+        let is_relay = |pid: &u32| {
+            let name = std::fs::read_to_string(format!("/proc/{pid}/comm"));
+            name.is_ok_and(|name| name.trim() == "muster-relay")
+        };
+        let all = self.far.iter().chain([&self.process]);
+        let children = all.flat_map(|one| usage::children(one.pid()).unwrap_or_default());
+        children.filter(is_relay).collect()
     }
 
     pub(crate) fn http(&self) -> SocketAddr {
@@ -255,6 +265,7 @@ impl Setup {
         });
         let [http, https, control] =
             [(); 3].map(|()| SocketAddr::from(([127, 0, 0, 1], port::free())));
+        let backend = folder.path().join("backend");
         let others = (1..routes).map(|number| format!("s{number:05}"));
         Ok(Self {
             names: others.chain(["z".to_owned()]).collect(),
@@ -264,7 +275,7 @@ impl Setup {
             certificate,
             pebble: (scheme == Scheme::Acme)
                 .then(|| Pebble::start(Release::Newest, http.port(), &json!({}))),
-            backend: Nginx::start(&folder.path().join("backend"), BACKEND, port::free()),
+            backend: Nginx::start(&backend, write_backend(&backend)?, port::free()),
             folder,
         })
     }
@@ -419,6 +430,12 @@ impl Setup {
             response => Err(format!("Caddy refused a route: {}", response.body).into()),
         }
     }
+}
+
+/// Writes the backend's files into its folder, and returns its configuration.
+pub(crate) fn write_backend(folder: &Path) -> Result<&'static str> {
+    std::fs::write(folder.join("large"), vec![b'x'; 1_000_000])?;
+    Ok(BACKEND)
 }
 
 /// The put that registers a service with one instance and a route for `host`.

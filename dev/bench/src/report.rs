@@ -50,6 +50,8 @@ pub(crate) enum Metric {
     /// CPU time of the measured process per operation.
     CpuUs,
     ResidentMib,
+    /// Resident memory before the load.
+    IdleMib,
     StartMs,
     /// A put's latency divided by that of a round trip followed by a sync.
     OverFloor,
@@ -110,6 +112,7 @@ impl Metric {
             }
             Self::CpuUs => " µs",
             Self::ResidentMib
+            | Self::IdleMib
             | Self::MemberMib
             | Self::MemberProxyMib
             | Self::WorkerMib

@@ -14,15 +14,20 @@ pub(crate) fn cpu_seconds(pid: u32) -> Result<f64> {
 
 /// The same for a process and all its descendants.
 pub(crate) fn tree_cpu_seconds(pid: u32) -> Result<f64> {
-    let mut seconds = cpu_seconds(pid)?;
+    let below = children(pid)?.into_iter().map(tree_cpu_seconds);
+    Ok(cpu_seconds(pid)? + below.sum::<Result<f64>>()?)
+}
+
+pub(crate) fn children(pid: u32) -> Result<Vec<u32>> {
+    let mut found = Vec::new();
     for thread in std::fs::read_dir(format!("/proc/{pid}/task"))? {
         // A thread may end at any time; its children then pass to another one.
         let children = std::fs::read_to_string(thread?.path().join("children"));
         for child in children.unwrap_or_default().split_whitespace() {
-            seconds += tree_cpu_seconds(child.parse()?)?;
+            found.push(child.parse()?);
         }
     }
-    Ok(seconds)
+    Ok(found)
 }
 
 pub(crate) fn resident_mib(process: &Process) -> f64 {

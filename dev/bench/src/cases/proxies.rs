@@ -22,17 +22,11 @@ const NEW_REQUESTS: usize = 10;
 /// A response takes a millisecond; a proxy that needs this long has stopped accepting connections.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-const UPGRADE: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
+pub(super) const UPGRADE: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
                        Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n";
 
 pub(super) async fn requests(args: &Args, proxy: Proxy, scheme: Scheme) -> Result<Figures> {
     measure(args, &Front::start(args, proxy, scheme, 1).await?, scheme)
-}
-
-pub(super) async fn two_hosts(args: &Args, proxy: Proxy) -> Result<Figures> {
-    let mut front = Front::start(args, proxy, Scheme::Http, 1).await?;
-    front.move_backend(args).await?;
-    measure(args, &front, Scheme::Http)
 }
 
 pub(super) async fn many_routes(args: &Args, proxy: Proxy) -> Result<Figures> {
@@ -77,7 +71,7 @@ fn h2load(front: &Front, scheme: Scheme, duration_ms: u64) -> Result<f64> {
 }
 
 /// The number of responses in h2load's summary; `None` unless there are some and all are 2xx.
-fn successes(summary: &str) -> Option<f64> {
+pub(super) fn successes(summary: &str) -> Option<f64> {
     let (_, rest) = summary.split_once(" 0 failed, 0 errored, 0 timeout\nstatus codes: ")?;
     let (count, _) = rest.split_once(" 2xx, 0 3xx, 0 4xx, 0 5xx")?;
     count.parse().ok().filter(|count| *count > 0.0)
@@ -117,10 +111,7 @@ pub(super) async fn change(args: &Args, proxy: Proxy) -> Result<Figures> {
 
 /// Opens sockets until there are `count` or one fails, sends new requests, and then checks each socket.
 pub(super) async fn websockets(args: &Args, proxy: Proxy, count: usize) -> Result<Figures> {
-    // For this process, and for the backend, which inherits it.
-    let mut limit = getrlimit(Resource::Nofile);
-    limit.current = limit.maximum;
-    setrlimit(Resource::Nofile, limit)?;
+    raise_file_limit()?;
     let front = Front::start(args, proxy, Scheme::Http, 1).await?;
     let mut sockets = Vec::new();
     while sockets.len() < count {
@@ -143,7 +134,19 @@ pub(super) async fn websockets(args: &Args, proxy: Proxy, count: usize) -> Resul
     .into())
 }
 
-async fn open(proxy: SocketAddr, path: &str, headers: &str, status: u16) -> Option<TcpStream> {
+/// For this process, and for the backend, which inherits it.
+pub(super) fn raise_file_limit() -> Result<()> {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    Ok(setrlimit(Resource::Nofile, limit)?)
+}
+
+pub(super) async fn open(
+    proxy: SocketAddr,
+    path: &str,
+    headers: &str,
+    status: u16,
+) -> Option<TcpStream> {
     let mut socket = timeout(TIMEOUT, TcpStream::connect(proxy))
         .await
         .ok()?
