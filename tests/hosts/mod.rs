@@ -14,6 +14,7 @@ mod public_address;
 mod reach;
 mod sidecars;
 mod traffic;
+mod vanished;
 
 use std::collections::BTreeSet;
 use std::path::Path;
