@@ -57,8 +57,8 @@ pub(crate) const FAR_ROUND_TRIP: Duration = Duration::from_millis(5);
 pub(crate) const FAR_LINKS: usize = 8;
 /// Links that one host may open; further ones are closed.
 pub(crate) const LINKS_PER_HOST_MAX: usize = 128;
-/// Handshakes under way from one address; further connections are closed.
-pub(crate) const HANDSHAKES_PER_ADDRESS_MAX: usize = 32;
+/// Handshakes under way from one address, and from all; further connections are closed.
+pub(crate) const HANDSHAKES_MAX: (usize, usize) = (32, 512);
 
 /// File descriptors that connections leave to listeners and links, and that those leave to the table and the control socket.
 pub(crate) const FILES_RESERVED: (usize, usize) = (64, 24);

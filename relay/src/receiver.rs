@@ -23,8 +23,7 @@ use tokio::time::timeout;
 use crate::budget::Budget;
 use crate::instances::{BUSY, Instances};
 use crate::limits::{
-    DIAL_TIMEOUT, HANDSHAKES_PER_ADDRESS_MAX, LINK_SILENCE_TICKS_MAX, LINKS_PER_HOST_MAX,
-    STREAMS_PER_LINK_MAX,
+    DIAL_TIMEOUT, HANDSHAKES_MAX, LINK_SILENCE_TICKS_MAX, LINKS_PER_HOST_MAX, STREAMS_PER_LINK_MAX,
 };
 use crate::pipe::Pipe;
 use crate::wire::{self, Chunk, HEARTBEAT, Pulse, Wire, configured};
@@ -39,7 +38,7 @@ pub(crate) struct Receiver {
     instances: Rc<Instances>,
     budget: Rc<Budget>,
     hosts: watch::Receiver<Hosts>,
-    /// Handshakes by address, and links by host.
+    /// Handshakes by address, all handshakes under the empty name, and links by host.
     counts: RefCell<BTreeMap<String, usize>>,
     pub(crate) is_retiring: Cell<bool>,
 }
@@ -80,7 +79,10 @@ impl Receiver {
     /// Serves a connection to the fleet's port.
     pub(crate) async fn serve(self: Rc<Self>, socket: TcpStream) -> io::Result<()> {
         let address = socket.peer_addr()?.ip().to_canonical();
-        let handshake = self.count(address.to_string(), HANDSHAKES_PER_ADDRESS_MAX)?;
+        let handshake = (
+            self.count(address.to_string(), HANDSHAKES_MAX.0)?,
+            self.count(String::new(), HANDSHAKES_MAX.1)?,
+        );
         let file = self.budget.fixture().ok_or(io::ErrorKind::ResourceBusy)?;
         let (id, wire) = timeout(DIAL_TIMEOUT, Box::pin(self.identify(socket))).await??;
         let find = |hosts: &Hosts| {
