@@ -1,10 +1,11 @@
-# A backup, a stripped prefix, a wildcard, a route without an instance that is up, and a password, which closes its route.
+# A backup, a stripped prefix, a wildcard, a route without an instance that is up, and a password and an internal name, which close theirs.
 services:
   - {name: shop, instance: a, address: 10.0.0.1, port: 80, route: shop.test}
   - {name: shop, instance: b, address: "fd00::2", port: 80, route: shop.test, priority: 20}
   - {name: api, instance: c, address: 10.0.0.3, port: 80, route: shop.test/api, strip: true}
   - {name: rest, instance: d, address: 10.0.0.4, port: 443, route: "*.test", options: {https: true}}
   - {name: old, instance: e, address: 10.0.0.5, port: 80, route: old.example/v1, state: draining}
+  - {name: private, instance: g, address: 10.0.0.7, port: 80, route: api.internal}
   - name: admin
     instance: f
     address: 10.0.0.6
