@@ -17,13 +17,14 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::daemon::api::{self, ExplainRequest};
+use crate::daemon::engine_down::report_engine_down;
 use crate::daemon::file_sd;
 use crate::daemon::journal::Journal;
 use crate::daemon::systemd;
 use crate::decide::agent::{
     Agent as Machine, Effect, Input, Level, Now, RegistryRequest, Settings,
 };
-use crate::decide::status::{Fault, Status};
+use crate::decide::status::Status;
 use crate::decide::work::Work;
 use crate::observe::docker::Engine;
 use crate::observe::probe;
@@ -365,25 +366,6 @@ pub(crate) fn rules(config: &Config, node: &str) -> Rules {
     let in_fleet = *config.fleet_address.borrow();
     rules.host.detected = host::addresses(config.interface.as_deref(), &rules.preference, in_fleet);
     rules
-}
-
-/// Reports that the engine is unreachable at startup. The node's name, and so the lease, depend on it.
-fn report_engine_down(publish: &watch::Sender<Status>, reason: String) {
-    publish.send_if_modified(|status| {
-        let new = status.engine.detail != reason;
-        if new {
-            tracing::warn!("engine: not reachable, trying again: {reason}");
-            status.engine.detail.clone_from(&reason);
-            "waiting for the engine to report this node's name"
-                .clone_into(&mut status.store.detail);
-            status.faults = vec![Fault {
-                subject: "engine".to_owned(),
-                text: reason,
-                hint: None,
-            }];
-        }
-        new
-    });
 }
 
 /// The loop around the machine.

@@ -5,6 +5,7 @@
 mod draft;
 mod entries;
 mod exclusion;
+mod network;
 mod skip_reason;
 mod unpublished;
 pub(crate) mod unrouted;
@@ -22,7 +23,7 @@ use catalog::record::{Record, State};
 use catalog::route::Route;
 use catalog::route::lock::{self, Owners};
 
-use crate::rules::address::{Endpoint, endpoints, is_on_network, source_for_routes};
+use crate::rules::address::{Endpoint, endpoints};
 pub use crate::rules::address::{HostAddresses, Preference};
 use crate::rules::check::{Check, CheckResults};
 use crate::rules::container::{Container, NetworkMode, Port};
@@ -314,7 +315,7 @@ fn evaluate_ports(
     let mut claims = Claims::from_container(container, &rules.context);
     evaluation.references = claims.references.clone();
     let source = match internal {
-        true => own_source(container, rules, &mut claims),
+        true => network::own_source(container, rules, &mut claims),
         false => Source::Host,
     };
     let ports = candidates(
@@ -531,26 +532,6 @@ pub fn labelled_ports(container: &Container) -> BTreeSet<Port> {
         .ports()
         .chain(scheme.ports().map(|(_, port)| port))
         .collect()
-}
-
-/// The network of a container's own address, unless a `muster.*` label selects that.
-fn own_source(container: &Container, rules: &Rules, claims: &mut Claims) -> Source {
-    let unlabelled = match claims.wants_route {
-        true => source_for_routes(container, &rules.preference),
-        false => Source::Container,
-    };
-    let Some((name, label)) = claims.network.take() else {
-        return unlabelled;
-    };
-    if is_on_network(container, &name) {
-        return Source::Network(name);
-    }
-    // Traefik falls back to the first network too.
-    if container.networks.len() > 1 {
-        let text = format!("{label} is not applied: the container is not on that network");
-        claims.unsupported.push(text);
-    }
-    unlabelled
 }
 
 /// Returns the endpoints of a port, or the reason to skip it.
