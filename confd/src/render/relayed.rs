@@ -157,7 +157,7 @@ impl Relayed {
             let is_remote = self.fleet.relay(record).is_some();
             let is_known = is_remote || record.node == self.node;
             let group = (is_built_in && is_usable && is_known && !logins.singles_out(record))
-                .then(|| group_of(record));
+                .then(|| group_of(record, logins.may_use(record)));
             let target = Target::of(record);
             if let Some(group) = group.clone().filter(|_| takes_traffic(record)) {
                 members.push((group, record.priority, target.clone()));
@@ -275,10 +275,10 @@ fn takes_traffic(record: &Record) -> bool {
     record.state == State::Up && record.weight > 0 && record.proto == Proto::Tcp
 }
 
-/// Equal for instances that may stand in for each other.
-fn group_of(record: &Record) -> String {
+/// Equal for instances that may stand in for each other. A route takes any port, and a login only the one that it names.
+fn group_of(record: &Record, is_login: bool) -> String {
     let container = record.container.as_ref();
-    let port = container.map_or(record.port, |one| one.port);
+    let port = is_login.then(|| container.map_or(record.port, |one| one.port));
     // Cannot fail: all map keys of a route are strings.
     let text = serde_json::to_vec(&(&record.name, port, &record.routes)).unwrap_or_default();
     let mut name = ContentHash::of(&text).to_string();
