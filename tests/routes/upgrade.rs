@@ -86,11 +86,15 @@ fn await_entry(node: &Node, name: &str, field: &str, expected: &Value) {
 
 /// A connection that stays with the front end's present worker over a reload, and the rest of its next request.
 fn hold(front_end: &Node, proxy: &str) -> (TcpStream, &'static str) {
-    const REQUEST: &str = "POST / HTTP/1.1\r\nHost: h2.test\r\nContent-Length: 0\r\n\r\n";
+    const REQUEST: &str = "POST / HTTP/1.1\r\nHost: h2.test\r\nContent-Length: 1\r\n\r\nx";
     let mut stream = TcpStream::connect(front_end.plain).unwrap();
     stream.set_read_timeout(Some(wait::LONG)).unwrap();
-    // nginx closes an idle connection at a reload, and haproxy one with half a request after 10 s.
-    let (start, rest) = REQUEST.split_at(if proxy == "nginx" { 20 } else { 0 });
+    // A reload closes an idle connection, and haproxy closes one with half a head after 10 s.
+    let sent = match proxy {
+        "nginx" => 20,
+        _ => REQUEST.len() - 1,
+    };
+    let (start, rest) = REQUEST.split_at(sent);
     stream
         .write_all([REQUEST, start].concat().as_bytes())
         .unwrap();
@@ -257,9 +261,7 @@ fn a_released_fleet_upgrades(proxies: [&str; 4], order: [usize; 3]) {
         assert_only_the_relay_is_left(&mut nodes);
         // The worker goes on without a proxy.
         nodes[3].stop();
-        nodes[3]
-            .flags
-            .retain(|flag| !flag.starts_with("--proxy=") && !flag.starts_with("--proxy-listen"));
+        nodes[3].flags.retain(|flag| !flag.starts_with("--proxy"));
         nodes[3].start();
         for node in &nodes[..3] {
             node.answers(Ask::Post, "w1", "w1");
