@@ -2,14 +2,15 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use agent::process::{boot_id, is_running};
 use catalog::relay::Instance;
 use http::StatusCode;
-use socket2::{SockRef, TcpKeepalive};
+use socket2::{Domain, SockRef, TcpKeepalive, Type};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::timeout;
@@ -48,8 +49,8 @@ impl Instances {
         self.changed.notify_waiters();
     }
 
-    /// The error is the status for the caller.
-    pub(crate) async fn connect(&self, id: &str) -> Result<Socket, StatusCode> {
+    /// Also returns whether the instance has reset the connection already. The error is the status for the caller.
+    pub(crate) async fn connect(&self, id: &str) -> Result<(Socket, bool), StatusCode> {
         let Ok((instance, left)) = timeout(UNKNOWN_WAIT, self.find(id)).await else {
             let text =
                 "the relay refused a connection to an instance that is not registered on this host";
@@ -65,9 +66,9 @@ impl Instances {
             tracing::debug!(%address, "the instance has left");
             return Err(StatusCode::GONE);
         }
-        let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
+        let connected = timeout(CONNECT_TIMEOUT, dial(address)).await;
         let socket = connected.unwrap_or_else(|elapsed| Err(elapsed.into()));
-        let socket = socket.map_err(|error| {
+        let (socket, was_reset) = socket.map_err(|error| {
             let text = format!("the relay cannot connect to the instance at {address}: {error}");
             self.budget.warn(text);
             match error.kind() {
@@ -80,7 +81,8 @@ impl Instances {
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE);
         let _ = SockRef::from(&socket).set_tcp_keepalive(&keepalive.with_interval(KEEPALIVE / 3));
         let socket = Socket::Tcp(socket);
-        Ok(socket).inspect(|socket| set_resets(socket, true))
+        set_resets(&socket, true);
+        Ok((socket, was_reset))
     }
 
     async fn find(&self, id: &str) -> (Instance, Option<Instant>) {
@@ -90,5 +92,26 @@ impl Instances {
             }
             self.changed.notified().await;
         }
+    }
+}
+
+/// A server may accept, write and reset before this process runs again. tokio takes that for a failed connection, and
+/// drops the data.
+async fn dial(address: SocketAddr) -> io::Result<(TcpStream, bool)> {
+    let kind = Type::STREAM.nonblocking();
+    let socket = socket2::Socket::new(Domain::for_address(address), kind, None)?;
+    if let Err(error) = socket.connect(&address.into())
+        && error.raw_os_error() != Some(rustix::io::Errno::INPROGRESS.raw_os_error())
+    {
+        return Err(error);
+    }
+    let socket = TcpStream::from_std(socket.into())?;
+    socket.writable().await?;
+    match socket.take_error()? {
+        None => Ok((socket, false)),
+        // The server had ended its output before the reset.
+        Some(error) if error.kind() == ErrorKind::BrokenPipe => Ok((socket, false)),
+        Some(error) if error.kind() == ErrorKind::ConnectionReset => Ok((socket, true)),
+        Some(error) => Err(error),
     }
 }

@@ -57,7 +57,7 @@ pub(crate) struct Pipe {
     slow_until: Option<Instant>,
     /// The direction from the stream to the socket.
     down: Option<End>,
-    /// A write has consumed the socket's reset, so that a read sees only an end.
+    /// The socket's reset has been consumed, as by a write, so that a read sees only an end.
     was_reset: bool,
 }
 
@@ -78,9 +78,9 @@ pub(crate) fn set_resets(socket: &Socket, resets: bool) {
 }
 
 impl Pipe {
-    /// The socket must be one that [`set_resets`].
+    /// The socket must be one that [`set_resets`]. `was_reset` says that its reset has been consumed.
     pub(crate) fn new(
-        socket: Socket,
+        (socket, was_reset): (Socket, bool),
         (send, receive): (SendStream<Chunk>, RecvStream),
         share: Share,
     ) -> Self {
@@ -98,7 +98,7 @@ impl Pipe {
             blocked_since: None,
             slow_until: None,
             down: None,
-            was_reset: false,
+            was_reset,
         }
     }
 
@@ -200,7 +200,7 @@ impl Pipe {
         let moved = before - self.backlog.bytes;
         self.release(moved, written.is_pending());
         if let Poll::Ready(Err(error)) = &written {
-            self.was_reset = error.kind() != io::ErrorKind::BrokenPipe;
+            self.was_reset |= error.kind() != io::ErrorKind::BrokenPipe;
             self.backlog = Backlog::default();
         }
         if !self.share.set(self.backlog.bytes, moved > 0, cx.waker()) {

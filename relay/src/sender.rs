@@ -138,7 +138,7 @@ impl Sender {
                     true => SILENT_TICKS,
                     false => PATIENCE_TICKS,
                 };
-                let mut pipe = Pipe::new(socket, stream, self.budget.share());
+                let mut pipe = Pipe::new((socket, false), stream, self.budget.share());
                 tokio::select! {
                     // Cancelling it resets both ends, which is the purpose.
                     () = pipe.run() => {}
@@ -203,7 +203,7 @@ impl Sender {
             let file = self.budget.connection().ok_or(Some(BUSY))?;
             let socket = self.instances.connect(&target.instance).await;
             socket
-                .map(|socket| Opened::Here(socket, file))
+                .map(|(socket, _)| Opened::Here(socket, file))
                 .map_err(Some)
         } else {
             self.open_there(target).await
