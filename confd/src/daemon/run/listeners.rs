@@ -2,6 +2,7 @@
 //! rendered again when the relay loses or regains one.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Notify, mpsc};
@@ -22,6 +23,8 @@ pub(super) struct Delivery {
     relay: Arc<Relay>,
     /// Starts the polling.
     used: Arc<Notify>,
+    /// A render has met a change since the last poll. The next poll may find it undone, and so see none.
+    has_met_change: Arc<AtomicBool>,
 }
 
 impl Delivery {
@@ -46,6 +49,7 @@ impl Delivery {
                 let is_closed = |address| unbound.contains_key(address);
                 // The second render has the same listeners.
                 if !read.listeners.keys().filter(|one| is_closed(*one)).eq(&read.closed) {
+                    self.has_met_change.store(true, Ordering::Relaxed);
                     return render();
                 }
             }
@@ -72,8 +76,11 @@ impl RelayWatch {
         let (sender, changes) = mpsc::channel(1);
         let delivery = relay.clone().filter(|_| !config.noop).map(|relay| {
             relay.adopt_files();
-            let used = Arc::default();
-            let delivery = Delivery { relay, used };
+            let delivery = Delivery {
+                relay,
+                used: Arc::default(),
+                has_met_change: Arc::default(),
+            };
             tokio::spawn(poll(delivery.clone(), sender));
             delivery
         });
@@ -92,7 +99,8 @@ impl RelayWatch {
     }
 }
 
-async fn poll(Delivery { relay, used }: Delivery, changes: mpsc::Sender<()>) {
+async fn poll(delivery: Delivery, changes: mpsc::Sender<()>) {
+    let (relay, used) = (&delivery.relay, &delivery.used);
     let mut known = Arc::default();
     loop {
         while !relay.is_used() {
@@ -105,7 +113,7 @@ async fn poll(Delivery { relay, used }: Delivery, changes: mpsc::Sender<()>) {
             relay.unbound()
         });
         if let Ok(unbound) = asked.await
-            && unbound != known
+            && (delivery.has_met_change.swap(false, Ordering::Relaxed) || unbound != known)
         {
             known = unbound;
             // Fails if a change is pending.
