@@ -243,33 +243,33 @@ fn await_address(member: &Host, host: &Host) {
 #[test]
 fn a_move_to_a_taken_port_changes_nothing() {
     let mut host = Host::new("h1");
-    // The message finds a port's owner by its number alone, so no other test may have it.
-    host.port = 6480;
-    let (address, own) = (host.address, host.port);
-    let listen = format!("--proxy-listen={address}:8080");
+    // The message finds a port's owner by its number alone, so no other test may have these.
+    let (address, own, proxy, other) = (host.address, 6480, 6490, 5382);
+    host.port = own;
+    let listen = format!("--proxy-listen={address}:{proxy}");
     host = host.with(&["--without=registrator", "--proxy=nginx", &listen]);
     host.spawn(&["--proxy-keep"])
         .wait_line("muster is up", wait::LONG);
     host.invite(&[]);
     let listens = |port: u16| {
-        wait::until("the proxy's port", wait::LONG, || {
+        wait::until("the port", wait::LONG, || {
             std::net::TcpStream::connect((address, port)).map_err(|error| error.to_string())
         })
     };
-    listens(own + 1);
+    listens(proxy);
     host.stop();
-    let _other = std::net::TcpListener::bind((address, 5382)).unwrap();
-    for (port, taken) in [(own + 1, own + 1), (5380, 5382)] {
+    let _other = std::net::TcpListener::bind((address, other)).unwrap();
+    for port in [proxy, other] {
         host.port = port;
         let process = host.spawn(&["--proxy-keep"]);
-        process.wait_line(&format!("other hosts on port {taken}"), wait::LONG);
+        process.wait_line(&format!("other hosts on port {port}"), wait::LONG);
         assert!(!process.wait_exit(wait::LONG).success());
-        assert_eq!(process.tail().contains("--proxy-stop"), port == taken);
+        assert_eq!(process.tail().contains("--proxy-stop"), port == proxy);
     }
-    // The kept proxy has one of the new ports already.
-    host.port = own - 1;
+    // Only hosts of version 0.2 need the two ports after the fleet's.
+    host.port = other - 2;
     host.start();
-    listens(own);
+    listens(other - 2);
     host.stop();
 }
 
