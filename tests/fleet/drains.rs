@@ -139,6 +139,39 @@ fn the_last_instance_stays_also_if_the_other_one_fails_during_the_drain() {
 }
 
 #[test]
+fn the_last_instance_with_an_open_route_stays() {
+    let (host, service) = host_with_engine();
+    let route = format!("{service}.test");
+    let routed = |label: &str| Spec::web(&service).label("muster.route", label);
+    let old = start(&host, routed(&route));
+    let _closed = start(
+        &host,
+        routed(&route).label("muster.route.auth", "ann:plain"),
+    );
+    let _renamed = start(&host, routed(&format!("new-{route}")));
+    let drain = [
+        "drain",
+        old.id(),
+        "--node=h1",
+        "--unless-last",
+        "--then=stop",
+    ];
+    let refusal = host
+        .try_run(&[&drain[..], &["--timeout=6s"]].concat())
+        .unwrap_err();
+    assert!(
+        refusal.contains(&format!("serves the route {route}")),
+        "{refusal}"
+    );
+    assert_eq!(overrides(&host), [""; 0]);
+    assert_eq!(status(&old).as_deref(), Ok("running"));
+
+    let _new = start(&host, routed(&route));
+    host.try_run(&drain).unwrap();
+    assert_eq!(status(&old).as_deref(), Ok("exited"));
+}
+
+#[test]
 fn an_operator_is_asked_before_the_last_instance_stops_and_a_script_is_not() {
     let (host, service) = host_with_engine();
     // `set -m` gives the shell the job control of an interactive one.

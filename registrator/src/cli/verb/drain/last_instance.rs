@@ -6,6 +6,7 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use catalog::record::{Record, State};
+use catalog::route::Route;
 use catalog::timestamp::parse_nanos;
 use tokio::time::{Instant, sleep};
 
@@ -18,8 +19,11 @@ const STEADY_SECONDS: i64 = 5;
 /// 250 ms between polls: each reads the whole registry, and a container's start takes longer.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The services for which the target serves, or would after an `undrain`.
-pub(super) struct Services(BTreeSet<String>);
+/// The services for which the target serves, or would after an `undrain`, and its open routes.
+pub(super) struct Services {
+    names: BTreeSet<String>,
+    routes: Vec<Route>,
+}
 
 impl Services {
     fn of(all: &[Instance]) -> Self {
@@ -27,28 +31,47 @@ impl Services {
         let own = all
             .iter()
             .filter(|one| one.is_target && one.record.as_deref().is_none_or(can_serve));
-        Self(own.map(|one| one.service.clone()).collect())
+        let records = own.clone().filter_map(|one| one.record.as_deref());
+        Self {
+            names: own.map(|one| one.service.clone()).collect(),
+            routes: records.flat_map(open_routes).cloned().collect(),
+        }
     }
 
     /// The names of those without another instance that is up and was started by `started_by_nanos`.
     fn lacking(&self, all: &[Instance], started_by_nanos: i64) -> Option<String> {
-        let serves = |record: &Record| {
-            let container = record.container.as_ref();
-            let started = container.and_then(|one| parse_nanos(&one.started_at));
-            record.state == State::Up && record.weight > 0 && started <= Some(started_by_nanos)
-        };
+        let serves = |record: &Record| is_serving(record, started_by_nanos);
         // Beside records, the keys of another layout only repeat them.
         let has_records = all.iter().any(|one| one.record.is_some());
         let others = all
             .iter()
             .filter(|one| !one.is_target && one.record.as_deref().map_or(!has_records, serves));
         let served = BTreeSet::from_iter(others.map(|one| &one.service));
-        let lacking = self.0.iter().filter(|name| !served.contains(name));
+        let lacking = self.names.iter().filter(|name| !served.contains(name));
         let names = Vec::from_iter(lacking.map(|name| printable(name)));
         (!names.is_empty()).then(|| names.join(", "))
     }
 
-    /// Waits until each service of the target has another instance that has stayed up.
+    /// Fails unless other instances that have stayed up serve each service and each route.
+    fn check(&self, instances: &Instances<'_>, all: &[Instance]) -> Result<(), String> {
+        let since_nanos = steady_since_nanos();
+        if let Some(names) = self.lacking(all, since_nanos) {
+            return Err(refusal(instances, &names));
+        }
+        let others = all
+            .iter()
+            .filter(|one| !one.is_target)
+            .filter_map(|one| one.record.as_deref())
+            .filter(|record| is_serving(record, since_nanos));
+        let served: BTreeSet<_> = others.flat_map(open_routes).map(Route::match_key).collect();
+        let lost = self
+            .routes
+            .iter()
+            .find(|route| !served.contains(&route.match_key()));
+        lost.map_or(Ok(()), |route| Err(route_refusal(instances, route)))
+    }
+
+    /// Waits until each service and route of the target has another instance that has stayed up.
     pub(super) async fn await_others(
         instances: &Instances<'_>,
         limit: Duration,
@@ -57,21 +80,30 @@ impl Services {
         loop {
             let all = instances.read().await?;
             let services = Self::of(&all);
-            match services.lacking(&all, steady_since_nanos()) {
-                None => return Ok(services),
-                Some(names) if Instant::now() >= deadline => {
-                    return Err(refusal(instances, &names));
-                }
-                Some(_) => sleep(POLL_INTERVAL).await,
+            match services.check(instances, &all) {
+                Ok(()) => return Ok(services),
+                Err(reason) if Instant::now() >= deadline => return Err(reason),
+                Err(_) => sleep(POLL_INTERVAL).await,
             }
         }
     }
 
     /// Fails if the other instances have crashed or were drained meanwhile.
     pub(super) async fn check_again(&self, instances: &Instances<'_>) -> Result<(), String> {
-        let lacking = self.lacking(&instances.read().await?, steady_since_nanos());
-        lacking.map_or(Ok(()), |names| Err(refusal(instances, &names)))
+        self.check(instances, &instances.read().await?)
     }
+}
+
+fn is_serving(record: &Record, started_by_nanos: i64) -> bool {
+    let container = record.container.as_ref();
+    let started = container.and_then(|one| parse_nanos(&one.started_at));
+    record.state == State::Up && record.weight > 0 && started <= Some(started_by_nanos)
+}
+
+/// The routes that are neither closed nor owned by another service.
+fn open_routes(record: &Record) -> impl Iterator<Item = &Route> {
+    let routes = record.routes.iter();
+    routes.filter(|route| !route.options.is_closed() && route.owned_by.is_none())
 }
 
 fn steady_since_nanos() -> i64 {
@@ -83,6 +115,15 @@ fn refusal(instances: &Instances<'_>, names: &str) -> String {
         "{} was left as it is: no other instance of {names} is up and has run for {STEADY_SECONDS} s\n\
          hint: see `muster services` and the new container's `docker logs`; --timeout gives a slow start more time",
         instances.target
+    )
+}
+
+fn route_refusal(instances: &Instances<'_>, route: &Route) -> String {
+    format!(
+        "{} was left as it is: no other instance that is up and has run for {STEADY_SECONDS} s serves the route {}\n\
+         hint: `muster routes` shows closed routes; if you renamed or removed this one on purpose, drain without --unless-last",
+        instances.target,
+        printable(&route.to_string())
     )
 }
 
