@@ -472,7 +472,7 @@ fn a_second_agent_for_one_node_becomes_a_standby() {
         };
         let mut second = start(&[]);
         let mentions = "another agent is active for node here";
-        second.wait_line(mentions, wait::LONG);
+        assert!(second.wait_line(mentions, wait::LONG).contains("node-id"));
         // It writes nothing and takes nothing away, also when the first one keeps working.
         let new_container = fixture.web();
         fixture.service.becomes(&[&container, &new_container]);

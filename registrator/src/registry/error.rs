@@ -23,7 +23,9 @@ pub(crate) enum RegistryError {
     Timeout(&'static str),
     #[error("the lease expired")]
     LeaseExpired,
-    #[error("another agent is active for node {node}: process {pid} on {host}")]
+    #[error(
+        "another agent is active for node {node}: process {pid} on {host}; if the two register different services, as a sidecar does, give one its own --node-id"
+    )]
     NodeTaken {
         node: String,
         pid: u32,
