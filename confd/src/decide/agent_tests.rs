@@ -374,6 +374,32 @@ fn transcripts() {
     assert!(seen >= 5, "transcripts are missing");
 }
 
+#[test]
+fn a_restart_resumes_only_an_unfinished_trial() {
+    let run = |script: &mut Script, lines: &str| -> String {
+        lines.split(';').map(|line| script.command(line)).collect()
+    };
+    for (wait, is_restored) in [("wait 2s", true), ("wait 30s", false)] {
+        let mut script = Script::new();
+        for lines in [
+            "options exec;resources env,hasty;store /a=1;rendered env one /a;staged env new",
+            "replaced env created;started;rendered env one /a;staged env same;wait 60s",
+            "store /a=2;rendered env two /a;staged env new;replaced env ok;reloaded env ok",
+            wait,
+        ] {
+            run(&mut script, lines);
+            script.agent.record_trials(script.now, &mut Vec::new());
+        }
+        run(&mut script, "crash");
+        script.agent.enable_exec(None);
+        run(&mut script, "resources env,hasty");
+        script.agent.record_trials(script.now, &mut Vec::new());
+        script.agent.start_service_now(&mut Vec::new());
+        let out = run(&mut script, "started;wait 6s;exited");
+        assert_eq!(out.contains("restore env 7692c3ad"), is_restored, "{out}");
+    }
+}
+
 /// A machine with one key, one file and one service, that may fail at every step and crash between any two.
 struct World {
     agent: Machine,

@@ -35,6 +35,17 @@ pub struct Record {
     /// Set for a file of a `for_each` resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
+    /// Set until the `--exec` service has outlived the last change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unproven: Option<Unproven>,
+}
+
+/// A change that an exit of the `--exec` service would undo.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unproven {
+    pub content: ContentHash,
+    /// The last content that the service has outlived; `None` if it ran without the file.
+    pub proven: Option<ContentHash>,
 }
 
 /// The `for_each` resource and the name that a file was created for.
@@ -120,6 +131,18 @@ impl Manifest {
         record.owner = Some(owner.clone());
         self.version += 1;
         true
+    }
+
+    /// Records the change that is on trial. Returns whether the manifest changed.
+    pub fn set_unproven(&mut self, dest: &Path, unproven: Option<Unproven>) -> bool {
+        match self.records.get_mut(dest) {
+            Some(record) if record.unproven != unproven => {
+                record.unproven = unproven;
+                self.version += 1;
+                true
+            }
+            _ => false,
+        }
     }
 
     pub fn failures(&self, dest: &Path) -> Failures {

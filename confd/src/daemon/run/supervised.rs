@@ -42,13 +42,19 @@ impl Supervised {
 }
 
 impl Runner {
-    /// Starts the service if it is due. Returns when to call this again, if nothing happens before.
+    /// Starts the service if it is due, and later saves its trials. Returns when to call this again, if nothing happens
+    /// before.
     pub(super) fn start_service(&mut self, effects: &mut Vec<Effect>) -> Option<Instant> {
-        if !self.machine.awaits_service() {
-            return None;
-        }
         // The built-in service reads no file of a `for_each` resource, and starts from its saved keys.
         let is_built_in = self.config.built_in.is_some();
+        if !self.machine.awaits_service() {
+            if is_built_in {
+                return None;
+            }
+            let now = self.now();
+            let end = self.machine.record_trials(now, effects)?;
+            return Some(self.started + end);
+        }
         if is_built_in || self.knows_names() {
             self.machine.start_service(effects);
         }

@@ -192,6 +192,25 @@ impl Machine {
         effects.extend(undone);
     }
 
+    /// Saves which changes are on trial, so that a restart does not make them good. Returns when the next trial ends.
+    pub fn record_trials(&mut self, now: Duration, effects: &mut Vec<Effect>) -> Option<Duration> {
+        // The trials of the previous process resume only when the service starts.
+        if self.exec.state != ExecState::Started {
+            return None;
+        }
+        let mut is_changed = false;
+        for reconciler in self.reconcilers.values() {
+            is_changed |= reconciler.record_trial(now, &mut self.manifest);
+        }
+        if is_changed {
+            let manifest = Arc::new(self.manifest.clone());
+            effects.push(Effect::Save { manifest });
+        }
+        let all = self.reconcilers.values();
+        let oldest = all.filter_map(|one| one.trial_since(now)).min();
+        oldest.map(|since| since + TRIAL)
+    }
+
     /// Applies the files that were rolled back together again: the oldest change first, and the next when the service has
     /// survived that one.
     pub(super) fn retry_change(&mut self, now: Duration) {

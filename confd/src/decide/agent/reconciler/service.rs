@@ -72,6 +72,7 @@ impl Reconciler {
 
     /// Schedules a pass for a file that has been waiting for the service.
     pub(in crate::decide::agent) fn service_started(&mut self, now: Duration, manifest: &Manifest) {
+        self.resume_trial(now, manifest);
         if self.running(manifest).is_some() {
             self.exec.read_at_start = false;
         } else if self.exec.file_ready {

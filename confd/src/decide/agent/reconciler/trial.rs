@@ -12,7 +12,7 @@ use super::rollback::Cause;
 use super::{FirstFile, PassState, Peers, Reconciler};
 use crate::decide::agent::{Effect, Fault, Step};
 use crate::decide::child::TRIAL;
-use crate::decide::plan::{Generation, Manifest};
+use crate::decide::plan::{Generation, Manifest, Unproven};
 use crate::render::hash::ContentHash;
 
 /// The wait before the new content is applied again. It doubles each time, up to 32 s.
@@ -72,6 +72,39 @@ impl Reconciler {
             rounds: repeated.as_ref().map_or(0, |trial| trial.rounds),
             replaced,
             retry: repeated.map_or(Retry::No, |trial| trial.retry),
+        });
+    }
+
+    /// Records the running trial, so that it outlasts this process. Returns whether the manifest changed.
+    pub(in crate::decide::agent) fn record_trial(
+        &self,
+        now: Duration,
+        manifest: &mut Manifest,
+    ) -> bool {
+        let running = self.trial_since(now).and(self.trial.as_ref());
+        let undoable = running.filter(|trial| trial.proven.is_some() || trial.is_created);
+        let unproven = undoable.map(|trial| Unproven {
+            content: trial.content,
+            proven: trial.proven,
+        });
+        manifest.set_unproven(&self.resource().dest, unproven)
+    }
+
+    /// Repeats a trial that the previous process did not finish. Call this when the service has started.
+    pub(super) fn resume_trial(&mut self, now: Duration, manifest: &Manifest) {
+        if self.trial.is_some() || !self.exec.state.is_enabled() || !self.resource().rollback {
+            return;
+        }
+        let record = manifest.record(&self.resource().dest);
+        let unproven = record.and_then(|record| record.unproven);
+        self.trial = unproven.map(|Unproven { content, proven }| Trial {
+            content,
+            since: Some(now),
+            proven,
+            is_created: proven.is_none(),
+            rounds: 0,
+            replaced: Vec::new(),
+            retry: Retry::No,
         });
     }
 
