@@ -29,6 +29,7 @@ const HAPROXY: &str = r#"defaults
   timeout connect 5s
   timeout client 5m
   timeout server 5m
+  default-server pool-purge-delay 200ms
 frontend in
   bind :80
   use_backend %[req.hdr(host)]
@@ -106,6 +107,11 @@ impl Pair {
     fn assert_served_and_drained(&self) {
         await_instances(&self.front, "shop.test", &["h1", "h2"]);
         await_instances(&self.front, "far.test", &["h2"]);
+        // One process answers for both of the worker's containers. Once stopped, it would keep idle connections open.
+        wait::until("the end of idle connections", wait::LONG, || {
+            let sockets = self.worker.run("ss -Htn state established sport = :8080");
+            sockets.is_empty().then_some(()).ok_or(sockets)
+        });
         let server = self.worker.processes(&["demo-web"])[0];
         self.worker.run(&format!("kill -STOP {server}"));
         let mut request = self
