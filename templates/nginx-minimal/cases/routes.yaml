@@ -1,4 +1,4 @@
-# A backup, a stripped prefix, a wildcard, a route without an instance that is up, and a password and an internal name, which close theirs.
+# A backup, a stripped prefix, a wildcard, a route without an instance that is up, an internal name, and a password, which closes its route.
 services:
   - {name: shop, instance: a, address: 10.0.0.1, port: 80, route: shop.test}
   - {name: shop, instance: b, address: "fd00::2", port: 80, route: shop.test, priority: 20}
