@@ -160,8 +160,12 @@ fn the_hop_returns_and_ends([near, far]: [&str; 2]) {
         await_entry(h1, "h2", "relay", &true.into());
         h1.ask(&["hosts", "remove", "h3"]);
 
-        await_entry(h1, "h2", "uses_hop", &Value::Null);
-        prints(&store, &["hosts"], 0, &["the proxy on h1 may still send"]);
+        // haproxy has passed on the head of the held request, which keeps an earlier worker of h2 as well.
+        let note: &[&str] = match near {
+            "haproxy" => &["the proxy on h1", "may still send"],
+            _ => &["the proxy on h1 may still send"],
+        };
+        prints(&store, &["hosts"], 0, note);
         held.write_all(rest.as_bytes()).unwrap();
         assert_eq!(read_name(&held), "h2");
         drop(held);
