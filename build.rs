@@ -22,6 +22,7 @@ const SOURCES: &[&str] = &[
     "acme",
     "lib",
     "registrator",
+    "relay",
     "src",
     "store",
     "templates",
