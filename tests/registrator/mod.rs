@@ -445,6 +445,39 @@ fn gliderlabs_command_line_writes_gliderlabs_keys() {
 }
 
 #[test]
+fn an_agent_without_an_engine_never_displaces_the_containers_of_its_node() {
+    on_both(|fixture| {
+        let start = |engine: &str| {
+            let mut command = std::process::Command::new(MUSTER);
+            command
+                .args([
+                    "registrator",
+                    "--internal",
+                    "--node",
+                    "here",
+                    "--ttl",
+                    "300",
+                ])
+                .args(["--endpoints", &fixture.store.endpoint()]);
+            Process::spawn("registrator", command.args(["--docker-host", engine]))
+        };
+        let mut early = start("none");
+        wait::until("the presence key", wait::LONG, || {
+            let found = fixture.store.client().value("/muster/agents/here")?;
+            found.ok_or_else(|| early.tail())
+        });
+        let mut of_host = start(&fixture.engine.address());
+        let container = fixture.web();
+        fixture.service.becomes(&[&container]);
+        early.kill();
+        of_host.kill();
+        let mut late = start("none");
+        late.wait_line("has no engine, its own --node-id", wait::LONG);
+        fixture.service.becomes(&[&container]);
+    });
+}
+
+#[test]
 fn a_second_agent_for_one_node_becomes_a_standby() {
     on_both(|fixture| {
         // A standby may adopt the lease with only a third of the TTL left. That third must outlast a stall.

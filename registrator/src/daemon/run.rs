@@ -325,7 +325,8 @@ pub(crate) fn backend(
         config::Registry::Etcd => {
             let lease = lease_id(&format!("registrator/{id}"), config.ttl_seconds);
             let connector = Connector::new(config.store.clone());
-            let presence = Presence::new(id, rand_seed(), config.takeover);
+            let lacks_engine = config.docker_host == crate::observe::docker::NO_ENGINE;
+            let presence = Presence::new(id, rand_seed(), config.takeover, lacks_engine);
             let etcd = Etcd::new(connector, (lease, config.ttl_seconds), presence, owners);
             let layouts = config.rules.layouts.iter();
             let etcd = etcd.with_permanent(layouts.filter_map(Layout::permanent_entry).collect());

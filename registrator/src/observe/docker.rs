@@ -99,7 +99,7 @@ struct StaticServices {
 }
 
 /// The `--docker-host` value for running with static services only.
-const NO_ENGINE: &str = "none";
+pub(crate) const NO_ENGINE: &str = "none";
 
 impl Engine {
     /// Creates a client for the first configured engine. Events and responses are sent to `inputs`.

@@ -32,6 +32,10 @@ pub(crate) enum RegistryError {
         host: String,
         retry_after: Duration,
     },
+    #[error(
+        "another agent is active for node {node} and registers its containers; give this agent, which has no engine, its own --node-id"
+    )]
+    NodeHasEngine { node: String, retry_after: Duration },
     #[error("another agent claimed this node at the same time")]
     ConcurrentClaim,
     #[error("another agent has taken over this node")]
@@ -47,14 +51,19 @@ impl RegistryError {
     pub(super) fn is_standby(&self) -> bool {
         matches!(
             self,
-            Self::NodeTaken { .. } | Self::ConcurrentClaim | Self::TakenOver
+            Self::NodeTaken { .. }
+                | Self::NodeHasEngine { .. }
+                | Self::ConcurrentClaim
+                | Self::TakenOver
         )
     }
 
     /// The minimum delay before the next session.
     pub(super) fn retry_after(&self) -> Duration {
         match self {
-            Self::NodeTaken { retry_after, .. } => *retry_after,
+            Self::NodeTaken { retry_after, .. } | Self::NodeHasEngine { retry_after, .. } => {
+                *retry_after
+            }
             _ => Duration::ZERO,
         }
     }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::layout::LayoutEntry;
+use catalog::record::Record;
 use etcd_client::{Client, Compare, CompareOp, PutOptions, Txn as StoreTxn, TxnOp, TxnOpResponse};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -110,6 +111,20 @@ impl Etcd {
         };
         // Take the lease first, because the presence key is attached to it. Renewals start only once that key is ours.
         let lease = spec.acquire(&client).await?.lease;
+        if self.presence.yields_to_containers() {
+            let (_, stored) = spec.read(&client, &self.presence).await?;
+            let stored = match stored {
+                Err(RegistryError::Denied(_)) => Vec::new(),
+                stored => stored?,
+            };
+            let mut records = stored
+                .iter()
+                .flat_map(|(_, key)| Record::from_json(&key.value));
+            if let Some(Record { node, .. }) = records.find(|one| one.container.is_some()) {
+                let retry_after = lease.ttl / 3;
+                return Err(RegistryError::NodeHasEngine { node, retry_after });
+            }
+        }
         let presence_revision = self.presence.claim(&client, &lease).await?;
         // Read again: during the wait, the lease may have expired or the other agent may have written.
         let (taken, stored) = spec.read(&client, &self.presence).await?;

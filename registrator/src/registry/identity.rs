@@ -25,6 +25,9 @@ pub(crate) struct Identity {
     ticks: u64,
     /// Tells two agents of one process apart.
     nonce: u64,
+    /// Whether it registers only the services of a file, as a sidecar does.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) lacks_engine: bool,
 }
 
 impl Identity {
@@ -40,6 +43,7 @@ impl Identity {
             namespace: namespace().to_owned(),
             ticks: started_at(pid).unwrap_or(0),
             nonce,
+            lacks_engine: false,
         }
     }
 

@@ -3,6 +3,8 @@
 //!
 //! Whether the other agent is alive is read from the process table if both share a machine and PID namespace, and
 //! otherwise from whether its lease is still renewed.
+//!
+//! An agent without an engine cannot stand in for one that has an engine, because it would delete the containers' records.
 
 use std::time::Duration;
 
@@ -33,11 +35,13 @@ pub(crate) struct Presence {
 impl Presence {
     /// The presence of this process for `node_id`.
     #[must_use]
-    pub(crate) fn new(node_id: &str, nonce: u64, takeover: bool) -> Self {
+    pub(crate) fn new(node_id: &str, nonce: u64, takeover: bool, lacks_engine: bool) -> Self {
+        let mut identity = Identity::current(nonce);
+        identity.lacks_engine = lacks_engine;
         Self {
             key: format!("{PREFIX}{node_id}"),
             status_key: agent::registrator_key(node_id),
-            identity: Identity::current(nonce),
+            identity,
             takeover,
         }
     }
@@ -49,6 +53,11 @@ impl Presence {
 
     pub(crate) fn status_key(&self) -> &str {
         &self.status_key
+    }
+
+    /// Whether this agent must stand by while the node's lease has records of containers.
+    pub(crate) fn yields_to_containers(&self) -> bool {
+        self.identity.lacks_engine && !self.takeover
     }
 
     /// Whether `key` is the presence key or the status key.
@@ -100,7 +109,8 @@ impl Presence {
         lease: LeaseId,
         ttl: Duration,
     ) -> Result<(), RegistryError> {
-        if std::mem::take(&mut self.takeover) {
+        if std::mem::take(&mut self.takeover) || (other.lacks_engine && !self.identity.lacks_engine)
+        {
             tracing::warn!("taking over from process {} on {}", other.pid, other.host);
             return Ok(());
         }
