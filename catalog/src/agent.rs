@@ -259,6 +259,10 @@ pub struct Proxy {
     /// For other hosts, the networks in which it leaves out their containers; see [`crate::reach`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unreachable: BTreeMap<String, BTreeSet<String>>,
+    /// The instances that it uses although `unreachable` covers them, as service and instance. Sidecars on several hosts may
+    /// have one node name.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub reached: BTreeSet<(String, String)>,
 }
 
 /// A proxy with the state of its configuration.

@@ -111,4 +111,21 @@ fn a_sidecar_s_addresses_are_used_only_on_its_host() {
     for host in &hosts {
         await_status(host, "plain.test", 503);
     }
+
+    // That record has the sidecar's node and network.
+    let explain = |name: &str| {
+        let printed = hosts[0].try_run(&format!("muster explain {name}"));
+        printed.unwrap_or_else(|text| text)
+    };
+    wait::until("the status of h1", wait::LONG, || {
+        let text = explain("plain.test");
+        text.contains("h1/proxy leaves out")
+            .then_some(())
+            .ok_or(text)
+    });
+    let text = explain("side.test");
+    assert!(
+        text.contains("200 OK") && !text.contains("h1/proxy leaves out"),
+        "{text}"
+    );
 }

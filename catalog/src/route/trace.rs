@@ -449,6 +449,8 @@ impl Trace {
                 network.is_ok_and(|network| network.contains(&one.address.to_canonical()))
             };
             let networks = front_end.proxy.unreachable.get(&one.node)?;
+            let name = (one.name.clone(), one.instance.clone());
+            (!front_end.proxy.reached.contains(&name)).then_some(())?;
             Some(format!(
                 "{} leaves out {} on {}: {} is a local network, whose addresses mean other containers on other hosts",
                 front_end.name,

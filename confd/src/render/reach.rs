@@ -28,6 +28,8 @@ pub(crate) struct Reach {
     networks: OnceLock<Vec<Network>>,
     /// The networks, by the node of the records.
     pub(crate) unreachable: BTreeMap<String, BTreeSet<String>>,
+    /// See [`catalog::agent::Proxy::reached`].
+    pub(crate) reached: BTreeSet<(String, String)>,
     /// The last marking's instances that are draining or in maintenance, each with whether this host connects to its
     /// address. A drain waits until each front end confirms it.
     drained: BTreeMap<SocketAddr, bool>,
@@ -103,6 +105,16 @@ impl Reach {
                 }
             }
             found.extend((!is_hidden).then_some(one));
+        }
+        for Registration { record, .. } in found.iter() {
+            let networks = self.unreachable.get(&record.node).into_iter().flatten();
+            let mut networks = networks.flat_map(|text| text.parse::<ipnet::IpNet>());
+            if record.state != State::Down
+                && networks.any(|one| one.contains(&record.address.to_canonical()))
+            {
+                self.reached
+                    .insert((record.name.clone(), record.instance.clone()));
+            }
         }
         notes.extend(closed.into_iter().map(|(node, hint)| {
             format!("instances on {node:?} are left out: this host reaches only the ports that are published there{hint}")

@@ -59,6 +59,8 @@ pub struct RoutesRead {
     pub drained_elsewhere: BTreeSet<SocketAddr>,
     /// See [`catalog::agent::Proxy::unreachable`].
     pub unreachable: BTreeMap<String, BTreeSet<String>>,
+    /// See [`catalog::agent::Proxy::reached`].
+    pub reached: BTreeSet<(String, String)>,
     /// See [`catalog::agent::Proxy::private_networks`].
     pub private_networks: Vec<String>,
     /// See [`catalog::fleet::hop::has_earlier`].

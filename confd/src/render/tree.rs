@@ -330,6 +330,7 @@ impl Reader {
         routes.registry = format!("{}{}/", self.scope.prefix, clean(root));
         (routes.drained, routes.drained_elsewhere) = self.reach.drained();
         routes.unreachable.clone_from(&self.reach.unreachable);
+        routes.reached.clone_from(&self.reach.reached);
         let hosts = self.reach.fleet.iter().flat_map(|fleet| fleet.hosts());
         routes.has_earlier_host = catalog::fleet::hop::has_earlier(hosts);
     }

@@ -66,6 +66,7 @@ impl Proxies {
                 });
             proxy.registry.clone_from(&routing.read.registry);
             proxy.unreachable.clone_from(&routing.read.unreachable);
+            proxy.reached.clone_from(&routing.read.reached);
             proxy
                 .private_networks
                 .clone_from(&routing.read.private_networks);
