@@ -203,6 +203,14 @@ impl Record {
         self.origin.as_ref().is_some_and(|one| one.unpublished)
     }
 
+    /// The same for any value in the store. The search spares nearly all values the parser.
+    #[must_use]
+    pub fn is_unpublished_value(value: &[u8]) -> bool {
+        value.starts_with(b"{")
+            && str::from_utf8(value).is_ok_and(|text| text.contains("\"unpublished\""))
+            && Self::from_json(value).is_ok_and(|record| record.is_unpublished())
+    }
+
     /// The canonical JSON form.
     #[must_use]
     pub fn to_json(&self) -> String {

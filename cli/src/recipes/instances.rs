@@ -40,7 +40,7 @@ impl Registry {
         }
     }
 
-    /// Parses a key and value. Returns `None` if they are not a native record.
+    /// Parses a key and value. Returns `None` if they are not a native record, or if only the relay reaches its port.
     pub(crate) fn record(&self, key: &[u8], value: &[u8]) -> Option<Record> {
         let key = std::str::from_utf8(key).ok()?;
         self.layout
@@ -48,6 +48,7 @@ impl Registry {
             .ok()?
             .record
             .map(|record| *record)
+            .filter(|record| !record.is_unpublished())
     }
 
     /// Reads the instances of one service, or of all services, in key order.

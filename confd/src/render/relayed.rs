@@ -111,7 +111,10 @@ impl Relayed {
             (Way::Sockets(folder), _) => check_folder(&folder.to_string_lossy())?,
             (Way::Loopback, _) => {
                 let problem = match (own, host.relay_problem()) {
-                    _ if fleet.is_none() => Some("this host is in no fleet".to_owned()),
+                    _ if fleet.is_none() => Some(
+                        "this host is in no fleet, or --data-dir is not that of muster up"
+                            .to_owned(),
+                    ),
                     (Some(own), _) if own.role == Role::Worker => {
                         Some("this host is a worker".to_owned())
                     }

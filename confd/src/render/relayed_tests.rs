@@ -233,6 +233,11 @@ fn without_the_key_unpublished_ports_do_not_exist_and_a_note_names_the_key() {
     assert_eq!(without.text(), Ok(":"));
     assert_eq!(without.notes.len(), 1);
     assert!(without.notes[0].contains("add `reach: fleet`"));
+    let plain = "{{ ls(path='/services') | length }}{{ gets(pattern='/services/*/*') | length }}{{ exists(key='/services/db/b') }}";
+    assert_eq!(
+        machine.render(&Way::Direct, plain, &records).text(),
+        Ok("00false")
+    );
     let at = machine.loopback(&records[1]);
     let with = machine.render(&Way::Loopback, &source, &records);
     assert_eq!(

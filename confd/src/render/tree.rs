@@ -418,7 +418,9 @@ impl Reader {
         let found = self.snapshot.prefix(from.as_bytes());
         Ok(found
             .filter_map(|(key, entry)| Some((self.scope.path(key)?, entry)))
-            .filter(|(path, entry)| !is_directory_marker(path, entry) && glob.matches(path))
+            .filter(|(path, entry)| {
+                !is_directory_marker(path, entry) && glob.matches(path) && is_shown(entry)
+            })
             .map(|(path, entry)| pair(path, entry))
             .collect())
     }
@@ -461,14 +463,7 @@ impl Reader {
     pub fn lsdir(&mut self, path: &str) -> Vec<String> {
         let directory = clean(path);
         self.reads.record_names(&directory);
-        let names: BTreeSet<String> = self
-            .below(&directory)
-            .filter_map(|(rest, _)| {
-                let (name, descendants) = split_first(rest);
-                (!descendants.is_empty()).then(|| name.to_owned())
-            })
-            .collect();
-        names.into_iter().collect()
+        directories(self.below(&directory))
     }
 
     /// Reads everything below a path as a nested map. Fails if a value is not UTF-8.
@@ -512,7 +507,7 @@ impl Reader {
                 "no services: the resource's keys do not include {directory}"
             ));
         }
-        let pairs = self.below(&directory);
+        let pairs = self.stored_below(&directory);
         for (rest, entry) in pairs.filter(|(rest, entry)| !is_directory_marker(rest, entry)) {
             let key = format!("{directory}{rest}");
             match Record::from_json(&entry.value) {
@@ -537,22 +532,25 @@ impl Reader {
         found
     }
 
-    /// The names of the services below `root`.
-    pub fn service_names(&mut self, root: &str) -> Vec<String> {
-        self.reads.registries.insert(clean(root));
-        let mut names = self.lsdir(root);
-        names.retain(|name| self.shows_service(&format!("{}/{name}", clean(root))));
-        names
-    }
-
     fn entry(&self, path: &str) -> Option<&KeyState> {
         let key = format!("{}{path}", self.scope.prefix);
         self.scope.path(key.as_bytes())?;
-        self.snapshot.get(key.as_bytes())
+        self.snapshot
+            .get(key.as_bytes())
+            .filter(|entry| is_shown(entry))
     }
 
     /// Entries below a clean directory with their path relative to it, like `/a/b`, in key order.
     fn below<'a>(
+        &'a self,
+        directory: &str,
+    ) -> impl Iterator<Item = (&'a str, &'a KeyState)> + use<'a> {
+        self.stored_below(directory)
+            .filter(|(_, entry)| is_shown(entry))
+    }
+
+    /// The same with the records that are only for the relay.
+    fn stored_below<'a>(
         &'a self,
         directory: &str,
     ) -> impl Iterator<Item = (&'a str, &'a KeyState)> + use<'a> {
@@ -567,6 +565,18 @@ impl Reader {
             // `/a/` itself has no name below `/a`.
             .filter(|(rest, _)| rest.len() > 1)
     }
+}
+
+/// A template that reads records as plain keys does not expect those of unpublished ports, whose addresses only the relay reaches.
+pub(crate) fn is_shown(entry: &KeyState) -> bool {
+    !Record::is_unpublished_value(&entry.value)
+}
+
+/// The distinct first names of the entries that lie deeper.
+fn directories<'a>(entries: impl Iterator<Item = (&'a str, &'a KeyState)>) -> Vec<String> {
+    let paths = entries.map(|(rest, _)| split_first(rest));
+    let names = paths.filter_map(|(name, below)| (!below.is_empty()).then_some(name));
+    Vec::from_iter(BTreeSet::from_iter(names).into_iter().map(str::to_owned))
 }
 
 /// Whether this is a directory marker of the etcd v2 keys API: a key with a trailing slash and an empty value.

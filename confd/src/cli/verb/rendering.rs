@@ -15,6 +15,7 @@ use crate::deliver::drivers;
 use crate::render::calls::{Call, calls};
 use crate::render::engine::EngineName;
 use crate::render::explain;
+use crate::render::relayed::Way;
 use crate::settings::confdir::{CompiledResource, CompiledResources};
 use crate::settings::config::Config;
 
@@ -49,6 +50,11 @@ pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
                 "{text}{}\n",
                 agent_status(sets.get(name).unwrap_or(name), &status)
             ));
+        } else if compiled.resource.reach != Way::Direct {
+            // Without the data folder of `muster up`, the output differs from the agent's.
+            for note in &output.notes {
+                eprintln!("warning: {name}: {note}");
+            }
         }
         match &output.result {
             // Redact only with `--explain`: plain output may be redirected into a real file.

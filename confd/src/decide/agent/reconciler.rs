@@ -40,7 +40,7 @@ use crate::decide::plan::{Failures, Manifest, Plan};
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
 use crate::render::reads::ReadSet;
-use crate::render::tree::optional_path;
+use crate::render::tree::{is_shown, optional_path};
 
 /// Most changes buffered during a render. Beyond that, the resource is rendered again unconditionally.
 const BUFFERED_CHANGES_MAX: usize = 1024;
@@ -183,7 +183,12 @@ impl Reconciler {
     pub(super) fn on_key_changed(&mut self, now: Duration, changes: &[Change]) {
         let Some(reads) = &self.reads else { return };
         for change in changes {
-            let kind = change.kind();
+            let kind = match (&change.before, &change.after) {
+                (Some(before), Some(after)) if is_shown(before) != is_shown(after) => {
+                    ChangeKind::Created
+                }
+                _ => change.kind(),
+            };
             let path = self.versions.scope.path(&change.key);
             let Some(path) = path.or_else(|| optional_path(&change.key)) else {
                 continue;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use catalog::certificate::SERVED_PREFIX;
 use catalog::fleet::HOSTS_PREFIX;
-use catalog::record::Record;
 use catalog::route::{Route, lock};
 use store_client::mirror::KeyRange;
 
@@ -33,21 +32,20 @@ impl Reader {
         self.reach.fleet.clone()
     }
 
-    /// False if all records below `directory` are for the relay alone, and the resource does not use it.
-    pub(super) fn shows_service(&mut self, directory: &str) -> bool {
-        // The search spares nearly all records the parser.
-        let is_hidden = |value: &[u8]| {
-            str::from_utf8(value).is_ok_and(|text| text.contains("\"unpublished\""))
-                && Record::from_json(value).is_ok_and(|record| record.is_unpublished())
-        };
-        if !self
-            .below(directory)
-            .all(|(_, entry)| is_hidden(&entry.value))
-        {
-            return true;
+    /// The names of the services below `root`. One whose records are all for the relay counts only if the resource uses that.
+    pub fn service_names(&mut self, root: &str) -> Vec<String> {
+        let root = super::clean(root);
+        self.reads.registries.insert(root.clone());
+        let shown = self.lsdir(&root);
+        let all = super::directories(self.stored_below(&root));
+        if all.len() > shown.len() {
+            self.fleet();
         }
-        self.fleet();
-        self.reach.relayed.is_some()
+        if self.reach.relayed.is_some() {
+            all
+        } else {
+            shown
+        }
     }
 
     /// Records for drains that the instances below `directory` are read. Returns whether the view may have any.
