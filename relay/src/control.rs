@@ -5,6 +5,7 @@
 //! | [`SYNC`] | reads its table, and answers with its [`State`] |
 //! | [`CALLER`] | serves the attached connection to the fleet's port |
 //! | [`TAKE_OVER`] | sends each listener with its socket, then the control socket; retires after one more byte |
+//! | [`COPY`] | sends each TCP listener with its socket, and goes on |
 //! | [`STOP`] | closes its listeners, and gives its connections a limited time |
 //! | [`WAIT`] | keeps the connection open as long as it runs |
 //!
@@ -27,11 +28,15 @@ use crate::table::Folder;
 
 pub(crate) const CALLER: u8 = b'c';
 pub(crate) const TAKE_OVER: u8 = b't';
+pub(crate) const COPY: u8 = b'k';
 pub(crate) const STOP: u8 = b'q';
 pub(crate) const WAIT: u8 = b'w';
 
 /// For each step of a handover, during which both processes do nothing else.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Listeners with their sockets.
+pub(crate) type Sockets = Vec<(Listener, OwnedFd)>;
 
 /// Sends a command to the current relay.
 pub(crate) async fn call(
@@ -64,28 +69,51 @@ pub(crate) fn hand_over<'a>(
     listeners: impl Iterator<Item = (&'a Listener, BorrowedFd<'a>)>,
     control: BorrowedFd<'_>,
 ) -> io::Result<()> {
-    let mut stream = blocking(stream.into_std()?)?;
+    send_listeners(stream.into_std()?, listeners, Some(control))?.read_exact(&mut [0])
+}
+
+/// The new relay's side of [`TAKE_OVER`]. Returns the listeners and the control socket.
+pub(crate) fn take_over(folder: &Folder) -> io::Result<(Sockets, OwnedFd)> {
+    let mut stream = UnixStream::connect(folder.control_socket())?;
+    stream.write_all(&[TAKE_OVER])?;
+    let (listeners, control) = receive_listeners(stream.try_clone()?)?;
+    let control = control.ok_or(io::ErrorKind::InvalidData)?;
+    stream.write_all(&[0])?;
+    Ok((listeners, control))
+}
+
+/// The caller's side of [`COPY`].
+pub(crate) async fn copy(folder: &Folder) -> io::Result<Sockets> {
+    let stream = call(folder, COPY, None).await?.into_std()?;
+    Ok(tokio::task::spawn_blocking(|| receive_listeners(stream))
+        .await??
+        .0)
+}
+
+pub(crate) fn send_listeners<'a>(
+    stream: UnixStream,
+    listeners: impl Iterator<Item = (&'a Listener, BorrowedFd<'a>)>,
+    control: Option<BorrowedFd<'_>>,
+) -> io::Result<UnixStream> {
+    let mut stream = blocking(stream)?;
     for (listener, socket) in listeners {
         let json = serde_json::to_vec(listener)?;
         send(&stream, b"l", Some(socket))?;
         stream.write_all(&[&(json.len() as u64).to_be_bytes()[..], &json].concat())?;
     }
-    send(&stream, b"c", Some(control))?;
-    stream.read_exact(&mut [0])
+    send(&stream, b"c", control)?;
+    Ok(stream)
 }
 
-/// The new relay's side of [`TAKE_OVER`]. Returns the listeners and the control socket.
-pub(crate) fn take_over(folder: &Folder) -> io::Result<(Vec<(Listener, OwnedFd)>, OwnedFd)> {
-    let mut stream = blocking(UnixStream::connect(folder.control_socket())?)?;
-    stream.write_all(&[TAKE_OVER])?;
-    let mut listeners = Vec::new();
+/// Also returns the control socket, if one was sent.
+pub(crate) fn receive_listeners(stream: UnixStream) -> io::Result<(Sockets, Option<OwnedFd>)> {
+    let (mut stream, mut listeners) = (blocking(stream)?, Vec::new());
     loop {
         let (kind, socket) = receive(&stream)?;
-        let socket = socket.ok_or(io::ErrorKind::InvalidData)?;
         if kind != b'l' {
-            stream.write_all(&[0])?;
             return Ok((listeners, socket));
         }
+        let socket = socket.ok_or(io::ErrorKind::InvalidData)?;
         let mut length = [0; 8];
         stream.read_exact(&mut length)?;
         let mut json = Vec::new();

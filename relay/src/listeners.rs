@@ -152,6 +152,17 @@ impl Listeners {
         })
     }
 
+    /// See [`catalog::relay::State::sockets`]. Each socket has an inode of its own.
+    pub(crate) fn tcp_stamp(&self) -> u64 {
+        let open = self
+            .all
+            .values()
+            .filter_map(|one| one.port.socket.borrow().clone());
+        let tcp = open.filter(|socket| matches!(socket.kind, Kind::Tcp(_)));
+        tcp.flat_map(rustix::fs::fstat)
+            .fold(0, |sum, file| sum.wrapping_add(file.st_ino))
+    }
+
     /// Stops accepting, and leaves the addresses to a successor.
     pub(crate) fn abandon(&mut self) {
         for entry in std::mem::take(&mut self.all).into_values() {

@@ -10,7 +10,7 @@ use std::{fs, io};
 
 use agent::Failure;
 use catalog::fleet::{CERTIFICATE_FILE, KEY_FILE};
-use catalog::relay::{Hosts, SYNC, State};
+use catalog::relay::{Address, Hosts, SYNC, State};
 use certs::identity::Identity;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -21,7 +21,7 @@ use tokio::task::{JoinSet, LocalSet, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use crate::budget::Budget;
-use crate::control::{self, CALLER, STOP, TAKE_OVER, WAIT};
+use crate::control::{self, CALLER, COPY, STOP, TAKE_OVER, WAIT};
 use crate::instances::Instances;
 use crate::limits::{DIAL_TIMEOUT, OFFER_TIMEOUT, ORPHAN_TIMEOUT, STOP_TIMEOUT};
 use crate::listeners::Listeners;
@@ -168,6 +168,8 @@ impl Relay {
                 Err(error) => tracing::warn!(%error, "the running relay did not hand over"),
             }
         }
+        // Without them, the table's addresses are opened again.
+        let _ = self.adopt_held(inherited.is_none());
         let control = inherited.map(Ok).unwrap_or_else(|| {
             // Left by a killed relay, if it exists. Any other failure recurs in the next step.
             let _ = fs::remove_file(&path);
@@ -176,6 +178,18 @@ impl Relay {
         self.control = Some((control?, fs::metadata(&path)?.ino()));
         self.read_table()?;
         self.listeners.set(self.table.listeners.values());
+        Ok(())
+    }
+
+    /// Takes the listeners of a killed relay, which the supervisor has kept open and sends to the standard input. They
+    /// are read even if they are not needed, or they would stay open.
+    fn adopt_held(&mut self, is_needed: bool) -> io::Result<()> {
+        let input = io::stdin().as_fd().try_clone_to_owned()?;
+        for (listener, socket) in control::receive_listeners(input.into())?.0 {
+            if is_needed && rustix::net::sockopt::socket_acceptconn(&socket)? {
+                self.listeners.add(listener, Some(socket));
+            }
+        }
         Ok(())
     }
 
@@ -214,6 +228,17 @@ impl Relay {
                 }
             }
             (TAKE_OVER, _) => self.hand_over(stream),
+            (COPY, _) => {
+                let open = Vec::from_iter(self.listeners.open());
+                let tcp = open
+                    .iter()
+                    .filter(|(one, _)| matches!(one.address, Address::Tcp(_)));
+                let tcp = tcp.map(|(one, socket)| (one, socket.as_fd()));
+                // The supervisor asks again.
+                let _ = stream
+                    .into_std()
+                    .and_then(|stream| control::send_listeners(stream, tcp, None));
+            }
             (STOP, _) => self.stop(),
             (WAIT, _) => drop(spawn_local(async move { stream.read_u8().await })),
             _ => {}
@@ -226,6 +251,7 @@ impl Relay {
         State {
             pid: std::process::id().cast_signed(),
             build: self.build.clone(),
+            sockets: self.listeners.tcp_stamp(),
             unbound: self.listeners.unbound(),
             unreached: wanted
                 .filter_map(|(name, peer)| Some((name, peer.problem()?)))

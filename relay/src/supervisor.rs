@@ -1,7 +1,11 @@
 //! The relay as `muster up` sees it: adopts or starts it, replaces one of another build, starts it again when it dies, and
 //! gives it its table and its callers.
+//!
+//! It holds a copy of each TCP listener. New connections then wait for the successor of a killed relay, because nginx avoids
+//! an address for 10 s once it has refused a connection.
 
-use std::os::fd::AsFd as _;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -15,7 +19,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::control::{self, CALLER, STOP, WAIT};
+use crate::control::{self, CALLER, STOP, Sockets, WAIT};
 use crate::limits::DIAL_TIMEOUT;
 use crate::table::Folder;
 
@@ -96,11 +100,11 @@ impl Supervisor {
 
     /// Keeps a relay of this build running. Cancelling it leaves the relay as it is.
     pub async fn run(&self) {
-        let mut delay = Duration::ZERO;
+        let (mut delay, mut held) = (Duration::ZERO, Sockets::new());
         loop {
             let since = Instant::now();
-            let problem = match self.adopt_or_start().await {
-                Ok(pid) => self.watch(pid).await.to_owned(),
+            let problem = match self.adopt_or_start(std::mem::take(&mut held)).await {
+                Ok(pid) => self.watch(pid, &mut held).await.to_owned(),
                 Err(error) => format!("it could not be started: {error}"),
             };
             let before = self.state.send_replace(Some(Err(problem.clone())));
@@ -122,13 +126,21 @@ impl Supervisor {
         Some(state.pid)
     }
 
-    async fn adopt_or_start(&self) -> io::Result<i32> {
+    async fn adopt_or_start(&self, held: Sockets) -> io::Result<i32> {
         if let Some(pid) = self.current().await {
             return Ok(pid);
         }
         let mut command = (self.command)()?;
         command.process_group(0);
         command.stdin(Stdio::null()).stdout(Stdio::null());
+        if !held.is_empty() {
+            let (own, input) = UnixStream::pair()?;
+            command.stdin(OwnedFd::from(input));
+            tokio::task::spawn_blocking(move || {
+                let listeners = held.iter().map(|(one, socket)| (one, socket.as_fd()));
+                control::send_listeners(own, listeners, None).map(drop)
+            });
+        }
         let mut child = tokio::process::Command::from(command).spawn()?;
         let answer = async {
             loop {
@@ -151,15 +163,21 @@ impl Supervisor {
     }
 
     /// Publishes the relay's state. Returns why it is no longer there.
-    async fn watch(&self, pid: i32) -> &'static str {
+    async fn watch(&self, pid: i32, held: &mut Sockets) -> &'static str {
         let run = run_name(pid);
         let Ok(life) = control::call(&self.folder, WAIT, None).await else {
             return "it has ended";
         };
         let ask = async {
+            let mut copied = 0;
             loop {
                 match timeout(ANSWER_TIMEOUT, control::sync(&self.folder)).await {
                     Ok(Ok(state)) if state.pid == pid => {
+                        if state.sockets != copied
+                            && let Ok(sockets) = control::copy(&self.folder).await
+                        {
+                            (*held, copied) = (sockets, state.sockets);
+                        }
                         let state = Some(Ok(state));
                         self.state
                             .send_if_modified(|last| std::mem::replace(last, state) != *last);

@@ -1,5 +1,6 @@
 //! The relay's process: connections outlive muster, and a new relay takes the place of a killed or an earlier one.
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -88,6 +89,38 @@ fn a_killed_relay_is_back_within_a_second_and_its_connections_are_reset() {
         Session::await_open(address).close();
         let took = killed.elapsed();
         assert!(took < Duration::from_secs(1), "{took:?}");
+    }
+}
+
+/// The sockets that a process has open.
+fn sockets(pid: i32) -> BTreeSet<String> {
+    let files = std::fs::read_dir(format!("/proc/{pid}/fd"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let names = files.flat_map(|file| file.path().read_link());
+    let names = names.map(|name| name.display().to_string());
+    names.filter(|name| name.starts_with("socket:")).collect()
+}
+
+#[test]
+fn the_addresses_of_a_killed_relay_refuse_no_connection() {
+    let hosts = pair();
+    let address = echo_through(&hosts[0], "h2", b'a');
+    let _quiet = end_to_end::processor::quiet();
+    for _ in 0..3 {
+        let (mut session, pid) = (Session::await_open(address), state(&hosts[0]).pid);
+        let up = agent::process::Stat::of(pid).expect("it runs").parent;
+        wait::until("up to hold the listener", wait::LONG, || {
+            (!sockets(up).is_disjoint(&sockets(pid)))
+                .then_some(())
+                .ok_or_else(String::new)
+        });
+        kill_by_pid(pid.cast_unsigned());
+        assert_eq!(session.end(), Err(ErrorKind::ConnectionReset));
+        Session::open(address)
+            .expect("the successor carries it")
+            .close();
     }
 }
 
