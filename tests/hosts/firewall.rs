@@ -93,4 +93,14 @@ fn a_port_that_is_blocked_in_one_direction_is_named_with_both_hosts() {
     wait::until("the way to open", wait::LONG, || {
         first.try_run("muster explain shop.test")
     });
+
+    // To the leader alone, the host looks dead.
+    first.run(&format!(
+        "iptables --wait -A OUTPUT -d {to} -p tcp --dport 4380 -j DROP"
+    ));
+    wait::until("the leader's doctor", wait::LONG, || {
+        let printed = first.try_run("muster doctor").err().unwrap_or_default();
+        let is_named = printed.contains("port 4380 from h1 to h3");
+        is_named.then_some(()).ok_or(printed)
+    });
 }

@@ -12,6 +12,9 @@ use super::members::release;
 use crate::overview::hosts::{Fleet, Row};
 use crate::overview::table::{age, format_seconds};
 
+/// The election after a leader's death renews all leases, also its own.
+const ELECTION_SECONDS: i64 = 5;
+
 /// One finding for each host with a problem, or one for all.
 pub(crate) fn host_findings(fleet: &Fleet, now: i64) -> Vec<Finding> {
     let rows = fleet.rows.iter();
@@ -46,7 +49,18 @@ fn host(fleet: &Fleet, row: &Row, now: i64) -> Option<Finding> {
         return Some(Finding::warning("host", detail, advice));
     }
     let mut detail = format!("{subject} is silent");
-    if let Some(seconds) = row.silent_since().and_then(|since| age(since, now)) {
+    let silence = row.silent_since().and_then(|since| age(since, now));
+    if silence
+        .zip(row.lease_seconds)
+        .is_some_and(|(silent, ttl)| silent > ttl + ELECTION_SECONDS)
+    {
+        let leader = names(fleet, |row| row.vote() == Vote::Leader);
+        let detail =
+            format!("{subject} still renews its lease, but does not answer the leader {leader}");
+        let advice = format!("open TCP port {port} from {leader} to {name}");
+        return Some(Finding::error("host", detail, advice));
+    }
+    if let Some(seconds) = silence {
         detail = format!("{detail} for {}", format_seconds(seconds));
     }
     detail.extend(

@@ -17,8 +17,9 @@ use store_ctl::flags::Globals;
 use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::cluster_client::ClusterClient;
 use store_proto::etcdserverpb::kv_client::KvClient;
+use store_proto::etcdserverpb::lease_client::LeaseClient;
 use store_proto::etcdserverpb::{
-    MemberListRequest, MemberListResponse, RangeRequest, RangeResponse,
+    LeaseTimeToLiveRequest, MemberListRequest, MemberListResponse, RangeRequest, RangeResponse,
 };
 
 use super::hosts::{self, Fleet, Row, rows};
@@ -90,8 +91,26 @@ pub(crate) async fn read(connection: &Connection, globals: &Globals) -> Result<F
     let drained = drained(connection, globals).await;
     for row in &mut fleet.rows {
         row.drained = drained.get(&row.host.name).copied();
+        if fleet.is_current && row.silent_since().is_some() {
+            row.lease_seconds = lease_seconds(&row.host.name, connection, globals).await;
+        }
     }
     Ok(fleet)
+}
+
+/// See [`Row::lease_seconds`].
+async fn lease_seconds(host: &str, connection: &Connection, globals: &Globals) -> Option<i64> {
+    let key = catalog::agent::registrator_key(host);
+    let found = range(&key, true, connection, globals).await.ok()?;
+    let id = found
+        .kvs
+        .iter()
+        .find(|one| one.key == key.as_bytes())?
+        .lease;
+    let mut client = LeaseClient::new(connection.clone());
+    let asked = client.lease_time_to_live(LeaseTimeToLiveRequest { id, keys: false });
+    let lease = with_timeout(globals, asked).await.ok()?;
+    (lease.ttl > 0).then_some(lease.granted_ttl)
 }
 
 /// The nodes that an override takes out of traffic; none without the permission to read overrides.

@@ -35,6 +35,8 @@ pub(crate) struct Row {
     pub(crate) ports: Vec<(u16, Port)>,
     /// The state that an override gives all its containers.
     pub(crate) drained: Option<State>,
+    /// For a silent host: the TTL of its registrator's lease, if that has not ended.
+    pub(crate) lease_seconds: Option<i64>,
 }
 
 /// The nodes that an override takes out of traffic, with their state. Other keys are left out.
@@ -82,6 +84,7 @@ pub(crate) fn rows<'a>(pairs: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) ->
         }),
         ports: Vec::new(),
         drained: None,
+        lease_seconds: None,
     };
     hosts.into_iter().map(row).collect()
 }
