@@ -194,3 +194,18 @@ proptest! {
         let _ = eq_ignoring_time(&json, b"x");
     }
 }
+
+#[test]
+fn a_route_with_a_prefix_is_closed_for_a_reader_that_does_not_know_prefixes() {
+    let mut record = example();
+    record.routes = ["a.test/v", "a.test"]
+        .map(|text| Route::parse(text).unwrap())
+        .into();
+    record.routes[0].options.prefix = "/public".to_owned();
+    let json = record.to_json();
+    assert_eq!(Record::from_json(json.as_bytes()).unwrap(), record);
+    let earlier = json.replace("prefixed_routes", "unknown");
+    let routes = Record::from_json(earlier.as_bytes()).unwrap().routes;
+    assert!(routes[0].options.is_closed());
+    assert_eq!(routes[1], record.routes[1]);
+}

@@ -147,6 +147,19 @@ impl Route {
         self
     }
 
+    /// The route for a reader that would not add its prefix.
+    #[must_use]
+    pub fn closed_without_prefix(&self) -> Self {
+        let mut route = self.clone();
+        if !std::mem::take(&mut route.options.prefix).is_empty() {
+            route.options.auth = Some(Auth::closed(
+                "adding a path prefix needs a later muster on the members and front ends",
+            ));
+            route.options.redirect = None;
+        }
+        route
+    }
+
     /// Checks that a route from the registry is valid and canonical. Any client with write access may have written it.
     pub fn check(&self) -> Result<(), RouteError> {
         let canonical = Self::new(&self.host, &self.path)?;

@@ -86,7 +86,9 @@ impl ForwardAuth {
             let served = table.routes.iter().find(|served| {
                 served.route.host == self.host && served.route.matches(&self.host, path)
             });
-            let served = served.filter(|served| is_default_port && !served.route.strip)?;
+            let served = served.filter(|served| {
+                is_default_port && !served.route.strip && served.route.options.prefix.is_empty()
+            })?;
             return Some(LoginInstances {
                 records: served.instances.clone(),
                 https: served.route.options.https,

@@ -89,6 +89,10 @@ pub struct Options {
     /// Whether the instances speak HTTP/2, as gRPC servers do.
     #[serde(skip_serializing_if = "is_default")]
     pub http2: bool,
+    /// A path that the proxy puts before the request's, after any stripping. It has no slash at its end. Clients reach
+    /// nothing of the service outside it, so a reader that cannot add it must close the route.
+    #[serde(skip_serializing_if = "is_default")]
+    pub prefix: String,
     #[serde(skip_serializing_if = "is_default")]
     pub request_headers: Headers,
     #[serde(skip_serializing_if = "is_default")]
@@ -183,6 +187,7 @@ impl Options {
                 "login service",
                 self.forward_auth.as_ref().map(ForwardAuth::check),
             ),
+            ("prefix", Some(check_prefix(&self.prefix))),
             ("redirect", self.redirect.as_ref().map(Redirect::check)),
             ("rate limit", self.rate_limit.map(RateLimit::check)),
             ("sticky cookie", self.sticky.as_ref().map(Sticky::check)),
@@ -234,6 +239,12 @@ pub fn parse_size(text: &str) -> Option<u64> {
         .ok()
         .filter(|count| *count < 1 << 33)?;
     Some(count << shift)
+}
+
+fn check_prefix(prefix: &str) -> Result<(), &'static str> {
+    (prefix.is_empty() || (super::check_path(prefix).is_ok() && !prefix.ends_with('/')))
+        .then_some(())
+        .ok_or("it must be a path like /v2, of letters, digits and /-._~@+=:")
 }
 
 fn check_networks(networks: &[String]) -> Result<(), &'static str> {

@@ -12,6 +12,10 @@ pub(super) fn options(route: &Route) -> Vec<(&'static str, String)> {
         (_, true) => format!("{} and below; removed before forwarding", route.path),
         _ => format!("begins with {}", route.path),
     };
+    let path = match options.prefix.as_str() {
+        "" => path,
+        prefix => format!("{path}; the service gets it below {prefix}"),
+    };
     let tls = match options.tls {
         Tls::Auto => "redirected to HTTPS if the host has a certificate, except from the local CA",
         Tls::Optional => "served",

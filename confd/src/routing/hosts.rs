@@ -106,11 +106,14 @@ pub(super) fn add_path_rules(all: &mut [Route]) {
                 || (route.tls == Tls::Required && has_plain(&route.host)),
         }));
     }
-    let divided = hosts
-        .into_values()
-        .filter(|(_, places)| places.iter().any(Place::is_partial));
+    // `/../` would lead out of a prefix.
+    let prefixed = all.iter().filter(|route| !route.prefix.is_empty());
+    let prefixed = BTreeSet::from_iter(prefixed.map(|route| route.host.as_str()));
+    let divided = hosts.into_iter().filter(|(host, (_, places))| {
+        prefixed.contains(host) || places.iter().any(Place::is_partial)
+    });
     let rules: Vec<_> = divided
-        .map(|(first, places)| (first, lookalikes(&places)))
+        .map(|(_, (first, places))| (first, lookalikes(&places)))
         .collect();
     for (first, lookalikes) in rules {
         all[first].by_path = true;

@@ -9,6 +9,7 @@ use super::{Output, Route, SideFileKind, Tuning, folder_name};
 
 const ALLOW: &str = "allow";
 const FORWARD_AUTH: &str = "forward-auth";
+const ADD_PREFIX: &str = "add-prefix";
 /// For a proxy that takes no address lists, but limits internal names to the networks that are always private.
 const INTERNAL: &str = "internal";
 
@@ -48,22 +49,27 @@ impl AuthSupport {
         Ok(Self {
             kinds: words(kinds, "hash kind", &HASH_KINDS)?,
             folder: folder.map(folder_name).transpose()?.map(str::to_owned),
-            enforces: words(enforces, "protection", &[ALLOW, FORWARD_AUTH, INTERNAL])?,
+            enforces: words(
+                enforces,
+                "protection",
+                &[ALLOW, FORWARD_AUTH, INTERNAL, ADD_PREFIX],
+            )?,
         })
     }
 
     /// Sets `protected` and `auth`, and closes the route if the template cannot protect it.
     pub(super) fn protect(&self, view: &mut Route, route: &route::Route, output: &mut Output) {
         let options = &route.options;
-        if !options.is_protected() {
+        if !options.is_protected() && options.prefix.is_empty() {
             return;
         }
-        view.protected = true;
+        view.protected = options.is_protected();
         // Routes and upstreams may be in separate files. A route without the protection must not find this upstream.
         view.upstream = format!("auth_{}", route.upstream());
         let needs = [
             (ALLOW, !options.allow.is_empty()),
             (FORWARD_AUTH, options.forward_auth.is_some()),
+            (ADD_PREFIX, !options.prefix.is_empty()),
         ];
         let missing = needs
             .into_iter()
@@ -138,7 +144,7 @@ impl AuthSupport {
 impl Route {
     /// Leaves it no way to an instance. A template may look those up by the service, so that becomes `upstream` too.
     fn close(&mut self, upstream: String) {
-        self.closed = true;
+        (self.closed, self.protected) = (true, true);
         self.auth = Some(Auth::default());
         self.instances.clear();
         self.servers.clear();

@@ -22,6 +22,7 @@ pub(crate) struct Route {
     pub(super) places: Vec<Place>,
     pub(super) certificate: Option<String>,
     pub(super) strip: bool,
+    pub(super) prefix: String,
     #[serde(rename = "timeout")]
     pub(super) timeout_seconds: Option<u32>,
     #[serde(rename = "body_max")]
@@ -175,6 +176,7 @@ impl Route {
             response_headers: options.response_headers.clone(),
             priority: options.priority,
             strip: route.strip,
+            prefix: options.prefix.clone(),
             timeout_seconds: route.timeout_seconds,
             body_bytes_max: route.body_bytes_max,
             allow: options.allow.clone(),

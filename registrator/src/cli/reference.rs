@@ -102,6 +102,7 @@ fn labels() -> Vec<String> {
         ("sticky", "true"),
         ("priority", "1"),
         ("strip", "true"),
+        ("add-prefix", "/v2"),
         ("timeout", "90s"),
         ("body-max", "64m"),
         ("tls", "required"),

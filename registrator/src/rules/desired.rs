@@ -82,7 +82,7 @@ pub struct Rules {
     pub owners: Owners,
     /// Manual overrides.
     pub overrides: Overrides,
-    /// Where the agent runs; `None` writes records without an origin.
+    /// Where the agent runs; `None` writes records that a member of version 0.2 accepts: without an origin or path prefixes.
     pub place: Option<Place>,
     /// The container networks that it sees there.
     pub networks: Vec<Network>,
@@ -383,6 +383,9 @@ fn evaluate_ports(
                 .as_ref()
                 .is_none_or(|allowed| allowed.covers(route))
         });
+        if rules.place.is_none() {
+            *own = own.iter().map(Route::closed_without_prefix).collect();
+        }
     }
     evaluation.warnings.append(&mut claims.faults);
     (evaluation.unsupported, evaluation.unrouted) = (claims.unsupported, claims.rejection);

@@ -17,6 +17,8 @@ pub(super) struct Effects {
     pub(super) strip: bool,
     /// Path prefixes to strip.
     pub(super) prefixes: BTreeSet<String>,
+    /// The path that a middleware replaces with the prefix in `options`. It must be the route's own.
+    pub(super) replaced: Option<String>,
     pub(super) timeout_seconds: Option<u32>,
     pub(super) body_bytes_max: Option<u64>,
     /// The first one that matches a request counts.
@@ -57,6 +59,15 @@ impl Effects {
             tls::serve_plain(&mut route.options);
         }
         self.tls.apply(&mut route);
+        if let Some(path) = &self.replaced
+            && (route.exact || path != route.path.trim_end_matches('/'))
+        {
+            let reason = format!(
+                "replacepathregex is supported only for the route's own path prefix {}",
+                route.path
+            );
+            route.options.auth = Some(found.closed(label, reason));
+        }
         let mut all: Vec<Route> = Vec::new();
         let derived = self
             .redirects
@@ -83,6 +94,11 @@ impl Effects {
         self.upgrades || self.redirects.iter().any(|rule| rule.upgrades(route))
     }
 
+    /// Whether an earlier middleware has added or replaced a prefix.
+    pub(super) fn has_new_prefix(&self) -> bool {
+        !self.options.prefix.is_empty() || self.replaced.is_some()
+    }
+
     /// Traefik strips the first matching prefix. Only stripping the route's own path is supported here.
     fn stripped(&self, route: Route) -> Result<Route, String> {
         let path = route.path.trim_end_matches('/');
@@ -91,7 +107,9 @@ impl Effects {
         };
         let overlapping: Vec<&String> = self.prefixes.iter().filter(overlaps).collect();
         match overlapping.as_slice() {
-            [] if self.strip => Ok(route.with_strip()),
+            [] if self.strip || (self.replaced.is_some() && !route.options.is_closed()) => {
+                Ok(route.with_strip())
+            }
             [] => Ok(route),
             [prefix] if *prefix == path && !route.exact => Ok(route.with_strip()),
             [prefix, ..] => Err(format!(

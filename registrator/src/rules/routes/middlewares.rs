@@ -182,6 +182,32 @@ impl Chain<'_> {
                     }
                     continue;
                 }
+                "stripprefix" | "replacepathregex" if self.effects.has_new_prefix() => {
+                    return Err(format!(
+                        "its middleware {} ({kind}) is not supported after another change of the path",
+                        one.name
+                    ));
+                }
+                "addprefix" => {
+                    options::prefix(one.get(kind, "prefix").unwrap_or("?")).and_then(|outer| {
+                        let prefix = &mut self.effects.options.prefix;
+                        *prefix = options::prefix(&format!("{outer}{prefix}"))?;
+                        Ok(Options::default())
+                    })
+                }
+                "replacepathregex" => {
+                    let unsupported = || {
+                        format!(
+                            "its middleware {} ({kind}) is not supported, except like ^/old/(.*) to /new/$1",
+                            one.name
+                        )
+                    };
+                    let (old, new) = replacement(one)
+                        .filter(|_| self.effects.prefixes.is_empty())
+                        .ok_or_else(unsupported)?;
+                    (self.effects.replaced, self.effects.options.prefix) = (Some(old), new);
+                    continue;
+                }
                 "basicauth" => basic_auth(one, self.found),
                 "ipallowlist" | "ipwhitelist" => allow_list(one, kind, self.found),
                 "forwardauth" => forward_auth(one, self.found).map(|mut options| {
@@ -348,6 +374,21 @@ fn rate_limit(one: &Middleware<'_>, found: &mut Claims) -> Result<Options, Strin
             get("burst").unwrap_or("1"),
         )
     })
+}
+
+/// The old and the new prefix of a `replacepathregex` that keeps the rest of the path.
+fn replacement(one: &Middleware<'_>) -> Option<(String, String)> {
+    let get = |field| one.get("replacepathregex", field);
+    let old = get("regex")?
+        .strip_prefix('^')?
+        .trim_end_matches('$')
+        .strip_suffix("(.*)")?;
+    let new = get("replacement")?;
+    let new = new.strip_suffix("$1").or(new.strip_suffix("${1}"))?;
+    (old.ends_with('/') == new.ends_with('/') && !old.contains('+')).then_some(())?;
+    options::prefix(&old.replace("\\.", "."))
+        .ok()
+        .zip(options::prefix(new).ok())
 }
 
 fn redirect_regex(one: &Middleware<'_>) -> Result<redirect::Rule, String> {

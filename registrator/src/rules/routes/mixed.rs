@@ -130,6 +130,7 @@ impl Claims {
         if guards.is_empty() {
             return;
         }
+        self.share_prefixes(registered);
         let all = std::mem::take(&mut self.claims);
         for claim in &all {
             let port = port_of(&claim.port, registered);
@@ -149,6 +150,23 @@ impl Claims {
                 false => self.guarded(claim, self.protections(claim, &merged), &applying, &all),
             };
             self.claims.extend(guarded);
+        }
+    }
+
+    /// The claims of one address and port are merged later, so each is judged with the path that the service then gets.
+    fn share_prefixes(&mut self, registered: &[RegisteredPort<'_>]) {
+        let all = self.claims.clone();
+        for Claim { route, port, .. } in &mut self.claims {
+            let same = Vec::from_iter(all.iter().filter(|other| {
+                other.route.match_key() == route.match_key()
+                    && port_of(&other.port, registered) == port_of(port, registered)
+            }));
+            if let Some(other) = same.iter().find(|one| !one.route.options.prefix.is_empty()) {
+                route.strip = same.iter().any(|one| one.route.strip);
+                if route.options.prefix.is_empty() {
+                    route.options.prefix.clone_from(&other.route.options.prefix);
+                }
+            }
         }
     }
 
@@ -307,7 +325,12 @@ fn applying<'a>(
         let mut same_kind = guards.iter().filter(|other| other.kind == guard.kind);
         rank(guard).is_some() && same_kind.all(|other| rank(other) <= rank(guard))
     });
-    let stripped = |route: &Route| route.strip.then(|| route.path.clone());
+    let stripped = |route: &Route| {
+        (
+            route.strip.then(|| route.path.clone()),
+            route.options.prefix.clone(),
+        )
+    };
     let is_same_way = |guard: &Guard| {
         serves(&guard.place) && port_at(guard) == port && stripped(&guard.place) == stripped(route)
     };
@@ -334,7 +357,19 @@ fn applying<'a>(
 fn exposed(route: &Route, place: &Route) -> Option<Route> {
     let whole = intersection(route, route);
     let path = if place.strip { "/" } else { &place.path };
-    if place.contains(route) || (route.strip && path == "/") {
+    // The paths as the container gets them.
+    let (guarded, prefix) = (
+        format!("{}{path}", place.options.prefix),
+        &route.options.prefix,
+    );
+    if place.contains(route) || (!place.exact && prefix.starts_with(&guarded)) {
+        return whole;
+    }
+    let path = match guarded.strip_prefix(prefix.as_str())? {
+        "" => "/",
+        rest => Some(rest).filter(|rest| rest.starts_with('/'))?,
+    };
+    if route.strip && path == "/" {
         return whole;
     }
     let start = if route.strip { &route.path } else { "" };

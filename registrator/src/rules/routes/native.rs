@@ -14,7 +14,7 @@ use crate::rules::labels::boolean;
 use crate::rules::scheme::PREFIX;
 
 /// Labels of a route, below `route.`.
-pub(crate) const ROUTE_LABELS: [&str; 18] = [
+pub(crate) const ROUTE_LABELS: [&str; 19] = [
     "auth",
     "allow",
     "forward-auth",
@@ -26,6 +26,7 @@ pub(crate) const ROUTE_LABELS: [&str; 18] = [
     "policy",
     "priority",
     "strip",
+    "add-prefix",
     "timeout",
     "body-max",
     "tls",
@@ -308,6 +309,10 @@ fn apply_plain(fields: &BTreeMap<String, String>, effects: &mut Effects) -> Resu
     if let Some(text) = option("scheme") {
         (options.https, options.http2) =
             options::scheme(text).map_err(|reason| format!("its option scheme: {reason}"))?;
+    }
+    if let Some(text) = option("add-prefix") {
+        options.prefix =
+            options::prefix(text).map_err(|_| invalid("add-prefix", text, "a path such as /v2"))?;
     }
     if let Some(text) = option("sticky") {
         let cookie = match boolean(text) {

@@ -279,7 +279,7 @@ fn host_options<'a>(settings: &Settings<'a>) -> Result<HostOptions<'a>, (&'stati
     };
     let (https, http2) = options::scheme(get("VIRTUAL_PROTO").unwrap_or("http"))
         .map_err(|reason| ("VIRTUAL_PROTO", reason))?;
-    let options = Options {
+    let mut options = Options {
         https,
         http2,
         // An unknown method stays unread, and so is reported.
@@ -297,10 +297,15 @@ fn host_options<'a>(settings: &Settings<'a>) -> Result<HostOptions<'a>, (&'stati
     }
     let strip = match get("VIRTUAL_DEST") {
         None => false,
-        Some("/") if !exact => true,
+        Some(_) if exact => {
+            return Err((
+                "VIRTUAL_DEST",
+                "it is not supported for an exact path".to_owned(),
+            ));
+        }
         Some(text) => {
-            let reason = format!("{text:?} is not supported, only / is");
-            return Err(("VIRTUAL_DEST", reason));
+            options.prefix = options::prefix(text).map_err(|reason| ("VIRTUAL_DEST", reason))?;
+            true
         }
     };
     let port = match get("VIRTUAL_PORT") {

@@ -32,6 +32,11 @@ impl Claims {
         });
         options.redirect = options.redirect.take().or(more.redirect);
         options.sticky = options.sticky.take().or(more.sticky);
+        if options.prefix.is_empty() {
+            options.prefix = more.prefix;
+        } else if !more.prefix.is_empty() && more.prefix != options.prefix {
+            conflict = Some("the address has two different path prefixes");
+        }
         options.compress |= more.compress;
         options.closed_parts.extend(more.closed_parts);
         if more.tls == Tls::Required {
@@ -177,6 +182,15 @@ pub(super) fn rate_limit(requests: &str, period: &str, burst: &str) -> Result<Op
         }),
         ..Options::default()
     })
+}
+
+/// Parses a path prefix. `/` is the empty one.
+pub(super) fn prefix(text: &str) -> Result<String, String> {
+    let options = checked(Options {
+        prefix: text.trim().trim_end_matches('/').to_owned(),
+        ..Options::default()
+    });
+    Ok(options?.prefix)
 }
 
 /// A sticky cookie that scripts cannot read.

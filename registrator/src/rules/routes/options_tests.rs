@@ -40,6 +40,7 @@ fn describe(route: &Route) -> String {
     let parts = [
         Some(route.to_string().replace(" (this path only)", "$")),
         flag(route.strip, "strip"),
+        flag(!options.prefix.is_empty(), &format!("+{}", options.prefix)),
         flag(!options.allow.is_empty(), &options.allow.join("+")),
         flag(options.auth.is_some(), "password"),
         options.forward_auth.as_ref().map(|login| {
@@ -644,4 +645,49 @@ fn a_login_service_gets_the_headers_of_earlier_middlewares_only() {
         let login = claims.claims[0].route.options.forward_auth.as_ref();
         assert_eq!(login.unwrap().request_headers.len(), expected, "{order}");
     }
+}
+
+#[test]
+fn a_path_prefix_is_added_or_replaced() {
+    check(
+        "muster.route=a.test; m.add-prefix=/v2/ -> a.test +/v2
+        muster.route=a.test/api; m.strip=true; m.add-prefix= /v2 -> a.test/api strip +/v2
+        muster.route=a.test; m.add-prefix=/ -> a.test
+        muster.route=a.test; m.add-prefix=v2 ->
+        muster.route=a.test; m.add-prefix=/a/../b ->
+        muster.route=a.test; m.add-prefix=/$uri ->
+        VIRTUAL_HOST=a.test; VIRTUAL_PATH=/api/; VIRTUAL_DEST=/v2/ -> a.test/api strip +/v2
+        VIRTUAL_HOST=a.test; VIRTUAL_DEST=/app/ -> a.test +/app",
+    );
+    let router = "R.a.rule=Host(`a.test`) && PathPrefix(`/api`); M.add.addprefix.prefix=/v2; M.cut.stripprefix.prefixes=/api; \
+        M.re.replacepathregex.replacement=/new/$1; R.a.middlewares=";
+    for line in [
+        "add -> a.test/api +/v2",
+        "add,more; M.more.addprefix.prefix=/x -> a.test/api +/x/v2",
+        "cut,add -> a.test/api strip +/v2",
+        "add,cut -> a.test/api closed",
+        "bad; M.bad.addprefix.prefix=/a b -> a.test/api closed",
+        "re; M.re.replacepathregex.regex=^/api/(.*) -> a.test/api strip +/new",
+        "re; M.re.replacepathregex.regex=^/other/(.*) -> a.test/api closed",
+        "re; M.re.replacepathregex.regex=^/api/([a-z]+) -> a.test/api closed",
+    ] {
+        check(&format!("{router}{line}"));
+    }
+}
+
+#[test]
+fn a_prefix_leads_past_no_protection_in_another_kind_of_label() {
+    let router = "R.a.rule=Host(`a.test`) && PathPrefix(`/app/admin`); R.a.middlewares=m; M.m.basicauth.users=USER; VIRTUAL_HOST=b.test";
+    for (dest, expected) in [
+        ("/app/admin/", "+/app/admin password"),
+        ("/app/", "+/app except b.test/admin"),
+        ("/other/", "+/other"),
+    ] {
+        check(&format!(
+            "{router}; VIRTUAL_DEST={dest} -> a.test/app/admin password, b.test {expected}"
+        ));
+    }
+    check_middleware(
+        "M.m.basicauth.users=USER; M.m.addprefix.prefix=/admin; VIRTUAL_HOST=b.test -> a.test +/admin password, b.test except b.test/admin/",
+    );
 }

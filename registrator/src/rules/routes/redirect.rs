@@ -205,6 +205,7 @@ fn redirecting(route: &Route, path: &str, exact: bool, redirect: &Redirect) -> R
         ..route.clone()
     };
     route.options.redirect = Some(redirect.clone());
+    route.options.prefix.clear();
     route
 }
 

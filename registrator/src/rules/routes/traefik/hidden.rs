@@ -37,7 +37,7 @@ impl Router<'_> {
         }
     }
 
-    /// Whether one of its middlewares strips a path, also after one that cannot be applied. The router then stands for
+    /// Whether one of its middlewares changes a path, also after one that cannot be applied. The router then stands for
     /// all paths of the service.
     fn strips(self) -> bool {
         let (mut effects, mut scratch) = (Effects::default(), Claims::default());
@@ -49,6 +49,8 @@ impl Router<'_> {
         for name in options::items(self.peek("middlewares").unwrap_or_default()) {
             _ = chain.apply(name, Scope::Containers(Some(self.settings)), 0);
         }
-        effects.strip || effects.prefixes.iter().any(|path| !path.is_empty())
+        effects.strip
+            || effects.has_new_prefix()
+            || effects.prefixes.iter().any(|path| !path.is_empty())
     }
 }
