@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::instance::{LABEL_BYTES_MAX, label};
 use crate::record::{Record, State};
-use crate::route::Route;
+use crate::route::{ANY_HOST, Route};
 
 /// Keys are `<PREFIX>registrator/<node id>`, `<PREFIX>confd/<node>/<confdir>` and `<PREFIX>dns/<node>/<address>`.
 pub const PREFIX: &str = "/muster/status/";
@@ -263,6 +263,38 @@ pub struct Proxy {
     /// have one node name.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub reached: BTreeSet<(String, String)>,
+    /// The files of `--proxy-include`, by name; at most [`RESOURCES_MAX`], those with a problem first.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub additions: BTreeMap<String, Addition>,
+}
+
+/// One file of `--proxy-include`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Addition {
+    /// The host or pattern that it covers; empty if it has no effect.
+    pub host: String,
+    /// A hash of the content in use, for comparing hosts. Without one, the hosts that it covers are closed.
+    pub content: Option<String>,
+    /// Why the file is not used as it is.
+    pub problem: Option<String>,
+}
+
+impl Addition {
+    /// The problem and its effect, in one line.
+    #[must_use]
+    pub fn message(&self, name: &str) -> Option<String> {
+        let effect = match (self.host.as_str(), &self.content) {
+            ("", _) => "has no effect".to_owned(),
+            (_, Some(_)) => "is rejected, and its last good content stays".to_owned(),
+            (ANY_HOST, None) => "is rejected, and all hosts are closed".to_owned(),
+            (host, None) => format!("is rejected, and {host} is closed"),
+        };
+        Some(format!(
+            "the addition {name} {effect}: {}",
+            self.problem.as_ref()?
+        ))
+    }
 }
 
 /// A proxy with the state of its configuration.

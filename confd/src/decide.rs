@@ -1,5 +1,6 @@
 //! Pure: Resources, and the state machine that decides when each is rendered, checked, replaced and reloaded.
 
+pub(crate) mod additions;
 pub mod agent;
 pub mod bundle;
 pub mod child;

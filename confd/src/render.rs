@@ -1,6 +1,8 @@
 //! Pure: Renders keys into text. Contains a template's view of the keys and both template engines.
 
+pub mod additions;
 pub mod calls;
+pub(crate) mod directives;
 pub mod engine;
 pub mod explain;
 pub(crate) mod fleet;

@@ -26,7 +26,7 @@ services:
       - CF_API_KEY
       - HTTPS_PROXY
       - NO_PROXY
-    volumes: ["muster:/var/lib/muster", "${DOCKER_FOLDER:-/run}:/engine:ro"]
+    volumes: ["muster:/var/lib/muster", "${DOCKER_FOLDER:-/run}:/engine:ro", "${PROXY_FOLDER:-/etc/muster/proxy}:/etc/muster/proxy:ro"]
     restart: unless-stopped
 volumes:
   muster:

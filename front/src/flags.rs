@@ -10,6 +10,8 @@ use crate::ports::Wanted;
 use crate::proxy::{Proxy, ProxyOptions};
 use crate::requests::{self, RequestOptions};
 
+const INCLUDE_DEFAULT: &str = "/etc/muster/proxy";
+
 /// Flags of the built-in proxy.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct FrontArgs {
@@ -56,6 +58,10 @@ pub struct RequestArgs {
         env = "MUSTER_PROXY_503_PAGE"
     )]
     pub proxy_503_page: Option<PathBuf>,
+    /// Folder with your own directives for the proxy, such as nginx/HOST.location.conf; it is watched [default:
+    /// /etc/muster/proxy]
+    #[arg(long, value_name = "FOLDER", env = "MUSTER_PROXY_INCLUDE")]
+    pub proxy_include: Option<PathBuf>,
     /// Compress text on every route, for clients that accept gzip
     #[arg(long, env = "MUSTER_PROXY_COMPRESS", value_parser = clap::builder::BoolishValueParser::new())]
     pub proxy_compress: bool,
@@ -139,7 +145,19 @@ impl RequestArgs {
             let page = requests::read_page(&path);
             page.map_err(|problem| bad("--proxy-503-page", &path.to_string_lossy(), problem))
         });
+        let include = file(&self.proxy_include);
+        if let Some(path) = include
+            .as_ref()
+            .filter(|path| path.is_file() || path.try_exists().is_err())
+        {
+            return Err(bad(
+                "--proxy-include",
+                &path.to_string_lossy(),
+                "must be a folder that muster may read",
+            ));
+        }
         Ok(RequestOptions {
+            include: include.unwrap_or_else(|| INCLUDE_DEFAULT.into()),
             proxy_protocol,
             access_log,
             unavailable_page: page.transpose()?,

@@ -57,6 +57,14 @@ impl BuiltIn for Service {
         self.certificates.as_deref()
     }
 
+    fn additions(&self) -> Option<(PathBuf, &'static str)> {
+        self.front.listen?;
+        Some((
+            self.front.requests.options.include.clone(),
+            self.front.proxy.name(),
+        ))
+    }
+
     fn relay_sockets(&self) -> PathBuf {
         self.front.folder.join(sockets::RELAY_FOLDER)
     }

@@ -292,6 +292,7 @@ impl Front {
                 vars["user"] = json!(self.user.unwrap_or_default());
                 vars["group"] = json!(self.user.unwrap_or_default());
                 vars["skip_system_ca"] = json!(self.has_http_client);
+                vars["additions"] = json!(true);
                 vars["stats_socket"] = json!(socket);
                 resource["check_cmd"] = json!(format!("{} -c -f {{{{src}}}}", self.program()));
                 resource["reload"] =

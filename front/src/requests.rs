@@ -43,6 +43,8 @@ pub(crate) struct RequestOptions {
     pub(crate) compress: bool,
     /// Whether each request gets a new connection to its service.
     pub(crate) no_reuse: bool,
+    /// The folder with the operator's additions, which need not exist.
+    pub(crate) include: PathBuf,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -215,6 +215,7 @@ fn lint_names_the_hosts_that_files_of_nginx_proxy_protect() {
     for part in [
         "app: a.test would be served without the password in nginx-proxy's htpasswd/a.test",
         "app: b.test would be served without nginx-proxy's vhost.d/b.test_location",
+        "nginx/b.test.location.conf in the folder of --proxy-include",
         "app: c.test would be served without nginx-proxy's certs/c.test.ca.crt",
         "may use them:\napp: nginx-proxy's vhost.d/d.test is not applied",
         "warning: nginx-proxy's htpasswd/elsewhere.test",

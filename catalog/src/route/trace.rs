@@ -1,6 +1,7 @@
 //! Why an address answers or does not: the steps from a label to the response, up to the first that fails. `muster explain` and the
 //! web page collect the facts.
 
+mod additions;
 pub mod hops;
 
 use std::fmt::{Display, Write as _};
@@ -438,7 +439,7 @@ impl Trace {
             "front end",
             format!("{name} has rendered, checked and reloaded {dest}"),
         );
-        Some(())
+        self.additions(front_end, route)
     }
 
     /// Reports the instances that a front end leaves out because their addresses are local to its own host.

@@ -1,6 +1,6 @@
-//! Checks the built-in proxies: the version of each, and whether one on this machine still runs on replaced libraries.
+//! Checks the built-in proxies: the version and the additions of each, and whether one on this machine still runs on replaced libraries.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use catalog::agent::{CONFD_PREFIX, FrontEnd};
@@ -10,6 +10,7 @@ use store_ctl::flags::Globals;
 use super::finding::Finding;
 use crate::certificates::PREFIX_DEFAULT;
 use crate::overview::fleet::range;
+use crate::overview::table::printable;
 
 const CHECK: &str = "proxy";
 /// The first nginx that does not take the status 103 for the response.
@@ -29,6 +30,8 @@ pub(super) async fn check(globals: &Globals) -> Vec<Finding> {
     let files = BTreeSet::from_iter(all.iter().map(|one| one.dest.as_str()));
     let versions = all.iter().filter_map(version);
     versions
+        .chain(all.iter().flat_map(additions))
+        .chain(differences(&all))
         .chain(files.into_iter().filter_map(libraries))
         .collect()
 }
@@ -45,6 +48,45 @@ fn version(front_end: &FrontEnd) -> Option<Finding> {
     };
     let detail = format!("{} runs {program}{limit}", front_end.name);
     Some(Finding::ok(CHECK, detail.replace(char::is_control, "?")))
+}
+
+fn additions(front_end: &FrontEnd) -> impl Iterator<Item = Finding> {
+    front_end.proxy.additions.iter().filter_map(|(file, one)| {
+        let detail = printable(&format!("{}: {}", front_end.name, one.message(file)?));
+        let advice = "correct or remove that file in the folder of --proxy-include";
+        Some(match one.content.is_none() && !one.host.is_empty() {
+            true => Finding::error(CHECK, detail, advice),
+            false => Finding::warning(CHECK, detail, advice),
+        })
+    })
+}
+
+/// One finding for each addition that the built-in proxies do not all have alike.
+fn differences(all: &[FrontEnd]) -> Vec<Finding> {
+    let all = all.iter().filter(|one| one.proxy.http.is_some());
+    let files = BTreeSet::from_iter(all.clone().flat_map(|one| one.proxy.additions.keys()));
+    let compare = |file: &String| {
+        let mut groups = BTreeMap::<_, Vec<&str>>::new();
+        for one in all.clone() {
+            let content = one
+                .proxy
+                .additions
+                .get(file)
+                .and_then(|one| one.content.as_deref());
+            groups.entry(content).or_default().push(&one.name);
+        }
+        let group = |(content, names): (&Option<&str>, &Vec<&str>)| match content {
+            Some(content) => format!("version {content:.6} on {}", names.join(", ")),
+            None => format!("not in use on {}", names.join(", ")),
+        };
+        let detail = format!(
+            "the addition {file} differs: {}",
+            Vec::from_iter(groups.iter().map(group)).join("; ")
+        );
+        let advice = "each front end reads its own folder; copy the file to all of them";
+        (groups.len() > 1).then(|| Finding::warning(CHECK, printable(&detail), advice))
+    };
+    files.into_iter().filter_map(compare).collect()
 }
 
 /// Warns if the built-in proxy with this configuration file runs here, and its master maps code that was deleted.

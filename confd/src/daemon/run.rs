@@ -4,12 +4,14 @@
 //! and the status server share one dedicated thread: a change passes through three tasks, and waking another thread for
 //! each would cost more than their work.
 
+mod additions;
 mod certificates;
 mod config_watcher;
 pub(crate) mod copies;
 mod drain;
 mod error;
 mod exec;
+mod folder_poll;
 mod host;
 mod idle;
 pub(crate) mod instances;
@@ -33,13 +35,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use agent::chain;
 use std::net::TcpListener;
 use store_client::mirror::{Event, FeedStatus, KeyRange};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use self::additions::AdditionWatch;
 use self::certificates::CertificateWatch;
 use self::config_watcher::ConfigWatcher;
 pub use self::error::StartError;
@@ -155,6 +157,7 @@ impl Agent {
                     Announcement::start(&config, hostname(&config), started, status, seed(started));
                 let mut runner = Runner::new(config, backend, status_tx, exec);
                 let mut effects = Vec::new();
+                runner.pass_additions();
                 runner.loaded(compiled_resources, &mut effects);
                 runner.publish();
                 // Fails only if the caller has stopped waiting.
@@ -262,6 +265,7 @@ struct Runner {
     supervised: Supervised,
     certificates: CertificateWatch,
     relay: RelayWatch,
+    additions: Option<AdditionWatch>,
 }
 
 impl Runner {
@@ -309,6 +313,7 @@ impl Runner {
         let relay = RelayWatch::start(&config);
         Self {
             saved: exec.as_ref().and_then(|_| Saved::open(&config)),
+            additions: AdditionWatch::start(&config),
             supervised: Supervised::new(exec.as_ref()),
             machine,
             jobs: Jobs::new(
@@ -394,6 +399,11 @@ impl Runner {
                     self.step(Input::Tick, &mut effects);
                 }
                 // A change stays pending until received.
+                Some(()) = additions::changed(&mut self.additions) => {
+                    self.pass_additions();
+                    self.step(Input::Tick, &mut effects);
+                }
+                // A change stays pending until received.
                 () = watcher.changed() => {
                     watcher.refresh();
                     self.reload(&mut effects).await;
@@ -471,35 +481,9 @@ impl Runner {
         };
         self.machine.observe(self.now(), done, effects);
         self.follow_pass(&result.name);
+        self.follow_additions(&result.name);
         // The step may have removed a leftover `for_each` file.
         self.expand_or_start(effects);
-    }
-
-    async fn reload(&mut self, effects: &mut Vec<Effect>) {
-        let config = self.config.clone();
-        let loaded = tokio::task::spawn_blocking(move || settings::reload(&config)).await;
-        match loaded {
-            Ok(Ok(found)) => {
-                if let Some(problem) = &found.problem
-                    && self.settings_problem != found.problem
-                {
-                    tracing::warn!("{problem}");
-                }
-                self.settings_problem = found.problem;
-                if let Some(config) = found.config {
-                    tracing::info!("applied the changed settings");
-                    self.backend = Arc::from(backend(&config));
-                    self.config = config;
-                    // `loaded` reopens the source. Files stay unchanged until it has been read.
-                    self.source = None;
-                }
-                self.loaded(found.compiled_resources, effects);
-            }
-            Ok(Err(error)) => {
-                tracing::warn!(error = %chain(&error), "configuration not reloaded");
-            }
-            Err(error) => tracing::error!(%error, "configuration not reloaded"),
-        }
     }
 
     fn loaded(&mut self, compiled_resources: CompiledResources, effects: &mut Vec<Effect>) {

@@ -1,5 +1,5 @@
 //! Pure: Finds the routes for which a proxy rejects its file, and remembers them until they change. A certificate from
-//! the folder or the store is suspected like a route.
+//! the folder or the store is suspected like a route, and so is an addition.
 //!
 //! A search first looks for a file that passes: without the routes that changed since the last good file, else without
 //! any. It then admits those routes again, and halves each group that fails. One new bad route takes two checks. The
@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 
+use crate::render::additions::SUSPECT;
 use crate::render::left_out::{CERTIFICATE, Fingerprints, Form, LeftOut};
 
 /// 100 checks find at least four culprits among 10,000 routes. The routes that remain untested are left out of one file,
@@ -214,7 +215,10 @@ impl Culprits {
         let untested = search.waiting.into_iter().flatten();
         for (name, reason, form) in found.chain(untested.map(|name| (name, None, search.form))) {
             let reported = old.get(&name).and_then(|one| one.reason.clone());
-            if let (Some(reason), None) = (&reason, &reported) {
+            // The agent reports an addition together with what takes its place.
+            if let (Some(reason), None) = (&reason, &reported)
+                && !name.starts_with(SUSPECT)
+            {
                 self.news.push(describe(&name, reason));
             }
             let culprit = Culprit {

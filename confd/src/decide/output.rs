@@ -89,6 +89,21 @@ pub fn render(
         is_over_limit: rendered.is_over_limit,
         ..error.into()
     });
+    let files = &globals.additions;
+    if resource.reach.is_built_in()
+        && !(files.files.is_empty() && files.good.is_empty())
+        && let (Ok(text), Some(read)) = (&result, &mut rendered.reads.routes)
+    {
+        let merged = super::additions::apply(
+            files,
+            &String::from_utf8_lossy(text),
+            &globals.left_out,
+            read,
+        );
+        let fault =
+            |(line, reason)| Fault::new(format!("merge the additions at line {line}: {reason}"));
+        result = merged.map(String::into_bytes).map_err(fault);
+    }
     if let Some(backends) = &resource.other_backends
         && let Some(root) = absent_registry(resource, snapshot, &rendered.reads, globals)
     {

@@ -101,6 +101,8 @@ pub struct Globals {
     /// The routes that the resource's proxy rejects.
     pub left_out: Arc<LeftOut>,
     pub route_defaults: Arc<RouteDefaults>,
+    /// For the built-in proxy.
+    pub additions: Arc<super::additions::Additions>,
     /// Limits the time of each render; `None` for no limit.
     pub timer: Option<Arc<dyn Timer>>,
 }
@@ -116,6 +118,7 @@ impl Default for Globals {
             host: Arc::new(EmptyHost),
             left_out: Arc::default(),
             route_defaults: Arc::default(),
+            additions: Arc::default(),
             timer: None,
         }
     }

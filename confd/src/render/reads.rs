@@ -13,6 +13,7 @@ use catalog::fleet::HOSTS_PREFIX;
 use catalog::route::lock;
 use store_client::mirror::{Change, ChangeKind};
 
+use crate::render::additions::AdditionsRead;
 use crate::render::glob::Glob;
 use crate::render::interest::Interest;
 use crate::render::left_out::Fingerprints;
@@ -78,6 +79,7 @@ pub struct RoutesRead {
     /// The routes that were left out because of a narrower one, each with that route.
     pub(crate) wider: BTreeMap<String, String>,
     pub side_files: SideFiles,
+    pub(crate) additions: Arc<AdditionsRead>,
     /// Present for a worker's proxy, which depends on only some of the records that it reads.
     pub(crate) interest: Option<Interest>,
 }

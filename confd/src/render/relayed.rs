@@ -66,6 +66,13 @@ pub struct RelayRead {
     pub(crate) drained: BTreeMap<String, Drained>,
 }
 
+impl Way {
+    /// Whether it is that of the built-in proxy.
+    pub(crate) fn is_built_in(&self) -> bool {
+        matches!(self, Self::Sockets(_))
+    }
+}
+
 impl RelayRead {
     pub(crate) fn merge(&mut self, other: Self) {
         self.listeners.extend(other.listeners);
@@ -148,7 +155,7 @@ impl Relayed {
             nodes.entry(&record.name).or_default().insert(&record.node);
         }
         let logins = Logins::new(records);
-        let is_built_in = matches!(self.way, Way::Sockets(_));
+        let is_built_in = self.way.is_built_in();
         let mut members = Vec::new();
         let paths = records.iter().map(|&record| {
             let is_usable = record.proto == Proto::Tcp

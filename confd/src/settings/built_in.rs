@@ -42,6 +42,9 @@ pub trait BuiltIn: std::fmt::Debug + Send + Sync {
     /// The folder with the operator's certificates.
     fn certificates(&self) -> Option<&Path>;
 
+    /// The folder with the operator's additions, and the name of its program.
+    fn additions(&self) -> Option<(PathBuf, &'static str)>;
+
     /// The folder for the sockets through which it reaches other hosts. It exists after [`Self::started`].
     fn relay_sockets(&self) -> PathBuf;
 

@@ -81,6 +81,16 @@ impl Proxies {
                 .take(LEFT_OUT_MAX)
                 .map(|(route, reason)| (route.clone(), agent::line(reason)))
                 .collect();
+            // Until then, it is not known whether the proxy takes an edit.
+            if routing.is_applied {
+                let mut additions = Vec::from_iter(routing.additions.clone());
+                additions.sort_by_key(|(_, one)| one.problem.is_none());
+                additions.truncate(agent::RESOURCES_MAX);
+                for (_, one) in &mut additions {
+                    one.problem = one.problem.as_deref().map(agent::line);
+                }
+                proxy.additions = additions.into_iter().collect();
+            }
             let drained = &routing.read.drained;
             let elsewhere = &routing.read.drained_elsewhere;
             let was_uncounted = uncounted.remove(&name).unwrap_or_default();

@@ -1,27 +1,17 @@
 //! Notices when a proxy's certificates change without a key: the folder of `--proxy-certs` has changed, or a certificate
-//! has begun or ended. The folder is polled, because events miss the targets of links and a folder that is replaced.
+//! has begun or ended.
 
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use certs::Supply;
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
+use super::folder_poll;
 use crate::settings::config::Config;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// A large folder is polled less often, so that polling takes at most a hundredth of the time.
-const POLL_SHARE: u32 = 100;
-/// The same bound in time, for a poll that was slow only because the host was busy.
-const POLL_INTERVAL_MAX: Duration = Duration::from_secs(10);
-/// Time without a change before the folder is read, for tools that write several files.
-const SETTLE: Duration = Duration::from_millis(100);
-/// A folder that changes continuously is still read after this many waits.
-const SETTLES_MAX: usize = 20;
 /// The clock may be set, or the host suspended, during a longer sleep.
 const SLEEP_SECONDS_MAX: i64 = 60;
 
@@ -92,7 +82,7 @@ struct Folder {
 
 impl Folder {
     fn read(&mut self) {
-        self.stamp = self.stamp();
+        self.stamp = folder_poll::stamp(&self.path, &self.searched);
         match certs::folder::read(&self.path) {
             Ok(found) => {
                 self.searched.clone_from(&found.folders);
@@ -104,53 +94,19 @@ impl Folder {
             )),
         }
     }
-
-    /// A hash of the names, identities and change times of all entries, with links followed.
-    fn stamp(&self) -> u64 {
-        let of = |path: &Path| {
-            let mut hasher = DefaultHasher::new();
-            let file = path.metadata().ok();
-            let file = file.map(|one| (one.ino(), one.size(), one.ctime(), one.ctime_nsec()));
-            (path, file).hash(&mut hasher);
-            hasher.finish()
-        };
-        let entries = self.searched.iter().flat_map(std::fs::read_dir).flatten();
-        let stamps = entries.flatten().map(|entry| of(&entry.path()));
-        stamps.fold(of(&self.path), u64::wrapping_add)
-    }
-
-    /// Reads the folder if it has changed. Returns the time of the comparison, and the result.
-    fn refresh(&mut self) -> (Duration, bool) {
-        let started = Instant::now();
-        let mut stamp = self.stamp();
-        let (elapsed, has_changed) = (started.elapsed(), stamp != self.stamp);
-        if has_changed {
-            for _ in 0..SETTLES_MAX {
-                std::thread::sleep(SETTLE);
-                if std::mem::replace(&mut stamp, self.stamp()) == stamp {
-                    break;
-                }
-            }
-            self.read();
-        }
-        (elapsed, has_changed)
-    }
 }
 
 async fn poll(mut folder: Folder, changes: mpsc::Sender<()>) {
-    let mut interval = POLL_INTERVAL;
     loop {
-        sleep(interval).await;
-        let refreshed = tokio::task::spawn_blocking(move || (folder.refresh(), folder));
+        folder_poll::changed(&folder.path, &folder.searched, folder.stamp).await;
+        let read = tokio::task::spawn_blocking(move || {
+            folder.read();
+            folder
+        });
         // Fails only during shutdown.
-        let Ok(((elapsed, has_changed), returned)) = refreshed.await else {
-            return;
-        };
+        let Ok(returned) = read.await else { return };
         folder = returned;
-        interval = (elapsed * POLL_SHARE).clamp(POLL_INTERVAL, POLL_INTERVAL_MAX);
-        if has_changed {
-            // Fails if a change is pending, or the agent has ended.
-            let _ = changes.try_send(());
-        }
+        // Fails if a change is pending, or the agent has ended.
+        let _ = changes.try_send(());
     }
 }

@@ -57,6 +57,8 @@ struct Job {
     compiled: CompiledResource,
     /// Kept after the render only to redact secrets in printed diffs, or to search for rejected routes.
     snapshot: Option<Snapshot>,
+    /// A search must see the additions that the render saw.
+    globals: Arc<Globals>,
     side_files: SideFiles,
     staged: Vec<Staged>,
 }
@@ -72,7 +74,7 @@ struct Storage {
 
 pub(super) struct Jobs {
     storage: Arc<Storage>,
-    globals: Arc<Globals>,
+    pub(super) globals: Arc<Globals>,
     times: Arc<TemplateTimes>,
     /// Unused staged files are left on disk.
     keep_staged: bool,

@@ -86,6 +86,7 @@ impl Runner {
                 .cloned()
                 .chain(service_failure.clone())
                 .chain(self.settings_problem.clone())
+                .chain(self.additions.iter().flat_map(|one| one.problems()))
                 .chain(self.jobs.problem())
                 .chain(self.jobs.reload_warnings())
                 .collect(),

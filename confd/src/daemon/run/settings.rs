@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use agent::chain;
 
+use super::{Runner, backend};
+use crate::decide::agent::Effect;
 use crate::settings::confdir::{self, CompiledResources, ConfdirError};
 use crate::settings::config::{Config, ConfigError};
 use crate::settings::{built_in, layers};
@@ -105,4 +107,33 @@ fn needs_restart(old: &Config, new: &Config) -> Option<String> {
         .collect();
     (!changed.is_empty())
         .then(|| format!("changed settings need a restart: {}", changed.join(", ")))
+}
+
+impl Runner {
+    pub(super) async fn reload(&mut self, effects: &mut Vec<Effect>) {
+        let config = self.config.clone();
+        let loaded = tokio::task::spawn_blocking(move || reload(&config)).await;
+        match loaded {
+            Ok(Ok(found)) => {
+                if let Some(problem) = &found.problem
+                    && self.settings_problem != found.problem
+                {
+                    tracing::warn!("{problem}");
+                }
+                self.settings_problem = found.problem;
+                if let Some(config) = found.config {
+                    tracing::info!("applied the changed settings");
+                    self.backend = std::sync::Arc::from(backend(&config));
+                    self.config = config;
+                    // `loaded` reopens the source. Files stay unchanged until it has been read.
+                    self.source = None;
+                }
+                self.loaded(found.compiled_resources, effects);
+            }
+            Ok(Err(error)) => {
+                tracing::warn!(error = %agent::chain(&error), "configuration not reloaded");
+            }
+            Err(error) => tracing::error!(%error, "configuration not reloaded"),
+        }
+    }
 }

@@ -22,6 +22,22 @@ impl Machine {
         }
     }
 
+    /// Call this when the operator's additions to a resource have changed.
+    pub(crate) fn additions_changed(&mut self, now: Duration, name: &str) {
+        if let Some(reconciler) = self.reconcilers.get_mut(name) {
+            reconciler.schedule.make_urgent(now);
+        }
+    }
+
+    /// The status of a resource whose pass has ended.
+    pub(crate) fn report_at_rest(&self, name: &str) -> Option<super::Report> {
+        let reconciler = self
+            .reconcilers
+            .get(name)
+            .filter(|one| one.outcome().is_some())?;
+        Some(reconciler.report(self.revision(), &self.manifest))
+    }
+
     /// Whether the last pass of a resource has succeeded; `None` while one runs.
     pub fn is_applied(&self, name: &str) -> Option<bool> {
         let reconciler = self.reconcilers.get(name)?;

@@ -93,6 +93,7 @@ pub struct Routing {
     pub read: RoutesRead,
     /// The routes that the proxy rejects, each with the reason.
     pub left_out: BTreeMap<String, String>,
+    pub additions: BTreeMap<String, catalog::agent::Addition>,
     /// Whether the proxy runs on that render.
     pub is_applied: bool,
     /// The proxy's reload driver.

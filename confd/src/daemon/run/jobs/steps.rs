@@ -13,6 +13,7 @@ use crate::daemon::run::listeners::Delivery;
 use crate::daemon::run::preview::print_diff;
 use crate::daemon::run::render_timer::{GRACE_MIN, PassTimer};
 use crate::daemon::run::{copies, services, staging, versions};
+use crate::decide::additions::locate;
 use crate::decide::agent::{Done, Fault, LastGood, Output, Replaced};
 use crate::decide::plan::Manifest;
 use crate::decide::reload::Driver;
@@ -39,6 +40,7 @@ impl Jobs {
         let job = Job {
             compiled: compiled.clone(),
             snapshot: Some(snapshot.clone()),
+            globals: self.globals.clone(),
             side_files: Default::default(),
             staged: Vec::new(),
         };
@@ -47,7 +49,7 @@ impl Jobs {
             let done = deliver(self.relay.as_ref(), &name, || rendered(Ok(Arc::default())));
             return self.run_inline(name, pass, || (done, Vec::new()));
         }
-        let (globals, times) = (self.globals_with(left_out), self.times.clone());
+        let (globals, times) = (self.globals_with(&name, left_out), self.times.clone());
         let older = self.versions.older(&name).cloned();
         let disk = self.storage.disk.clone();
         // The relay may be slow to answer.
@@ -80,12 +82,16 @@ impl Jobs {
         self.spawn_blocking(name, pass, move || render(timer));
     }
 
-    fn globals_with(&self, left_out: Arc<LeftOut>) -> Arc<Globals> {
+    fn globals_with(&self, name: &str, left_out: Arc<LeftOut>) -> Arc<Globals> {
+        let globals = self
+            .jobs
+            .get(name)
+            .map_or(&self.globals, |job| &job.globals);
         match left_out.is_empty() {
-            true => self.globals.clone(),
+            true => globals.clone(),
             false => Arc::new(Globals {
                 left_out,
-                ..Globals::clone(&self.globals)
+                ..Globals::clone(globals)
             }),
         }
     }
@@ -100,7 +106,10 @@ impl Jobs {
         };
         let mut resource = Resource::clone(&compiled.resource);
         resource.check_cmd = resource.implied_check_cmd().or(resource.check_cmd.take());
-        let (globals, disk) = (self.globals_with(left_out), self.storage.disk.clone());
+        let (globals, disk) = (
+            self.globals_with(&name, left_out),
+            self.storage.disk.clone(),
+        );
         let storage = self.storage.clone();
         let inconclusive = |fault| Fault {
             is_inconclusive: true,
@@ -112,10 +121,11 @@ impl Jobs {
             if let Some(routes) = &output.reads.routes {
                 side_files::add(&routes.side_files).map_err(inconclusive)?;
             }
-            staging::stage(&*disk, &compiled.resource, &text, false).map_err(inconclusive)
+            let staged = staging::stage(&*disk, &compiled.resource, &text, false);
+            Ok((staged.map_err(inconclusive)?, text))
         };
         self.spawn(name, pass, Done::Probed, async move {
-            let staged = match tokio::task::spawn_blocking(stage).await {
+            let (staged, text) = match tokio::task::spawn_blocking(stage).await {
                 Ok(Ok(staged)) => staged,
                 Ok(Err(fault)) => return (Err(fault), String::new()),
                 Err(error) => {
@@ -125,7 +135,17 @@ impl Jobs {
                     );
                 }
             };
-            let outcome = services::check(&resource, &staged).await;
+            let mut outcome = services::check(&resource, &staged).await;
+            let path = staged.first().map_or(&resource.dest, |one| &one.path);
+            if let Err(fault) = &mut outcome.0
+                && let Some(message) = locate(
+                    &fault.message,
+                    &path.to_string_lossy(),
+                    &String::from_utf8_lossy(&text),
+                )
+            {
+                fault.message = message;
+            }
             for one in &staged {
                 files::discard(&*storage.disk, one);
             }

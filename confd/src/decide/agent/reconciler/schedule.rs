@@ -94,7 +94,7 @@ impl Schedule {
         self.resync_at = None;
     }
 
-    pub(super) fn make_urgent(&mut self, now: Duration) {
+    pub(in crate::decide::agent) fn make_urgent(&mut self, now: Duration) {
         self.urgent_since = Some(now);
     }
 

@@ -8,6 +8,7 @@ use crate::decide::agent::Fault;
 use crate::decide::agent::report::{Counts, Phase, Relaying, Report, Routing, Step};
 use crate::decide::culprits::{describe, wider_reason};
 use crate::decide::plan::Manifest;
+use crate::render::additions::{SUSPECT, suspect};
 use crate::render::relayed::Way;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -90,6 +91,14 @@ impl Reconciler {
         for (name, cause) in routes.iter().flat_map(|read| &read.wider) {
             left_out.insert(name.clone(), wider_reason(cause));
         }
+        let mut additions = routes
+            .as_ref()
+            .map(|read| read.additions.files.clone())
+            .unwrap_or_default();
+        for (name, state) in &mut additions {
+            state.problem = state.problem.take().or(left_out.remove(&suspect(name)));
+        }
+        left_out.retain(|name, _| !name.starts_with(SUSPECT));
         let rejections = left_out.iter().map(|(name, reason)| describe(name, reason));
         Report {
             phase,
@@ -109,6 +118,7 @@ impl Reconciler {
             routing: routes.map(|read| Routing {
                 read,
                 left_out,
+                additions,
                 is_applied: self.is_applied(),
                 driver: self.resource().reload.clone(),
             }),

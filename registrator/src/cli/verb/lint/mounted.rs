@@ -80,6 +80,24 @@ fn host_of(name: &str) -> &str {
     }
 }
 
+/// The end of a message about a file of `vhost.d`: where its directives go. Empty for other files.
+fn addition_for(name: &str, host: &str) -> String {
+    let Some(file) = name.strip_prefix(SETTINGS) else {
+        return String::new();
+    };
+    let place = if file.ends_with("_location") {
+        "location"
+    } else {
+        "server"
+    };
+    let host = if host_of(file) == "/default" {
+        String::new()
+    } else {
+        format!("{host}.")
+    };
+    format!(". Its directives go into nginx/{host}{place}.conf in the folder of --proxy-include")
+}
+
 fn may_refuse(text: &str) -> bool {
     let lines = text.lines().filter_map(|line| line.split('#').next());
     let mut directives = lines.flat_map(|line| line.split([';', '{', '}']));
@@ -148,6 +166,7 @@ pub(super) fn faults(files: &[File], claims: &Claims, remarks: &mut Remarks) -> 
     for route in claims.routes() {
         let (host, options) = (&route.host, &route.options);
         for File { name, effect, .. } in files.iter().filter(|file| file.is_for(&route)) {
+            let advice = addition_for(name, host);
             let text = match effect {
                 Effect::Password if options.auth.is_none() && options.forward_auth.is_none() => {
                     format!(
@@ -156,17 +175,17 @@ pub(super) fn faults(files: &[File], claims: &Claims, remarks: &mut Remarks) -> 
                 }
                 Effect::MayRestrict if !options.is_protected() => format!(
                     "{host} would be served without nginx-proxy's {name}, which may restrict access; protect it with the label \
-                     muster.route.allow or muster.route.auth, or set muster.route=none"
+                     muster.route.allow or muster.route.auth, or set muster.route=none{advice}"
                 ),
                 Effect::MayRestrict => {
                     let text = format!(
-                        "nginx-proxy's {name} is not applied; compare it with the protection of {host}"
+                        "nginx-proxy's {name} is not applied; compare it with the protection of {host}{advice}"
                     );
                     remarks.warnings.insert(text);
                     continue;
                 }
                 Effect::Harmless => {
-                    let text = format!("nginx-proxy's {name} is not applied to {host}");
+                    let text = format!("nginx-proxy's {name} is not applied to {host}{advice}");
                     remarks.harmless.insert(text.clone());
                     text
                 }

@@ -1,0 +1,221 @@
+//! Reads the folder of `--proxy-include` whenever it changes, and saves what the proxy has accepted of it, so that the last
+//! good content outlasts a restart. `decide/additions.rs` chooses between the two.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use super::{Runner, folder_poll};
+use crate::decide::agent::{Phase, Step};
+use crate::render::additions::{Additions, Texts, is_backup, names, target};
+use crate::settings::config::Config;
+
+/// In the state folder.
+const SAVED_FILE: &str = "proxy-additions.json";
+/// Enough for a map of 20,000 lines. A file is parsed at every render.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// As [`Additions::files`], or why the folder cannot be listed.
+type Files = Result<BTreeMap<String, Result<String, String>>, String>;
+
+pub(super) struct AdditionWatch {
+    resource: &'static str,
+    proxy: &'static str,
+    /// The folder's stamp and files.
+    found: watch::Receiver<(u64, Files)>,
+    saved: Saved,
+    saved_path: Option<PathBuf>,
+    /// One line for each file that is not used as it is, and whether the file is rejected.
+    messages: Vec<(String, bool)>,
+}
+
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct Saved {
+    good: Texts,
+    /// The files that passed the check and failed the reload, as with a port that is taken, each with the reason.
+    refused: BTreeMap<String, String>,
+    /// They are tried again when the folder no longer has this stamp.
+    refused_at: u64,
+}
+
+impl AdditionWatch {
+    /// Reads the folder, so that the first render has its files.
+    pub(super) fn start(config: &Config) -> Option<Self> {
+        let built_in = config.built_in.as_ref()?;
+        let (top, proxy) = built_in.additions()?;
+        let (sender, found) = watch::channel(read(&top, proxy));
+        tokio::spawn(async move {
+            loop {
+                let (known, own) = (sender.borrow().0, top.clone());
+                folder_poll::changed(&top, &[top.join(proxy)], known).await;
+                if let Ok(found) = tokio::task::spawn_blocking(move || read(&own, proxy)).await {
+                    sender.send_replace(found);
+                }
+            }
+        });
+        let saved_path = config
+            .state_dir
+            .as_ref()
+            .map(|state| state.join(SAVED_FILE));
+        let saved = saved_path
+            .as_ref()
+            .and_then(|path| serde_json::from_slice(&fs::read(path).ok()?).ok());
+        Some(Self {
+            resource: built_in.name(),
+            proxy,
+            found,
+            saved: saved.unwrap_or_default(),
+            saved_path,
+            messages: Vec::new(),
+        })
+    }
+
+    pub(super) fn problems(&self) -> impl Iterator<Item = String> {
+        let rejected = self.messages.iter().filter(|(_, is_rejected)| *is_rejected);
+        rejected.map(|(message, _)| message.clone())
+    }
+
+    fn additions(&self) -> Additions {
+        let (stamp, files) = self.found.borrow().clone();
+        // Every known file keeps its content. If none is known, the outermost stands for those that may be there.
+        let mut files = files.unwrap_or_else(|reason| {
+            let unknown = names(self.proxy)
+                .next()
+                .filter(|_| self.saved.good.is_empty());
+            let all = self.saved.good.keys().cloned().chain(unknown);
+            all.map(|name| (name, Err(reason.clone()))).collect()
+        });
+        let refused = self
+            .saved
+            .refused
+            .iter()
+            .filter(|_| self.saved.refused_at == stamp);
+        files.extend(refused.map(|(name, reason)| (name.clone(), Err(reason.clone()))));
+        Additions {
+            proxy: self.proxy,
+            files,
+            good: self.saved.good.clone(),
+        }
+    }
+
+    fn save(&self) {
+        let write = |path| {
+            agent::private_file::replace(path, &serde_json::to_vec(&self.saved)?, SystemTime::now())
+        };
+        if let Some(Err(error)) = self.saved_path.as_deref().map(write) {
+            tracing::warn!(%error, "cannot save the last good additions for the next start");
+        }
+    }
+}
+
+/// Waits until the folder has been read again. Cancel safe.
+pub(super) async fn changed(watch: &mut Option<AdditionWatch>) -> Option<()> {
+    watch.as_mut()?.found.changed().await.ok()
+}
+
+impl Runner {
+    /// Gives the next render the additions, and has it start if a file has changed.
+    pub(super) fn pass_additions(&mut self) {
+        let Some(watch) = &self.additions else { return };
+        let additions = Arc::new(watch.additions());
+        if additions.files != self.jobs.globals.additions.files {
+            self.machine.additions_changed(self.now(), watch.resource);
+        }
+        Arc::make_mut(&mut self.jobs.globals).additions = additions;
+    }
+
+    /// Call this after each step of a pass.
+    pub(super) fn follow_additions(&mut self, name: &str) -> Option<()> {
+        let watch = self.additions.as_mut().filter(|one| one.resource == name)?;
+        let report = self
+            .machine
+            .report_at_rest(name)
+            .filter(|one| one.phase != Phase::Waiting)?;
+        let (routing, before) = (report.routing?, watch.saved.clone());
+        let tried = &routing.read.additions.good;
+        if let Some((step, fault, _)) = report.stale {
+            (step == Step::Reload && !fault.is_unheard && !fault.is_inconclusive).then_some(())?;
+            let stamp = watch.found.borrow().0;
+            if std::mem::replace(&mut watch.saved.refused_at, stamp) != stamp {
+                watch.saved.refused.clear();
+            }
+            let edited = tried
+                .iter()
+                .filter(|(name, text)| before.good.get(*name) != Some(text));
+            let reason = format!(
+                "it passed the check, but the reload failed: {}",
+                fault.message
+            );
+            watch
+                .saved
+                .refused
+                .extend(edited.map(|(name, _)| (name.clone(), reason.clone())));
+        } else {
+            watch.saved.good.clone_from(tried);
+            let all = routing.additions.iter();
+            let messages = Vec::from_iter(
+                all.filter_map(|(name, one)| Some((one.message(name)?, !one.host.is_empty()))),
+            );
+            for (message, _) in messages.iter().filter(|one| !watch.messages.contains(one)) {
+                tracing::warn!("{message}");
+            }
+            watch.messages = messages;
+        }
+        if watch.saved != before {
+            watch.save();
+            self.pass_additions();
+        }
+        Some(())
+    }
+}
+
+/// The files of a proxy's subfolder, and those that are meant for it but lie one level too high.
+fn read(top: &Path, proxy: &str) -> (u64, Files) {
+    let folder = top.join(proxy);
+    let stamp = folder_poll::stamp(top, std::slice::from_ref(&folder));
+    let stray = list(top).unwrap_or_default().into_iter();
+    let stray = stray.filter(|file| target(&format!("{proxy}/{file}")).is_some());
+    let mut files = BTreeMap::from_iter(stray.map(|file| (file, Ok(String::new()))));
+    match list(&folder) {
+        Ok(own) => files.extend(
+            own.iter()
+                .map(|file| (format!("{proxy}/{file}"), text(&folder.join(file)))),
+        ),
+        // The default folder's parent may be closed to this user.
+        Err(error) if error.kind() == ErrorKind::NotFound || !top.is_dir() => {}
+        Err(error) => return (stamp, Err(format!("read {}: {error}", folder.display()))),
+    }
+    (stamp, Ok(files))
+}
+
+fn list(folder: &Path) -> io::Result<Vec<String>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(folder)? {
+        let file = entry?
+            .file_name()
+            .to_string_lossy()
+            .replace(char::is_control, "?");
+        files.extend((!is_backup(&file) && !folder.join(&file).is_dir()).then_some(file));
+    }
+    Ok(files)
+}
+
+fn text(path: &Path) -> Result<String, String> {
+    let file = path.metadata().map_err(|error| error.to_string())?;
+    if !file.is_file() || file.len() > FILE_BYTES_MAX {
+        return Err(format!(
+            "it must be a regular file of at most {} MiB",
+            FILE_BYTES_MAX >> 20
+        ));
+    }
+    let bytes = fs::read(path).map_err(|error| error.to_string())?;
+    let text = syntax::textfile::decode(bytes).map_err(|error| error.to_string())?;
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
+}

@@ -1,0 +1,188 @@
+//! Pure: Merges the operator's additions into the rendered configuration of the built-in proxy, so the templates need not
+//! know them. Each file is a suspect for `culprits.rs`. One that is left out falls back to its last good content, and
+//! without that closes its hosts, since it may have been a protection.
+
+mod haproxy;
+mod nginx;
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
+
+use catalog::agent::Addition;
+use catalog::hash::fnv_1a;
+use catalog::route::{ANY_HOST, covers};
+
+use crate::render::additions::{Additions, AdditionsRead, Place, names, suspect, target};
+use crate::render::directives::Fault;
+use crate::render::left_out::{Form, LeftOut};
+use crate::render::reads::RoutesRead;
+
+/// A proxy's rendered configuration.
+trait Configuration {
+    /// A parsed addition.
+    type Content;
+
+    fn hosts(&self) -> BTreeSet<String>;
+
+    /// Refuses what would break the structure around the file, or get past a protection unnoticed.
+    fn parse(name: &str, place: Place, text: &str) -> Result<Self::Content, Fault>;
+
+    /// Each line from a file ends with the comment `NAME:LINE`.
+    fn merge(self, chosen: &Chosen<Self::Content>) -> String;
+}
+
+struct Chosen<T> {
+    /// Each with its host or pattern, the narrowest first.
+    files: Vec<(Place, String, T)>,
+    closed: Vec<String>,
+}
+
+impl<T> Chosen<T> {
+    fn at<'a>(&'a self, place: Place, host: &'a str) -> impl Iterator<Item = &'a T> {
+        let all = self.files.iter();
+        all.filter_map(move |(own, pattern, content)| {
+            (*own == place && covers(pattern, host)).then_some(content)
+        })
+    }
+
+    fn is_closed(&self, host: &str) -> bool {
+        self.closed.iter().any(|pattern| covers(pattern, host))
+    }
+}
+
+/// Returns the merged text, and records the suspects and the state of each file in `read`.
+pub(crate) fn apply(
+    additions: &Additions,
+    text: &str,
+    left_out: &LeftOut,
+    read: &mut RoutesRead,
+) -> Result<String, Fault> {
+    Ok(match additions.proxy {
+        "nginx" => merge(nginx::Nginx::new(text)?, additions, left_out, read),
+        _ => merge(haproxy::Haproxy(text), additions, left_out, read),
+    })
+}
+
+fn merge<C: Configuration>(
+    configuration: C,
+    additions: &Additions,
+    left_out: &LeftOut,
+    routes: &mut RoutesRead,
+) -> String {
+    // One file may need another, so each is tried again when any has changed.
+    let mut hasher = DefaultHasher::new();
+    additions.files.hash(&mut hasher);
+    let (hosts, mut read) = (configuration.hosts(), AdditionsRead::default());
+    let mut chosen = Chosen {
+        files: Vec::new(),
+        closed: Vec::new(),
+    };
+    for name in BTreeSet::from_iter(additions.files.keys().chain(additions.good.keys())) {
+        let (file, good) = (additions.files.get(name), additions.good.get(name));
+        let mut state = Addition::default();
+        let mut kept = good.filter(|_| file.is_some());
+        match target(name).filter(|_| name.starts_with(additions.proxy)) {
+            None => {
+                let expected = Vec::from_iter(names(additions.proxy)).join(", ");
+                state.problem = Some(format!("its name is not one of {expected}"));
+            }
+            Some((place, host)) => {
+                let is_used = matches!(place, Place::Global | Place::Frontend)
+                    || hosts.iter().any(|one| covers(&host, one));
+                let form = left_out.get(&suspect(name)).copied();
+                let (version, problem) = choose::<C>(name, place, (file, good), form);
+                state.problem = problem;
+                if is_used {
+                    routes.claimed.insert(suspect(name), hasher.finish());
+                    state.host.clone_from(&host);
+                    if let Some((text, content)) = version {
+                        state.content = text.map(|text| format!("{:016x}", fnv_1a(text.bytes())));
+                        chosen.files.push((place, host, content));
+                        kept = text;
+                    } else {
+                        chosen.closed.push(host);
+                        kept = good;
+                    }
+                } else if host != ANY_HOST {
+                    state
+                        .problem
+                        .get_or_insert_with(|| format!("no route has the host {host}"));
+                }
+            }
+        }
+        read.good
+            .extend(kept.map(|text| (name.clone(), text.clone())));
+        if file.is_some() || kept.is_some() {
+            read.files.insert(name.clone(), state);
+        }
+    }
+    routes.additions = Arc::new(read);
+    chosen
+        .files
+        .sort_by_key(|(_, host, _)| (host == ANY_HOST, host.starts_with('*'), Reverse(host.len())));
+    configuration.merge(&chosen)
+}
+
+/// A file's text, or `None` for its removal, and the parsed form.
+type Version<'a, C> = (Option<&'a String>, <C as Configuration>::Content);
+
+/// The version to use, if there is one, and the fault that the present file has without asking the proxy.
+fn choose<'a, C: Configuration>(
+    name: &str,
+    place: Place,
+    (file, good): (Option<&'a Result<String, String>>, Option<&'a String>),
+    form: Option<Form>,
+) -> (Option<Version<'a, C>>, Option<String>) {
+    let parse =
+        |text: Option<&'a String>| match C::parse(name, place, text.map_or("", String::as_str)) {
+            Ok(content) => Ok((text, content)),
+            Err((line, reason)) => Err(format!("{name}:{line}: {reason}")),
+        };
+    let present = file
+        .map(Result::as_ref)
+        .transpose()
+        .map_err(String::clone)
+        .and_then(parse);
+    let problem = present.as_ref().err().cloned();
+    let version = match (form, present) {
+        (None, Ok(present)) => Some(present),
+        (None | Some(Form::Held), _) => good.and_then(|text| parse(Some(text)).ok()),
+        _ => None,
+    };
+    (version, problem)
+}
+
+/// Gives a proxy's message about the `text` at `path` the operator's file and line. A message without a line gets the first one
+/// that has a word which it quotes.
+pub(crate) fn locate(message: &str, path: &str, text: &str) -> Option<String> {
+    let origin = |line: &str| {
+        let (_, origin) = line.rsplit_once(" # ")?;
+        target(origin.rsplit_once(':')?.0).map(|_| origin.to_owned())
+    };
+    let reason = message.split_once("] ").map_or(message, |(_, rest)| rest);
+    let numbered = || {
+        let (before, rest) = reason.split_once(&format!("{path}:"))?;
+        let after = rest.trim_start_matches(|char: char| char.is_ascii_digit());
+        let line: usize = rest.strip_suffix(after)?.parse().ok()?;
+        let origin = origin(text.lines().nth(line.checked_sub(1)?)?)?;
+        Some(match before.strip_suffix(" in ") {
+            Some(before) => format!("{origin}: {before}"),
+            None if before.ends_with("parsing [") => {
+                format!("{origin}: {}", after.trim_start_matches([']', ' ', ':']))
+            }
+            None => format!("{before}{origin}{after}"),
+        })
+    };
+    numbered().or_else(|| {
+        let quoted = Vec::from_iter(reason.split(['"', '\'']).skip(1).step_by(2));
+        let lines_with = |word| text.lines().filter(move |line| line.contains(word));
+        let origin = quoted
+            .into_iter()
+            .rev()
+            .flat_map(lines_with)
+            .find_map(origin)?;
+        Some(format!("{origin}: {reason}"))
+    })
+}
