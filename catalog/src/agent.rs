@@ -266,6 +266,23 @@ pub struct Proxy {
     /// The files of `--proxy-include`, by name; at most [`RESOURCES_MAX`], those with a problem first.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub additions: BTreeMap<String, Addition>,
+    /// Present if confd started it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub old_workers: Option<OldWorkers>,
+}
+
+/// The processes that a proxy keeps after reloads, for the connections that were open then.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OldWorkers {
+    pub count: usize,
+    /// The memory that they had at their start. That of their connections would be needed in any worker.
+    pub bytes: u64,
+    pub bytes_max: u64,
+    /// How many were ended for that limit since muster started.
+    pub ended: u64,
+    /// The connections for which a new worker of nginx has room, while that is fewer than usual.
+    pub slots: Option<u64>,
 }
 
 /// One file of `--proxy-include`.

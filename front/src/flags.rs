@@ -62,6 +62,9 @@ pub struct RequestArgs {
     /// /etc/muster/proxy]
     #[arg(long, value_name = "FOLDER", env = "MUSTER_PROXY_INCLUDE")]
     pub proxy_include: Option<PathBuf>,
+    /// Memory for the workers that reloads leave with open connections; beyond it the oldest end [default: 128m for each core]
+    #[arg(long, value_name = "SIZE", env = "MUSTER_PROXY_RELOAD_MEMORY")]
+    pub proxy_reload_memory: Option<String>,
     /// Compress text on every route, for clients that accept gzip
     #[arg(long, env = "MUSTER_PROXY_COMPRESS", value_parser = clap::builder::BoolishValueParser::new())]
     pub proxy_compress: bool,
@@ -156,7 +159,23 @@ impl RequestArgs {
                 "must be a folder that muster may read",
             ));
         }
+        let memory = self
+            .proxy_reload_memory
+            .as_deref()
+            .map(str::trim)
+            .filter(|text| !text.is_empty());
+        let old_bytes_max = memory.map(|text| {
+            let bytes = catalog::route::parse_size(text).filter(|bytes| *bytes >= 1 << 20);
+            bytes.ok_or_else(|| {
+                bad(
+                    "--proxy-reload-memory",
+                    text,
+                    "must be a size from 1m, such as 512m or 2g",
+                )
+            })
+        });
         Ok(RequestOptions {
+            old_bytes_max: old_bytes_max.transpose()?,
             include: include.unwrap_or_else(|| INCLUDE_DEFAULT.into()),
             proxy_protocol,
             access_log,

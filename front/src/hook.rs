@@ -5,17 +5,18 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 
+use catalog::agent::OldWorkers;
 use confd::BuiltIn;
 use confd::decide::child::Settings;
 use confd::deliver::supervisor::{Change, SupervisorCommand};
 use confd::render::engine::Sources;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use crate::process::Process;
 use crate::proxy::NAME;
 use crate::setup::Service;
 use crate::supervisor::Supervisor;
-use crate::{output, refusals, sockets};
+use crate::{old_workers, output, refusals, sockets};
 
 impl BuiltIn for Service {
     fn name(&self) -> &'static str {
@@ -50,7 +51,7 @@ impl BuiltIn for Service {
     fn resource(&self) -> Result<(String, Sources), String> {
         let page = self.front.requests.write_page(&self.front.folder);
         page.map_err(|error| format!("copy the page of --proxy-503-page: {error}"))?;
-        Ok(self.front.resource())
+        Ok(self.front.resource(self.old_workers.borrow().slots))
     }
 
     fn certificates(&self) -> Option<&Path> {
@@ -63,6 +64,10 @@ impl BuiltIn for Service {
             self.front.requests.options.include.clone(),
             self.front.proxy.name(),
         ))
+    }
+
+    fn old_workers(&self) -> watch::Receiver<OldWorkers> {
+        self.old_workers.subscribe()
     }
 
     fn relay_sockets(&self) -> PathBuf {
@@ -82,6 +87,10 @@ impl BuiltIn for Service {
                 tracing::warn!(%error, folder = %folder.display(), "cannot create the folder for requests to other hosts");
             }
         }
+        tokio::spawn(old_workers::bound(
+            self.front.clone(),
+            self.old_workers.clone(),
+        ));
         tokio::spawn(sockets::sweep(folder));
         if let Some(socket) = self.front.refusal_socket() {
             tokio::spawn(refusals::log(socket));

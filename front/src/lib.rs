@@ -1,11 +1,13 @@
 //! The built-in proxy: an nginx or haproxy that confd configures, and that can outlive it. muster itself forwards no request.
 //! confd knows this crate only as a [`confd::BuiltIn`].
 //!
-//! Each module imports only from those before it: `refusals`, `output`, `folder`, `sockets`, `owner`, `ports`, `stream`, `requests`, `proxy`, `process`, `supervisor`, `flags`, `setup`, `hook`.
+//! Each module imports only from those before it: `refusals`, `output`, `folder`, `sockets`, `owner`, `ports`, `stream`, `requests`, `proxy`, `process`, `generations`, `old_workers`, `supervisor`, `flags`, `setup`, `hook`.
 
 mod flags;
 mod folder;
+mod generations;
 mod hook;
+mod old_workers;
 mod output;
 mod owner;
 mod ports;

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use agent::process::{Stat, boot_id};
+use agent::process::{Stat, boot_id, listed_children};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, kill_process_group, pidfd_open};
 use serde::{Deserialize, Serialize};
@@ -99,33 +99,41 @@ impl Process {
     /// The running processes of the group. The kernel reuses the master's PID only after all have ended.
     fn members(&self) -> impl Iterator<Item = Stat> {
         let is_reused = Stat::of(self.pid).is_some_and(|stat| stat.started != self.started);
-        let entries = std::fs::read_dir("/proc").ok().filter(|_| !is_reused);
-        let entries = entries.into_iter().flatten().flatten();
-        let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        let pids = all_pids().filter(move |_| !is_reused);
         pids.filter_map(Stat::of)
             .filter(|stat| stat.group == self.pid && !stat.has_ended)
     }
 
-    /// The workers that still run on an earlier configuration, each with its start time.
-    pub(crate) fn earlier_workers(&self) -> Vec<(i32, u64)> {
-        let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-        let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    /// The workers that still run on an earlier configuration, then the current ones. Each has its start time, and the
+    /// oldest come first.
+    pub(crate) fn workers(&self) -> [Vec<(i32, u64)>; 2] {
+        let listed = listed_children(self.pid)
+            .map(|all| Vec::from_iter(all.into_iter().map(u32::cast_signed)));
+        let pids = listed.unwrap_or_else(|| all_pids().collect()).into_iter();
         let child = |pid| {
             Some((
                 pid,
-                Stat::of(pid).filter(|one| one.parent == self.pid)?.started,
+                Stat::of(pid)
+                    .filter(|one| one.parent == self.pid && !one.has_ended)?
+                    .started,
             ))
         };
         let mut workers = Vec::from_iter(pids.filter_map(child));
         workers.sort_by_key(|(_, started)| *started);
+        let title =
+            |pid| std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        let mut current = Vec::new();
         match self.proxy {
-            Proxy::Haproxy => drop(workers.pop()),
-            Proxy::Nginx => workers.retain(|(pid, _)| {
-                let title = std::fs::read_to_string(format!("/proc/{pid}/cmdline"));
-                title.is_ok_and(|title| title.contains("shutting down"))
+            Proxy::Haproxy => current.extend(workers.pop()),
+            Proxy::Nginx => workers.retain(|worker| {
+                let title = title(worker.0);
+                let is_earlier = title.contains("shutting down");
+                current
+                    .extend((!is_earlier && title.contains("worker process")).then_some(*worker));
+                is_earlier
             }),
         }
-        workers
+        [workers, current]
     }
 
     fn is_gone(&self) -> bool {
@@ -232,6 +240,11 @@ impl Process {
             .spawn(move || shell.wait())
             .map(drop)
     }
+}
+
+fn all_pids() -> impl Iterator<Item = i32> {
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
 /// Whether a mask in a process's status has the signal.

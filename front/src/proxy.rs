@@ -228,8 +228,8 @@ impl Front {
         }
     }
 
-    /// Generates the text of the resource file, and returns it with its templates.
-    pub(crate) fn resource(&self) -> (String, Sources) {
+    /// Generates the text of the resource file, and returns it with its templates. `slots` limits the connections of nginx's workers.
+    pub(crate) fn resource(&self, slots: Option<u64>) -> (String, Sources) {
         let (shipped, name, template) = match self.proxy {
             Proxy::Nginx => (
                 include_str!("../../templates/nginx/nginx.yaml"),
@@ -266,6 +266,7 @@ impl Front {
         let pid_file = self.pid_file();
         match self.proxy {
             Proxy::Nginx => {
+                vars["worker_connections"] = json!(slots.unwrap_or(self.requests.files));
                 vars["shutdown_timeout"] = json!(OLD_WORKERS_MAX);
                 vars["user"] = json!(self.user.unwrap_or_default());
                 vars["pid"] = json!(pid_file);
@@ -329,7 +330,7 @@ mod tests {
                 requests: Requests::default(),
                 fallback_reason: Some("port 80 is taken".to_owned()),
             };
-            let (text, sources) = front.resource();
+            let (text, sources) = front.resource(None);
             let resource = resource::parse("proxy.yaml", &text, &Defaults::default()).unwrap();
             assert_eq!(resource.warnings, [""; 0]);
             assert!(sources.contains_key(&resource.src));

@@ -45,6 +45,8 @@ pub(crate) struct RequestOptions {
     pub(crate) no_reuse: bool,
     /// The folder with the operator's additions, which need not exist.
     pub(crate) include: PathBuf,
+    /// See [`catalog::agent::OldWorkers::bytes`].
+    pub(crate) old_bytes_max: Option<u64>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -137,7 +139,6 @@ impl Requests {
             vars["access_log"] = json!(access_log.as_ref().map(|_| "fd@3"));
             return;
         };
-        vars["worker_connections"] = json!(self.files);
         vars["open_files"] = json!(self.files);
         vars["access_log"] = json!(access_log.as_deref().unwrap_or(Path::new("off")));
         vars["http2"] = json!(match nginx.has_http2 {

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use catalog::agent::OldWorkers;
 use confd::Config;
 use confd::decide::resource::Account;
 use confd::deliver::accounts;
@@ -99,6 +100,7 @@ pub struct Service {
     pub(crate) is_adopted: bool,
     /// Whether the proxy keeps running after a shutdown.
     pub(crate) keep: bool,
+    pub(crate) old_workers: tokio::sync::watch::Sender<OldWorkers>,
 }
 
 impl Service {
@@ -111,7 +113,8 @@ impl Service {
     #[must_use]
     pub fn earlier_workers(&self) -> Vec<(i32, u64)> {
         let process = Process::find(&self.front.folder);
-        process.map(|one| one.earlier_workers()).unwrap_or_default()
+        let [earlier, _] = process.map(|one| one.workers()).unwrap_or_default();
+        earlier
     }
 }
 
@@ -186,6 +189,7 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, Front
         is_adopted,
         certificates: options.certificates.clone().filter(|_| is_public),
         keep: options.keep,
+        old_workers: Default::default(),
         front,
         folder,
         ports,

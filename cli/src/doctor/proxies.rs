@@ -1,4 +1,5 @@
-//! Checks the built-in proxies: the version and the additions of each, and whether one on this machine still runs on replaced libraries.
+//! Checks the built-in proxies: the version, the old workers and the additions of each, and whether one on this machine
+//! still runs on replaced libraries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -7,7 +8,7 @@ use catalog::agent::{CONFD_PREFIX, FrontEnd};
 use store_ctl::connect::connect;
 use store_ctl::flags::Globals;
 
-use super::finding::Finding;
+use super::finding::{Finding, bytes};
 use crate::certificates::PREFIX_DEFAULT;
 use crate::overview::fleet::range;
 use crate::overview::table::printable;
@@ -30,6 +31,7 @@ pub(super) async fn check(globals: &Globals) -> Vec<Finding> {
     let files = BTreeSet::from_iter(all.iter().map(|one| one.dest.as_str()));
     let versions = all.iter().filter_map(version);
     versions
+        .chain(all.iter().filter_map(old_workers))
         .chain(all.iter().flat_map(additions))
         .chain(differences(&all))
         .chain(files.into_iter().filter_map(libraries))
@@ -48,6 +50,22 @@ fn version(front_end: &FrontEnd) -> Option<Finding> {
     };
     let detail = format!("{} runs {program}{limit}", front_end.name);
     Some(Finding::ok(CHECK, detail.replace(char::is_control, "?")))
+}
+
+fn old_workers(front_end: &FrontEnd) -> Option<Finding> {
+    let old = front_end.proxy.old_workers.filter(|old| old.count > 0)?;
+    let (name, count, ended) = (printable(&front_end.name), old.count, old.ended);
+    let (used, limit) = (bytes(old.bytes), bytes(old.bytes_max));
+    let detail =
+        format!("{name} keeps {count} old worker(s) for open connections, in {used} of {limit}");
+    Some(match ended {
+        0 => Finding::ok(CHECK, detail),
+        _ => Finding::warning(
+            CHECK,
+            format!("{detail}; it has ended {ended} early, with their connections"),
+            "look for a container that keeps restarting, or raise --proxy-reload-memory",
+        ),
+    })
 }
 
 fn additions(front_end: &FrontEnd) -> impl Iterator<Item = Finding> {

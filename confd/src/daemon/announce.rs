@@ -117,7 +117,14 @@ impl Announcement {
 impl Summarizer {
     fn summary(&self, status: &Status) -> StatusValue {
         let announced = |one: &Resource| {
-            let proxy = self.proxies.by_resource.get(&one.name).cloned();
+            let proxy = self
+                .proxies
+                .by_resource
+                .get(&one.name)
+                .map(|proxy| agent::Proxy {
+                    old_workers: proxy.http.and(status.old_workers),
+                    ..proxy.clone()
+                });
             resource(one, proxy.map(|proxy| self.drains.add_to(&one.name, proxy)))
         };
         let mut resources: Vec<agent::Resource> = status.resources.iter().map(announced).collect();

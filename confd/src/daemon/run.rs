@@ -266,6 +266,7 @@ struct Runner {
     certificates: CertificateWatch,
     relay: RelayWatch,
     additions: Option<AdditionWatch>,
+    old_workers: Option<catalog::agent::OldWorkers>,
 }
 
 impl Runner {
@@ -314,6 +315,7 @@ impl Runner {
         Self {
             saved: exec.as_ref().and_then(|_| Saved::open(&config)),
             additions: AdditionWatch::start(&config),
+            old_workers: None,
             supervised: Supervised::new(exec.as_ref()),
             machine,
             jobs: Jobs::new(
@@ -361,6 +363,11 @@ impl Runner {
             }
             _ => Requests::disabled(),
         };
+        let built_in = self.config.built_in.as_ref();
+        let mut old_workers = built_in.map_or(watch::channel(Default::default()).1, |one| {
+            one.old_workers()
+        });
+        self.old_workers = built_in.map(|_| *old_workers.borrow());
         loop {
             let start_at = self.start_service(&mut effects);
             self.perform(&mut effects);
@@ -402,6 +409,13 @@ impl Runner {
                 Some(()) = additions::changed(&mut self.additions) => {
                     self.pass_additions();
                     self.step(Input::Tick, &mut effects);
+                }
+                // A change stays pending until received.
+                Ok(()) = old_workers.changed() => {
+                    let found = *old_workers.borrow();
+                    if self.old_workers.replace(found).is_some_and(|last| last.slots != found.slots) {
+                        self.reload(&mut effects).await;
+                    }
                 }
                 // A change stays pending until received.
                 () = watcher.changed() => {

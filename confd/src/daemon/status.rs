@@ -26,6 +26,9 @@ pub struct Status {
     /// Set while the `--exec` service has exited by itself and has not recovered.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub service_failure: Option<String>,
+    /// Present with the built-in proxy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub old_workers: Option<catalog::agent::OldWorkers>,
     /// With `onetime`: whether the run succeeded, once it has finished.
     pub finished: Option<bool>,
 }
@@ -294,6 +297,24 @@ impl Status {
                 times.buckets(),
                 times.count(),
                 times.sum.as_secs_f64(),
+            );
+        }
+        if let Some(old) = &self.old_workers {
+            let help = "Workers that reloads have left with open connections";
+            text.single("confd_proxy_old_workers", Kind::Gauge, help, old.count);
+            let help = "Memory that the old workers had at their start";
+            text.single(
+                "confd_proxy_old_workers_bytes",
+                Kind::Gauge,
+                help,
+                old.bytes,
+            );
+            let help = "Old workers that were ended for --proxy-reload-memory";
+            text.single(
+                "confd_proxy_old_workers_ended_total",
+                Kind::Counter,
+                help,
+                old.ended,
             );
         }
         let now = super::run::unix_time().as_secs().cast_signed();

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 
-use tokio::sync::mpsc;
+use catalog::agent::OldWorkers;
+use tokio::sync::{mpsc, watch};
 
 use crate::decide::agent::Fault;
 use crate::decide::child::Settings;
@@ -44,6 +45,9 @@ pub trait BuiltIn: std::fmt::Debug + Send + Sync {
 
     /// The folder with the operator's additions, and the name of its program.
     fn additions(&self) -> Option<(PathBuf, &'static str)>;
+
+    /// Its resource changes with [`OldWorkers::slots`].
+    fn old_workers(&self) -> watch::Receiver<OldWorkers>;
 
     /// The folder for the sockets through which it reaches other hosts. It exists after [`Self::started`].
     fn relay_sockets(&self) -> PathBuf;

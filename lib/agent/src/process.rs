@@ -63,6 +63,21 @@ impl Stat {
     }
 }
 
+/// The kernel's list of a process's children, which saves a scan of all processes; `None` without `CONFIG_PROC_CHILDREN`.
+#[must_use]
+pub fn listed_children(parent: i32) -> Option<Vec<u32>> {
+    let read = || {
+        let threads = fs::read_dir(format!("/proc/{parent}/task")).ok()?;
+        let lists = threads.map(|one| fs::read_to_string(one?.path().join("children")));
+        lists.collect::<Result<String, _>>().ok()
+    };
+    // A child that exits during a read can hide another one (proc(5)).
+    let list = read().filter(|first| read().as_ref() == Some(first))?;
+    list.split_whitespace()
+        .map(|pid| pid.parse().ok())
+        .collect()
+}
+
 /// Names the run of a process as `BOOT/NAMESPACE/PID/START`; `None` if it does not run.
 #[must_use]
 pub fn run_name(pid: i32) -> Option<String> {

@@ -91,6 +91,7 @@ impl Runner {
                 .chain(self.jobs.reload_warnings())
                 .collect(),
             service_failure,
+            old_workers: self.old_workers,
             finished: self.finished(),
         };
         self.status_tx.send_if_modified(|old| {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use agent::process::Stat;
+use agent::process::{Stat, listed_children};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::time::Instant;
 
@@ -243,20 +243,6 @@ async fn children(parent: Pid, others: &mut BTreeSet<u32>) -> Vec<Child> {
     let (found, rest) = tokio::task::spawn_blocking(probe).await.unwrap_or_default();
     *others = rest;
     found
-}
-
-/// The kernel's list of a process's children, which saves a scan of all processes; `None` without `CONFIG_PROC_CHILDREN`.
-fn listed_children(parent: i32) -> Option<Vec<u32>> {
-    let read = || {
-        let threads = std::fs::read_dir(format!("/proc/{parent}/task")).ok()?;
-        let lists = threads.map(|one| std::fs::read_to_string(one?.path().join("children")));
-        lists.collect::<Result<String, _>>().ok()
-    };
-    // A child that exits during a read can hide another one (proc(5)).
-    let list = read().filter(|first| read().as_ref() == Some(first))?;
-    list.split_whitespace()
-        .map(|pid| pid.parse().ok())
-        .collect()
 }
 
 /// Returns the process `pid` if it is a child of `parent`.
