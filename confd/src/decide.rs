@@ -18,4 +18,5 @@ pub(crate) mod quiet;
 pub mod reload;
 pub mod resource;
 pub mod saved_keys;
+mod turnover;
 pub mod vars;

@@ -182,6 +182,7 @@ impl Reconciler {
     /// Schedules a pass if a change affects a key that the template read.
     pub(super) fn on_key_changed(&mut self, now: Duration, changes: &[Change]) {
         let Some(reads) = &self.reads else { return };
+        let mut was_debouncing = self.schedule.is_debouncing();
         for change in changes {
             let kind = match (&change.before, &change.after) {
                 (Some(before), Some(after)) if is_shown(before) != is_shown(after) => {
@@ -205,11 +206,11 @@ impl Reconciler {
                     continue;
                 }
             }
-            let entry = change.after.as_ref().or(change.before.as_ref());
-            let revision = entry.map_or(0, |entry| entry.mod_revision);
-            self.status.counts.coalesced += u64::from(self.schedule.is_debouncing());
-            self.schedule.key_changed(now, path, revision);
-            return;
+            self.status.counts.coalesced += u64::from(mem::take(&mut was_debouncing));
+            self.schedule.key_changed(now, path, change);
+            if self.schedule.turnover.is_none() {
+                return;
+            }
         }
     }
 

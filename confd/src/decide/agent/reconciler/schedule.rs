@@ -4,11 +4,13 @@
 use std::time::Duration;
 
 use store_client::backoff::Backoff;
+use store_client::mirror::Change;
 
 use crate::decide::agent::Options;
 use crate::decide::plan::Failures;
 use crate::decide::quiet::{QuietPeriod, Splay};
 use crate::decide::resource::Resource;
+use crate::decide::turnover::Turnover;
 use crate::render::hash::ContentHash;
 
 /// First retry delay. 500 ms: a transient failure, such as a restarting service, ends within seconds.
@@ -21,6 +23,8 @@ pub(in crate::decide::agent) struct Schedule {
     /// A pass has been due since this time, regardless of the quiet period.
     urgent_since: Option<Duration>,
     quiet: QuietPeriod,
+    /// For the built-in proxy, unless its user has asked for a least delay.
+    pub(super) turnover: Option<Turnover>,
     /// Path and revision of the change that started the quiet period.
     first_change: Option<(String, i64)>,
     /// Random delay added to the quiet period, drawn again for each pass.
@@ -40,6 +44,7 @@ impl Schedule {
         Self {
             urgent_since: Some(now),
             quiet: QuietPeriod::new(resource.quiet_first, resource.quiet_min, resource.quiet_max),
+            turnover: turnover(resource),
             first_change: None,
             splay: Splay::new(seed, resource.splay),
             seed,
@@ -56,6 +61,7 @@ impl Schedule {
         let was_debouncing = self.is_debouncing();
         self.splay = Splay::new(self.seed, resource.splay);
         self.quiet = QuietPeriod::new(resource.quiet_first, resource.quiet_min, resource.quiet_max);
+        self.turnover = turnover(resource);
         if was_debouncing {
             self.debounce(now);
         }
@@ -87,6 +93,7 @@ impl Schedule {
     /// Clears all deadlines, because one pass serves them all.
     pub(super) fn pass_started(&mut self, now: Duration) {
         self.quiet.fire(now);
+        self.turnover.iter_mut().for_each(|one| one.fire(now));
         self.splay.randomize();
         self.first_change = None;
         self.urgent_since = None;
@@ -102,10 +109,18 @@ impl Schedule {
         self.urgent_since.is_some()
     }
 
-    pub(super) fn key_changed(&mut self, now: Duration, path: &str, revision: i64) {
+    pub(super) fn key_changed(&mut self, now: Duration, path: &str, change: &Change) {
+        let entry = change.after.as_ref().or(change.before.as_ref());
+        let revision = entry.map_or(0, |entry| entry.mod_revision);
         self.first_change
             .get_or_insert_with(|| (path.to_owned(), revision));
-        self.debounce(now);
+        if !self
+            .turnover
+            .as_mut()
+            .is_some_and(|one| one.take(now, change))
+        {
+            self.debounce(now);
+        }
     }
 
     /// Starts or extends the quiet period.
@@ -114,11 +129,13 @@ impl Schedule {
     }
 
     pub(in crate::decide::agent) fn is_debouncing(&self) -> bool {
-        self.quiet.due().is_some()
+        self.quiet_end().is_some()
     }
 
     fn quiet_end(&self) -> Option<Duration> {
-        self.quiet.due().map(|due| due + self.splay.delay())
+        let own = self.turnover.as_ref().and_then(Turnover::due);
+        let due = self.quiet.due().into_iter().chain(own).min()?;
+        Some(due + self.splay.delay())
     }
 
     /// Records the content that this pass tries to apply. Different content resets the backoff.
@@ -156,4 +173,9 @@ impl Schedule {
     pub(super) fn is_resync_due(&self, now: Duration) -> bool {
         self.resync_at.is_some_and(|at| at <= now)
     }
+}
+
+fn turnover(resource: &Resource) -> Option<Turnover> {
+    (resource.reach.is_built_in() && resource.quiet_first.is_zero())
+        .then(|| Turnover::new(resource.quiet_min, resource.quiet_max))
 }

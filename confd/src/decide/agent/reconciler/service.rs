@@ -57,7 +57,11 @@ impl Reconciler {
 
     /// Schedules a pass, because any key may have changed.
     pub(in crate::decide::agent) fn keys_replaced(&mut self, now: Duration) {
-        self.schedule.debounce(now);
+        match &mut self.schedule.turnover {
+            // The usual cause is a container whose process has ended.
+            Some(turnover) => turnover.depart(now),
+            None => self.schedule.debounce(now),
+        }
     }
 
     pub(in crate::decide::agent) fn service_starting(&mut self) {
