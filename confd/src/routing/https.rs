@@ -194,6 +194,9 @@ impl<'a> Https<'a> {
             let stand_in = signed.as_ref().map(|signed| &*signed.stand_in);
             let files = listing::files(format, folder, &choices, default.as_ref(), stand_in);
             output.folder(folder).extend(files.bundles);
+            for route in all {
+                route.own_certificate_file = files.leaves.get(&route.host).cloned();
+            }
             let kind = SideFileKind::CertificateList;
             list = files.list.map(|text| output.add_file(folder, kind, text));
             let bundles = choices.values().flat_map(Choice::bundles);

@@ -12,6 +12,9 @@ use super::SideFileKind;
 
 /// haproxy reads at most 64 KiB in a line, which holds 200 names of any length.
 const LINE_NAMES_MAX: usize = 200;
+/// Up to this many hosts with a local leaf, nginx loads a file for each at every reload, which takes about a millisecond.
+/// Beyond, it loads the leaf at every handshake.
+const LEAF_FILES_MAX: usize = 100;
 const LOCALHOST: &str = "localhost";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -77,6 +80,8 @@ pub(super) struct Files {
     /// The content of each certificate's file, by name.
     pub(super) bundles: BTreeMap<String, String>,
     pub(super) list: Option<String>,
+    /// For nginx: the file of each host with a local leaf or the stand-in, unless they are many.
+    pub(super) leaves: BTreeMap<String, String>,
 }
 
 /// Whether no proxy reads the host as syntax. The host of a fixed route is not validated.
@@ -114,6 +119,18 @@ pub(super) fn files(
         }
     }
     let groups = Vec::from_iter(by_id.into_values());
+    let mut leaves = BTreeMap::new();
+    let count: usize = groups.iter().map(|(_, hosts)| hosts.len()).sum();
+    if format == Format::Nginx && count <= LEAF_FILES_MAX {
+        for (bundle, hosts) in &groups {
+            write(bundle);
+            leaves.extend(
+                hosts
+                    .iter()
+                    .map(|host| ((*host).to_owned(), path(folder, bundle))),
+            );
+        }
+    }
     let localhost = choices.get(LOCALHOST).and_then(|one| one.bundles().first());
     let list = match format {
         Format::Nginx => stand_in.map(|stand_in| nginx_maps(&groups, stand_in)),
@@ -129,7 +146,11 @@ pub(super) fn files(
             Some(String::from_iter(first.into_iter().chain(lines))).filter(|text| !text.is_empty())
         }
     };
-    Files { bundles, list }
+    Files {
+        bundles,
+        list,
+        leaves,
+    }
 }
 
 fn name(bundle: &Bundle) -> String {

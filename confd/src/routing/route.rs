@@ -50,6 +50,7 @@ pub(crate) struct Route {
     pub(super) map: Option<String>,
     pub(super) certificates: Vec<String>,
     pub(super) own_certificate: bool,
+    pub(super) own_certificate_file: Option<String>,
     pub(super) certified: Vec<String>,
     pub(super) thumbprint: Option<String>,
     pub(super) internal: bool,
