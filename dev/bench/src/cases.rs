@@ -204,6 +204,13 @@ pub(crate) const PROXY_CASES: &[ProxyCase] = &[
         run: |args, proxy| Box::pin(proxies::requests(args, proxy, Scheme::Https)),
     },
     ProxyCase {
+        name: "proxy-handshake",
+        about: "CPU per new TLS connection to one of ten private names",
+        headline: &[Metric::CpuUs],
+        by_default: false,
+        run: |args, proxy| Box::pin(proxies::handshakes(args, proxy)),
+    },
+    ProxyCase {
         name: "proxy-hop",
         about: "HTTP with muster over two hosts, both counted; the others on one",
         headline: &[Metric::CpuUs, Metric::PerSecond],

@@ -87,6 +87,8 @@ impl Proxy {
 pub(crate) enum Scheme {
     Http,
     Https,
+    /// The same, but muster has a leaf of its local CA.
+    Private,
     /// HTTPS with certificates from a test CA, for hosts below [`PUBLIC_DOMAIN`].
     Acme,
 }
@@ -115,8 +117,8 @@ impl Front {
         match proxy {
             Proxy::Traefik => setup.traefik(command.arg(proxy.program()))?,
             Proxy::Caddy => setup.caddy(command.arg(proxy.program()))?,
-            Proxy::Nginx => setup.muster(command.arg(&args.muster), "nginx"),
-            Proxy::Haproxy => setup.muster(command.arg(&args.muster), "haproxy"),
+            Proxy::Nginx => setup.muster(command.arg(&args.muster), "nginx", scheme),
+            Proxy::Haproxy => setup.muster(command.arg(&args.muster), "haproxy", scheme),
         }
         let process = Process::spawn("the proxy", &mut command);
         let mut front = Self {
@@ -256,7 +258,7 @@ impl Setup {
         for name in ["backend", "certs"] {
             std::fs::create_dir(folder.path().join(name))?;
         }
-        let certificate = (scheme == Scheme::Https).then(|| {
+        let certificate = matches!(scheme, Scheme::Https | Scheme::Private).then(|| {
             let holder = Holder {
                 hosts: &[HOST],
                 ..Holder::default()
@@ -291,7 +293,7 @@ impl Setup {
         }
     }
 
-    fn muster(&self, command: &mut Command, proxy: &str) {
+    fn muster(&self, command: &mut Command, proxy: &str, scheme: Scheme) {
         command.args(["up", "--without=registrator", "--proxy", proxy]);
         command.arg(format!("--listen-client-urls=http://{}", self.control));
         // Like the peers, it has no HTTPS port in the cases for plain HTTP.
@@ -300,7 +302,7 @@ impl Setup {
             false => format!("--proxy-listen={}", self.http),
         });
         command.arg("--data-dir").arg(self.path("data"));
-        if self.certificate.is_some() {
+        if scheme == Scheme::Https {
             command.arg("--proxy-certs").arg(self.path("certs"));
         }
         if let Some(pebble) = &self.pebble {

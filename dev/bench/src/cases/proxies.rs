@@ -38,10 +38,28 @@ pub(super) async fn many_routes(args: &Args, proxy: Proxy) -> Result<Figures> {
     Ok(figures)
 }
 
+/// Each request has a connection and a full handshake of its own.
+pub(super) async fn handshakes(args: &Args, proxy: Proxy) -> Result<Figures> {
+    let front = Front::start(args, proxy, Scheme::Private, 10).await?;
+    let (before, mut count) = (front.cpu_seconds()?, 0.0);
+    for _ in 0..10 {
+        count += h2load(
+            &front,
+            Scheme::Private,
+            &["--clients=200", "--requests=200"],
+        )?;
+    }
+    Ok([(Metric::CpuUs, (front.cpu_seconds()? - before) * 1e6 / count)].into())
+}
+
 fn measure(args: &Args, front: &Front, scheme: Scheme) -> Result<Figures> {
-    h2load(front, scheme, 500)?;
+    h2load(front, scheme, &["--clients=32", "--duration=500ms"])?;
     let before = front.cpu_seconds()?;
-    let count = h2load(front, scheme, 1_000 * args.seconds)?;
+    let count = h2load(
+        front,
+        scheme,
+        &["--clients=32", &format!("--duration={}s", args.seconds)],
+    )?;
     let cpu = front.cpu_seconds()? - before;
     Ok([
         (Metric::PerSecond, count / args.seconds as f64),
@@ -50,15 +68,14 @@ fn measure(args: &Args, front: &Front, scheme: Scheme) -> Result<Figures> {
     .into())
 }
 
-/// Sends HTTP/1.1 requests on 32 connections, and returns their number.
-fn h2load(front: &Front, scheme: Scheme, duration_ms: u64) -> Result<f64> {
+/// Sends HTTP/1.1 requests, and returns their number.
+fn h2load(front: &Front, scheme: Scheme, amount: &[&str]) -> Result<f64> {
     let (scheme, address) = match scheme {
         Scheme::Http => ("http", front.http()),
-        Scheme::Https | Scheme::Acme => ("https", front.https()),
+        Scheme::Https | Scheme::Private | Scheme::Acme => ("https", front.https()),
     };
     let mut command = Command::new("h2load");
-    command.args(["--h1", "--clients=32"]).args([
-        format!("--duration={duration_ms}ms"),
+    command.arg("--h1").args(amount).args([
         format!("--connect-to={address}"),
         format!("{scheme}://{HOST}/"),
     ]);
