@@ -18,7 +18,7 @@ CACHE := $(or $(MUSTER_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/muster)
 PEER_TESTS := dns:: routes::acme::peer routes::auth:: routes::https::peer routes::login_service:: routes::neighbours::peer routes::life_cycle::newest routes::options::peer routes::requests:: routes::traffic::peer routes::traefik::
 
 # These repeat a test of `make test` for longer, in `make torture`.
-SOAK_TESTS := store::bad_input::neighbours::
+SOAK_TESTS := store::bad_input::neighbours:: routes::reloads::
 # They need the program of that release.
 RELEASED_FLEET_TESTS := routes::upgrade::a_released_fleet
 
@@ -169,7 +169,7 @@ bench: deps ## benchmark against etcd (ETCD=PROGRAM), half an hour after the bui
 .PHONY: bench-proxies
 bench-proxies: deps ## benchmark `up --proxy` against Traefik and Caddy; needs h2load, socat and the tools of `make peers`; writes docs/benchmarks.md
 	scripts/peers.sh
-	$(BENCH) --rounds 3 --seconds 2 $(addprefix --case proxy-,http https hop hop-post hop-large hop-closing hop-far hop-far-large routes change certificate)
+	$(BENCH) --rounds 3 --seconds 2 $(addprefix --case proxy-,http https handshake hop hop-post hop-large hop-closing hop-far hop-far-large routes change certificate)
 	$(BENCH) --rounds 1 --case proxy-hop-memory --case proxy-names --case proxy-sockets-9k --case proxy-sockets-10k --document docs/benchmarks.md
 
 .PHONY: bench-fleet

@@ -48,6 +48,7 @@ impl Host {
         command
             .env("DOCKER_HOST", self.engine.engine().address())
             .env("DOCKER_FOLDER", self.engine.socket().parent().unwrap())
+            .env("PROXY_FOLDER", self.folder.path().join("proxy"))
             .args(["-p", "front", "-f"])
             .arg(shipped("compose/up.yml"))
             .args(words.split(' '));
@@ -138,10 +139,21 @@ fn the_compose_file_serves_another_project_over_https_and_forms_a_fleet() {
     let shop = host.folder.path().join("shop.yml");
     std::fs::write(&shop, SHOP).unwrap();
     host.engine.compose(&shop, &["up", "-d"]);
+    let added = host.folder.path().join("proxy/nginx");
+    std::fs::create_dir_all(&added).unwrap();
     output_of(&mut host.compose("up -d"));
     let authority = host.muster("certs trust --print");
     std::fs::write(host.folder.path().join("muster.crt"), authority).unwrap();
     host.serves_the_shop();
+    std::fs::write(
+        added.join("server.conf"),
+        "location = /added { return 200 text; }",
+    )
+    .unwrap();
+    wait::until("the addition", TIMEOUT, || {
+        let page = host.until(&mut host.curl("/added"));
+        (page == "text").then_some(()).ok_or(page)
+    });
     assert!(host.muster("health").starts_with("up: ok"));
     let records = host.muster("ctl get --prefix /services/");
     assert!(records.contains("\"process\""), "{records}");

@@ -40,6 +40,13 @@ fn the_packaged_unit_serves_https_and_dns_and_keeps_its_proxy_through_restarts()
     let container = start_service(&name);
     serves_https(&machine, &name, &container);
     machine.shell(&format!("curl -fsS http://{name}.localhost/"));
+    machine.shell("mkdir -p /etc/muster/proxy/nginx");
+    let cache = "proxy_cache_path /var/cache/muster-pages keys_zone=pages:1m use_temp_path=off; add_header X-Cache $upstream_cache_status;";
+    machine.write("/etc/muster/proxy/nginx/http.conf", cache);
+    machine.write("/etc/muster/proxy/nginx/server.conf", "location /kept { proxy_cache pages; proxy_cache_valid 200 1m; proxy_ignore_headers Cache-Control; }");
+    machine.until(&format!(
+        "curl -fsSi http://{name}.localhost/kept | grep HIT"
+    ));
     let private = "stat --format=%a:%U /etc/default/muster /var/lib/muster/sealing.key";
     assert_eq!(machine.shell(private), "600:root\n600:root");
 

@@ -28,6 +28,8 @@ pub(super) const UNAVAILABLE_PAGE: &str = "<h1>Back in $5 \"minutes\"</h1>";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     BuiltIn(&'static str),
+    /// `--proxy` with additions in every place, which should change no result.
+    Extended(&'static str),
     /// `--proxy` with the newest nginx of `make peers`.
     NewNginx,
     Shipped(&'static str),
@@ -42,6 +44,7 @@ impl Kind {
     pub(super) fn proxy(self) -> &'static str {
         match self {
             Self::BuiltIn(proxy)
+            | Self::Extended(proxy)
             | Self::Shipped(proxy)
             | Self::Fleet(proxy)
             | Self::Hop(proxy, _) => proxy,
@@ -112,6 +115,9 @@ impl Front {
         std::fs::create_dir(home.join("certificates")).unwrap();
         folder.write("certificates/all.pem", &bundle.concat());
         folder.write("page.html", UNAVAILABLE_PAGE);
+        if matches!(kind, Kind::Extended(_)) {
+            super::additions::write_all(&home.join("added"), super::additions::HARMLESS);
+        }
         let mut far = None;
         if let Kind::Hop(_, proxy) = kind {
             let hop = SocketAddr::from(([127, 0, 0, 1], port::free()));
@@ -304,7 +310,7 @@ fn built_in(
     if !matches!(kind, Kind::Fleet(_)) {
         command.args(["--endpoints", &store.endpoint()]);
     }
-    command.args(["--sealing-key", "sealing.key"]);
+    command.args(["--sealing-key", "sealing.key", "--proxy-include", "added"]);
     command.args(["--proxy-listen", &format!("{plain},{tls}"), "--proxy-certs"]);
     command.arg(home.join("certificates")).current_dir(home);
     if is_configured {

@@ -2,6 +2,7 @@
 
 mod absent;
 mod acme;
+mod additions;
 mod auth;
 mod between_hosts;
 mod bridges;
@@ -23,6 +24,7 @@ mod options;
 mod outages;
 mod policies;
 mod rejected;
+mod reloads;
 mod renames;
 mod requests;
 mod service;

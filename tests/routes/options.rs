@@ -206,6 +206,12 @@ fn haproxy_enforces_the_options_or_closes_the_route() {
 }
 
 #[test]
+fn the_options_hold_with_additions() {
+    options_hold_for(Kind::Extended("nginx"));
+    options_hold_for(Kind::Extended("haproxy"));
+}
+
+#[test]
 fn the_options_hold_between_hosts() {
     options_hold_for(Kind::Fleet("nginx"));
     options_hold_for(Kind::Fleet("haproxy"));

@@ -309,6 +309,12 @@ fn the_shipped_templates_give_the_same_results() {
 }
 
 #[test]
+fn additions_change_no_result() {
+    table_holds_without_trusted_proxies(Kind::Extended("nginx"));
+    table_holds_without_trusted_proxies(Kind::Extended("haproxy"));
+}
+
+#[test]
 fn two_hosts_give_the_same_results() {
     table_holds_without_trusted_proxies(Kind::Fleet("nginx"));
     table_holds_without_trusted_proxies(Kind::Fleet("haproxy"));

@@ -207,7 +207,7 @@ fn status(stream: &TcpStream) -> String {
     status.unwrap_or("none").to_owned()
 }
 
-fn echoes(mut socket: &TcpStream) -> bool {
+pub(super) fn echoes(mut socket: &TcpStream) -> bool {
     let mut byte = [0];
     socket.write_all(b"x").is_ok() && socket.read_exact(&mut byte).is_ok() && byte == *b"x"
 }
@@ -271,6 +271,12 @@ fn built_in_nginx_carries_the_traffic() {
 #[test]
 fn built_in_haproxy_carries_the_traffic() {
     table_holds_for(Kind::BuiltIn("haproxy"));
+}
+
+#[test]
+fn additions_change_no_result() {
+    table_holds_for(Kind::Extended("nginx"));
+    table_holds_for(Kind::Extended("haproxy"));
 }
 
 #[test]

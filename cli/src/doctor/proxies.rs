@@ -138,6 +138,37 @@ mod tests {
     use super::*;
 
     #[test]
+    fn front_ends_whose_additions_differ_are_named() {
+        let front_end = |(name, content): (&str, Option<&str>)| {
+            let mut one = FrontEnd {
+                name: name.to_owned(),
+                ..FrontEnd::default()
+            };
+            one.proxy.http = Some(([127, 0, 0, 1], 80).into());
+            let addition = catalog::agent::Addition {
+                content: content.map(str::to_owned),
+                ..Default::default()
+            };
+            one.proxy
+                .additions
+                .extend(content.map(|_| ("nginx/http.conf".to_owned(), addition)));
+            one
+        };
+        let all = [
+            ("h1", Some("a")),
+            ("h2", Some("a")),
+            ("h3", Some("b")),
+            ("h4", None),
+        ]
+        .map(front_end);
+        assert!(differences(&all[..2]).is_empty());
+        assert_eq!(
+            differences(&all)[0].detail,
+            "the addition nginx/http.conf differs: not in use on h4; version a on h1, h2; version b on h3"
+        );
+    }
+
+    #[test]
     fn only_an_old_nginx_is_said_to_lack_early_hints() {
         for (program, expected) in [
             ("nginx 1.22.1", true),

@@ -84,3 +84,56 @@ impl Turnover {
             .for_each(|(own, _)| own.fire(now));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn ms(count: u64) -> Duration {
+        Duration::from_millis(count)
+    }
+
+    /// An empty state stands for no record.
+    fn change(name: &str, before: &str, after: &str) -> Change {
+        let state = |state: &str| {
+            let record = json!({"version": 1, "id": "a", "instance": "a", "name": name, "node": "n", "address": "10.0.0.1",
+                "addresses": [{"address": "10.0.0.1", "family": "ipv4"}], "port": 80, "proto": "tcp", "port_name": "80",
+                "weight": 1, "priority": 1, "state": state, "tags": [], "meta": {}, "updated_at": ""});
+            let value = record.to_string().into();
+            (!state.is_empty()).then_some(KeyState {
+                value,
+                create_revision: 1,
+                mod_revision: 1,
+            })
+        };
+        Change {
+            key: name.to_owned().into(),
+            before: state(before),
+            after: state(after),
+        }
+    }
+
+    #[test]
+    fn a_crash_loop_delays_only_its_own_return() {
+        let (mut turnover, mut now, mut wait) = (Turnover::new(ms(50), ms(2000)), ms(0), ms(0));
+        for _ in 0..10 {
+            assert!(turnover.take(now, &change("loop", "up", "")));
+            assert!(turnover.due().unwrap() <= now + DEPARTURE_WAIT_MAX);
+            turnover.fire(now + ms(100));
+            now += ms(200);
+            assert!(turnover.take(now, &change("loop", "", "up")));
+            wait = turnover.due().unwrap() - now;
+            now += ms(200);
+        }
+        assert_eq!(wait, ms(2000));
+        assert!(!turnover.take(now, &change("new", "", "up")));
+        for (before, after) in [("up", "draining"), ("", "up")] {
+            assert!(turnover.take(now, &change("other", before, after)));
+            assert_eq!(turnover.due(), Some(now));
+            turnover.fire(now);
+        }
+        assert!(!turnover.take(now + RESTLESS_TIME, &change("loop", "", "up")));
+    }
+}

@@ -56,7 +56,7 @@ impl AdditionWatch {
                 let (known, own) = (sender.borrow().0, top.clone());
                 folder_poll::changed(&top, &[top.join(proxy)], known).await;
                 if let Ok(found) = tokio::task::spawn_blocking(move || read(&own, proxy)).await {
-                    sender.send_replace(found);
+                    drop(sender.send_replace(found));
                 }
             }
         });

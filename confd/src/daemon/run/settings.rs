@@ -131,7 +131,7 @@ impl Runner {
                 self.loaded(found.compiled_resources, effects);
             }
             Ok(Err(error)) => {
-                tracing::warn!(error = %agent::chain(&error), "configuration not reloaded");
+                tracing::warn!(error = %chain(&error), "configuration not reloaded");
             }
             Err(error) => tracing::error!(%error, "configuration not reloaded"),
         }

@@ -12,6 +12,7 @@ mod service;
 mod slow_render;
 mod status;
 mod trial;
+mod triggers;
 mod version;
 mod withdrawal;
 
@@ -20,8 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::hash::fnv_1a;
-use catalog::route::lock;
-use store_client::mirror::{Change, ChangeKind};
+use store_client::mirror::ChangeKind;
 
 pub(super) use self::group::Peers;
 use self::rollback::{Rollback, RollbackPolicy};
@@ -40,10 +40,6 @@ use crate::decide::plan::{Failures, Manifest, Plan};
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
 use crate::render::reads::ReadSet;
-use crate::render::tree::{is_shown, optional_path};
-
-/// Most changes buffered during a render. Beyond that, the resource is rendered again unconditionally.
-const BUFFERED_CHANGES_MAX: usize = 1024;
 
 /// The machine's next action after a step.
 pub(super) enum Next {
@@ -177,49 +173,6 @@ impl Reconciler {
             return None;
         }
         self.schedule.due()
-    }
-
-    /// Schedules a pass if a change affects a key that the template read.
-    pub(super) fn on_key_changed(&mut self, now: Duration, changes: &[Change]) {
-        let Some(reads) = &self.reads else { return };
-        let mut was_debouncing = self.schedule.is_debouncing();
-        for change in changes {
-            let kind = match (&change.before, &change.after) {
-                (Some(before), Some(after)) if is_shown(before) != is_shown(after) => {
-                    ChangeKind::Created
-                }
-                _ => change.kind(),
-            };
-            let path = self.versions.scope.path(&change.key);
-            let Some(path) = path.or_else(|| optional_path(&change.key)) else {
-                continue;
-            };
-            // The running render may be the first with the lock's route, so its reads decide.
-            let is_undecided =
-                matches!(self.state, PassState::Rendering { .. }) && path.starts_with(lock::PREFIX);
-            if is_undecided || !reads.matches(path, kind) || reads.ignores(change) {
-                let PassState::Rendering { buffered, .. } = &mut self.state else {
-                    continue;
-                };
-                if buffered.len() < BUFFERED_CHANGES_MAX {
-                    buffered.push((path.to_owned(), kind));
-                    continue;
-                }
-            }
-            self.status.counts.coalesced += u64::from(mem::take(&mut was_debouncing));
-            self.schedule.key_changed(now, path, change);
-            if self.schedule.turnover.is_none() {
-                return;
-            }
-        }
-    }
-
-    /// Schedules a pass if the template gets certificates, or may turn out to.
-    pub(super) fn on_certificates_changed(&mut self, now: Duration) {
-        let is_rendering = matches!(self.state, PassState::Rendering { .. });
-        if is_rendering || self.reads.as_ref().is_some_and(ReadSet::has_certificates) {
-            self.schedule.debounce(now);
-        }
     }
 
     /// Starts a pass; the caller emits [`Effect::Render`].

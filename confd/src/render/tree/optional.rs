@@ -34,7 +34,7 @@ impl Reader {
 
     /// The names of the services below `root`. One whose records are all for the relay counts only if the resource uses that.
     pub fn service_names(&mut self, root: &str) -> Vec<String> {
-        let root = super::clean(root);
+        let root = clean(root);
         self.reads.registries.insert(root.clone());
         let shown = self.lsdir(&root);
         let all = super::directories(self.stored_below(&root));

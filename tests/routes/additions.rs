@@ -1,0 +1,315 @@
+//! The files of `--proxy-include`: the manual's recipes, the protections around them, and files that the proxy rejects.
+
+#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
+
+use std::fs;
+use std::net::TcpListener;
+use std::path::Path;
+
+use end_to_end::{port, wait};
+use serde_json::json;
+
+use super::echo::{self, HASH, LOGIN};
+use super::fronts::{Front, Kind, assert_rows};
+use super::prints;
+use super::service::Service;
+
+/// In plain nginx, each line would drop an inherited header or lead past a protection.
+pub(super) const HARMLESS: &str = "
+# nginx/http.conf
+proxy_set_header X-Http 1; proxy_connect_timeout 1s;
+# nginx/server.conf
+proxy_set_header X-Server 1; grpc_set_header X-Server 1; add_header X-Server 1; error_page 418 /teapot;
+location ~ [a-m] { proxy_set_header X-Pattern 1; proxy_ignore_headers Expires; }
+location /a { add_header X-Path 1; }
+# nginx/location.conf
+proxy_set_header X-Location 1; add_header X-Location 1; client_max_body_size 0; proxy_read_timeout 24h;
+# haproxy/global.cfg
+tune.http.maxhdr 1000
+# haproxy/frontend.cfg
+http-request set-header X-Frontend 1
+# haproxy/backend.cfg
+http-request set-header X-Backend 1
+timeout server 24h
+";
+
+/// Writes the files of a text, each of which begins with a line `# NAME`.
+pub(super) fn write_all(folder: &Path, text: &str) {
+    for file in format!("\n{text}").split("\n# ").skip(1) {
+        let (name, text) = file.split_once('\n').unwrap();
+        let path = folder.join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        // The poll must not find it empty.
+        let staged = path.with_file_name(".new");
+        fs::write(&staged, text).unwrap();
+        fs::rename(staged, path).unwrap();
+    }
+}
+
+fn start(kind: Kind) -> (Front, Service) {
+    let service = Service::start("one");
+    let password = json!({"auth": {"users": {"ann": HASH}}});
+    let login = json!({"forward_auth": {"host": "127.0.0.1", "port": port::free(), "uri": "/"}});
+    let routes = [
+        json!({"host": "blog.example.com"}),
+        json!({"host": "blog.example.com", "path": "/admin", "options": password}),
+        json!({"host": "shop.example.com", "options": password}),
+        json!({"host": "api.example.com", "options": password}),
+        json!({"host": "lan.test", "options": {"allow": ["10.0.0.0/8"]}}),
+        json!({"host": "login.test", "options": login}),
+        json!({"host": "part.test", "path": "/api", "strip": true}),
+        json!({"host": "part.internal", "path": "/api"}),
+    ];
+    let front = Front::start(kind, false, |store| {
+        echo::put(store, ("site", "a"), service.port, &routes);
+        echo::put_value(
+            store,
+            "/muster/routes/services/held.test/",
+            &json!({"service": "gone"}),
+        );
+    });
+    write_all(
+        &front.file("www"),
+        "# static/site.css\nstyle\n# sorry.html\nsorry",
+    );
+    (front, service)
+}
+
+impl Front {
+    fn add(&self, files: &str) {
+        let path = |name| self.file(name).display().to_string();
+        let files = files
+            .replace("/srv/shop", &path("www"))
+            .replace("/var/cache/muster-pages", &path("cache"));
+        write_all(&self.file("added"), &files);
+    }
+
+    #[track_caller]
+    fn explains(&self, host: &str, status: i32, texts: &[&str]) {
+        prints(&self.store.endpoint(), &["explain", host], status, texts);
+    }
+
+    /// Waits for a status and a value of the header `X-Mark`.
+    #[track_caller]
+    fn marks(&self, host: &str, expected: &str) {
+        wait::until(expected, wait::LONG, || {
+            let answer = self.curl(&format!("http://{host}/"), &[]);
+            let found = format!("{} {}", answer.status(), answer.header("x-mark"));
+            (found.trim() == expected)
+                .then_some(())
+                .ok_or_else(|| format!("{found}\n{}", self.process.tail()))
+        });
+    }
+
+    /// Adds a route, and waits until it is served with this mark.
+    #[track_caller]
+    fn serves_new(&self, name: &str, expected: &str) {
+        let host = format!("{name}.test");
+        echo::put(
+            &self.store.endpoint(),
+            (name, "a"),
+            echo::service(name),
+            &[json!({"host": host})],
+        );
+        self.marks(&host, expected);
+    }
+}
+
+fn recipes_work_with(kind: Kind) {
+    let (front, service) = start(kind);
+    let blocks = include_str!("../../docs/additions.md").split("```");
+    front.add(&String::from_iter(
+        blocks.filter_map(|block| block.strip_prefix(kind.proxy())),
+    ));
+    let last = if kind.proxy() == "nginx" {
+        "nginx/server.conf"
+    } else {
+        "haproxy/frontend.cfg"
+    };
+    front.explains("blog.example.com", 0, &["ok additions", last]);
+    front.serves_new("later", "200");
+    let get = |url: &str, options: &[&str]| front.curl(&format!("http://{url}"), options);
+    let ann = ["--header", LOGIN];
+    let fetches = |path: &str, options: &[&str]| {
+        for _ in 0..3 {
+            assert_eq!(
+                get(&format!("blog.example.com{path}"), options).status(),
+                "200"
+            );
+        }
+        service.count(&format!("GET {path} ")).to_string()
+    };
+    #[rustfmt::skip]
+    assert_rows(kind, &[
+        ("a cached page", &|| fetches("/page", &[]), "1"),
+        ("a user's page", &|| fetches("/admin/page", &ann), "3"),
+        ("a static file", &|| { let answer = get("shop.example.com/static/site.css", &ann); answer.header("content-type") + " " + &answer.body }, "text/css style"),
+        ("the same without the password", &|| get("shop.example.com/static/site.css", &[]).status(), "401"),
+        ("the route beside it", &|| get("shop.example.com/a", &ann).summary(), "one GET /a"),
+        ("a preflight", &|| { let answer = get("api.example.com/", &["--request", "OPTIONS"]); answer.status() + " " + &answer.header("access-control-allow-origin") }, "204 https://shop.example.com"),
+        ("the request after it", &|| { let answer = get("api.example.com/", &[]); answer.status() + " " + &answer.header("access-control-allow-origin") }, "401 https://shop.example.com"),
+        ("an error page", &|| { let answer = get("held.test/", &[]); answer.status() + " " + &answer.body }, "503 sorry"),
+    ]);
+}
+
+#[test]
+fn the_manuals_recipes_work() {
+    recipes_work_with(Kind::BuiltIn("nginx"));
+    recipes_work_with(Kind::BuiltIn("haproxy"));
+}
+
+#[test]
+fn the_manuals_recipes_work_in_a_fleet() {
+    recipes_work_with(Kind::Fleet("nginx"));
+    recipes_work_with(Kind::Fleet("haproxy"));
+}
+
+#[test]
+fn a_new_location_has_the_protections_of_its_route() {
+    let kind = Kind::BuiltIn("nginx");
+    let (mut front, _service) = start(kind);
+    front.add(
+        r#"
+# nginx/server.conf
+location ~ [.]css$ { root /srv/shop; }
+location = /text { return 200 "text"; }
+location /api { deny all; }
+location /open { auth_basic off; }
+proxy_set_header X-Forwarded-Proto https;
+# nginx/login.test.server.conf
+error_page 502 =200 /sorry.html;
+location = /sorry.html { root /srv/shop; }
+rewrite ^/(.*)$ /app/$1;
+# nginx/location.conf
+proxy_set_header X-Own 1;"#,
+    );
+    front.restart_with(&["--trusted-proxies=127.0.0.1"]);
+    let get = |url: &str, options: &[&str]| front.curl(&format!("http://{url}"), options);
+    let hosts = [
+        "blog.example.com",
+        "shop.example.com",
+        "lan.test",
+        "login.test",
+        "held.test",
+        "part.test",
+        "part.internal",
+    ];
+    let all = |path: &str| {
+        hosts
+            .map(|host| {
+                get(
+                    &format!("{host}{path}"),
+                    &["--header", "X-Forwarded-For: 203.0.113.9"],
+                )
+                .status()
+            })
+            .join(" ")
+    };
+    #[rustfmt::skip]
+    assert_rows(kind, &[
+        ("a pattern", &|| all("/static/site.css"), "200 401 403 503 503 200 403"),
+        ("a text", &|| all("/text"), "200 401 403 503 503 200 403"),
+        ("a pattern below a protected path", &|| get("blog.example.com/admin/a.css", &[]).status(), "401"),
+        ("a text with the password", &|| get("shop.example.com/text", &["--header", LOGIN]).body, "text"),
+        ("a refusal for the path of a route", &|| ["api", "api/a"].map(|path| get(&format!("part.test/{path}"), &[]).status()).join(" "), "403 403"),
+        ("an exception", &|| get("shop.example.com/open", &[]).summary(), "one GET /open"),
+        ("headers", &|| { let answer = get("blog.example.com/", &[]); ["x-own", "x-forwarded-proto", "x-real-ip", "host"].map(|name| answer.received(name)).join(" ") }, "1 https 127.0.0.1 blog.example.com"),
+    ]);
+}
+
+/// `mark` sets the header `X-Mark` to `N`, and `broken` is a line that muster itself cannot read.
+fn rejections_with(proxy: &'static str, ending: &str, mark: &str, broken: &str) {
+    let (mut front, _service) = start(Kind::BuiltIn(proxy));
+    let (host, mark) = ("blog.example.com", |value| mark.replace('N', value));
+    let name = format!("{proxy}/Blog.Example.com.{ending}");
+    front.add(&format!(
+        "# {name}~\n{broken}\n# {proxy}/blog.conf\n\n# {name}\n\u{feff}{}\r\n\r\n",
+        mark("1")
+    ));
+    front.marks(host, "200 1");
+    front.process.wait_line(
+        "blog.conf has no effect: its name is not one of",
+        wait::LONG,
+    );
+    for (round, line) in [broken, "\nnonsense on;"].into_iter().enumerate() {
+        front.add(&format!("# {name}\n{}\n{line}\n", mark("2")));
+        let cause = format!("last good content stays: {name}:{}: ", 2 + round);
+        front.explains(host, 0, &[&cause]);
+        front.serves_new(&format!("new{round}"), "200");
+        front.marks(host, "200 1");
+    }
+    front.restart_with(&[]);
+    front.marks(host, "200 1");
+
+    let late = format!("{proxy}/late.test.{ending}");
+    front.add(&format!("# {late}\nnonsense on;\n"));
+    front
+        .process
+        .wait_line("no route has the host late.test", wait::LONG);
+    front.serves_new("late", "403");
+    front.explains(
+        "late.test",
+        1,
+        &[&format!("late.test is closed: {late}:1: ")],
+    );
+    prints(
+        &front.store.endpoint(),
+        &["doctor"],
+        3,
+        &["late.test is closed"],
+    );
+    front.add(&format!("# {late}\n{}\n", mark("3")));
+    front.marks("late.test", "200 3");
+    fs::remove_file(front.file("added").join(name)).unwrap();
+    front.marks(host, "200");
+    let log = front.process.lines().join("\n");
+    assert!(!log.contains("is left out") && !log.contains('~'), "{log}");
+}
+
+#[test]
+fn nginx_keeps_the_last_good_content_or_closes_the_host() {
+    rejections_with("nginx", "location.conf", "add_header X-Mark N;", "}");
+}
+
+#[test]
+fn haproxy_keeps_the_last_good_content_or_closes_the_host() {
+    rejections_with(
+        "haproxy",
+        "backend.cfg",
+        "http-response set-header X-Mark N",
+        "backend other",
+    );
+}
+
+#[test]
+fn routes_go_on_when_a_needed_file_is_removed_or_a_port_is_taken() {
+    let (mut front, _service) = start(Kind::BuiltIn("nginx"));
+    let map = "# nginx/http.conf\nmap $host $mark { default 1; }";
+    front.add(&format!(
+        "{map}\n# nginx/location.conf\nadd_header X-Mark $mark;"
+    ));
+    front.explains(
+        "last.test",
+        0,
+        &["adds nginx/http.conf, nginx/location.conf"],
+    );
+    fs::remove_file(front.file("added/nginx/http.conf")).unwrap();
+    front.process.wait_line(
+        "last good content stays: nginx/location.conf:1: unknown",
+        wait::LONG,
+    );
+    front.serves_new("first", "200 1");
+
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    front.add(&format!(
+        "{map} server {{ listen {}; }}",
+        taken.local_addr().unwrap()
+    ));
+    front.process.wait_line(
+        "stays: it passed the check, but the reload failed",
+        wait::LONG,
+    );
+    front.serves_new("second", "200 1");
+    front.restart_with(&[]);
+    front.serves_new("third", "200 1");
+}
