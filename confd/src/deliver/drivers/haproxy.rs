@@ -31,6 +31,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The master executes itself twice per reload and refuses connections for some milliseconds each time. The second time
 /// can coincide with the next reload.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Before 2.7, a master that drops the command looks like one that obeys it. It does not answer while it reloads, so after this
+/// many answers without a result it gets the command again.
+const IDLE_POLLS_MAX: usize = 50;
 
 async fn connect(socket: &Path) -> std::io::Result<UnixStream> {
     let deadline = Instant::now() + CONNECT_TIMEOUT;
@@ -97,8 +100,11 @@ async fn await_master(socket: &Path) -> Result<Processes, Fault> {
 /// Reloads through the master and waits for its verdict or for new workers. The caller applies the timeout.
 pub(super) async fn reload_master(socket: &Path) -> Result<(), Fault> {
     let before = await_master(socket).await.map_err(Fault::unheard)?;
-    let response = send_within(socket, "reload", Duration::MAX).await;
-    let mut found = parse_verdict(&response.map_err(Fault::unheard)?);
+    let order = async || {
+        let response = send_within(socket, "reload", Duration::MAX).await;
+        Ok::<_, Fault>(parse_verdict(&response.map_err(Fault::unheard)?))
+    };
+    let (mut found, mut idle_polls) = (order().await?, 0);
     loop {
         match found {
             Verdict::Accepted => return Ok(()),
@@ -112,13 +118,15 @@ pub(super) async fn reload_master(socket: &Path) -> Result<(), Fault> {
                     "run `haproxy -c -f FILE` to see the error",
                 ));
             }
+            Verdict::Unknown if idle_polls == IDLE_POLLS_MAX => {
+                (found, idle_polls) = (order().await?, 0)
+            }
             Verdict::Unknown => {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 // The socket is unavailable while the master re-executes.
-                found = match send_command(socket, "show proc").await {
-                    Ok(response) => infer_verdict(&before, &parse_processes(&response)),
-                    Err(_) => Verdict::Unknown,
-                };
+                let response = send_command(socket, "show proc").await.unwrap_or_default();
+                found = infer_verdict(&before, &parse_processes(&response));
+                idle_polls += usize::from(!response.is_empty());
             }
         }
     }
@@ -292,6 +300,19 @@ mod tests {
         let missing = reload_master(&home.path().join("none")).await.unwrap_err();
         assert!(missing.is_unheard);
         assert!(missing.hint.unwrap().contains("haproxy is running"));
+    }
+
+    #[tokio::test]
+    async fn a_dropped_reload_is_ordered_again() {
+        let home = tempfile::tempdir().unwrap();
+        let socket = home.path().join("master");
+        let mut answers = vec![("show proc", "# workers\n1 worker 0\n"); 1 + IDLE_POLLS_MAX];
+        answers.insert(1, ("reload", ""));
+        answers.extend([("reload", ""), ("show proc", "# workers\n2 worker 0\n")]);
+        let server = answering(&socket, answers);
+        let reloaded = tokio::time::timeout(RESPONSE_TIMEOUT, reload_master(&socket)).await;
+        server.join().unwrap();
+        assert_eq!(reloaded, Ok(Ok(())));
     }
 
     #[tokio::test]
