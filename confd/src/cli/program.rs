@@ -202,6 +202,13 @@ async fn serve_with_exec(agent: &Agent, settings: Settings, inbox: Inbox, signal
             // A second signal skips the graceful shutdown.
             return;
         }
+        if next == SupervisorCommand::Stop {
+            tokio::select! {
+                // A running step may need the supervisor, which keeps its state.
+                () = &mut supervisor => return,
+                () = agent.halt() => {}
+            }
+        }
         // Fails if the supervisor has ended or its queue is full; the next signal then tries again.
         stopping |= order.try_send(next).is_ok() && next == SupervisorCommand::Stop;
     }

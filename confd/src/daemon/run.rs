@@ -86,6 +86,8 @@ pub struct Agent {
 enum Request {
     Reload,
     Stop,
+    /// Finish the running steps, answer, and then only wait for `Stop`.
+    Halt(oneshot::Sender<()>),
     /// Liveness check for the systemd watchdog.
     Ping(oneshot::Sender<()>),
 }
@@ -221,8 +223,18 @@ impl Agent {
         self.control.send(Request::Ping(reply)).await.is_ok() && replied.await.is_ok()
     }
 
+    /// Ends the passes before the built-in proxy is stopped. A reload that reaches a stopping haproxy opens its ports again.
+    pub(crate) async fn halt(&self) {
+        let (reply, replied) = oneshot::channel();
+        if self.built_in.is_some() && self.control.send(Request::Halt(reply)).await.is_ok() {
+            // Fails only if the task has ended.
+            let _ = replied.await;
+        }
+    }
+
     /// Stops the agent, after giving running steps a few seconds to finish.
     pub async fn stop(self) {
+        self.halt().await;
         if let Some(service) = self.service {
             service.stop().await;
         }
@@ -368,7 +380,7 @@ impl Runner {
             one.old_workers()
         });
         self.old_workers = built_in.map(|_| *old_workers.borrow());
-        loop {
+        let halted = loop {
             let start_at = self.start_service(&mut effects);
             self.perform(&mut effects);
             // Only `event` clears this flag.
@@ -434,11 +446,15 @@ impl Runner {
                     Some(Request::Reload) => self.reload(&mut effects).await,
                     // Fails only if the caller has stopped waiting.
                     Some(Request::Ping(reply)) => _ = reply.send(()),
-                    Some(Request::Stop) | None => break,
+                    Some(Request::Halt(reply)) => break Some(reply),
+                    Some(Request::Stop) | None => break None,
                 },
             }
-        }
+        };
         self.drain().await;
+        if let Some(reply) = halted {
+            drain::await_stop(reply, control).await;
+        }
         if let Some(server) = server {
             server.abort();
         }

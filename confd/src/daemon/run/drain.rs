@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
-use super::Runner;
+use super::{Request, Runner};
 use crate::decide::agent::Effect;
 
 /// Time that running steps get to finish at shutdown. Slower steps are killed and repeated after the next start.
@@ -37,5 +38,18 @@ impl Runner {
         let manifest = Arc::new(self.machine.manifest().clone());
         self.jobs.perform(Effect::Save { manifest });
         self.publish();
+    }
+}
+
+/// Confirms a halt. The agent's runtime lives on until the stop, because it prints the proxy's last messages.
+pub(super) async fn await_stop(halted: oneshot::Sender<()>, mut control: mpsc::Receiver<Request>) {
+    // An answer fails only if its caller has stopped waiting.
+    let _ = halted.send(());
+    loop {
+        match control.recv().await {
+            Some(Request::Ping(reply) | Request::Halt(reply)) => _ = reply.send(()),
+            Some(Request::Reload) => {}
+            Some(Request::Stop) | None => return,
+        }
     }
 }
