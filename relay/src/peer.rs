@@ -18,8 +18,10 @@ pub(crate) struct Peer {
     name: String,
     pub(crate) entry: RefCell<relay::Peer>,
     links: RefCell<Vec<Rc<Link>>>,
-    /// Why it is taken for dead. Also signals a new link.
+    /// Why it is taken for dead.
     problem: watch::Sender<Option<String>>,
+    /// Wakes the connections that wait for a link.
+    checked: Notify,
     /// Why the last dial failed, unless one has succeeded since.
     dial_error: RefCell<Option<String>>,
     /// Wakes the task that dials.
@@ -42,6 +44,7 @@ impl Peer {
             problem: watch::Sender::default(),
             dial_error: RefCell::default(),
             changed: Notify::new(),
+            checked: Notify::new(),
             is_closed: Cell::default(),
         });
         let own = Rc::clone(&peer);
@@ -69,6 +72,7 @@ impl Peer {
         self.links.borrow().iter().for_each(|link| link.cut());
         self.problem
             .send_replace(Some("it has left the fleet".to_owned()));
+        self.checked.notify_waiters();
     }
 
     /// Whether it is closed and has no link left.
@@ -95,7 +99,6 @@ impl Peer {
 
     /// Waits for a link with room for a stream; `None` if the host is taken for dead.
     pub(crate) async fn seat(&self) -> Option<Seat> {
-        let mut problem = self.problem.subscribe();
         while !self.is_dead() {
             let seat = self.best_link().map(|link| link.seat());
             if self.lacks_links() {
@@ -104,7 +107,7 @@ impl Peer {
             if seat.is_some() || self.is_closed() {
                 return seat;
             }
-            problem.changed().await.ok()?;
+            self.checked.notified().await;
         }
         None
     }
@@ -222,7 +225,10 @@ impl Peer {
             (true, None) => tracing::info!("the relay reaches {name} again"),
             _ => {}
         }
-        self.problem.send_replace(problem);
+        self.checked.notify_waiters();
+        // Each listener to this host waits for a change.
+        self.problem
+            .send_if_modified(|last| std::mem::replace(last, problem) != *last);
     }
 }
 

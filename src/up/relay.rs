@@ -180,6 +180,8 @@ async fn supervisor(
         command.arg0("muster").args(["relay", "--build", &name]);
         command.arg("--data-dir").arg(&data_dir);
         command.args(LOG_FLAGS.get().into_iter().flatten());
+        // The allocator would take 6 MiB of huge pages before the relay can refuse them.
+        command.env("MIMALLOC_ALLOW_THP", "0");
         command.stderr(front::error_pipe(&pipes)?);
         Ok(command)
     };

@@ -19,10 +19,7 @@ pub(crate) fn write(resource: &Resource, files: &SideFiles) -> Result<(), Fault>
             continue;
         }
         let parts = resource.parts().iter();
-        let installed: Vec<u8> = parts
-            .flat_map(|part| fs::read(&part.dest))
-            .flatten()
-            .collect();
+        let installed = Vec::from_iter(parts.flat_map(|part| fs::read(&part.dest))).concat();
         update(folder, texts, &String::from_utf8_lossy(&installed))
             .map_err(|error| fault(folder, &error))?;
     }
