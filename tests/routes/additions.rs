@@ -17,7 +17,7 @@ use super::service::Service;
 /// In plain nginx, each line would drop an inherited header or lead past a protection.
 pub(super) const HARMLESS: &str = "
 # nginx/http.conf
-proxy_set_header X-Http 1; proxy_connect_timeout 1s;
+proxy_set_header X-Http 1; proxy_connect_timeout 1s; satisfy any; allow all;
 # nginx/server.conf
 proxy_set_header X-Server 1; grpc_set_header X-Server 1; add_header X-Server 1; error_page 418 /teapot;
 location ~ [a-m] { proxy_set_header X-Pattern 1; proxy_ignore_headers Expires; }
@@ -28,6 +28,8 @@ proxy_set_header X-Location 1; add_header X-Location 1; client_max_body_size 0; 
 tune.http.maxhdr 1000
 # haproxy/frontend.cfg
 http-request set-header X-Frontend 1
+stick-table type ipv6 size 1k expire 30s store http_req_rate(10s)
+http-request track-sc0 src
 # haproxy/backend.cfg
 http-request set-header X-Backend 1
 timeout server 24h
@@ -215,6 +217,65 @@ proxy_set_header X-Own 1;"#,
         ("an exception", &|| get("shop.example.com/open", &[]).summary(), "one GET /open"),
         ("headers", &|| { let answer = get("blog.example.com/", &[]); ["x-own", "x-forwarded-proto", "x-real-ip", "host"].map(|name| answer.received(name)).join(" ") }, "1 https 127.0.0.1 blog.example.com"),
     ]);
+}
+
+#[test]
+fn nginx_refuses_for_an_addition_and_for_a_label() {
+    let kind = Kind::BuiltIn("nginx");
+    let (mut front, service) = start(kind);
+    let login =
+        json!({"host": "127.0.0.1", "port": service.port, "uri": "/", "headers": ["x-user"]});
+    let route = json!({"host": "user.test", "options": {"forward_auth": login}});
+    echo::put(
+        &front.store.endpoint(),
+        ("user", "a"),
+        service.port,
+        &[route],
+    );
+    front.add(&format!(
+        "
+# nginx/location.conf
+limit_except GET {{ deny all; }}
+# nginx/lan.test.location.conf
+limit_except GET {{ allow all; }}
+# nginx/user.test.server.conf
+location /denied {{ deny all; }}
+location /locked {{ auth_basic locked; auth_basic_user_file /dev/null; }}
+location /app {{ try_files /none @app; }}
+location @app {{ proxy_pass http://127.0.0.1:{}; }}",
+        service.port
+    ));
+    front.restart_with(&[]);
+    front.marks("user.test", "200");
+    front.explains(
+        "lan.test",
+        1,
+        &["only `deny all` may stand in limit_except"],
+    );
+    let get = |url: &str, options: &[&str]| front.curl(&format!("http://{url}"), options);
+    #[rustfmt::skip]
+    assert_rows(kind, &[
+        ("a listed method", &|| get("part.test/api/a?b", &[]).summary(), "one GET /a?b"),
+        ("another method", &|| ["part.test/api/a", "lan.test/", "user.test/"].map(|url| get(url, &["--data", "a"]).status()).join(" "), "403 403 403"),
+        ("refusals beside a login service", &|| ["denied", "locked"].map(|path| get(&format!("user.test/{path}"), &[]).status()).join(" "), "403 401"),
+        ("a forged header", &|| { let answer = get("user.test/app", &["--header", "X-User: eve"]); answer.summary() + &answer.received("x-user") }, "one GET /app"),
+    ]);
+}
+
+#[test]
+fn haproxy_protects_a_rewritten_path_and_tries_a_rejected_file_again() {
+    let (front, _service) = start(Kind::BuiltIn("haproxy"));
+    front.add(
+        "
+# haproxy/frontend.cfg
+http-request set-path %[path,regsub(^/en/,/)]
+http-error status 503 content-type text/html file /srv/shop/late.html",
+    );
+    front.marks("blog.example.com", "403");
+    write_all(&front.file("www"), "# late.html\nsorry");
+    front.marks("blog.example.com", "200");
+    let answer = front.curl("http://blog.example.com/en/admin/a", &[]);
+    assert_eq!(answer.status(), "401");
 }
 
 /// `mark` sets the header `X-Mark` to `N`, and `broken` is a line that muster itself cannot read.

@@ -73,7 +73,7 @@ fn merge<C: Configuration>(
 ) -> String {
     // One file may need another, so each is tried again when any has changed.
     let mut hasher = DefaultHasher::new();
-    additions.files.hash(&mut hasher);
+    (&additions.files, additions.round).hash(&mut hasher);
     let (hosts, mut read) = (configuration.hosts(), AdditionsRead::default());
     let mut chosen = Chosen {
         files: Vec::new(),

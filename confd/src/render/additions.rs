@@ -46,6 +46,8 @@ pub struct Additions {
     pub(crate) files: BTreeMap<String, Result<String, String>>,
     /// What the proxy has last accepted.
     pub(crate) good: Texts,
+    /// Changes when rejected files should be tried again.
+    pub(crate) round: u64,
 }
 
 /// What one render has made of the additions.

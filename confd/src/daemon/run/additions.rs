@@ -6,10 +6,11 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
 
 use super::{Runner, folder_poll};
 use crate::decide::agent::{Phase, Step};
@@ -20,6 +21,8 @@ use crate::settings::config::Config;
 const SAVED_FILE: &str = "proxy-additions.json";
 /// Enough for a map of 20,000 lines. A file is parsed at every render.
 const FILE_BYTES_MAX: u64 = 1 << 20;
+/// The cause of a rejection may lie outside the file, such as a missing folder or a name that did not resolve.
+const RETRY_INTERVAL: Duration = Duration::from_secs(15);
 
 /// As [`Additions::files`], or why the folder cannot be listed.
 type Files = Result<BTreeMap<String, Result<String, String>>, String>;
@@ -33,6 +36,9 @@ pub(super) struct AdditionWatch {
     saved_path: Option<PathBuf>,
     /// One line for each file that is not used as it is, and whether the file is rejected.
     messages: Vec<(String, bool)>,
+    /// See [`Additions::round`].
+    round: u64,
+    retries_at: Instant,
 }
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -74,6 +80,8 @@ impl AdditionWatch {
             saved: saved.unwrap_or_default(),
             saved_path,
             messages: Vec::new(),
+            round: 0,
+            retries_at: Instant::now() + RETRY_INTERVAL,
         })
     }
 
@@ -102,6 +110,7 @@ impl AdditionWatch {
             proxy: self.proxy,
             files,
             good: self.saved.good.clone(),
+            round: self.round,
         }
     }
 
@@ -115,9 +124,18 @@ impl AdditionWatch {
     }
 }
 
-/// Waits until the folder has been read again. Cancel safe.
+/// Waits until the folder has been read again, or rejected files are due for another try. Cancel safe.
 pub(super) async fn changed(watch: &mut Option<AdditionWatch>) -> Option<()> {
-    watch.as_mut()?.found.changed().await.ok()
+    let watch = watch.as_mut()?;
+    let has_rejected = watch.problems().next().is_some();
+    tokio::select! {
+        // Both only observe.
+        changed = watch.found.changed() => changed.ok()?,
+        () = sleep_until(watch.retries_at), if has_rejected => {}
+    }
+    watch.round += u64::from(has_rejected);
+    watch.retries_at = Instant::now() + RETRY_INTERVAL;
+    Some(())
 }
 
 impl Runner {
@@ -125,7 +143,8 @@ impl Runner {
     pub(super) fn pass_additions(&mut self) {
         let Some(watch) = &self.additions else { return };
         let additions = Arc::new(watch.additions());
-        if additions.files != self.jobs.globals.additions.files {
+        let last = &self.jobs.globals.additions;
+        if additions.files != last.files || additions.round != last.round {
             self.machine.additions_changed(self.now(), watch.resource);
         }
         Arc::make_mut(&mut self.jobs.globals).additions = additions;

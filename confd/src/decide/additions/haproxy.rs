@@ -12,6 +12,8 @@ use crate::render::directives::Fault;
 
 /// Followed by `global`, `frontend`, or `backend` and the host.
 const MARK: &str = "    # Additions: ";
+/// A rewritten request gets the route, and so the protections, of its new host and path.
+const READ_AGAIN: &str = "    http-request set-var(txn.host) req.fhdr(host),field(1,:)\n    http-request set-var(txn.path) path\n";
 
 pub(super) struct Haproxy<'a>(pub(super) &'a str);
 
@@ -65,6 +67,9 @@ impl Configuration for Haproxy<'_> {
             // A later setting replaces an earlier one.
             let files = Vec::from_iter(chosen.at(place, host));
             text.extend(files.iter().rev().map(|one| one.own.as_str()));
+            if place == Place::Frontend && !files.is_empty() {
+                text.push_str(READ_AGAIN);
+            }
         }
         text.extend(
             chosen
@@ -92,6 +97,13 @@ fn refusal(words: &[&str], place: Place) -> Option<&'static str> {
         }
         (["http-request", "cache-use", ..], Place::Frontend) => {
             Some("the cache would answer before a route's protections; put this into backend.cfg")
+        }
+        (["use_backend" | "default_backend", ..], _) => Some(
+            "routes choose the backend, which has their protections; register the server with a route",
+        ),
+        (["mode", mode], _) if *mode != "http" => Some("routes need `mode http`"),
+        _ if words.contains(&"track-sc2") => {
+            Some("muster.route.rate-limit uses this counter; write track-sc0 or track-sc1")
         }
         _ => None,
     }

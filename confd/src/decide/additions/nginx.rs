@@ -1,8 +1,10 @@
 //! Pure: Puts additions into nginx's configuration so that their plain spelling does what it seems to say. `blocks.rs`
-//! combines directives, and `locations.rs` gives a new location the protections of its route.
+//! combines directives, `locations.rs` gives a new location the protections of its route, and `logins.rs` keeps the
+//! questions to a login service out of the additions' reach.
 
 mod blocks;
 mod locations;
+mod logins;
 
 use std::collections::BTreeSet;
 
@@ -15,8 +17,9 @@ use crate::render::directives::{self, Directive, Fault, find};
 /// The start of the paths of muster's internal locations, and of those that ask a login service.
 const INTERNAL: &str = "/.muster/";
 const LOGIN: &str = "/.muster/login-";
-/// nginx's default lacks the host, so the hosts of a wildcard route would share their responses.
-const CACHE_KEY: &str = "proxy_cache_key $scheme$host$proxy_host$request_uri";
+/// nginx's default lacks the host, so the hosts of a wildcard route would share their responses. The user matters behind
+/// a password from an addition.
+const CACHE_KEY: &str = "proxy_cache_key $remote_user:$scheme$host$proxy_host$request_uri";
 /// nginx's own files that neither set a header nor open a location.
 const INCLUDES: [&str; 5] = [
     "mime.types",
@@ -51,6 +54,7 @@ impl Configuration for Nginx {
         let mut block = directives::parse(text, Some(name))?;
         check(&block, place, true)?;
         buffer_caches(&mut block);
+        limit_methods(&mut block);
         Ok(block)
     }
 
@@ -88,6 +92,9 @@ fn check(block: &[Directive], place: Place, is_top: bool) -> Result<(), Fault> {
             "return" if place == Place::Route && is_top => {
                 "this would answer before the route's password; write a location in a server.conf"
             }
+            "limit_except" if !matches!(one.children(), [only] if only.words == ["deny", "all"]) => {
+                "nginx would skip the route's address list for these methods; only `deny all` may stand in limit_except"
+            }
             _ => {
                 check(one.children(), place, false)?;
                 continue;
@@ -119,6 +126,19 @@ fn buffer_caches(block: &mut Block) {
     }
 }
 
+/// Replaces `limit_except … { deny all; }`, in which nginx runs no `if` or `set` of the location.
+fn limit_methods(block: &mut Block) {
+    for one in block.iter_mut().filter(|one| one.name() != "server") {
+        if one.name() == "limit_except" {
+            let methods = Vec::from_iter((1..one.words.len()).map(|at| one.word(at))).join("|");
+            let methods = methods.to_uppercase().replace("GET", "GET|HEAD");
+            one.words = Directive::new(&format!("if ($request_method !~ ^(?:{methods})$)")).words;
+            one.block = Some(vec![Directive::new("return 403")]);
+        }
+        one.block.iter_mut().for_each(limit_methods);
+    }
+}
+
 fn merge_http(http: &mut Block, chosen: &Chosen<Block>) {
     let caches = chosen.files.iter().any(|(.., block)| has_cache(block));
     let headers = http
@@ -133,9 +153,11 @@ fn merge_http(http: &mut Block, chosen: &Chosen<Block>) {
         for route in locations::of_routes(server) {
             // The template repeats them beside a label's headers. They come back with the operator's changes.
             route.retain(|one| !headers.contains(&one.words));
-            // A cache would give one user's pages to the next.
-            if caches && locations::has_login(route) {
-                route.push(Directive::new("proxy_cache off"));
+            if locations::has_login(route) {
+                // With `satisfy any`, an `allow` would replace the password.
+                route.push(Directive::new("satisfy all"));
+                // A cache would give one user's pages to the next.
+                route.extend(caches.then(|| Directive::new("proxy_cache off")));
             }
             chosen
                 .at(Place::Route, &host)
@@ -157,22 +179,7 @@ fn merge_server(server: &mut Block, host: &str, chosen: &Chosen<Block>) {
     if chosen.is_closed(host) {
         server.push(Directive::new("return 403"));
     }
-    // nginx takes any 200 for the consent of a login service, also one from a rewritten path or an error page.
-    let mut stops = Vec::new();
-    for login in server
-        .iter_mut()
-        .filter(|one| one.word(2).starts_with(LOGIN))
-    {
-        let stop = Directive::new(&format!("if ($uri = {})", login.word(2)));
-        stops.push(stop.with_block(vec![Directive::new("break")]));
-        // One error page hides all that it would inherit.
-        let own = ["proxy_intercept_errors off", "error_page 599 /.muster/none"];
-        login
-            .block
-            .get_or_insert_default()
-            .extend(own.map(Directive::new));
-    }
-    server.append(&mut stops);
+    logins::shield(server);
     let mut added = Vec::new();
     for file in chosen.at(Place::Host, host) {
         let (locations, others): (Block, Block) = file

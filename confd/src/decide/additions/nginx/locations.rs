@@ -7,7 +7,7 @@
 //!   location ~ [.]css$ { expires 1h; }   a copy inside each location, since a pattern may match below any of them
 //! ```
 
-use super::{Block, INTERNAL, blocks};
+use super::{Block, INTERNAL, blocks, logins};
 use crate::render::directives::{Directive, find};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -88,6 +88,7 @@ pub(super) fn add(server: &mut Block, mut added: Block, additions: &[&Directive]
     }
     limit_unrouted(server);
     let routes = Vec::from_iter(public(server).map(|one| one.clone()));
+    let login_headers = logins::headers(server);
     let has_root = additions.iter().any(|one| one.name() == "root");
     let has_answer = |own: &Directive| has_root || own.children().iter().any(answers);
     let pages = additions.iter().filter(|one| one.name() == "error_page");
@@ -107,7 +108,10 @@ pub(super) fn add(server: &mut Block, mut added: Block, additions: &[&Directive]
             server.extend(defer_return(&mut own, number));
         }
         match matcher(&own).0 {
-            Kind::Internal => server.push(own),
+            Kind::Internal => {
+                blocks::complete(body(&mut own), &login_headers);
+                server.push(own);
+            }
             Kind::Pattern => {
                 for outer in public(server)
                     .filter(|one| matcher(one).0 == Kind::Prefix)
