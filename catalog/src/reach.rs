@@ -38,6 +38,8 @@ pub struct Network {
     pub range: IpNet,
     /// See [`Origin::bridge`].
     pub bridge: Option<String>,
+    /// See [`Origin::link`]. It belongs to the address in `range`.
+    pub link: Option<u32>,
 }
 
 /// What a record says about its host.
@@ -107,6 +109,9 @@ impl Place {
                 namespace => format!("{}/{namespace}", self.boot),
             }),
             bridge: bridge_of(address, networks).map(str::to_owned),
+            link: networks
+                .iter()
+                .find_map(|one| one.link.filter(|_| one.range.addr() == address)),
             unpublished: false,
         })
     }

@@ -6,6 +6,7 @@ fn network(range: &str, bridge: Option<&str>) -> Network {
     Network {
         range: range.parse().unwrap(),
         bridge: bridge.map(str::to_owned),
+        link: None,
     }
 }
 
@@ -99,7 +100,7 @@ fn a_fleet_uses_no_local_address_of_an_unknown_host_and_no_bridge_of_a_sidecar_e
     let origin = Origin {
         host: Some("b".to_owned()),
         bridge: Some("another".to_owned()),
-        unpublished: false,
+        ..Origin::default()
     };
     let sidecar = Source {
         origin: Some(&origin),

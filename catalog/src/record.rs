@@ -191,12 +191,35 @@ pub struct Origin {
     /// chooses it at random, and both the host and the containers on the bridge see it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bridge: Option<String>,
+    /// The index of the host's interface that leads to the writer's container, if the address is that container's own. The
+    /// interface ends with the container, and the kernel does not use its index again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub link: Option<u32>,
     /// The port is registered only for the relay of a fleet. Readers that do not use the relay skip the record.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unpublished: bool,
 }
 
 impl Record {
+    /// Names what exists on its host as long as the address is this instance's: [`Container::process`], or else
+    /// [`Origin::link`] as `BOOT/link/INDEX/BRIDGE`. The bridge tells the host, unless the record has the reader's `node`.
+    #[must_use]
+    pub fn evidence(&self, node: &str) -> Option<String> {
+        if let Some(container) = &self.container {
+            return container.process.clone();
+        }
+        let origin = self.origin.as_ref()?;
+        let bridge = match self.node == node {
+            true => "",
+            false => origin.bridge.as_deref()?,
+        };
+        Some(format!(
+            "{}/link/{}/{bridge}",
+            origin.host.as_ref()?,
+            origin.link?
+        ))
+    }
+
     /// See [`Origin::unpublished`].
     #[must_use]
     pub fn is_unpublished(&self) -> bool {

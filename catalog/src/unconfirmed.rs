@@ -1,5 +1,6 @@
 //! The records of this host's containers that a reader holds without a registrator's confirmation. Their addresses may
 //! have passed to other containers, so the proxy and DNS serve them only on evidence: the process that the record names.
+//! For a sidecar's record, an interface stands for that process; see [`Record::evidence`].
 //!
 //! | that process | the record is |
 //! |---|---|
@@ -204,21 +205,20 @@ impl Unconfirmed {
 
     /// Adds the key if it is the record of a container on this host.
     fn insert(&mut self, key: &[u8], value: &[u8], needs_evidence: bool) {
-        let Ok(Record {
-            node,
-            container: Some(container),
-            ..
-        }) = Record::from_json(value)
-        else {
+        let Ok(record) = Record::from_json(value) else {
             return;
         };
-        let name = container.process.as_deref().unwrap_or_default();
+        let (process, has_container) = (record.evidence(&self.node), record.container.is_some());
+        let name = process.as_deref().unwrap_or_default();
         let Boots { boot, earlier_boot } = &self.boots;
-        if node == self.node || is_of(name, boot) || is_of(name, earlier_boot) {
+        if (has_container && record.node == self.node)
+            || is_of(name, boot)
+            || is_of(name, earlier_boot)
+        {
             let entry = Entry {
                 value: value.to_vec(),
-                process: container.process,
-                needs_evidence,
+                process,
+                needs_evidence: needs_evidence && has_container,
                 has_ended: false,
                 is_down: false,
             };

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use agent::process::{boot_id, is_running};
+use agent::process::boot_id;
 use catalog::unconfirmed::{Boots, CHECK_INTERVAL, LEASE_WAIT, Unconfirmed};
 use store_client::mirror::Snapshot;
 use tokio::sync::watch;
@@ -149,6 +149,6 @@ impl Local {
 
     fn check(&mut self) -> Changes {
         self.checks_at = Instant::now() + CHECK_INTERVAL;
-        self.records.check(is_running)
+        self.records.check(place::is_present)
     }
 }

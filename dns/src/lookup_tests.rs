@@ -708,6 +708,7 @@ fn bridge(range: &str) -> catalog::reach::Network {
     catalog::reach::Network {
         range: range.parse().unwrap(),
         bridge: None,
+        link: None,
     }
 }
 

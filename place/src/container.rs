@@ -56,6 +56,7 @@ pub(crate) fn networks(all: &[Interface]) -> Vec<Network> {
         found.extend(same.filter_map(crate::range).map(|range| Network {
             range,
             bridge: bridge.clone(),
+            link: link.peer,
         }));
     }
     found
@@ -122,6 +123,7 @@ mod tests {
         ] {
             let link = Link {
                 hardware_address: None,
+                peer: None,
                 mtu,
                 is_veth,
             };

@@ -40,10 +40,29 @@ pub fn networks() -> Vec<Network> {
         Some(Network {
             range: range(bridge)?,
             bridge: link::read(bridge).and_then(|link| link.hardware_address),
+            link: None,
         })
     };
     let bridges = all.iter().filter(|one| is_bridge(one));
     bridges.filter_map(network).collect()
+}
+
+/// Whether the process or interface of [`catalog::record::Record::evidence`] still exists; `None` if it is not visible from here.
+#[must_use]
+pub fn is_present(evidence: &str) -> Option<bool> {
+    let Some((boot, rest)) = evidence.split_once("/link/") else {
+        return agent::process::is_running(evidence);
+    };
+    (boot == agent::process::boot_id() && !*IS_CONTAINER).then_some(())?;
+    let (index, bridge) = rest.split_once('/')?;
+    // Several hosts may share one kernel.
+    let is_own = || {
+        bridge.is_empty()
+            || networks()
+                .iter()
+                .any(|one| one.bridge.as_deref() == Some(bridge))
+    };
+    link::exists(index.parse().ok()?).filter(|&exists| exists || is_own())
 }
 
 fn interfaces() -> Vec<Interface> {

@@ -9,6 +9,7 @@ const RTM_GETLINK: u16 = 18;
 const NLM_F_REQUEST: u16 = 1;
 const IFLA_ADDRESS: u16 = 1;
 const IFLA_MTU: u16 = 4;
+const IFLA_LINK: u16 = 5;
 const IFLA_LINKINFO: u16 = 18;
 const IFLA_INFO_KIND: u16 = 1;
 /// The upper two bits of an attribute's type are flags.
@@ -24,6 +25,8 @@ pub(crate) struct Link {
     pub(crate) hardware_address: Option<String>,
     pub(crate) mtu: u32,
     pub(crate) is_veth: bool,
+    /// The index of a veth interface's other end, in the namespace of that end.
+    pub(crate) peer: Option<u32>,
 }
 
 pub(crate) fn read(interface: &Interface) -> Option<Link> {
@@ -49,8 +52,19 @@ pub(crate) fn read(interface: &Interface) -> Option<Link> {
     Some(Link {
         hardware_address: attribute(attributes, IFLA_ADDRESS).map(text),
         mtu: u32::from_ne_bytes(*attribute(attributes, IFLA_MTU)?.first_chunk()?),
+        peer: attribute(attributes, IFLA_LINK)
+            .and_then(|value| Some(u32::from_ne_bytes(*value.first_chunk()?))),
         is_veth: kind == Some(b"veth\0"),
     })
+}
+
+/// Whether an interface has this index; `None` if the kernel cannot be asked.
+pub(crate) fn exists(index: u32) -> Option<bool> {
+    let socket = std::os::unix::net::UnixDatagram::unbound().ok()?;
+    match rustix::net::netdevice::index_to_name(socket, index) {
+        Ok(_) => Some(true),
+        Err(error) => (error == rustix::io::Errno::NODEV).then_some(false),
+    }
 }
 
 /// Finds a value in a list of attributes. Each has its length and type, and is padded to four bytes.

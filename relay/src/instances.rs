@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use agent::process::{boot_id, is_running};
+use agent::process::boot_id;
 use catalog::relay::Instance;
 use http::StatusCode;
 use socket2::{Domain, SockRef, TcpKeepalive, Type};
@@ -58,9 +58,9 @@ impl Instances {
             return Err(StatusCode::NOT_FOUND);
         };
         // The address of a container that has ended may be another's by now.
-        let has_ended = instance
-            .process
-            .is_some_and(|run| !run.starts_with(boot_id()) || is_running(&run) == Some(false));
+        let has_ended = instance.process.is_some_and(|run| {
+            !run.starts_with(boot_id()) || place::is_present(&run) == Some(false)
+        });
         let address = instance.address;
         if has_ended || left.is_some_and(|left| left.elapsed() >= INSTANCE_GRACE) {
             tracing::debug!(%address, "the instance has left");

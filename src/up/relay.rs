@@ -264,7 +264,7 @@ fn instances_of(record: Record) -> Vec<(String, Instance)> {
 fn instance(record: Record) -> Option<(String, Instance)> {
     let id = (record.proto == Proto::Tcp).then(|| instance_id(&record))?;
     let address = SocketAddr::new(record.address, record.port);
-    let process = record.container.and_then(|container| container.process);
+    let process = record.evidence(&record.node);
     Some((id, Instance { address, process }))
 }
 

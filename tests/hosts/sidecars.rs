@@ -129,3 +129,39 @@ fn a_sidecar_s_addresses_are_used_only_on_its_host() {
         "{text}"
     );
 }
+
+#[test]
+fn the_record_of_a_stopped_sidecar_does_not_reach_the_next_container() {
+    let net = Net::new(2);
+    let mut hosts = hosts_in::<2>(&net);
+    let own = hosts.each_mut().map(OwnEngine::start_on);
+    let engine = own[0].engine();
+    engine.build_web_image().unwrap();
+    start_pair(
+        &mut hosts,
+        &format!("--proxy nginx --listen-client-urls http://127.0.0.1:2379,{STORE}"),
+    );
+    let app = engine.start(&Spec::web("app").option("--hostname=app"));
+    let _writers = ["near --route near.test", "far --route far.test --node h1"].map(|words| {
+        let spec = sidecar(
+            &format!("ctl service register {words} --port 8080 --ttl 600"),
+            &hosts[0].folder().join("shared"),
+        );
+        engine.start(&spec.option(&format!("--network=container:{}", app.id())))
+    });
+    let ways = [(0, "near.test"), (0, "far.test"), (1, "far.test")];
+    for (host, route) in ways {
+        await_instances(&hosts[host], route, &["app"]);
+    }
+
+    // The sidecars lose their network, and cannot withdraw their records.
+    let address = app.address();
+    drop(app);
+    let next = Spec::web("next").option("--hostname=next");
+    let next = engine.start(&next.label("muster.route", "next.test"));
+    assert_eq!(next.address(), address);
+    await_instances(&hosts[1], "next.test", &["next"]);
+    for ((host, route), status) in ways.into_iter().zip([503, 503, 502]) {
+        await_status(&hosts[host], route, status);
+    }
+}

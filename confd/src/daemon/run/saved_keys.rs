@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 
-use agent::process::{boot_id, is_running};
+use agent::process::boot_id;
 use bytes::Bytes;
 use catalog::unconfirmed::{CHECK_INTERVAL, LEASE_WAIT, Unconfirmed};
 use store_client::mirror::{Change, Snapshot};
@@ -185,7 +185,7 @@ impl Saved {
     /// Looks at the processes of the unconfirmed records. Returns whether one must be served differently.
     fn check(&mut self) -> bool {
         self.checks_at = Instant::now() + CHECK_INTERVAL;
-        !self.stand_in.local.check(is_running).is_empty()
+        !self.stand_in.local.check(place::is_present).is_empty()
     }
 
     /// Waits until [`Self::keys`] may have another result. Cancel safe.

@@ -51,9 +51,8 @@ fn origin(container: &Container, endpoint: &Endpoint, rules: &Rules) -> Option<O
             let bridge =
                 bridge_of(address, &rules.networks).filter(|_| place.sees_engine(own_engine))?;
             Some(Origin {
-                host: None,
                 bridge: Some(bridge.to_owned()),
-                unpublished: false,
+                ..Origin::default()
             })
         }
         // A label or a published port can name an address of a bridge too.
