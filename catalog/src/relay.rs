@@ -115,7 +115,7 @@ pub struct State {
     pub build: String,
     /// The addresses on which it cannot listen, each with the reason. Another program may answer there.
     pub unbound: Vec<(Address, String)>,
-    /// Changes whenever it opens or closes a TCP listener.
+    /// Changes whenever it opens or closes a listener.
     pub sockets: u64,
     /// The hosts that it needs and does not reach, by name, each with the reason.
     pub unreached: BTreeMap<String, String>,

@@ -5,7 +5,7 @@
 //! | [`SYNC`] | reads its table, and answers with its [`State`] |
 //! | [`CALLER`] | serves the attached connection to the fleet's port |
 //! | [`TAKE_OVER`] | sends each listener with its socket, then the control socket; retires after one more byte |
-//! | [`COPY`] | sends each TCP listener with its socket, and goes on |
+//! | [`COPY`] | sends each listener with its socket, those for TCP first, and goes on |
 //! | [`STOP`] | closes its listeners, and gives its connections a limited time |
 //! | [`WAIT`] | keeps the connection open as long as it runs |
 //!
@@ -22,6 +22,7 @@ use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
     SendAncillaryMessage, SendFlags, recvmsg, sendmsg,
 };
+use rustix::process::{Resource, getrlimit};
 use tokio::io::{AsyncReadExt as _, Interest};
 
 use crate::table::Folder;
@@ -76,18 +77,21 @@ pub(crate) fn hand_over<'a>(
 pub(crate) fn take_over(folder: &Folder) -> io::Result<(Sockets, OwnedFd)> {
     let mut stream = UnixStream::connect(folder.control_socket())?;
     stream.write_all(&[TAKE_OVER])?;
-    let (listeners, control) = receive_listeners(stream.try_clone()?)?;
+    let (listeners, control) = receive_listeners(stream.try_clone()?, u64::MAX)?;
     let control = control.ok_or(io::ErrorKind::InvalidData)?;
     stream.write_all(&[0])?;
     Ok((listeners, control))
 }
 
-/// The caller's side of [`COPY`].
+/// The caller's side of [`COPY`]. It uses at most a quarter of the files that this process may open.
 pub(crate) async fn copy(folder: &Folder) -> io::Result<Sockets> {
     let stream = call(folder, COPY, None).await?.into_std()?;
-    Ok(tokio::task::spawn_blocking(|| receive_listeners(stream))
-        .await??
-        .0)
+    let count_max = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / 4;
+    Ok(
+        tokio::task::spawn_blocking(move || receive_listeners(stream, count_max))
+            .await??
+            .0,
+    )
 }
 
 pub(crate) fn send_listeners<'a>(
@@ -106,9 +110,12 @@ pub(crate) fn send_listeners<'a>(
 }
 
 /// Also returns the control socket, if one was sent.
-pub(crate) fn receive_listeners(stream: UnixStream) -> io::Result<(Sockets, Option<OwnedFd>)> {
+pub(crate) fn receive_listeners(
+    stream: UnixStream,
+    count_max: u64,
+) -> io::Result<(Sockets, Option<OwnedFd>)> {
     let (mut stream, mut listeners) = (blocking(stream)?, Vec::new());
-    loop {
+    for _ in 0..count_max {
         let (kind, socket) = receive(&stream)?;
         if kind != b'l' {
             return Ok((listeners, socket));
@@ -122,6 +129,7 @@ pub(crate) fn receive_listeners(stream: UnixStream) -> io::Result<(Sockets, Opti
             .read_to_end(&mut json)?;
         listeners.push((serde_json::from_slice(&json)?, socket));
     }
+    Ok((listeners, None))
 }
 
 fn blocking(stream: UnixStream) -> io::Result<UnixStream> {

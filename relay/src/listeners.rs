@@ -49,6 +49,7 @@ struct Port {
 
 pub(crate) struct Bound {
     kind: Kind,
+    inode: u64,
     _file: File,
 }
 
@@ -153,14 +154,12 @@ impl Listeners {
     }
 
     /// See [`catalog::relay::State::sockets`]. Each socket has an inode of its own.
-    pub(crate) fn tcp_stamp(&self) -> u64 {
-        let open = self
-            .all
+    pub(crate) fn stamp(&self) -> u64 {
+        let inode = |one: &Entry| Some(one.port.socket.borrow().as_ref()?.inode);
+        self.all
             .values()
-            .filter_map(|one| one.port.socket.borrow().clone());
-        let tcp = open.filter(|socket| matches!(socket.kind, Kind::Tcp(_)));
-        tcp.flat_map(rustix::fs::fstat)
-            .fold(0, |sum, file| sum.wrapping_add(file.st_ino))
+            .filter_map(inode)
+            .fold(0, u64::wrapping_add)
     }
 
     /// Stops accepting, and leaves the addresses to a successor.
@@ -278,11 +277,16 @@ impl Port {
             let file = sender.budget.fixture();
             let file = file.ok_or_else(|| io::Error::other("no free file descriptor"))?;
             let socket = inherited.map_or_else(|| bind(&address), |socket| Ok(socket.into()))?;
+            let inode = rustix::fs::fstat(&socket)?.st_ino;
             let kind = match address {
                 Address::Tcp(_) => Kind::Tcp(TcpListener::from_std(socket.into())?),
                 Address::Unix(_) => Kind::Unix(UnixListener::from_std(socket.into())?),
             };
-            Ok::<_, io::Error>(Rc::new(Bound { kind, _file: file }))
+            Ok::<_, io::Error>(Rc::new(Bound {
+                kind,
+                inode,
+                _file: file,
+            }))
         };
         let bound = listen();
         self.error

@@ -12,6 +12,7 @@ use agent::Failure;
 use catalog::fleet::{CERTIFICATE_FILE, KEY_FILE};
 use catalog::relay::{Address, Hosts, SYNC, State};
 use certs::identity::Identity;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
@@ -185,8 +186,10 @@ impl Relay {
     /// are read even if they are not needed, or they would stay open.
     fn adopt_held(&mut self, is_needed: bool) -> io::Result<()> {
         let input = io::stdin().as_fd().try_clone_to_owned()?;
-        for (listener, socket) in control::receive_listeners(input.into())?.0 {
-            if is_needed && rustix::net::sockopt::socket_acceptconn(&socket)? {
+        for (listener, socket) in control::receive_listeners(input.into(), u64::MAX)?.0 {
+            // The relay may have shut it down since it was copied.
+            let mut ends = [PollFd::new(&socket, PollFlags::RDHUP)];
+            if is_needed && poll(&mut ends, Some(&Timespec::default()))? == 0 {
                 self.listeners.add(listener, Some(socket));
             }
         }
@@ -229,15 +232,13 @@ impl Relay {
             }
             (TAKE_OVER, _) => self.hand_over(stream),
             (COPY, _) => {
-                let open = Vec::from_iter(self.listeners.open());
-                let tcp = open
-                    .iter()
-                    .filter(|(one, _)| matches!(one.address, Address::Tcp(_)));
-                let tcp = tcp.map(|(one, socket)| (one, socket.as_fd()));
+                let mut open = Vec::from_iter(self.listeners.open());
+                open.sort_by_key(|(one, _)| matches!(one.address, Address::Unix(_)));
+                let all = open.iter().map(|(one, socket)| (one, socket.as_fd()));
                 // The supervisor asks again.
                 let _ = stream
                     .into_std()
-                    .and_then(|stream| control::send_listeners(stream, tcp, None));
+                    .and_then(|stream| control::send_listeners(stream, all, None));
             }
             (STOP, _) => self.stop(),
             (WAIT, _) => drop(spawn_local(async move { stream.read_u8().await })),
@@ -251,7 +252,7 @@ impl Relay {
         State {
             pid: std::process::id().cast_signed(),
             build: self.build.clone(),
-            sockets: self.listeners.tcp_stamp(),
+            sockets: self.listeners.stamp(),
             unbound: self.listeners.unbound(),
             unreached: wanted
                 .filter_map(|(name, peer)| Some((name, peer.problem()?)))

@@ -1,7 +1,7 @@
 //! The relay as `muster up` sees it: adopts or starts it, replaces one of another build, starts it again when it dies, and
 //! gives it its table and its callers.
 //!
-//! It holds a copy of each TCP listener. New connections then wait for the successor of a killed relay, because nginx avoids
+//! It holds a copy of each listener. New connections then wait for the successor of a killed relay, because nginx avoids
 //! an address for 10 s once it has refused a connection.
 
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -25,6 +25,8 @@ use crate::table::Folder;
 
 /// Between two questions for the relay's state.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Between two copies of the listeners, for each listener. The relay carries no data while it sends them.
+const COPY_PAUSE: Duration = Duration::from_millis(5);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A relay that does not answer for this long is killed.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -169,14 +171,18 @@ impl Supervisor {
             return "it has ended";
         };
         let ask = async {
-            let mut copied = 0;
+            let (mut copied, mut copies_at) = (0, Instant::now());
             loop {
                 match timeout(ANSWER_TIMEOUT, control::sync(&self.folder)).await {
                     Ok(Ok(state)) if state.pid == pid => {
+                        let now = Instant::now();
                         if state.sockets != copied
+                            && now >= copies_at
                             && let Ok(sockets) = control::copy(&self.folder).await
                         {
                             (*held, copied) = (sockets, state.sockets);
+                            copies_at =
+                                now + COPY_PAUSE * u32::try_from(held.len()).unwrap_or(u32::MAX);
                         }
                         let state = Some(Ok(state));
                         self.state
