@@ -117,6 +117,23 @@ impl LocalCopy {
         );
     }
 
+    /// Takes the place of an order if only another member can tell that a leader works.
+    pub(crate) async fn hear_of_leader(&self, node: &Node) {
+        let mut slot = self.server.lock().await;
+        let members = node
+            .order
+            .borrow()
+            .as_ref()
+            .map(|(order, _)| order.members.clone());
+        if self.check_health().await
+            && let Some(members) = members
+        {
+            self.halt(&mut slot).await;
+            // After a failure, the next order starts it and reports the cause.
+            drop(self.launch(&mut slot, store_config(node, &members)).await);
+        }
+    }
+
     /// Called for each order, which shows that a leader works. Returns whether the store must give up the client ports.
     async fn check_health(&self) -> bool {
         let Some(Running { handle, .. }) = self.state().running else {

@@ -27,6 +27,8 @@ const HEAD_START: Duration = Duration::from_millis(150);
 const FALLBACK_AFTER: Duration = Duration::from_millis(900);
 /// How long a client stays with a copy that has no vote. That is enough for a command, and agents try again.
 const COPY_TIME: Duration = Duration::from_secs(5);
+/// Between two searches for a leader by a voter that has none.
+const SEARCH_PAUSE: Duration = Duration::from_secs(1);
 const BUFFER_BYTES: usize = 32 << 10;
 
 pub(crate) fn bind(addresses: &[Address]) -> Result<Vec<Listener>, Problem> {
@@ -106,7 +108,7 @@ async fn serve(node: Arc<Node>, mut socket: Socket) {
             () = node.copy.bypassed() => {}
         };
     }
-    if let Some(mut voter) = Box::pin(find_voter(&node, loopback)).await {
+    if let Some((mut voter, _)) = Box::pin(find_voter(&node, loopback)).await {
         // The client notices a broken connection, and connects again.
         let _ = pipe(&mut socket, &mut voter).await;
     } else if let Some(copy) = node.copy.state().running {
@@ -114,8 +116,23 @@ async fn serve(node: Arc<Node>, mut socket: Socket) {
     }
 }
 
-/// Prefers a voter that has a leader. One without still answers serializable reads.
-async fn find_voter(node: &Node, loopback: bool) -> Option<Stream> {
+/// A voter that the leader cannot reach gets no orders. Its clients must still move to the other voters, or this host's
+/// instances would lose their lease.
+pub(crate) async fn search_leader(node: Arc<Node>) {
+    loop {
+        sleep(SEARCH_PAUSE).await;
+        let state = node.copy.state();
+        let running = state.running.filter(|_| !state.is_bypassed);
+        if running.is_some_and(|store| store.handle.counters().leader.get() == 0)
+            && let Some((_, true)) = Box::pin(find_voter(&node, false)).await
+        {
+            Box::pin(node.copy.hear_of_leader(&node)).await;
+        }
+    }
+}
+
+/// Prefers a voter that has a leader, and returns whether it has one. One without still answers serializable reads.
+async fn find_voter(node: &Node, loopback: bool) -> Option<(Stream, bool)> {
     let mut members = node.members().into_iter();
     let mut calls = FuturesUnordered::new();
     let mut leaderless = None;
@@ -128,8 +145,8 @@ async fn find_voter(node: &Node, loopback: bool) -> Option<Stream> {
         tokio::select! {
             // All arms are safe to cancel: a call stays in the set until it is returned.
             call = calls.next() => match call {
-                Some(Ok((Reply::Open { has_leader: true }, stream, _))) => return Some(stream),
-                Some(Ok((Reply::Open { .. }, stream, _))) => leaderless = Some(stream),
+                Some(Ok((Reply::Open { has_leader: true }, stream, _))) => return Some((stream, true)),
+                Some(Ok((Reply::Open { .. }, stream, _))) => leaderless = Some((stream, false)),
                 Some(_) => {}
                 None => return leaderless,
             },

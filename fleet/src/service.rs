@@ -312,6 +312,7 @@ impl Service {
         let mut tasks = lock(&self.tasks);
         tasks.spawn(listener::run(Arc::clone(node), listener));
         tasks.spawn(relay::run(Arc::clone(node), clients));
+        tasks.spawn(relay::search_leader(Arc::clone(node)));
         tasks.spawn(relay_port::publish_hosts(Arc::clone(node)));
         tasks.spawn(contact::run(Arc::clone(node)));
         tasks.spawn(node.await_relays(self.has_relays.clone()));

@@ -104,3 +104,32 @@ fn a_port_that_is_blocked_in_one_direction_is_named_with_both_hosts() {
         is_named.then_some(()).ok_or(printed)
     });
 }
+
+#[test]
+#[ignore = "run by `make long`"]
+fn a_voter_that_only_the_leader_cannot_reach_still_registers() {
+    let net = Net::new(3);
+    let mut hosts: [Host; 3] = hosts_in(&net);
+    let mut engine = PlayedEngine::start(&mut hosts[2]);
+    let [first, second, third] = &mut hosts;
+    first.start("muster up --proxy");
+    first.muster().wait_line("muster is up", wait::LONG);
+    for host in [&mut *second, &mut *third] {
+        let token = first.run("muster invite --quiet");
+        host.start(&format!("muster up --proxy --join {token}"));
+    }
+    wait::until("three voters", wait::LONG, || {
+        let members = third.try_run("muster ctl member list")?;
+        let voters = members.lines().filter(|line| line.ends_with("false"));
+        (voters.count() == 3).then_some(()).ok_or(members)
+    });
+    let to = third.address;
+    first.run(&format!(
+        "iptables --wait -A OUTPUT -d {to} -p tcp --dport 4380 -j DROP"
+    ));
+    wait::until("a write through the third host", wait::LONG, || {
+        third.try_run("muster ctl put /a b")
+    });
+    engine.run("shop");
+    await_instances(second, "shop.test", &["h3"]);
+}
