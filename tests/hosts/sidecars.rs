@@ -142,20 +142,22 @@ fn the_record_of_a_stopped_sidecar_does_not_reach_the_next_container() {
         &format!("--proxy nginx --listen-client-urls http://127.0.0.1:2379,{STORE}"),
     );
     let app = engine.start(&Spec::web("app").option("--hostname=app"));
-    let _writers = ["near --route near.test", "far --route far.test --node h1"].map(|words| {
-        let spec = sidecar(
-            &format!("ctl service register {words} --port 8080 --ttl 600"),
-            &hosts[0].folder().join("shared"),
-        );
-        engine.start(&spec.option(&format!("--network=container:{}", app.id())))
-    });
+    let (address, folder) = (app.address(), hosts[0].folder().join("shared"));
+    let list =
+        format!("services: [{{name: far, address: {address}, port: 8080, route: far.test}}]");
+    fs::create_dir_all(&folder).unwrap();
+    fs::write(folder.join("far.yaml"), list).unwrap();
+    let network = format!("--network=container:{}", app.id());
+    let _writers = [
+        "ctl service register near --route near.test --port 8080 --ttl 600",
+        "registrator --docker-host none --services /shared/far.yaml --node h1 --node-id far --ttl 600",
+    ].map(|words| engine.start(&sidecar(words, &folder).option(&network)));
     let ways = [(0, "near.test"), (0, "far.test"), (1, "far.test")];
     for (host, route) in ways {
         await_instances(&hosts[host], route, &["app"]);
     }
 
     // The sidecars lose their network, and cannot withdraw their records.
-    let address = app.address();
     drop(app);
     let next = Spec::web("next").option("--hostname=next");
     let next = engine.start(&next.label("muster.route", "next.test"));

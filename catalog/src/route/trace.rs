@@ -464,7 +464,7 @@ impl Trace {
         let is_used = |one: &&Record| one.state == State::Up && reason(one).is_none();
         let needs_none = served.route.options.redirect.is_some();
         if !reasons.is_empty() && !needs_none && !served.instances.iter().any(is_used) {
-            let hint = "publish the port with -p and register it with --ip ADDRESS on that host, or use a network that spans the hosts; in a fleet, give a sidecar --node with its host's name";
+            let hint = "publish the port with -p and register it with --ip ADDRESS on that host, or use a network that spans the hosts; in a fleet, give a sidecar's registrator --node HOST and its own --node-id";
             return self.fail("reach", reasons.join("; "), hint);
         }
         for reason in reasons {

@@ -31,6 +31,7 @@ pub(super) fn shield(server: &mut Block) {
         let own = [
             "proxy_intercept_errors off",
             "error_page 599 /.muster/none",
+            "satisfy all",
             "set $muster_refusal $args:$muster_login_status",
         ];
         let refusals = REFUSALS.map(|status| {
