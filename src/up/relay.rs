@@ -258,11 +258,11 @@ async fn follow_store(
 fn instances_of(record: Record) -> Vec<(String, Instance)> {
     let logins = Vec::from_iter(logins_of(&record));
     let all = logins.into_iter().chain([record]);
-    all.filter_map(instance).collect()
+    all.filter_map(|one| instance(&one)).collect()
 }
 
-fn instance(record: Record) -> Option<(String, Instance)> {
-    let id = (record.proto == Proto::Tcp).then(|| instance_id(&record))?;
+fn instance(record: &Record) -> Option<(String, Instance)> {
+    let id = (record.proto == Proto::Tcp).then(|| instance_id(record))?;
     let address = SocketAddr::new(record.address, record.port);
     let process = record.evidence(&record.node);
     Some((id, Instance { address, process }))

@@ -41,8 +41,13 @@ impl Runner {
     }
 }
 
-/// Confirms a halt. The agent's runtime lives on until the stop, because it prints the proxy's last messages.
-pub(super) async fn await_stop(halted: oneshot::Sender<()>, mut control: mpsc::Receiver<Request>) {
+/// Confirms a halt, if one was ordered. The agent's runtime lives on until the stop, because it
+/// prints the proxy's last messages.
+pub(super) async fn await_stop(
+    halted: Option<oneshot::Sender<()>>,
+    mut control: mpsc::Receiver<Request>,
+) {
+    let Some(halted) = halted else { return };
     // An answer fails only if its caller has stopped waiting.
     let _ = halted.send(());
     loop {

@@ -110,6 +110,18 @@ fn needs_restart(old: &Config, new: &Config) -> Option<String> {
 }
 
 impl Runner {
+    /// The number of connection slots is one of the built-in resource's settings.
+    pub(super) async fn follow_old_workers(
+        &mut self,
+        found: catalog::agent::OldWorkers,
+        effects: &mut Vec<Effect>,
+    ) {
+        let last = self.old_workers.replace(found);
+        if last.is_some_and(|last| last.slots != found.slots) {
+            self.reload(effects).await;
+        }
+    }
+
     pub(super) async fn reload(&mut self, effects: &mut Vec<Effect>) {
         let config = self.config.clone();
         let loaded = tokio::task::spawn_blocking(move || reload(&config)).await;

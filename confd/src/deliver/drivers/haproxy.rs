@@ -119,7 +119,7 @@ pub(super) async fn reload_master(socket: &Path) -> Result<(), Fault> {
                 ));
             }
             Verdict::Unknown if idle_polls == IDLE_POLLS_MAX => {
-                (found, idle_polls) = (order().await?, 0)
+                (found, idle_polls) = (order().await?, 0);
             }
             Verdict::Unknown => {
                 tokio::time::sleep(POLL_INTERVAL).await;
