@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::certificate::names_for;
-use catalog::certificate::order::{Account, Order};
+use catalog::certificate::order::{Account, NOT_NEEDED, Order};
 
 use crate::fault::registered_domain;
 use crate::schedule::{self, DAY, Facts, HOUR, MINUTE, Step, Validity, WEEK, within};
@@ -108,10 +108,7 @@ impl State {
             .iter()
             .filter(|name| !self.wanted.contains_key(*name))
         {
-            plan.refused.push((
-                name.clone(),
-                "no route needs a certificate for it from the CA".to_owned(),
-            ));
+            plan.refused.push((name.clone(), NOT_NEEDED.to_owned()));
         }
         for (name, service) in self
             .wanted

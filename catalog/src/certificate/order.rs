@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 pub const ORDER_PREFIX: &str = "/muster/certificates/orders/";
 /// Followed by a name that is to be ordered now. The orderer deletes the key when it starts or refuses.
 pub const REQUEST_PREFIX: &str = "/muster/certificates/requests/";
+/// The refusal of a request for such a name. The orderer then deletes the name's [`Order`], if it has no history.
+pub const NOT_NEEDED: &str = "no route needs a certificate for it from the CA";
 /// Followed by a hash of the directory's URL; the values are [`Account`].
 pub const ACCOUNT_PREFIX: &str = "/muster/certificates/accounts/";
 /// The election of the orderer. Each candidate's key lies below it and holds the key of its [`Account`].

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use catalog::certificate::order::{Account, ELECTION, ORDER_PREFIX, Order, REQUEST_PREFIX};
+use catalog::certificate::order::{
+    Account, ELECTION, NOT_NEEDED, ORDER_PREFIX, Order, REQUEST_PREFIX,
+};
 use catalog::certificate::{ORDERED_PREFIX, PREFIX, Stored, untrusted_key};
 use certs::Leaf;
 use store_client::link::{Link, Retry};
@@ -65,7 +67,10 @@ fn outcome(
     if snapshot.revision() < asked || get(REQUEST_PREFIX).is_some() {
         return None;
     }
-    let order: Order = serde_json::from_slice(&get(ORDER_PREFIX)?.value).ok()?;
+    let Some(order) = get(ORDER_PREFIX) else {
+        return Some(Err(NOT_NEEDED.to_owned()));
+    };
+    let order: Order = serde_json::from_slice(&order.value).ok()?;
     if let Some(refusal) = order.refusal {
         return Some(Err(refusal));
     }
@@ -90,4 +95,23 @@ fn outcome(
         .ok()?
         .error
         .map(Err)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_that_was_deleted_already_ends_the_wait() {
+        let at = |revision| {
+            outcome(
+                &Snapshot::from_entries(revision, Vec::new()),
+                "a.test",
+                b"",
+                5,
+            )
+            .map(Result::err)
+        };
+        assert_eq!([at(4), at(7)], [None, Some(Some(NOT_NEEDED.to_owned()))]);
+    }
 }
