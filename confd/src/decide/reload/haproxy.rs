@@ -240,6 +240,10 @@ fn add_server(server: &str, line: &ServerLine) -> Result<ServerChange, String> {
     }
     // A server added at run time does not inherit `default-server` options, so pass them explicitly.
     let mut words = vec![line.address.clone()];
+    // haproxy 2.6 would keep no idle connection to it. For TCP that is safer, because it also lacks `tcp-ut`.
+    if line.address.starts_with("unix@") {
+        words.extend(["pool-max-conn", "-1"].map(str::to_owned));
+    }
     words.extend(line.defaults.iter().chain(&line.options).cloned());
     if let Some(weight) = line.weight {
         words.extend([WEIGHT.to_owned(), weight.to_string()]);

@@ -217,6 +217,12 @@ fn default_words_are_those_of_the_section_that_is_named() {
 }
 
 #[test]
+fn a_socket_that_is_added_keeps_idle_connections() {
+    let commands = between("backend a\n", "backend a\n  server x unix@/run/x\n").unwrap();
+    assert_eq!(commands[0], "add server a/x unix@/run/x pool-max-conn -1");
+}
+
+#[test]
 fn a_refused_user_timeout_is_left_out() {
     let refusal = "'tcp-ut' option is not accepted for dynamic server";
     let command = "add server a/b 10.0.0.1:80 tcp-ut 30s weight 1";
