@@ -92,12 +92,12 @@ fn a_terminal_shows_one_board_below_the_log_at_any_size() {
 
     // More log lines than the screen has rows.
     let address = SocketAddr::from(([127, 0, 0, 1], proxy));
-    wait::until("the proxy to have the route", wait::LONG, || {
-        let status = http::get_from(address, &host, "/")?.status;
-        (status == 502).then_some(()).ok_or(status.to_string())
-    });
     for number in 0..70 {
-        http::get_from(address, &host, &format!("/request-{number}-")).expect("a response");
+        // During the reload, an old worker may still answer 404 after a new one has answered.
+        wait::until("a worker that has the route", wait::LONG, || {
+            let status = http::get_from(address, &host, &format!("/request-{number}-"))?.status;
+            (status == 502).then_some(()).ok_or(status.to_string())
+        });
     }
     terminal.shows("each request above one board", |text| {
         let [log, board] = text.split("muster is up").collect::<Vec<_>>()[..] else {
