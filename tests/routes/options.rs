@@ -144,7 +144,7 @@ fn options_hold_for(kind: Kind) {
         ("another spelling of a restricted path", &|| get("open.test/INNER", &[]).summary(), "400 | = | one GET /INNER"),
         ("an added prefix", &|| get("below.test/a%20b?c=%2F", &[]).summary(), "one GET /public/a%20b?c=%2F"),
         ("a replaced prefix", &|| get("open.test/api/a?b", &[]).summary(), "one GET /v2/a?b"),
-        ("the same without a rest", &|| get("open.test/api?b", &[]).summary(), "one GET /v2/?b"),
+        ("the same without a rest", &|| get("open.test/api?b", &[]).summary(), "one GET /v2/?b | = | one GET /v2?b"),
         ("ways out of a prefix", &|| ["a/../x", "%2e%2e/x", "..;/x", "%252e%252e/x", "..%5cx"].map(|path| get(&format!("below.test/{path}"), &[]).status()).join(" "), "400 400 400 400 400 | = | -"),
         ("a protected path below a prefix", &|| ["admin", "ADMIN", "/admin"].map(|path| get(&format!("app.test/{path}"), &[]).status()).join(" "), "401 400 400 | = | -"),
         ("a redirect that keeps the path", &|| get("www.test/a%2Fb?c", &[]).summary(), "301 https://bare.test/a%2Fb?c"),
