@@ -6,10 +6,14 @@ mod link;
 
 use std::fs;
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use catalog::reach::{Network, Place, is_engine_bridge};
 use if_addrs::{IfAddr, Interface};
 use ipnet::IpNet;
+
+/// A container has few interfaces, so a look at them is cheap.
+const RECONNECT_POLL: Duration = Duration::from_secs(1);
 
 /// A container that sees an engine's bridge has its host's network. A process never changes its network, so this is read once.
 static IS_CONTAINER: LazyLock<bool> =
@@ -45,6 +49,30 @@ pub fn networks() -> Vec<Network> {
     };
     let bridges = all.iter().filter(|one| is_bridge(one));
     bridges.filter_map(network).collect()
+}
+
+/// Waits until this container has one of its `known` addresses on a new interface, and returns its networks. Readers take a
+/// record that names the old interface for ended. Cancel safe.
+pub async fn reconnected(known: &[Network]) -> Vec<Network> {
+    if !*IS_CONTAINER {
+        return std::future::pending().await;
+    }
+    let is_new = |one: &Network| {
+        known
+            .iter()
+            .any(|old| old.range == one.range && old.link != one.link)
+    };
+    loop {
+        tokio::time::sleep(RECONNECT_POLL).await;
+        if networks().iter().any(is_new) {
+            // The engine adds the route, which tells the bridge, after the address.
+            tokio::time::sleep(RECONNECT_POLL).await;
+            let found = networks();
+            if found.iter().any(is_new) {
+                return found;
+            }
+        }
+    }
 }
 
 /// Whether the process or interface of [`catalog::record::Record::evidence`] still exists; `None` if it is not visible from here.

@@ -1,10 +1,11 @@
 //! The running agent: its loop, and what it reports about itself.
-//! `run.rs` is the loop; the other files serve its status.
+//! `run.rs` is the loop, and `program.rs` starts it; the other files serve its status.
 
 pub(crate) mod api;
 mod engine_down;
 pub(crate) mod file_sd;
 pub(crate) mod journal;
 pub(crate) mod metrics;
+pub(crate) mod program;
 pub(crate) mod run;
 pub(crate) mod systemd;

@@ -150,9 +150,18 @@ fn the_record_of_a_stopped_sidecar_does_not_reach_the_next_container() {
     let network = format!("--network=container:{}", app.id());
     let _writers = [
         "ctl service register near --route near.test --port 8080 --ttl 600",
-        "registrator --docker-host none --services /shared/far.yaml --node h1 --node-id far --ttl 600",
+        "registrator --docker-host none --services /shared/far.yaml --node h1 --node-id far --ttl 600 --resync 1h",
     ].map(|words| engine.start(&sidecar(words, &folder).option(&network)));
     let ways = [(0, "near.test"), (0, "far.test"), (1, "far.test")];
+    for (host, route) in ways {
+        await_instances(&hosts[host], route, &["app"]);
+    }
+
+    // The same address on a new interface.
+    let docker = format!("docker --host {} network", engine.address());
+    hosts[0].run(&format!("{docker} disconnect bridge {}", app.id()));
+    await_status(&hosts[0], "near.test", 503);
+    hosts[0].run(&format!("{docker} connect bridge {}", app.id()));
     for (host, route) in ways {
         await_instances(&hosts[host], route, &["app"]);
     }

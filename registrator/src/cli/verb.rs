@@ -94,7 +94,7 @@ type VerbResult = Result<u8, String>;
 /// Runs the given verb. Without a verb, runs the agent.
 #[must_use]
 pub fn main(args: &Args) -> ExitCode {
-    run(args).unwrap_or_else(|| crate::daemon::run::main(args))
+    run(args).unwrap_or_else(|| crate::daemon::program::main(args))
 }
 
 /// Runs the verb among the arguments; `None` when the agent itself was asked for.

@@ -1,11 +1,8 @@
 //! The agent's event loop. Inputs from engine, registry and timers reach the state machine through one queue; the loop
 //! executes its effects and publishes its status. The loop never waits for I/O.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
-use agent::Failure;
-use agent::shutdown::{FORCED, Shutdown};
 use catalog::layout::{Kind, Layout};
 use catalog::reach::{Place, is_origin_accepted};
 use catalog::route::lock;
@@ -20,7 +17,6 @@ use crate::daemon::api::{self, ExplainRequest};
 use crate::daemon::engine_down::report_engine_down;
 use crate::daemon::file_sd;
 use crate::daemon::journal::Journal;
-use crate::daemon::systemd;
 use crate::decide::agent::{
     Agent as Machine, Effect, Input, Level, Now, RegistryRequest, Settings,
 };
@@ -34,7 +30,7 @@ use crate::registry::{
     Announcer, Backend, Epoch, Etcd, Presence, Registry, RouteOwners, SessionExpiry, UpstreamIds,
 };
 use crate::rules::desired::{Preference, Rules};
-use crate::settings::config::{self, Args, Config, StopPolicy};
+use crate::settings::config::{self, Config, StopPolicy};
 use crate::system::clock::{rand_seed, wall_nanos};
 use crate::system::host;
 
@@ -272,6 +268,14 @@ async fn run(
         resync_ms: u64::try_from(config.resync.as_millis()).unwrap_or(u64::MAX),
         seed: rand_seed(),
     };
+    let mut networks = rules.networks.clone();
+    let follow_networks = async {
+        loop {
+            networks = place::reconnected(&networks).await;
+            // Fails only during shutdown.
+            let _ = inputs.send(Input::Networks(networks.clone())).await;
+        }
+    };
     let machine = Machine::new(rules, settings);
     let mut agent_loop = EventLoop {
         machine,
@@ -296,6 +300,7 @@ async fn run(
         // All are safe to cancel: a later session discovers the outcome of requests in flight.
         () = agent_loop.run(inbox, &publish) => {}
         () = engine.follow() => {}
+        () = follow_networks => {}
         () = registry.run() => {}
         () = stop.cancelled() => {}
     }
@@ -536,53 +541,4 @@ async fn sleep_until_some(deadline: Option<Instant>) {
         Some(deadline) => sleep_until(deadline).await,
         None => std::future::pending().await,
     }
-}
-
-/// The program: runs until SIGTERM or Ctrl-C, then stops by its policy; a second one ends it at once.
-/// Exit codes: 0 stopped as asked, 1 could not start, 2 wrong configuration, 130 forced by a second signal.
-#[must_use]
-pub(crate) fn main(args: &Args) -> ExitCode {
-    let config = match Config::resolve(args) {
-        Ok(config) => config,
-        Err(error) => return fail(2, &error, error.hint()),
-    };
-    // One thread is enough for a few milliseconds of work per second. It also reuses freed memory better than several
-    // threads do.
-    let runtime = match tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-    {
-        Ok(runtime) => runtime,
-        Err(error) => return fail(1, &error, None),
-    };
-    runtime.block_on(async {
-        let policy = config.on_stop;
-        let agent = match Agent::start(config) {
-            Ok(agent) => agent,
-            Err(error) => return fail(1, &error, error.hint()),
-        };
-        let mut shutdown = match Shutdown::listen() {
-            Ok(shutdown) => shutdown,
-            Err(failure) => return failure.report(),
-        };
-        tokio::select! {
-            // Safe to cancel: it only waits for a signal.
-            () = shutdown.requested() => {}
-            // Safe to cancel: it only reports the status.
-            () = systemd::run(&agent) => {}
-        }
-        tracing::info!("stopping");
-        tokio::select! {
-            // Safe to cancel: the process ends right after.
-            () = agent.stop(policy) => ExitCode::SUCCESS,
-            () = shutdown.requested() => ExitCode::from(FORCED),
-        }
-    })
-}
-
-fn fail(status: u8, error: &dyn std::error::Error, hint: Option<String>) -> ExitCode {
-    Failure::new(error.to_string())
-        .with_status(status)
-        .maybe_hint(hint)
-        .report()
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use agent::shutdown;
 use catalog::instance::{LABEL_BYTES_MAX, instance, label};
 use catalog::layout::registrator_id;
+use catalog::reach::Network;
 use catalog::record::{PRIORITY_DEFAULT, Proto, Record, State, VERSION, WEIGHT_DEFAULT};
 use catalog::route::Route;
 use catalog::timestamp;
@@ -80,8 +81,9 @@ pub struct Register {
 impl Register {
     pub(super) async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
         validate_ttl(self.ttl)?;
-        let record = self.record(globals).await?;
-        let (key, value) = Registry::new(&self.prefix_args.prefix).entry(&record)?;
+        let (registry, mut networks) = (Registry::new(&self.prefix_args.prefix), place::networks());
+        let record = self.record(globals, &networks).await?;
+        let (key, mut value) = registry.entry(&record)?;
         let link = connect::link(globals).await?;
         // Grant the lease first, so that a service that cannot be registered is not started.
         let mut session = Some(Session::open(&link, self.ttl, Duration::ZERO).await?);
@@ -94,7 +96,26 @@ impl Register {
             if self.ready {
                 wait_for_port(SocketAddr::new(record.address, record.port)).await;
             }
-            keep_registered((&key, &value), &announcement, &link, self.ttl, &mut session).await
+            let mut announcement = Some(announcement.as_str());
+            loop {
+                let kept = keep_registered(
+                    (&key, &value),
+                    &mut announcement,
+                    &link,
+                    self.ttl,
+                    &mut session,
+                );
+                networks = tokio::select! {
+                    // Both are safe to cancel.
+                    failure = kept => return Err(failure),
+                    found = place::reconnected(&networks) => found,
+                };
+                let origin = place::here(&record.node).origin(record.address, &networks);
+                (_, value) = registry.entry(&Record {
+                    origin,
+                    ..record.clone()
+                })?;
+            }
         };
         let running = async {
             if self.command.is_empty() {
@@ -115,7 +136,7 @@ impl Register {
         // Safe to cancel: the record is attached to the session's lease, which is revoked next.
         let done = tokio::select! {
             done = running => done,
-            failure = registered => Err(failure),
+            failed = registered => failed,
         };
         if let Some(session) = session {
             session.close().await;
@@ -123,7 +144,7 @@ impl Register {
         done
     }
 
-    async fn record(&self, globals: &Globals) -> Result<Record, Failure> {
+    async fn record(&self, globals: &Globals, networks: &[Network]) -> Result<Record, Failure> {
         if self.port == 0 {
             return Err(Failure::bad_arguments("--port must not be 0"));
         }
@@ -148,7 +169,7 @@ impl Register {
         if label.is_empty() {
             return Err(Failure::bad_arguments("--id has no letter or digit"));
         }
-        let origin = place::here(&node).origin(address, &place::networks());
+        let origin = place::here(&node).origin(address, networks);
         Ok(Record {
             version: VERSION,
             id: self
@@ -198,12 +219,11 @@ impl Register {
 /// writing to stdout fails. Safe to cancel: all state is in the session.
 async fn keep_registered(
     (key, value): (&str, &str),
-    announcement: &str,
+    announcement: &mut Option<&str>,
     link: &Link,
     ttl_seconds: i64,
     session: &mut Option<Session>,
 ) -> Failure {
-    let mut announced = false;
     loop {
         let active = match session {
             Some(active) => active,
@@ -243,11 +263,8 @@ async fn keep_registered(
                 continue;
             }
         };
-        if !announced {
-            announced = true;
-            if let Err(failure) = print_line(announcement) {
-                return failure;
-            }
+        if let Some(Err(failure)) = announcement.take().map(print_line) {
+            return failure;
         }
         tokio::select! {
             // Both are safe to cancel: they only wait.
