@@ -278,6 +278,25 @@ http-error status 503 content-type text/html file /srv/shop/late.html",
     assert_eq!(answer.status(), "401");
 }
 
+#[test]
+fn no_rewrite_follows_the_choice_of_a_route() {
+    for (proxy, file, line) in [
+        ("nginx", "location.conf", "rewrite ^/en(/.*) $1 break;"),
+        (
+            "haproxy",
+            "backend.cfg",
+            "http-request replace-path /en(/.*) \\1",
+        ),
+    ] {
+        let (mut front, _service) = start(Kind::BuiltIn(proxy));
+        front.add(&format!("# {proxy}/blog.example.com.{file}\n{line}"));
+        front.restart_with(&[]);
+        let answer = front.curl("http://blog.example.com/en/admin/a", &[]);
+        assert_eq!(answer.summary(), "403");
+        front.explains("blog.example.com", 1, &[&format!("{file}:1: the new path")]);
+    }
+}
+
 /// `mark` sets the header `X-Mark` to `N`, and `broken` is a line that muster itself cannot read.
 fn rejections_with(proxy: &'static str, ending: &str, mark: &str, broken: &str) {
     let (mut front, _service) = start(Kind::BuiltIn(proxy));

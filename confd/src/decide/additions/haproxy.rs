@@ -14,6 +14,15 @@ use crate::render::directives::Fault;
 const MARK: &str = "    # Additions: ";
 /// A rewritten request gets the route, and so the protections, of its new host and path.
 const READ_AGAIN: &str = "    http-request set-var(txn.host) req.fhdr(host),field(1,:)\n    http-request set-var(txn.path) path\n";
+/// The actions that change a request's path.
+const REWRITES: [&str; 6] = [
+    "set-path",
+    "set-pathq",
+    "set-uri",
+    "replace-path",
+    "replace-pathq",
+    "replace-uri",
+];
 
 pub(super) struct Haproxy<'a>(pub(super) &'a str);
 
@@ -97,6 +106,9 @@ fn refusal(words: &[&str], place: Place) -> Option<&'static str> {
         }
         (["http-request", "cache-use", ..], Place::Frontend) => {
             Some("the cache would answer before a route's protections; put this into backend.cfg")
+        }
+        (["http-request", action, ..], Place::Route) if REWRITES.contains(action) => {
+            Some("the new path could be that of a protected route; put this into frontend.cfg")
         }
         (["use_backend" | "default_backend", ..], _) => Some(
             "routes choose the backend, which has their protections; register the server with a route",

@@ -92,6 +92,9 @@ fn check(block: &[Directive], place: Place, is_top: bool) -> Result<(), Fault> {
             "return" if place == Place::Route && is_top => {
                 "this would answer before the route's password; write a location in a server.conf"
             }
+            "rewrite" if place == Place::Route && one.word(3) == "break" => {
+                "the new path could be that of a protected route; write `last` instead of `break`"
+            }
             "limit_except" if !matches!(one.children(), [only] if only.words == ["deny", "all"]) => {
                 "nginx would skip the route's address list for these methods; only `deny all` may stand in limit_except"
             }
