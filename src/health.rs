@@ -105,9 +105,7 @@ fn running_components() -> Vec<Component> {
     let (Ok(program), Ok(mounts)) = (own.join("exe").read_link(), mounts(own)) else {
         return Vec::new();
     };
-    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let mut pids: Vec<u32> = entries
-        .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+    let mut pids: Vec<u32> = agent::process::all_pids()
         .filter(|pid| *pid != std::process::id())
         .collect();
     pids.sort_unstable();

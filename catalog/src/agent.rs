@@ -298,6 +298,9 @@ pub struct Addition {
 }
 
 impl Addition {
+    /// What to do about a problem.
+    pub const HINT: &str = "correct or remove that file in the folder of --proxy-include";
+
     /// The problem and its effect, in one line.
     #[must_use]
     pub fn message(&self, name: &str) -> Option<String> {

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use agent::process::{Stat, boot_id, listed_children};
+use agent::process::{Stat, all_pids, boot_id, listed_children};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, kill_process_group, pidfd_open};
 use serde::{Deserialize, Serialize};
@@ -240,11 +240,6 @@ impl Process {
             .spawn(move || shell.wait())
             .map(drop)
     }
-}
-
-fn all_pids() -> impl Iterator<Item = i32> {
-    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
 /// Whether a mask in a process's status has the signal.

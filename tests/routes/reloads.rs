@@ -2,7 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
-use std::io::{Read as _, Write as _};
+use std::io::Write as _;
 use std::net::TcpStream;
 
 use agent::process::listed_children;
@@ -19,13 +19,7 @@ fn open_socket(front: &Front) -> TcpStream {
     let request = "GET /socket HTTP/1.1\r\nHost: chat.test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
     socket.write_all(request.as_bytes()).unwrap();
-    let mut head = Vec::new();
-    while !head.ends_with(b"\r\n\r\n") {
-        let mut byte = [0];
-        socket.read_exact(&mut byte).unwrap();
-        head.extend(byte);
-    }
-    assert!(head.starts_with(b"HTTP/1.1 101"));
+    assert_eq!(super::traffic::status(&socket), "101");
     socket
 }
 

@@ -198,7 +198,7 @@ impl Traffic {
 }
 
 /// Reads a response's head.
-fn status(stream: &TcpStream) -> String {
+pub(super) fn status(stream: &TcpStream) -> String {
     let lines = BufReader::with_capacity(1, stream)
         .lines()
         .map_while(Result::ok);

@@ -71,7 +71,7 @@ fn old_workers(front_end: &FrontEnd) -> Option<Finding> {
 fn additions(front_end: &FrontEnd) -> impl Iterator<Item = Finding> {
     front_end.proxy.additions.iter().filter_map(|(file, one)| {
         let detail = printable(&format!("{}: {}", front_end.name, one.message(file)?));
-        let advice = "correct or remove that file in the folder of --proxy-include";
+        let advice = catalog::agent::Addition::HINT;
         Some(match one.content.is_none() && !one.host.is_empty() {
             true => Finding::error(CHECK, detail, advice),
             false => Finding::warning(CHECK, detail, advice),

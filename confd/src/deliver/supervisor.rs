@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use agent::process::Stat;
+use agent::process::{Stat, all_pids};
 use rustix::process::{
     Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, test_kill_process_group,
     waitpid,
@@ -361,9 +361,7 @@ fn zombies() -> Vec<i32> {
 }
 
 fn processes() -> impl Iterator<Item = (i32, Stat)> {
-    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    pids.filter_map(|pid| Some((pid, Stat::of(pid)?)))
+    all_pids().filter_map(|pid| Some((pid, Stat::of(pid)?)))
 }
 
 #[cfg(test)]

@@ -63,6 +63,12 @@ impl Stat {
     }
 }
 
+/// The ids of all visible processes.
+pub fn all_pids<T: std::str::FromStr>() -> impl Iterator<Item = T> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
 /// The kernel's list of a process's children, which saves a scan of all processes; `None` without `CONFIG_PROC_CHILDREN`.
 #[must_use]
 pub fn listed_children(parent: i32) -> Option<Vec<u32>> {

@@ -19,7 +19,6 @@ pub(super) fn all(route: &Route, redirects: bool) -> Vec<(&'static str, Fields)>
     let login = options.forward_auth.as_ref().map(forward_auth);
     let target = options.redirect.as_ref().map(|to| redirect(route, to));
     let strip = route.strip.then(|| field("prefixes/0", &route.path));
-    let prefix = (!options.prefix.is_empty()).then(|| field("prefix", &options.prefix));
     let body = route.body_bytes_max.filter(|bytes| *bytes > 0);
     let body = body.map(|bytes| field("maxrequestbodybytes", &bytes));
     let compress = options.compress.then(|| field("", &true));
@@ -32,7 +31,7 @@ pub(super) fn all(route: &Route, redirects: bool) -> Vec<(&'static str, Fields)>
         ("forwardauth", login.unwrap_or_default()),
         ("redirectregex", target.unwrap_or_default()),
         ("stripprefix", Vec::from_iter(strip)),
-        ("addprefix", Vec::from_iter(prefix)),
+        ("addprefix", add_prefix(route)),
         ("buffering", Vec::from_iter(body)),
         ("headers", headers(route)),
         ("compress", Vec::from_iter(compress)),
@@ -49,12 +48,15 @@ pub(super) fn all(route: &Route, redirects: bool) -> Vec<(&'static str, Fields)>
     all
 }
 
+fn add_prefix(route: &Route) -> Fields {
+    let prefix = &route.options.prefix;
+    Vec::from_iter((!prefix.is_empty()).then(|| field("prefix", prefix)))
+}
+
 /// The fields of the protections other than a password. A prefix keeps clients from the service's other paths.
 pub(super) fn guards(route: &Route) -> Fields {
     let login = route.options.forward_auth.as_ref().map(forward_auth);
-    let prefix = &route.options.prefix;
-    let prefix = Vec::from_iter((!prefix.is_empty()).then(|| field("prefix", prefix)));
-    [allow(route), login.unwrap_or_default(), prefix].concat()
+    [allow(route), login.unwrap_or_default(), add_prefix(route)].concat()
 }
 
 fn field(name: &str, value: &impl ToString) -> (String, String) {

@@ -1,7 +1,7 @@
 //! The step of `explain` for the files of `--proxy-include` that apply to a route.
 
 use super::Trace;
-use crate::agent::FrontEnd;
+use crate::agent::{Addition, FrontEnd};
 use crate::route::{Route, covers};
 
 impl Trace {
@@ -13,8 +13,7 @@ impl Trace {
                 (None, _) => used.push(file.as_str()),
                 (Some(text), Some(_)) => self.note("additions", format!("{name}: {text}")),
                 (Some(text), None) => {
-                    let hint = "correct or remove that file in the folder of --proxy-include";
-                    return self.fail("additions", format!("{name}: {text}"), hint);
+                    return self.fail("additions", format!("{name}: {text}"), Addition::HINT);
                 }
             }
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use agent::process::{Stat, listed_children};
+use agent::process::{Stat, all_pids, listed_children};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::time::Instant;
 
@@ -227,8 +227,7 @@ async fn children(parent: Pid, others: &mut BTreeSet<u32>) -> Vec<Child> {
             return (found.collect(), known);
         }
         let (mut found, mut others) = (Vec::new(), BTreeSet::new());
-        let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-        for pid in entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok()) {
+        for pid in all_pids() {
             match (!known.contains(&pid))
                 .then(|| child(pid, parent))
                 .flatten()
