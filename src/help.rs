@@ -13,7 +13,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     (
         "See what runs, and why",
         &[
-            "routes", "services", "explain", "status", "doctor", "agents", "ui",
+            "routes", "services", "traffic", "explain", "status", "doctor", "agents", "ui",
         ],
     ),
     ("Manage traffic", &["drain", "undrain", "certs", "policy"]),

@@ -10,6 +10,7 @@ mod parts;
 mod relay;
 mod report;
 mod settings;
+mod traffic;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};

@@ -15,4 +15,5 @@ pub mod record;
 pub mod relay;
 pub mod route;
 pub mod timestamp;
+pub mod traffic;
 pub mod unconfirmed;

@@ -1,12 +1,14 @@
 // Builds elements and patches the DOM in place, which preserves focus, selection and scroll position. Strings are never
 // parsed as markup.
 
+const SVG_TAGS = new Set(["svg", "path", "rect", "title"]);
+
 /** h("a.row", { href }, "text", child, …). Attributes are optional; null, undefined and false are skipped. */
 export const h = (name, ...children) => {
   const attributes = children[0]?.constructor === Object ? children.shift() : {};
   const [tag, ...classes] = name.split(".");
-  const element = document.createElement(tag);
-  if (classes.length > 0) element.className = classes.join(" ");
+  const element = SVG_TAGS.has(tag) ? document.createElementNS("http://www.w3.org/2000/svg", tag) : document.createElement(tag);
+  if (classes.length > 0) element.setAttribute("class", classes.join(" "));
   for (const [attribute, value] of Object.entries(attributes)) {
     if ((value ?? false) !== false) element.setAttribute(attribute, value === true ? "" : value);
   }

@@ -4,6 +4,14 @@ export const number = (value) => Number(value).toLocaleString("en");
 
 export const plural = (count, one) => `${number(count)} ${one}${Number(count) === 1 ? "" : "s"}`;
 
+/** At most one decimal. Only zero is shown as 0. */
+export const rounded = (value) => (value > 0 && value < 0.1 ? "<0.1" : number(value.toFixed(1)));
+
+export const milliseconds = (ms) => {
+  if (ms === null) return "–";
+  return ms < 1000 ? `${ms || "<1"} ms` : `${rounded(ms / 1000)} s`;
+};
+
 export const size = (bytes) => {
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
   let at = 0;

@@ -28,7 +28,7 @@ export class Journal {
     // Only records have a timestamp; deletions do not.
     const recorded = Date.parse(is?.record?.updated_at ?? "");
     const time = Number.isNaN(recorded) ? observed : { at: new Date(recorded) };
-    this.entries.unshift({ id, instance, labels, revision: pair.revision, tone: is ? TONES[is.state] : "bad", ...time });
+    this.entries.unshift({ id, instance, labels, revision: pair.revision, tone: is ? TONES[is.state] : "muted", ...time });
     this.entries.length = Math.min(this.entries.length, CHANGES_MAX);
   }
 
@@ -51,8 +51,12 @@ export class Journal {
           ),
           h("span.what", h("b", instance.service), " ", h("span.mono", instance.address)),
           h(`span.change.${tone ?? "warn"}`, labels.join(", ")),
+          instance.record && h("small.origin", originOf(instance.record)),
         ),
       ),
     );
   }
 }
+
+/** Tells apart the instances of several hosts, which have the same addresses. */
+const originOf = ({ node, container }) => (container ? `${container.name} on ${node}, ${container.image}` : `on ${node}`);

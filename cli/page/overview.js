@@ -10,6 +10,7 @@ import * as route from "./route.js";
 import * as routes from "./routes.js";
 import * as service from "./service.js";
 import { Services } from "./services.js";
+import { Traffic } from "./traffic.js";
 
 // 5,000 instances are about 5 MB, more than a user would browse. The key browser shows the rest.
 const INSTANCES_MAX = 5_000;
@@ -37,6 +38,7 @@ export class Overview {
       onEvent: (event, before) => this.journal.note(event, before, this.timeOf(event.pair)),
       replaced: () => (this.journal = new Journal(prefix)),
     });
+    this.traffic = new Traffic(changed);
     this.link = this.report.link;
     this.go(section, path);
   }
@@ -86,11 +88,24 @@ export class Overview {
     this.restored = null;
   }
 
+  drawRoutes(result, query) {
+    const { traffic, prefix } = this;
+    // The built-in proxy serves only this registry.
+    if (prefix === REGISTRY) traffic.follow(null);
+    return [routes.draw({ ...result, routes: traffic.judge(result.routes) }, prefix, query), result.routes.length > 0 && traffic.drawMissing()];
+  }
+
+  drawRoute(found, query) {
+    const { traffic, prefix } = this;
+    if (found && prefix === REGISTRY) traffic.follow(found.text);
+    return route.draw(this.name, found && traffic.judge([found])[0], prefix, query, traffic);
+  }
+
   drawSection(query) {
     const { report, section, name, prefix } = this;
     const { result } = report;
-    if (section === "routes") return result && routes.draw(result, prefix, query);
-    if (section === "route") return result?.asked === name && route.draw(name, result.route, prefix, query);
+    if (section === "routes") return result && this.drawRoutes(result, query);
+    if (section === "route") return result?.asked === name && this.drawRoute(result.route, query);
     if (section === "certificates") return result && [certificates.draw(result.certificates, query), report.drawDenied(certificates.PREFIX)];
     // A pair is replaced when it changes, so each is parsed once.
     const registered = [...report.pairs.values()].map((pair) => (pair.instance ??= instanceOf(prefix, pair)));

@@ -15,19 +15,20 @@ const STEP_CHARS_MAX = 600;
 const TONES = { ok: "good", note: "plain", failed: "bad" };
 
 /** `route` is null if nothing claims `name`. */
-export const draw = (name, route, prefix, query) => [
+export const draw = (name, route, prefix, query, traffic) => [
   h("nav.crumbs", { "aria-label": "Routes" }, h("a", { href: toList("routes", prefix) }, "all routes")),
   h("h2.title", route?.text ?? name),
-  route ? parts(route, prefix, query) : h("p.empty", "No container claims this route."),
+  route ? parts(route, prefix, query, traffic) : h("p.empty", "No container claims this route."),
 ];
 
-const parts = (route, prefix, query) => [
+const parts = (route, prefix, query, traffic) => [
   h(
     "p.summary",
     verdict(route),
     h("span", "service ", h("a.row", { href: toEntry("service", prefix, route.service) }, route.service)),
     site(route, route.url),
   ),
+  traffic.draw(),
   h("h3", "Steps"),
   h("ol.steps", route.steps.map(step)),
   route.command && h("p.muted", "To send a request through each front end, run ", h("code", route.command)),

@@ -12,6 +12,7 @@ mod recipes;
 mod routes;
 mod services;
 mod status;
+mod traffic;
 mod ui;
 mod upgrade;
 
@@ -30,6 +31,8 @@ pub enum Command {
     Services(Box<services::Args>),
     /// List the host names and paths that are routed to services
     Routes(Box<routes::Args>),
+    /// Show requests, errors and durations per route or instance
+    Traffic(Box<traffic::Args>),
     /// List, import and renew certificates, or trust the local CA
     Certs(Box<certificates::Args>),
     /// List the running agents, with their progress and failing files
@@ -50,6 +53,7 @@ impl Command {
         let result = match self {
             Self::Services(args) => services::run(*args).await,
             Self::Routes(args) => routes::run(*args).await,
+            Self::Traffic(args) => Box::pin(traffic::run(*args)).await,
             Self::Certs(args) => Box::pin(certificates::run(*args)).await,
             Self::Agents(args) => agents::run(*args).await,
             Self::Status(args) => Box::pin(status::run(*args)).await,

@@ -13,6 +13,7 @@ pub(crate) mod services;
 pub(crate) mod status;
 pub(crate) mod survey;
 pub(crate) mod table;
+pub(crate) mod traffic;
 mod view;
 
 use std::process::ExitCode;

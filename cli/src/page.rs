@@ -86,6 +86,8 @@ const FILES: &[File] = &[
     file!("services.js", SCRIPT),
     file!("state.js", SCRIPT),
     file!("store.js", SCRIPT),
+    file!("traffic.js", SCRIPT),
+    file!("plot.js", SCRIPT),
     file!("value.js", SCRIPT),
     file!("format.js", SCRIPT),
 ];

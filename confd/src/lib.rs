@@ -21,6 +21,7 @@ pub mod system;
 pub use cli::program::run as run_config;
 pub use daemon::run::{Agent, StartError};
 pub use daemon::status::Status;
+pub use routing::{ListedRoute, ListedServer, Roster};
 pub use settings::built_in::BuiltIn;
 pub use settings::config::{
     Args, BackendKind, CertificateArgs, Config, ConfigError, RouteArgs, own_sealing_key,

@@ -16,6 +16,7 @@ mod protection;
 mod proxy;
 mod registration;
 mod registry;
+mod roster;
 mod route;
 mod rules;
 mod servers;
@@ -36,6 +37,7 @@ pub(crate) use self::protection::AuthSupport;
 pub(crate) use self::proxy::Proxy;
 pub use self::registration::Registration;
 pub(crate) use self::registry::{Hosts, Registry};
+pub use self::roster::{ListedRoute, ListedServer, Roster};
 use self::route::Place;
 pub(crate) use self::route::{FixedRoute, Route};
 pub(crate) use self::servers::{Detour, Endpoint, Tuning};
@@ -91,6 +93,9 @@ pub(crate) fn build(
         let (others, tuning) = detour.route(served);
         route.tuning = tuning;
         route.set_servers(registry, others, selection.spans_hosts);
+        if let Some(roster) = &mut output.roster {
+            roster::add(roster, &mut route, served, registry);
+        }
         selection.support.protect(&mut route, served.route, output);
         routes.push(route);
     }

@@ -5,7 +5,7 @@
 //! `listener` serves other hosts, `relay` the local clients and `control` the operator. `leader` runs on the store's
 //! leader and `contact` on the others. `join` and `welcome` are the two sides of a join. `worker` restricts workers.
 //! `removal` has the writes that end a membership, and `hop` what hosts of version 0.2 need.
-//! `relay_port` connects the relay between hosts, which is a process of its own.
+//! `relay_port` connects the relay between hosts, which is a process of its own. `traffic` asks the front ends for their counts.
 
 mod address;
 pub mod admission;
@@ -28,6 +28,7 @@ mod removal;
 mod service;
 mod table;
 mod token;
+mod traffic;
 mod tunnel;
 pub mod voters;
 mod welcome;

@@ -186,6 +186,9 @@ impl Service {
                 .await
             }
             Request::Command(command) if is_member => self.execute(command).await,
+            Request::Traffic(query) if is_member => {
+                Reply::Traffic(node.config.sampler.map(|sampler| sampler(&query)))
+            }
             Request::Unknown(_) => Reply::Refused(Problem::new(format!(
                 "muster {PROGRAM} does not know this request"
             ))),

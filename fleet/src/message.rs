@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 
 use agent::Failure;
 use catalog::fleet::{Limits, Settings};
+use catalog::traffic::{Query, Sample};
 use serde::{Deserialize, Serialize};
 use transport::Stream;
 
@@ -69,6 +70,8 @@ pub(crate) enum Request {
     /// For the sender's member of the store.
     Peer,
     Command(Command),
+    /// For the counts of the receiver's proxy.
+    Traffic(Query),
     #[serde(untagged)]
     Unknown(serde_json::Value),
 }
@@ -101,6 +104,8 @@ pub(crate) enum Reply {
         sealing_key: Option<String>,
     },
     Done(Outcome),
+    /// `None` from a host without a proxy.
+    Traffic(Option<Sample>),
 }
 
 /// The store's members, as the leader has read them.

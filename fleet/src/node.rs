@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use catalog::fleet::{Host, Role};
+use catalog::traffic::{Query, Sample};
 use certs::SealingKey;
 use certs::identity::Identity;
 use rand::seq::SliceRandom as _;
@@ -52,6 +53,8 @@ pub struct Config {
     /// See [`catalog::fleet::HostStatus::parts`].
     pub parts: Vec<String>,
     pub hop: Arc<Hop>,
+    /// Asks this host's proxy for its counts, if it has one.
+    pub sampler: Option<fn(&Query) -> Sample>,
     /// The file of `--sealing-key`.
     pub sealing_key: Option<PathBuf>,
 }

@@ -31,6 +31,7 @@ use crate::node::{Config, Node, lock, now_ms};
 use crate::relay_port::{self, RelayEnds, RelayPort};
 use crate::table::{Table, Version, peer_url};
 use crate::token::FLEET_ID_BYTES;
+use crate::traffic::Traffic;
 use crate::{commands, contact, copy, leader, listener, recovery, relay, wire};
 
 /// How long a removal is awaited. Handing over a vote takes about five seconds.
@@ -58,13 +59,13 @@ pub struct Status {
     pub problems: Vec<Failure>,
 }
 
-struct Service {
-    config: Arc<Config>,
-    copy: Arc<LocalCopy>,
+pub(crate) struct Service {
+    pub(crate) config: Arc<Config>,
+    pub(crate) copy: Arc<LocalCopy>,
     relay: Arc<RelayEnds>,
-    node: OnceLock<Arc<Node>>,
+    pub(crate) node: OnceLock<Arc<Node>>,
     /// The name that the registrator uses, once it is known.
-    registered: OnceLock<watch::Receiver<Option<String>>>,
+    pub(crate) registered: OnceLock<watch::Receiver<Option<String>>>,
     founding: tokio::sync::Mutex<()>,
     tasks: Mutex<JoinSet<()>>,
     removed: CancellationToken,
@@ -74,7 +75,7 @@ struct Service {
 
 impl Fleet {
     /// `state` is the result of [`crate::enter`]. Outside a fleet, it returns once the store serves.
-    pub async fn start(config: Config, state: Option<State>) -> Result<Self, Failure> {
+    pub async fn start(mut config: Config, state: Option<State>) -> Result<Self, Failure> {
         let listen = config.store.listen_client.iter();
         let addresses = listen
             .filter_map(|url| Some((url.bind_ip()?, url.port).into()))
@@ -83,8 +84,11 @@ impl Fleet {
         let mut fleet = Self {
             addresses,
             relay_port: Some(relay_port),
-            service: Arc::new(Service {
-                config: Arc::new(config),
+            service: Arc::new_cyclic(|service| Service {
+                config: {
+                    config.store.computed = Some(Arc::new(Traffic(service.clone())));
+                    Arc::new(config)
+                },
                 copy: Arc::new(LocalCopy::new()),
                 relay: Arc::new(relay),
                 node: OnceLock::new(),

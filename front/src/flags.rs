@@ -71,6 +71,9 @@ pub struct RequestArgs {
     /// Open a new connection to the service for each request, so that none waits for an instance that has vanished
     #[arg(long, env = "MUSTER_PROXY_NO_REUSE", value_parser = clap::builder::BoolishValueParser::new())]
     pub proxy_no_reuse: bool,
+    /// Do not count requests for `muster traffic` and the metrics
+    #[arg(long, env = "MUSTER_PROXY_NO_COUNT", value_parser = clap::builder::BoolishValueParser::new())]
+    pub proxy_no_count: bool,
 }
 
 impl FrontArgs {
@@ -182,6 +185,7 @@ impl RequestArgs {
             unavailable_page: page.transpose()?,
             compress: self.proxy_compress,
             no_reuse: self.proxy_no_reuse,
+            no_count: self.proxy_no_count,
         })
     }
 }

@@ -4,19 +4,20 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
+use std::sync::Arc;
 
 use catalog::agent::OldWorkers;
-use confd::BuiltIn;
 use confd::decide::child::Settings;
 use confd::deliver::supervisor::{Change, SupervisorCommand};
 use confd::render::engine::Sources;
+use confd::{BuiltIn, Roster};
 use tokio::sync::{mpsc, watch};
 
 use crate::process::Process;
 use crate::proxy::NAME;
 use crate::setup::Service;
 use crate::supervisor::Supervisor;
-use crate::{old_workers, output, refusals, sockets};
+use crate::{old_workers, output, refusals, sockets, traffic};
 
 impl BuiltIn for Service {
     fn name(&self) -> &'static str {
@@ -78,7 +79,19 @@ impl BuiltIn for Service {
         Some((self.front.listen()?, self.front.listen_tls()))
     }
 
+    fn rendered(&self, roster: &Arc<Roster>) {
+        traffic::follow(roster);
+    }
+
+    fn metrics(&self) -> String {
+        traffic::metrics()
+    }
+
     fn started(&self) {
+        traffic::start(
+            &self.front.file(),
+            self.front.requests.count_mark.as_deref(),
+        );
         output::relay(&self.front.folder);
         self.ports.save();
         let folder = sockets::folder(&self.front.folder);

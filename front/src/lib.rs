@@ -1,7 +1,7 @@
 //! The built-in proxy: an nginx or haproxy that confd configures, and that can outlive it. muster itself forwards no request.
 //! confd knows this crate only as a [`confd::BuiltIn`].
 //!
-//! Each module imports only from those before it: `refusals`, `output`, `folder`, `sockets`, `owner`, `ports`, `stream`, `requests`, `proxy`, `process`, `generations`, `old_workers`, `supervisor`, `flags`, `setup`, `hook`.
+//! Each module imports only from those before it: `refusals`, `traffic`, `output`, `folder`, `sockets`, `owner`, `ports`, `stream`, `requests`, `proxy`, `process`, `generations`, `old_workers`, `supervisor`, `flags`, `setup`, `hook`.
 
 mod flags;
 mod folder;
@@ -19,6 +19,7 @@ mod setup;
 mod sockets;
 mod stream;
 mod supervisor;
+pub mod traffic;
 
 pub use flags::{FrontArgs, RequestArgs};
 pub use output::{error_pipe, print_through, show_errors};

@@ -1,22 +1,34 @@
-//! Passes the proxy's output on to muster's own, through two named pipes in its folder.
+//! Passes the proxy's output on to muster's own, through two named pipes in its folder. The lines that report a request go
+//! to the counter instead.
 //!
 //! The proxy holds each pipe open for reading too, and without blocking. While no muster reads, it therefore gets no
 //! SIGPIPE and never waits: a pipe keeps the first lines for the next muster and drops the rest.
 
+use std::borrow::Cow;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Write};
 use std::path::Path;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use rustix::fs::{CWD, FileType, Mode, OFlags, mknodat};
 use rustix::io::Errno;
+
+use crate::traffic;
 
 pub(crate) const STDOUT: &str = "stdout";
 pub(crate) const STDERR: &str = "stderr";
 /// The largest pipe that the kernel gives any user by default.
 const PIPE_BYTES: usize = 1 << 20;
+/// Spares the proxy a wake-up of the reader for each request. A pipe holds 10 ms of 400,000 requests per second.
+const READ_PAUSE: Duration = Duration::from_millis(10);
 /// Harmless lines of each reload that no setting prevents: haproxy's for each route, and nginx's if there is a gRPC route.
-const NOISE: [&str; 2] = [" stopped (cumulated conns: ", "optimal grpc_headers_hash"];
+/// nginx also reports each write to a full pipe.
+const NOISE: [&str; 3] = [
+    "write() to \"\" failed",
+    " stopped (cumulated conns: ",
+    "optimal grpc_headers_hash",
+];
 
 /// Writes one line of the proxy to standard output or standard error.
 pub(crate) type Printer = fn(&mut dyn Write, &[u8]) -> io::Result<()>;
@@ -55,23 +67,50 @@ pub(crate) fn relay(folder: &Path) {
 }
 
 fn relay_to(path: &Path, mut target: impl Write + Send + 'static) -> io::Result<()> {
-    let mut pipe = BufReader::new(open(path, OFlags::empty())?);
+    let pipe = open(path, OFlags::empty())?;
+    let capacity = rustix::pipe::fcntl_getpipe_size(&pipe)?;
+    // The time of the requests that waited for this muster is not known.
+    let mut is_backlog = rustix::io::ioctl_fionread(&pipe)? > 0;
+    // Each read empties the pipe, and a line for the counter is written at once, so none is split.
+    let mut pipe = BufReader::with_capacity(capacity, pipe);
     let work = move || {
-        let mut line = Vec::new();
-        while pipe.read_until(b'\n', &mut line).is_ok_and(|read| read > 0) {
-            let text = String::from_utf8_lossy(&line);
-            if !NOISE.iter().any(|noise| text.contains(noise)) {
-                // muster's own output may be closed.
-                let _ = match PRINTER.get() {
-                    Some(print) => print(&mut target, &line),
-                    None => target.write_all(&line),
-                };
+        let mut line = String::new();
+        while let Ok(read @ [_, ..]) = pipe.fill_buf() {
+            let bytes = read.len();
+            // The strict check is several times faster.
+            let text =
+                str::from_utf8(read).map_or_else(|_| String::from_utf8_lossy(read), Cow::from);
+            let (requests, others): (Vec<_>, Vec<_>) = text
+                .split_inclusive('\n')
+                .partition(|line| traffic::is_for_counter(line));
+            if !std::mem::take(&mut is_backlog) && !requests.is_empty() {
+                // A write that does not fit into the last page begins another, so a full pipe may be half empty.
+                traffic::count(&requests, bytes > capacity / 2);
             }
-            line.clear();
+            for part in others {
+                line.push_str(part);
+                if line.ends_with('\n') {
+                    print(&mut target, &std::mem::take(&mut line));
+                }
+            }
+            if !requests.is_empty() && bytes < capacity / 8 {
+                std::thread::sleep(READ_PAUSE);
+            }
+            pipe.consume(bytes);
         }
     };
     let thread = std::thread::Builder::new().name("proxy output".to_owned());
     thread.spawn(work).map(drop)
+}
+
+fn print(target: &mut dyn Write, line: &str) {
+    if !NOISE.iter().any(|noise| line.contains(noise)) {
+        // muster's own output may be closed.
+        let _ = match PRINTER.get() {
+            Some(print) => print(target, line.as_bytes()),
+            None => target.write_all(line.as_bytes()),
+        };
+    }
 }
 
 fn open(path: &Path, flags: OFlags) -> io::Result<File> {

@@ -43,6 +43,7 @@ pub(crate) struct RequestOptions {
     pub(crate) compress: bool,
     /// Whether each request gets a new connection to its service.
     pub(crate) no_reuse: bool,
+    pub(crate) no_count: bool,
     /// The folder with the operator's additions, which need not exist.
     pub(crate) include: PathBuf,
     /// See [`catalog::agent::OldWorkers::bytes`].
@@ -56,6 +57,8 @@ pub(crate) struct Requests {
     pub(crate) proxy_protocol: [Option<Listen>; 2],
     /// Files that one process of the proxy may open.
     pub(crate) files: u64,
+    /// See [`crate::traffic::mark`]; `None` if requests are not counted.
+    pub(crate) count_mark: Option<String>,
     /// `None` for haproxy.
     nginx: Option<Nginx>,
 }
@@ -88,6 +91,7 @@ impl Requests {
         Self {
             options: options.clone(),
             proxy_protocol: [None; 2],
+            count_mark: None,
             files: hard_limit.unwrap_or(FILES_MAX).min(FILES_MAX),
             nginx,
         }
@@ -126,6 +130,8 @@ impl Requests {
         vars["proxy_protocol_tls"] = json!(tls);
         vars["unavailable_page"] = json!(self.page(folder).map(|(file, _)| file));
         vars["compress"] = json!(self.options.compress);
+        vars["count_mark"] = json!(self.count_mark);
+        vars["log_containers"] = json!(access_log.is_some());
         if self.options.no_reuse {
             vars["keepalive"] = json!(0);
         }

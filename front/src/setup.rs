@@ -20,7 +20,7 @@ use crate::ports::{ACME_HINT, ACME_PORT, Ports, Scheme};
 use crate::process::Process;
 use crate::proxy::{Front, Proxy, ProxyOptions, STOP_TIMEOUT};
 use crate::requests::{Requests, build_of};
-use crate::stream;
+use crate::{stream, traffic};
 
 /// Accounts for nginx's workers, in order of preference. Its compiled-in account may not exist on this host.
 const NGINX_ACCOUNTS: [&str; 5] = [
@@ -155,6 +155,8 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, Front
     let tls = tls.transpose()?;
     let nginx = (proxy == Proxy::Nginx).then_some(program.as_path());
     let mut requests = Requests::detect(&options.requests, nginx);
+    requests.count_mark =
+        (is_public && !options.requests.no_count).then(|| traffic::mark(folder.path()));
     for scheme in [Scheme::Http, Scheme::Https] {
         let wanted = options.requests.proxy_protocol[scheme as usize].filter(|_| is_public);
         let chosen = wanted.map(|wanted| choose(scheme, Some(wanted)));

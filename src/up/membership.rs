@@ -101,6 +101,7 @@ impl Membership {
                 runs(Kind::Confd) && args.proxy.is_some(),
                 args.proxy.as_deref().is_some_and(front::has_tunnels),
             )),
+            sampler: (runs(Kind::Confd) && args.proxy.is_some()).then_some(front::traffic::sample),
             sealing_key: args.certificates.key_file().map(Path::to_owned),
         };
         let membership = Self {

@@ -313,6 +313,9 @@ impl Parts {
         if let Some((_, status, location)) = &self.confd {
             add_confd(&mut board, &status.borrow(), location);
         }
+        if self.front.is_some() {
+            board.problems.extend(super::traffic::problems());
+        }
         if let Some(relay) = &self.relay {
             relay.show(&mut board);
         }

@@ -90,7 +90,11 @@ impl Prometheus {
 fn fault(prometheus: &Prometheus, part: &str, target: &Value) -> Option<String> {
     let expression = target["expr"].as_str().unwrap();
     let asked = expression
-        .replace("$job", &format!("muster-{part}"))
+        .replace(
+            "$job",
+            &format!("muster-{}", part.replace("traffic", "confd")),
+        )
+        .replace("$route", ".*")
         .replace("$instance", ".*")
         .replace("$__rate_interval", "1m");
     let series = match prometheus.series(&asked) {
@@ -129,6 +133,7 @@ fn every_panel_shows_something() {
         let _ = client.try_run(&["put", "a", "b"]);
         // There is no such lease: a call that fails.
         let _ = client.try_run(&["lease", "revoke", "1"]);
+        running.send_requests()?;
         let mut faults = Vec::new();
         for (part, title, target) in &lines {
             if !QUIET.contains(&&**title) {

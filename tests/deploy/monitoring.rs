@@ -15,11 +15,12 @@ use end_to_end::{http, port, programs, wait};
 use serde_json::Value;
 
 use crate::deploy::{MUSTER, TIMEOUT, shipped};
+use crate::routes::echo;
 
 /// The parts, each with a file of rules, tests of them, and a dashboard.
-pub(crate) const PARTS: [&str; 3] = ["store", "registrator", "confd"];
+pub(crate) const PARTS: [&str; 4] = ["store", "registrator", "confd", "traffic"];
 /// The DNS server has rules, and no dashboard.
-const ALERTED: [&str; 4] = ["store", "registrator", "confd", "dns"];
+const ALERTED: [&str; 5] = ["store", "registrator", "confd", "traffic", "dns"];
 
 /// The series that the alerts of etcd's mixin use, with the labels that they read.
 const MIXIN: &[(&str, &[&str])] = &[
@@ -129,6 +130,7 @@ pub(crate) struct Running {
     cluster: Cluster,
     registrator: (SocketAddr, Process),
     confd: (SocketAddr, Agent),
+    proxy: SocketAddr,
     _folder: Confdir,
 }
 
@@ -147,7 +149,7 @@ impl Running {
         let services = folder.path().join("services.yaml");
         let text = "services:\n  - {name: web, address: 10.0.0.9, port: 80}\n";
         std::fs::write(&services, text).unwrap();
-        let listen: [SocketAddr; 2] = [0, 1].map(|_| ([127, 0, 0, 1], port::free()).into());
+        let listen: [SocketAddr; 3] = [0, 1, 2].map(|_| ([127, 0, 0, 1], port::free()).into());
         let mut command = Command::new(MUSTER);
         command
             .args(["registrator", "--docker-host", "none", "--node", "n1"])
@@ -157,14 +159,24 @@ impl Running {
         let registrator = Process::spawn("registrator", &mut command);
         let confd = Agent::confd(MUSTER, folder.path(), &endpoint)
             .with(&["--listen", &listen[1].to_string()])
+            .with(&["--proxy=nginx", "--proxy-listen", &listen[2].to_string()])
             .started();
         folder.becomes("list", "1");
+        echo::register(&endpoint, "shop", echo::service("shop"), &["shop.test/"]);
         Self {
             cluster,
             registrator: (listen[0], registrator),
             confd: (listen[1], confd),
+            proxy: listen[2],
             _folder: folder,
         }
+    }
+
+    /// Sends a request for a route, and one for an unknown host.
+    pub(crate) fn send_requests(&self) -> Result<(), String> {
+        ["shop.test", "other.test"]
+            .iter()
+            .try_for_each(|host| http::get_from(self.proxy, host, "/").map(drop))
     }
 
     /// A client of the store.
@@ -198,6 +210,13 @@ impl Running {
                 Err(answer.body)
             }
         })
+    }
+}
+
+impl Drop for Running {
+    /// A killed confd would leave its proxy running.
+    fn drop(&mut self) {
+        self.confd.1.stop();
     }
 }
 
@@ -347,11 +366,6 @@ fn metrics_used_by_the_shipped_monitoring_exist() {
         }
     }
     assert!(faults.is_empty(), "{faults:#?}");
-    let Running {
-        confd: (_, mut confd),
-        ..
-    } = running;
-    confd.stop();
 }
 
 /// promtool's complaints about a page. etcd's metric names are exempt: dashboards know them as they are. The lifetime of a certificate

@@ -13,7 +13,7 @@ pub(super) const HASH: &str = "$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmW
 pub(super) const LOGIN: &str = "Authorization: Basic YW5uOnNlY3JldA==";
 
 /// Starts a service that runs until the tests end, and returns its port.
-pub(super) fn service(name: &str) -> u16 {
+pub(crate) fn service(name: &str) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("its address").port();
     let name = name.to_owned();
@@ -34,7 +34,7 @@ pub(super) fn service(name: &str) -> u16 {
 }
 
 /// Registers a service. A route is `host/path`, followed by any of the words `password`, `exact` and `strip`.
-pub(super) fn register(store: &str, name: &str, port: u16, routes: &[&str]) {
+pub(crate) fn register(store: &str, name: &str, port: u16, routes: &[&str]) {
     let route = |text: &&str| {
         let address = text.split(' ').next().expect("an address");
         let (host, path) = address.split_at(address.find('/').expect("a path"));
@@ -54,6 +54,14 @@ pub(super) fn register(store: &str, name: &str, port: u16, routes: &[&str]) {
 
 /// Writes the record of a service's instance on loopback. A route without a path gets `/`.
 pub(super) fn put(store: &str, (name, instance): (&str, &str), port: u16, routes: &[Value]) {
+    put_value(
+        store,
+        &format!("/services/{name}/{instance}"),
+        &record((name, instance), port, routes),
+    );
+}
+
+pub(super) fn record((name, instance): (&str, &str), port: u16, routes: &[Value]) -> Value {
     let mut routes = routes.to_vec();
     for route in routes
         .iter_mut()
@@ -61,10 +69,9 @@ pub(super) fn put(store: &str, (name, instance): (&str, &str), port: u16, routes
     {
         route["path"] = "/".into();
     }
-    let record = json!({"version": 1, "id": instance, "instance": instance, "name": name, "node": "n", "address": "127.0.0.1",
+    json!({"version": 1, "id": instance, "instance": instance, "name": name, "node": "n", "address": "127.0.0.1",
         "addresses": [{"address": "127.0.0.1", "family": "ipv4"}], "port": port, "proto": "tcp", "port_name": "80", "weight": 100, "priority": 10, "state": "up",
-        "tags": [], "meta": {}, "updated_at": "", "protected_routes": routes});
-    put_value(store, &format!("/services/{name}/{instance}"), &record);
+        "tags": [], "meta": {}, "updated_at": "", "protected_routes": routes})
 }
 
 pub(super) fn put_value(store: &str, key: &str, value: &Value) {

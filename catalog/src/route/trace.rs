@@ -3,6 +3,7 @@
 
 mod additions;
 pub mod hops;
+mod traffic;
 
 use std::fmt::{Display, Write as _};
 use std::net::SocketAddr;

@@ -2,6 +2,7 @@
 //! fork.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use agent::http::{self, JSON, METRICS, Response, StatusCode, TEXT, response};
@@ -11,6 +12,7 @@ use tokio::sync::watch;
 use crate::daemon::run::unix_time;
 use crate::daemon::status::Status;
 use crate::decide::agent::Phase;
+use crate::settings::built_in::BuiltIn;
 
 /// Paths of the status API.
 pub(crate) const ROUTES: [&str; 7] = [
@@ -29,6 +31,7 @@ pub(crate) async fn serve(
     listener: std::net::TcpListener,
     status: watch::Receiver<Status>,
     stale_max: Option<Duration>,
+    built_in: Option<Arc<dyn BuiltIn>>,
 ) {
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
@@ -38,7 +41,14 @@ pub(crate) async fn serve(
         }
     };
     http::serve(listener, move |path| {
-        std::future::ready(respond(path, &status.borrow(), stale_max))
+        std::future::ready(match (path, &built_in) {
+            ("/metrics", Some(proxy)) => response(
+                StatusCode::OK,
+                METRICS,
+                status.borrow().to_metrics() + &proxy.metrics(),
+            ),
+            _ => respond(path, &status.borrow(), stale_max),
+        })
     })
     .await;
 }
@@ -140,7 +150,7 @@ mod tests {
         let (sender, status) = watch::channel(Status::default());
         let listener = bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = listener.local_addr().unwrap();
-        let server = tokio::spawn(serve(listener, status, Some(Duration::from_secs(60))));
+        let server = tokio::spawn(serve(listener, status, Some(Duration::from_secs(60)), None));
         let get = |line: &'static str| async move {
             let mut stream = TcpStream::connect(address).await.unwrap();
             let request = format!("{line} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");

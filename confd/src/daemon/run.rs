@@ -185,7 +185,14 @@ impl Runner {
         mut control: mpsc::Receiver<Request>,
     ) {
         let stale_max = self.config.stale_max;
-        let serve = |listener| api::serve(listener, self.status_tx.subscribe(), stale_max);
+        let serve = |listener| {
+            api::serve(
+                listener,
+                self.status_tx.subscribe(),
+                stale_max,
+                self.config.built_in.clone(),
+            )
+        };
         let server = listener.map(|listener| tokio::spawn(serve(listener)));
         self.problems.extend(watcher.problem());
         let mut requests = match &self.config.state_dir {

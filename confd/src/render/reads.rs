@@ -78,6 +78,8 @@ pub struct RoutesRead {
     pub(crate) claimed: Fingerprints,
     /// The routes that were left out because of a narrower one, each with that route.
     pub(crate) wider: BTreeMap<String, String>,
+    /// Present for the built-in proxy.
+    pub(crate) roster: Option<Arc<crate::routing::Roster>>,
     pub side_files: SideFiles,
     pub(crate) additions: Arc<AdditionsRead>,
     /// Present for a worker's proxy, which depends on only some of the records that it reads.

@@ -355,6 +355,10 @@ impl Reader {
         self.reads.routes.get_or_insert_default().https = Some(Arc::new(https));
     }
 
+    pub(crate) fn record_roster(&mut self, roster: crate::routing::Roster) {
+        self.reads.routes.get_or_insert_default().roster = Some(Arc::new(roster));
+    }
+
     /// The files to write into a folder next to the destination. Earlier ones are removed from it.
     pub(crate) fn side_files(&mut self, folder: &str) -> &mut BTreeMap<String, String> {
         let routes = self.reads.routes.get_or_insert_default();

@@ -13,6 +13,8 @@ pub(crate) struct Output {
     pub(crate) files: BTreeMap<String, BTreeMap<String, String>>,
     /// One line for each item that is skipped or closed, with the reason.
     pub(crate) notes: Vec<String>,
+    /// Filled if it is present.
+    pub(crate) roster: Option<super::Roster>,
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -38,6 +38,9 @@ pub(crate) struct Proxy<'a, R> {
     /// Whether a fixed route takes the requests that no other route does.
     has_last_resort: bool,
     zone_kib: usize,
+    /// The `log_name` of each server that has one, by its `hostport`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    log_names: BTreeMap<&'a str, &'a str>,
     rules: Rules,
     /// The names of the template's variables that are switched on.
     on: Vec<String>,
@@ -105,6 +108,9 @@ impl<'a, R: Clone> Proxy<'a, R> {
             thumbprint: all.iter().find_map(|one| one.thumbprint.as_deref()),
             has_last_resort: all.iter().any(is_last_resort),
             zone_kib: ZONE_KIB + distinct.iter().copied().map(zone_kib).sum::<usize>(),
+            log_names: (distinct.iter().flat_map(|route| &route.servers))
+                .filter_map(|one| Some((one.hostport.as_str(), one.log_name.as_deref()?)))
+                .collect(),
             rules: RULES,
             on,
         })

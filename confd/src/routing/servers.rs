@@ -31,7 +31,7 @@ pub(crate) struct Server {
     /// At most [`SCALED_WEIGHT_MAX`], and 0 while it drains.
     scaled_weight: u64,
     /// Whether it takes new requests.
-    serves: bool,
+    pub(super) serves: bool,
     /// Whether servers of another priority are preferred.
     backup: bool,
     /// Whether a proxy that lists it must send it no request, not even for its cookie.
@@ -44,6 +44,11 @@ pub(crate) struct Server {
     check: Option<String>,
     /// See [`Endpoint::avoid_seconds`].
     avoid_seconds: Option<u32>,
+    /// `HOST:CONTAINER`, only for the built-in proxy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) log_name: Option<String>,
+    #[serde(skip)]
+    pub(super) node: String,
 }
 
 /// An address at which a proxy reaches instances.
@@ -170,6 +175,8 @@ pub(super) fn servers(endpoints: Vec<Endpoint>, is_sticky: bool, spans_hosts: bo
         sticky_id: is_sticky.then(|| one.sticky_id(spans_hosts)),
         fallbacks: Vec::new(),
         name: one.name,
+        log_name: None,
+        node: one.node,
         check: one.check,
         avoid_seconds: one.avoid_seconds,
     });

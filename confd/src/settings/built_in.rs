@@ -55,6 +55,12 @@ pub trait BuiltIn: std::fmt::Debug + Send + Sync {
     /// Its HTTP and HTTPS addresses, for the published status; `None` if it serves only other hosts' front ends.
     fn addresses(&self) -> Option<(SocketAddr, Option<SocketAddr>)>;
 
+    /// Called after each render, and at other times, with the routes of the last one.
+    fn rendered(&self, roster: &Arc<crate::routing::Roster>);
+
+    /// Its own metrics, in Prometheus' text format.
+    fn metrics(&self) -> String;
+
     /// Called on the agent's runtime before the first render. Tasks that it spawns end with the agent.
     fn started(&self);
 

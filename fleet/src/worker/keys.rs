@@ -15,7 +15,7 @@ pub(super) const RECORDS: &str = "/services/";
 pub(super) const LOCKS: &str = "/muster/routes/services/";
 const PRESENCE: &str = "/muster/agents/";
 
-const READABLE: [&str; 8] = [
+const READABLE: [&str; 9] = [
     RECORDS,
     lock::PREFIX,
     overrides::PREFIX,
@@ -24,6 +24,7 @@ const READABLE: [&str; 8] = [
     PRESENCE,
     fleet::HOSTS_PREFIX,
     fleet::STATUS_PREFIX,
+    catalog::traffic::PREFIX,
 ];
 /// `muster status` and the page read unused keys to find the compacted revision.
 const READABLE_KEYS: [&str; 3] = [fleet::SETTINGS_KEY, "\0muster status", "\0muster ui"];

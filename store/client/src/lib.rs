@@ -26,3 +26,4 @@ pub mod mirror;
 pub mod ops;
 pub mod retry;
 pub mod session;
+pub mod traffic;

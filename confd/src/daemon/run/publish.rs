@@ -68,6 +68,15 @@ impl Runner {
             .map(|(name, report)| self.resource(name, report))
             .chain(self.unexpanded().map(waiting))
             .collect();
+        if let Some(built_in) = &self.config.built_in
+            && let Some(own) = resources.iter().find(|one| one.name == built_in.name())
+            && let Some(roster) = own
+                .routing
+                .as_ref()
+                .and_then(|one| one.read.roster.as_ref())
+        {
+            built_in.rendered(roster);
+        }
         let service_failure = self.machine.service_failure().map(Failure::message);
         let status = Status {
             ready: self.machine.revision().is_some()

@@ -60,13 +60,40 @@ impl Configuration for Nginx {
 
     fn merge(mut self, chosen: &Chosen<Block>) -> String {
         for http in self.0.iter_mut().filter(|one| one.name() == "http") {
-            merge_http(http.block.get_or_insert_default(), chosen);
+            let http = http.block.get_or_insert_default();
+            let counter = http.iter().find(|one| is_counter(one)).cloned();
+            merge_http(http, chosen);
+            if let Some(counter) = counter {
+                keep_counting(http, &counter);
+            }
         }
         let mut text =
             "# Written by confd from the registered services and the additions; edits are lost.\n"
                 .to_owned();
         directives::print(&self.0, 0, &mut text);
         text
+    }
+}
+
+fn is_counter(one: &Directive) -> bool {
+    one.name() == "access_log" && one.word(2) == "muster_count"
+}
+
+/// A block with an `access_log` inherits none, and `off` cancels the others. Neither may end the counting of requests.
+fn keep_counting(block: &mut Block, counter: &Directive) {
+    let is_log = |one: &Directive| one.name() == "access_log";
+    if block.iter().any(|one| is_log(one) && one.file.is_some()) {
+        let is_off = block.iter().any(|one| is_log(one) && one.word(1) == "off");
+        block.retain(|one| !(is_counter(one) || is_off && is_log(one)));
+        // The format must be defined before its use.
+        block.push(counter.clone());
+    }
+    for one in block {
+        // The operator's own servers have no routes.
+        let is_own_server = one.name() == "server" && one.file.is_some();
+        if let Some(inner) = one.block.as_mut().filter(|_| !is_own_server) {
+            keep_counting(inner, counter);
+        }
     }
 }
 

@@ -42,8 +42,7 @@ pub(crate) async fn in_flight(
     };
     let count = |instance: &SocketAddr| {
         // The shipped template names each server `ip:port`.
-        let server = format!(" srv={}:{} ", instance.ip(), instance.port());
-        streams.matches(&server).count()
+        streams_of(&format!("{}:{}", instance.ip(), instance.port()), &streams)
     };
     Ok(instances.iter().map(count).collect())
 }
@@ -95,8 +94,20 @@ fn streams_to(address: &Address, servers: &str, streams: &str) -> Option<usize> 
         Address::Unix(path) => path.file_name()?.to_str()?.to_owned(),
         Address::Tcp(address) => address.to_string(),
     };
-    let is_named = servers.contains(&format!(" {name} "));
-    is_named.then(|| streams.matches(&format!(" srv={name} ")).count())
+    let is_named = servers.split(' ').any(|word| is_server(word, &name));
+    is_named.then(|| streams_of(&name, streams))
+}
+
+fn streams_of(name: &str, streams: &str) -> usize {
+    let servers = streams
+        .split(' ')
+        .filter_map(|word| word.strip_prefix("srv="));
+    servers.filter(|word| is_server(word, name)).count()
+}
+
+/// With an access log, the built-in haproxy puts `HOST:CONTAINER:` before the name of each server.
+fn is_server(word: &str, name: &str) -> bool {
+    word == name || word.splitn(3, ':').nth(2) == Some(name)
 }
 
 /// The connections to the Unix socket at `path` in the kernel's table. Each has the listener's path, and the state
@@ -196,6 +207,18 @@ mod tests {
     use std::os::unix::net::{UnixListener, UnixStream};
 
     use super::*;
+
+    #[test]
+    fn streams_are_found_with_and_without_the_containers_name() {
+        let streams =
+            "a srv=10.0.0.1:80 b\na srv=h:web:10.0.0.1:80 b\na srv=h:web:110.0.0.1:80 b\n";
+        assert_eq!(streams_of("10.0.0.1:80", streams), 2);
+        let address = Address::Unix("/run/ab".into());
+        assert_eq!(
+            streams_to(&address, "1 h:web:ab -", "a srv=h:web:ab b"),
+            Some(1)
+        );
+    }
 
     #[test]
     fn a_connection_is_found_in_the_kernel_s_table() {

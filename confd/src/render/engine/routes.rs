@@ -57,7 +57,10 @@ impl Found {
 /// Also sets the values of `route_certificates()` and `route_hop()`.
 pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
     let (reader, globals) = (&mut frame.reader, &frame.globals);
-    let mut output = Output::default();
+    let mut output = Output {
+        roster: request.hop_sockets.map(|_| routing::Roster::new()),
+        ..Output::default()
+    };
     let fleet = reader.fleet();
     let own = request
         .hop_sockets
@@ -130,6 +133,9 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
             supply.expect_change(time);
         }
         reader.record_https(served.summary);
+    }
+    if let Some(roster) = output.roster {
+        reader.record_roster(roster);
     }
     for (folder, files) in output.files {
         reader.side_files(&folder).extend(files);

@@ -13,6 +13,7 @@ use catalog::route::trace::hops::Fleet;
 use catalog::route::trace::{Trace, request};
 use catalog::route::{ANY_HOST, Claim, Options, Route, Table, Tls, lock};
 use catalog::timestamp::format_millis;
+use catalog::traffic::Query;
 use etcd_client::{GetOptions, KvClient};
 use store_client::dial::reachable;
 use store_client::failure::describe;
@@ -143,6 +144,7 @@ async fn explain_address(config: &Config, requested: &Route, service: Option<&st
             (&table, &records),
             front_ends,
             &hops::fleet(&mut kv).await,
+            &kv,
         )
         .await;
     }
@@ -204,6 +206,7 @@ async fn trace_route(
     (table, records): (&Table<'_>, &[&Record]),
     front_ends: Result<Vec<FrontEnd>, String>,
     fleet: &Fleet,
+    kv: &KvClient,
 ) -> Option<()> {
     let locks = lock::layout(&config.rules.layouts)
         .map(lock::prefix)
@@ -253,6 +256,7 @@ async fn trace_route(
     if has_error {
         Box::pin(networks::trace(trace, config, served)).await;
     }
+    trace.traffic(store_client::traffic::read(kv, &Query::of_route(served.route)).await);
     if !trace.has_failed && needs_dns(&requested.host) {
         let host = &requested.host;
         trace.note("name", format!("not looked up; if clients cannot find {host}, point it to a front end in DNS or /etc/hosts"));

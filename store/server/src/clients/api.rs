@@ -81,6 +81,7 @@ pub(crate) struct Shared {
     pub(crate) leader_loss: LeaderLoss,
     /// Host and origin rules for plain HTTP.
     pub(crate) access: Access,
+    pub(crate) computed: Option<Arc<dyn crate::config::Computed>>,
     /// `None` unless gRPC reflection is enabled.
     pub(crate) reflection: Option<Reflection>,
     /// Calls longer than this are logged. Zero disables the warning.

@@ -84,6 +84,15 @@ pub enum AutoCompaction {
 /// Answers a request for `/ui` or a path below it. Only a POST has a body.
 pub type Page = fn(&hyper::Request<bytes::Bytes>) -> hyper::Response<bytes::Bytes>;
 
+/// Keys whose values the embedding program computes; see `clients/computed.rs`.
+pub trait Computed: std::fmt::Debug + Send + Sync {
+    /// The start of all its keys.
+    fn prefix(&self) -> &'static str;
+
+    /// `None` leaves the key to the store.
+    fn value<'a>(&'a self, key: &'a [u8]) -> futures::future::BoxFuture<'a, Option<bytes::Bytes>>;
+}
+
 /// 16 MiB: the page posts up to 5,000 records of about 1 KiB, with the agents' statuses and the certificates.
 pub(crate) const PAGE_BODY_BYTES_MAX: usize = 16 << 20;
 
@@ -184,6 +193,8 @@ pub struct Config {
     pub ui: bool,
     /// The web page that `ui` enables. The program that embeds the store supplies it.
     pub page: Option<Page>,
+    /// The keys that this program computes.
+    pub computed: Option<std::sync::Arc<dyn Computed>>,
     /// Enable gRPC server reflection.
     pub reflection: bool,
     /// Calls that take longer are logged.
@@ -330,6 +341,7 @@ impl Config {
             v2: args.enable_v2,
             ui: args.enable_ui && args.enable_grpc_gateway,
             page: None,
+            computed: None,
             manager: None,
             reflection: args.enable_grpc_reflection,
             slow_call: args.warning_unary_request_duration,

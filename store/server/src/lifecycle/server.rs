@@ -221,6 +221,7 @@ impl Server {
                 v2: config.v2,
                 page: config.page.filter(|_| config.ui),
             },
+            computed: config.computed.clone(),
             reflection: config.reflection.then(Reflection::new).flatten(),
             slow_call: config.slow_call,
             spans,

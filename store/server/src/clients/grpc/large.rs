@@ -21,6 +21,7 @@ use super::range_stream::after;
 use super::{kv, translate};
 use crate::clients::budget::{Exhausted, Reservation, UNRESERVED_BYTES_MAX};
 use crate::clients::call::Call;
+use crate::clients::computed;
 use crate::replica::handle::{Consistency, WithHeader};
 
 /// Pairs that are read in one turn of the driver: about a millisecond.
@@ -109,6 +110,13 @@ pub(crate) async fn range(call: Call, request: pb::RangeRequest) -> Result<Range
     let mut request = translate::range_request(request)?;
     if let Some(guard) = &call.guard {
         guard.read(&mut request.keys)?;
+    }
+    if let Some(keys) = &call.computed
+        && request.keys.end == RangeEnd::Single
+        && request.keys.start.starts_with(keys.prefix().as_bytes())
+    {
+        let reply = Box::pin(computed::read(&call, &**keys, request, consistency)).await;
+        return Ok(scanned(reply.map_err(status)?, None));
     }
     let scan = match scan_bytes(&request) {
         ..=UNRESERVED_BYTES_MAX => None,

@@ -1,0 +1,222 @@
+//! Sums the samples of the front ends, and decides which instances fail. The command, the page, the board and `explain`
+//! all show this result.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Change, Counts, Instance, InstanceSample, Query, RouteSample, Sample, Tally};
+
+/// An instance fails if this share of its recent requests got 5xx. The shipped alert has the same threshold.
+const FAILING_PERCENT: u64 = 5;
+/// One or two errors of a quiet route are no pattern.
+const FAILING_ERRORS_MIN: u64 = 3;
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Summary {
+    /// The window that was asked for.
+    pub seconds: u32,
+    /// The hosts whose requests are included.
+    pub front_ends: Vec<String>,
+    /// The front ends whose requests are missing, each with the reason.
+    pub silent: BTreeMap<String, String>,
+    /// Those of `front_ends` that have counted only a part of the window, each with the reason.
+    pub partial: BTreeMap<String, String>,
+    /// Failing routes first, and otherwise by name.
+    pub routes: Vec<RouteSummary>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RouteSummary {
+    pub route: String,
+    pub service: String,
+    #[serde(flatten)]
+    pub figures: Figures,
+    pub instances: Vec<InstanceSummary>,
+    /// See [`RouteSample::history`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub history: Vec<Figures>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub changes: Vec<Change>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct InstanceSummary {
+    /// `None` stands for the answers that the proxy gave itself.
+    pub instance: Option<Instance>,
+    /// Whether it takes new requests.
+    pub serves: bool,
+    #[serde(flatten)]
+    pub figures: Figures,
+    /// Since the front ends started.
+    pub total: Tally,
+    /// Present while it fails.
+    pub problem: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Figures {
+    pub requests: u64,
+    pub per_second: f64,
+    pub status_4xx: u64,
+    pub status_5xx: u64,
+    pub median_ms: Option<u64>,
+    pub p99_ms: Option<u64>,
+}
+
+impl Summary {
+    /// `answers` has the sample of each front end, or the reason why there is none.
+    #[must_use]
+    pub fn new(query: &Query, answers: BTreeMap<String, Result<Sample, String>>) -> Self {
+        let mut summary = Self {
+            seconds: query.seconds,
+            ..Self::default()
+        };
+        let mut routes = BTreeMap::<String, Vec<RouteSample>>::new();
+        for (name, answer) in answers {
+            let sample = match answer {
+                Err(reason)
+                | Ok(Sample {
+                    refusal: Some(reason),
+                    ..
+                }) => {
+                    summary.silent.insert(name, reason);
+                    continue;
+                }
+                Ok(sample) => sample,
+            };
+            if sample.has_gap {
+                let reason = "fell behind its proxy, and may have missed requests";
+                summary.partial.insert(name.clone(), reason.to_owned());
+            } else if sample.seconds < query.seconds.into() {
+                let reason = format!("began to count {} s ago", sample.seconds);
+                summary.partial.insert(name.clone(), reason);
+            }
+            summary.front_ends.push(name);
+            for (route, sample) in sample.routes {
+                routes.entry(route).or_default().push(sample);
+            }
+        }
+        let routes = routes.into_iter();
+        summary.routes = routes
+            .map(|(route, all)| RouteSummary::new(route, all))
+            .collect();
+        summary
+            .routes
+            .sort_by_key(|route| route.problems().next().is_none());
+        summary
+    }
+
+    #[must_use]
+    pub fn from_json(bytes: &[u8]) -> Option<Self> {
+        serde_json::from_slice(bytes).ok()
+    }
+
+    /// The requests that a container has got since the front ends started, over all its routes and ports.
+    #[must_use]
+    pub fn of_container(&self, container_id: &str) -> Tally {
+        let mut sum = Tally::default();
+        for one in self.routes.iter().flat_map(|route| &route.instances) {
+            if one
+                .instance
+                .as_ref()
+                .is_some_and(|one| one.container_id == container_id)
+            {
+                sum.add(one.total);
+            }
+        }
+        sum
+    }
+}
+
+impl RouteSummary {
+    fn new(route: String, mut samples: Vec<RouteSample>) -> Self {
+        // All front ends see the same changes. The last one has seen them for longest.
+        samples.sort_by_key(|one| one.history.len());
+        let mut summary = Self {
+            route,
+            ..Self::default()
+        };
+        let mut instances = BTreeMap::<_, InstanceSample>::new();
+        let (mut window, mut history) = (Counts::default(), Vec::new());
+        for sample in samples {
+            for (instance, one) in sample.instances {
+                let sum = instances.entry(instance).or_default();
+                sum.serves |= one.serves;
+                sum.window.add(&one.window);
+                sum.recent.add(one.recent);
+                sum.total.add(one.total);
+                window.add(&one.window);
+            }
+            history.resize(sample.history.len(), Counts::default());
+            for (sum, step) in history.iter_mut().zip(&sample.history) {
+                sum.add(step);
+            }
+            (summary.service, summary.changes) = (sample.service, sample.changes);
+        }
+        summary.figures = Figures::of(&window);
+        summary.history = history.iter().map(Figures::of).collect();
+        let instances = instances
+            .into_iter()
+            .map(|(instance, sum)| InstanceSummary {
+                problem: problem(instance.as_ref(), sum.recent),
+                instance,
+                serves: sum.serves,
+                figures: Figures::of(&sum.window),
+                total: sum.total,
+            });
+        summary.instances = instances.collect();
+        summary
+            .instances
+            .sort_by_key(|one| (one.problem.is_none(), one.instance.is_none(), !one.serves));
+        summary
+    }
+
+    /// Each failing instance with its problem.
+    pub fn problems(&self) -> impl Iterator<Item = (&InstanceSummary, &str)> {
+        self.instances
+            .iter()
+            .filter_map(|one| Some((one, one.problem.as_deref()?)))
+    }
+}
+
+impl InstanceSummary {
+    /// What to do about its problem.
+    #[must_use]
+    pub fn hint(&self) -> String {
+        match &self.instance {
+            None => "check that the route and its login service have an instance that accepts connections".to_owned(),
+            Some(one) if one.container_id.is_empty() => format!("read that service's log on {}", one.host),
+            Some(one) => format!("run `docker logs {}` on {}", one.container, one.host),
+        }
+    }
+}
+
+impl Figures {
+    fn of(counts: &Counts) -> Self {
+        Self {
+            requests: counts.classes.iter().sum(),
+            per_second: (counts.per_second * 1000.0).round() / 1000.0,
+            status_4xx: counts.classes[3],
+            status_5xx: counts.classes[4],
+            median_ms: counts.percentile_ms(50),
+            p99_ms: counts.percentile_ms(99),
+        }
+    }
+}
+
+fn problem(instance: Option<&Instance>, Tally { requests, errors }: Tally) -> Option<String> {
+    let fails = errors >= FAILING_ERRORS_MIN && errors * 100 >= requests * FAILING_PERCENT;
+    fails.then(|| match instance {
+        Some(instance) => {
+            format!("{errors} of the last {requests} requests to {instance} failed with 5xx")
+        }
+        None => format!(
+            "{errors} of the last {requests} requests failed with 5xx and reached no instance"
+        ),
+    })
+}

@@ -1,0 +1,96 @@
+//! Pure: Which route and instance each name in the built-in proxy's log stands for. Requests are counted only under these
+//! names, so no request can add a counter.
+
+use std::collections::BTreeMap;
+
+use catalog::record::State;
+use catalog::route::ServedRoute;
+use catalog::traffic::Instance;
+
+use super::{Registry, Route};
+
+/// Of a host or container in a log. haproxy limits the length of a command that names a server.
+const WORD_CHARS_MAX: usize = 128;
+
+/// By the name of the route, as `muster routes` prints it.
+pub type Roster = BTreeMap<String, ListedRoute>;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ListedRoute {
+    pub service: String,
+    /// What the proxies call it.
+    pub names: Vec<String>,
+    pub servers: Vec<ListedServer>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ListedServer {
+    pub instance: Instance,
+    /// What the proxies call it.
+    pub names: Vec<String>,
+    /// Whether it takes new requests.
+    pub serves: bool,
+}
+
+/// Lists the route, and gives its servers their `log_name`.
+pub(super) fn add(
+    roster: &mut Roster,
+    route: &mut Route,
+    served: &ServedRoute<'_>,
+    registry: &Registry<'_>,
+) {
+    let mut own = Vec::from_iter(
+        route
+            .instances
+            .iter()
+            .map(|at| &registry.registrations[*at]),
+    );
+    // The record of a stopped container may have the same address as that of a running one, which must win.
+    own.sort_by_key(|one| (one.record.state == State::Up, one.created));
+    let records = BTreeMap::from_iter(own.iter().map(|one| (one.hostport(), &one.record)));
+    let servers = route.servers.iter_mut().map(|server| {
+        let instance = match records.get(&server.hostport) {
+            Some(record) => Instance::of(record),
+            // The proxy of a host of version 0.2 chooses among its containers.
+            None => Instance {
+                host: server.node.clone(),
+                container: served.service.to_owned(),
+                id: server.name.clone(),
+                ..Instance::default()
+            },
+        };
+        let log_name = format!("{}:{}", word(&instance.host), word(&instance.container));
+        let mut names = vec![
+            server.hostport.clone(),
+            server.name.clone(),
+            format!("{log_name}:{}", server.name),
+        ];
+        names.dedup();
+        server.log_name = Some(log_name);
+        ListedServer {
+            instance,
+            names,
+            serves: server.serves,
+        }
+    });
+    let listed = ListedRoute {
+        servers: servers.collect(),
+        service: catalog::agent::line(served.service),
+        names: vec![route.id.clone(), route.upstream.clone()],
+    };
+    roster.insert(served.route.to_string(), listed);
+}
+
+/// Keeps the characters that haproxy allows in the name of a server.
+fn word(text: &str) -> String {
+    let chars = text.chars().take(WORD_CHARS_MAX);
+    chars
+        .map(|char| {
+            if char.is_ascii_alphanumeric() || "-.".contains(char) {
+                char
+            } else {
+                '_'
+            }
+        })
+        .collect()
+}

@@ -1,0 +1,128 @@
+//! Answers a client's read of [`catalog::traffic::PREFIX`]: asks this host's front end and those of the other members, and
+//! names each front end whose requests are missing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Weak;
+use std::time::Duration;
+
+use bytes::Bytes;
+use catalog::agent::{CONFD_PREFIX, FrontEnd};
+use catalog::fleet::Host;
+use catalog::traffic::{PREFIX, Query, Sample, Summary};
+use futures::future::{BoxFuture, join_all};
+use store_machine::request::RangeRequest;
+use store_server::config::Computed;
+use store_server::replica::handle::{Consistency, Handle};
+use tokio::sync::Semaphore;
+
+use crate::keys::{Stored, below};
+use crate::message::{Reply, Request};
+use crate::node::Node;
+use crate::service::Service;
+
+/// Allows one lost SYN, and stays below the 3 s after which the page gives up.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Each query holds a connection to every front end, and their answers. Further ones wait.
+const QUERIES_MAX: usize = 16;
+
+static QUERIES: Semaphore = Semaphore::const_new(QUERIES_MAX);
+
+/// Weak, because the service owns the store that owns this.
+#[derive(Debug)]
+pub(crate) struct Traffic(pub(crate) Weak<Service>);
+
+impl Service {
+    async fn traffic(&self, store: &Handle, query: &Query) -> Summary {
+        let stored = Stored::read(store, Consistency::Serializable)
+            .await
+            .unwrap_or_default();
+        let mut answers = BTreeMap::new();
+        let mut name = self.registered.get().and_then(|name| name.borrow().clone());
+        if let Some(node) = self.node.get() {
+            name = Some(node.state().name.clone());
+            let mut hosts = node.members();
+            hosts.retain(|host| may_have_proxy(&stored, host));
+            let all = join_all(hosts.iter().map(|host| ask(node, host, query))).await;
+            let named = hosts.into_iter().zip(all);
+            answers
+                .extend(named.filter_map(|(host, answer)| Some((host.name, answer.transpose()?))));
+        }
+        if let Some(sampler) = self.config.sampler {
+            answers.insert(
+                name.unwrap_or_else(|| self.config.name.clone()),
+                Ok(sampler(query)),
+            );
+        }
+        let announced = catalog::fleet::front_ends(&stored.hosts, announced(store).await);
+        add_unasked(&mut answers, announced);
+        Summary::new(query, answers)
+    }
+}
+
+impl Computed for Traffic {
+    fn prefix(&self) -> &'static str {
+        PREFIX
+    }
+
+    fn value<'a>(&'a self, key: &'a [u8]) -> BoxFuture<'a, Option<Bytes>> {
+        Box::pin(async move {
+            let query = Query::from_key(key)?;
+            let _turn = QUERIES.acquire().await;
+            let service = self.0.upgrade()?;
+            let store = service.copy.state().running?.handle;
+            let summary = service.traffic(&store, &query).await;
+            Some(serde_json::to_vec(&summary).ok()?.into())
+        })
+    }
+}
+
+fn may_have_proxy(stored: &Stored, host: &Host) -> bool {
+    let status = stored.statuses.get(&host.name);
+    status.is_none_or(|one| one.parts.is_empty() || one.parts.iter().any(|part| part == "proxy"))
+}
+
+/// `None` if the host has no proxy.
+async fn ask(node: &Node, host: &Host, query: &Query) -> Result<Option<Sample>, String> {
+    let call = node.call(host, Request::Traffic(query.clone()));
+    match tokio::time::timeout(ANSWER_TIMEOUT, call).await {
+        Ok(Ok((Reply::Traffic(sample), ..))) => Ok(sample),
+        Ok(Ok((Reply::Refused(problem), ..))) => Err(problem.message),
+        Ok(Ok(_)) => Err("it does not know this host yet".to_owned()),
+        Ok(Err(error)) => Err(error.to_string()),
+        Err(_) => Err(format!("it did not answer within {ANSWER_TIMEOUT:?}")),
+    }
+}
+
+async fn announced(store: &Handle) -> Vec<FrontEnd> {
+    let request = RangeRequest::latest(below(CONFD_PREFIX));
+    let read = store.range(request, Consistency::Serializable).await;
+    let pairs = read.iter().flat_map(|read| &read.body.kvs);
+    pairs
+        .flat_map(|pair| FrontEnd::from_status(&pair.value, "/services/"))
+        .collect()
+}
+
+/// Names the proxies that serve routes and cannot be asked.
+fn add_unasked(answers: &mut BTreeMap<String, Result<Sample, String>>, announced: Vec<FrontEnd>) {
+    // Outside a fleet, confd may call this host by another name.
+    let files = BTreeSet::from_iter(answers.values().flatten().map(|one| one.dest.clone()));
+    let is_alone = announced
+        .iter()
+        .filter(|one| files.contains(&one.dest))
+        .count()
+        == 1;
+    for one in announced {
+        let host = one.name.split('/').next().unwrap_or_default();
+        let was_asked = match answers.get(host) {
+            Some(Ok(sample)) => sample.dest == one.dest,
+            Some(Err(_)) => true,
+            None => is_alone && files.contains(&one.dest),
+        };
+        let reason = match one.proxy.http {
+            None => "it has a template of its own, and only --proxy counts requests",
+            Some(_) if was_asked => continue,
+            Some(_) => "it is not the proxy of a member; its /metrics has its figures",
+        };
+        answers.insert(one.name, Err(reason.to_owned()));
+    }
+}

@@ -1,0 +1,124 @@
+//! Counts the proxy's requests. The proxy writes a line for each into its output, which never blocks and uses no disk
+//! (`output.rs`). The counter belongs to the process, like the threads that read that output.
+
+mod counter;
+mod line;
+mod metrics;
+mod series;
+#[cfg(test)]
+mod tests;
+
+use std::hash::{BuildHasher as _, RandomState};
+use std::io::Write as _;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use catalog::traffic::{Query, Sample};
+use confd::Roster;
+
+use self::counter::Counter;
+pub(crate) use self::line::is_for_counter;
+pub use self::metrics::METRICS;
+
+const MARK_FILE: &str = "count-mark";
+const MARK_CHARS: usize = 16;
+
+static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+static STATE: LazyLock<Mutex<State>> = LazyLock::new(Mutex::default);
+
+#[derive(Default)]
+struct State {
+    counter: Counter,
+    /// The proxy's configuration file; empty until it has started.
+    dest: String,
+    /// `None` if the proxy does not count.
+    mark: Option<String>,
+    roster: Option<Arc<Roster>>,
+}
+
+/// Also returns the counter's time in milliseconds, which never goes back from one holder to the next.
+fn lock() -> (MutexGuard<'static, State>, u64) {
+    let state = STATE.lock().unwrap_or_else(PoisonError::into_inner);
+    (
+        state,
+        u64::try_from(STARTED.elapsed().as_millis()).unwrap_or(u64::MAX),
+    )
+}
+
+/// The secret word in each line. nginx's error messages share the pipe, and quote text from clients with its line breaks.
+pub(crate) fn mark(folder: &Path) -> String {
+    let path = folder.join(MARK_FILE);
+    let saved = std::fs::read_to_string(&path).unwrap_or_default();
+    if saved.len() == MARK_CHARS && saved.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        return saved;
+    }
+    format!("{:0MARK_CHARS$x}", RandomState::new().hash_one(()))
+}
+
+/// Saves the mark beside the configuration file, for a later muster that adopts the proxy.
+pub(crate) fn start(dest: &Path, mark: Option<&str>) {
+    if let Some(mark) = mark {
+        let mut options = std::fs::File::options();
+        options.write(true).create(true).truncate(true).mode(0o600);
+        // Without the file, that muster counts from its first reload.
+        let _ = options
+            .open(dest.with_file_name(MARK_FILE))
+            .and_then(|mut file| file.write_all(mark.as_bytes()));
+    }
+    let (mut state, _) = lock();
+    (state.dest, state.mark) = (dest.display().to_string(), mark.map(str::to_owned));
+}
+
+pub(crate) fn follow(roster: &Arc<Roster>) {
+    let (mut state, now_ms) = lock();
+    let before = state.roster.replace(Arc::clone(roster));
+    if state.mark.is_some() && before.as_ref() != Some(roster) {
+        state.counter.follow(now_ms, roster);
+    }
+}
+
+/// `has_gap` says that the proxy may have dropped lines.
+pub(crate) fn count(lines: &[&str], has_gap: bool) {
+    let (mut state, now_ms) = lock();
+    let State {
+        counter,
+        mark: Some(mark),
+        ..
+    } = &mut *state
+    else {
+        return;
+    };
+    if has_gap {
+        counter.gap_ms = Some(now_ms);
+    }
+    for request in lines.iter().filter_map(|text| line::parse(text, mark)) {
+        counter.count(now_ms, &request);
+    }
+}
+
+/// The requests of this process's proxy.
+#[must_use]
+pub fn sample(query: &Query) -> Sample {
+    let (mut state, now_ms) = lock();
+    let refusal = match (&state.roster, &state.mark) {
+        (None, _) => Some("it has not read the routes yet"),
+        (_, None) => Some("it runs with --proxy-no-count"),
+        _ => None,
+    };
+    Sample {
+        dest: state.dest.clone(),
+        refusal: refusal.map(str::to_owned),
+        ..state.counter.sample(now_ms, query)
+    }
+}
+
+/// The same in Prometheus' text format.
+pub(crate) fn metrics() -> String {
+    let totals = {
+        let (mut state, now_ms) = lock();
+        state.counter.totals(now_ms)
+    };
+    metrics::page(&totals)
+}

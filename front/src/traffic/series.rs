@@ -1,0 +1,118 @@
+//! Pure: The requests of one instance of one route over time. It has a cell for each step, status class and bucket of
+//! durations that occurred, so a quiet instance needs no memory.
+
+use std::collections::VecDeque;
+
+use catalog::traffic::{Counts, Tally};
+
+/// The upper bounds of the buckets. A percentile is the mean of its bucket.
+const BOUNDS_MS: [u32; 27] = [
+    1,
+    3,
+    5,
+    7,
+    10,
+    15,
+    25,
+    35,
+    50,
+    75,
+    100,
+    150,
+    250,
+    350,
+    500,
+    750,
+    1000,
+    1500,
+    2500,
+    3500,
+    5000,
+    7500,
+    10_000,
+    15_000,
+    30_000,
+    60_000,
+    u32::MAX,
+];
+
+#[derive(Debug, Default)]
+pub(super) struct Series {
+    /// In the order of their steps.
+    cells: VecDeque<Cell>,
+    /// All requests by class, including those that have expired.
+    pub(super) classes: [u64; 5],
+}
+
+#[derive(Debug)]
+pub(super) struct Cell {
+    pub(super) step: u32,
+    class: u8,
+    bucket: Option<u8>,
+    requests: u32,
+    sum_ms: u32,
+}
+
+impl Series {
+    pub(super) fn count(&mut self, step: u32, class: u8, duration_ms: Option<u32>) {
+        self.classes[usize::from(class)] += 1;
+        let bucket = duration_ms.map(|ms| BOUNDS_MS.partition_point(|bound| *bound < ms) as u8);
+        let duration_ms = duration_ms.unwrap_or(0);
+        let mut current = self
+            .cells
+            .iter_mut()
+            .rev()
+            .take_while(|cell| cell.step == step);
+        if let Some(cell) = current.find(|cell| (cell.class, cell.bucket) == (class, bucket)) {
+            cell.requests += 1;
+            cell.sum_ms = cell.sum_ms.saturating_add(duration_ms);
+        } else {
+            self.cells.push_back(Cell {
+                step,
+                class,
+                bucket,
+                requests: 1,
+                sum_ms: duration_ms,
+            });
+        }
+    }
+
+    /// Forgets the steps before `first`.
+    pub(super) fn expire(&mut self, first: u32) {
+        self.cells
+            .drain(..self.cells.partition_point(|cell| cell.step < first));
+        if self.cells.is_empty() {
+            self.cells.shrink_to_fit();
+        }
+    }
+
+    pub(super) fn since(&self, first: u32) -> impl Iterator<Item = &Cell> {
+        self.cells
+            .iter()
+            .rev()
+            .take_while(move |cell| cell.step >= first)
+    }
+
+    pub(super) fn tally(&self, first: u32) -> Tally {
+        let mut classes = [0; 5];
+        for cell in self.since(first) {
+            classes[usize::from(cell.class)] += u64::from(cell.requests);
+        }
+        Tally::of(&classes)
+    }
+}
+
+impl Cell {
+    /// `seconds` is the length of the period that `counts` covers.
+    pub(super) fn add_to(&self, counts: &mut Counts, seconds: f64) {
+        counts.per_second += f64::from(self.requests) / seconds;
+        counts.classes[usize::from(self.class)] += u64::from(self.requests);
+        if let Some(bucket) = self.bucket {
+            counts.add_durations(
+                BOUNDS_MS[usize::from(bucket)],
+                self.requests.into(),
+                self.sum_ms.into(),
+            );
+        }
+    }
+}

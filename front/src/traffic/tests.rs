@@ -1,0 +1,223 @@
+//! Lines and rosters go into a counter, and summaries and metrics come out.
+
+use catalog::traffic::{Instance, NO_ROUTE, Query, Summary, Tally};
+use confd::{ListedRoute, ListedServer, Roster};
+
+use super::counter::Counter;
+use super::{line, metrics};
+
+/// One route, with each container at an address.
+fn roster(containers: &[(&str, &str)]) -> Roster {
+    let server = |(name, address): &(&str, &str)| ListedServer {
+        instance: Instance {
+            host: "h".into(),
+            container: (*name).into(),
+            container_id: (*name).into(),
+            id: (*name).into(),
+            ..Instance::default()
+        },
+        names: vec![(*address).into()],
+        serves: true,
+    };
+    let route = ListedRoute {
+        service: "shop".into(),
+        names: vec!["r".into()],
+        servers: containers.iter().map(server).collect(),
+    };
+    [("shop.test".into(), route)].into()
+}
+
+fn counter() -> Counter {
+    let mut counter = Counter::default();
+    counter.follow(0, &roster(&[("a", "1"), ("b", "2")]));
+    counter
+}
+
+fn count(counter: &mut Counter, second: u64, times: usize, words: &str) {
+    let text = format!("<70>1 \"mark {words}\"\n");
+    let request = line::parse(&text, "mark").unwrap();
+    (0..times).for_each(|_| counter.count(second * 1000, &request));
+}
+
+fn summary(counters: &mut [&mut Counter], second: u64) -> Summary {
+    let query = Query {
+        route: Some("shop.test".into()),
+        ..Query::default()
+    };
+    let samples = counters.iter_mut().enumerate();
+    Summary::new(
+        &query,
+        samples
+            .map(|(at, one)| (at.to_string(), Ok(one.sample(second * 1000, &query))))
+            .collect(),
+    )
+}
+
+fn problems(counter: &mut Counter, second: u64) -> String {
+    summary(&mut [counter], second).routes[0]
+        .problems()
+        .map(|(_, text)| text)
+        .collect()
+}
+
+#[test]
+fn lines_of_both_proxies_are_read() {
+    for (text, expected) in [
+        (
+            r#""mark r 200 1.012 - a:1, unix:/b""#,
+            Some(("unix:/b", 1, Some(1012))),
+        ),
+        (
+            r#""mark r 502 0.000 - a:1 : page:2""#,
+            Some(("a:1", 4, Some(0))),
+        ),
+        (r#""mark r 404 0.000 - ""#, Some(("", 3, Some(0)))),
+        (r#""mark r 101 99.000 - a""#, Some(("a", 0, None))),
+        (r#""mark r 009 0.001 - a""#, Some(("a", 3, Some(1)))),
+        (
+            r#"[muster@0 c="mark r 999 7 -- a"] "GET /""#,
+            Some(("a", 4, Some(7))),
+        ),
+        (
+            r#"[muster@0 c="mark r 503 7 CC a"]"#,
+            Some(("a", 3, Some(7))),
+        ),
+        (
+            r#"[muster@0 c="mark r -1 7 CD a"]"#,
+            Some(("a", 3, Some(7))),
+        ),
+        (r#""forged r 500 0.000 - a""#, None),
+        (r#""mark r 500 0.000 - cut"#, None),
+    ] {
+        let found = line::parse(text, "mark").map(|one| (one.server, one.class, one.duration_ms));
+        assert_eq!(found, expected, "{text}");
+    }
+}
+
+#[test]
+fn percentiles_are_those_of_all_front_ends_together() {
+    let (mut busy, mut slow) = (counter(), counter());
+    count(&mut busy, 90, 588, "r 200 20 - 1");
+    count(&mut slow, 97, 12, "r 404 900 - 1");
+    let route = summary(&mut [&mut busy, &mut slow], 100).routes.remove(0);
+    let figures = route.figures;
+    assert_eq!(
+        (
+            figures.requests,
+            figures.status_4xx,
+            figures.median_ms,
+            figures.p99_ms
+        ),
+        (600, 12, Some(20), Some(900))
+    );
+    assert_eq!(figures.per_second.to_string(), "10");
+    assert_eq!([0, 1, 2].map(|at| route.history[at].requests), [12, 588, 0]);
+}
+
+#[test]
+fn a_busy_instance_fails_within_two_seconds_and_recovers_within_ten() {
+    let mut counter = counter();
+    for second in 0..130 {
+        let status = if (104..110).contains(&second) {
+            500
+        } else {
+            200
+        };
+        count(&mut counter, second, 50, "r 200 1 - 1");
+        count(&mut counter, second, 50, &format!("r {status} 1 - 2"));
+        let found = problems(&mut counter, second);
+        assert_eq!(
+            found.contains("to b on h"),
+            (104..115).contains(&second),
+            "{second}"
+        );
+        assert!(!found.contains("to a"));
+    }
+}
+
+#[test]
+fn a_quiet_instance_fails_with_its_third_error_until_it_is_out() {
+    let mut counter = counter();
+    for second in [10, 30, 50] {
+        assert_eq!(problems(&mut counter, second), "");
+        count(&mut counter, second, 1, "r 500 1 - 2");
+    }
+    assert_eq!(
+        problems(&mut counter, 50),
+        "3 of the last 3 requests to b on h failed with 5xx"
+    );
+    counter.follow(51_000, &roster(&[]));
+    assert_eq!(problems(&mut counter, 51), "");
+    count(&mut counter, 52, 3, "r 503 0 - ");
+    assert!(problems(&mut counter, 52).ends_with("reached no instance"));
+    counter.follow(53_000, &roster(&[("a", "1")]));
+    assert_eq!(problems(&mut counter, 53), "");
+}
+
+#[test]
+fn a_new_container_at_an_old_address_begins_at_zero() {
+    let mut counter = counter();
+    count(&mut counter, 1, 5, "r 500 1 - 2");
+    counter.follow(2000, &roster(&[("c", "2")]));
+    count(&mut counter, 3, 2, "r 200 1 - 2");
+    count(&mut counter, 3, 1, "r 200 2500 - 1");
+    let found = summary(&mut [&mut counter], 4);
+    let expected = [(1, 0), (5, 5), (2, 0)].map(|(requests, errors)| Tally { requests, errors });
+    assert_eq!(["a", "b", "c"].map(|id| found.of_container(id)), expected);
+    let changes = found.routes[0]
+        .changes
+        .iter()
+        .map(|one| (&*one.instance.container, one.serves, one.seconds_ago));
+    assert_eq!(
+        Vec::from_iter(changes),
+        [("c", true, 2), ("a", false, 2), ("b", false, 2)]
+    );
+}
+
+#[test]
+fn former_instances_and_routes_are_bounded_and_expire() {
+    let mut counter = counter();
+    for number in 0..1000 {
+        counter.follow(number, &roster(&[(&number.to_string(), "1")]));
+    }
+    let sizes = |counter: &mut Counter, second| {
+        let found = summary(&mut [counter], second);
+        found
+            .routes
+            .first()
+            .map(|one| (one.instances.len(), one.changes.len(), one.history.len()))
+    };
+    assert_eq!(sizes(&mut counter, 5), Some((201, 200, 1)));
+    assert_eq!(sizes(&mut counter, 910), Some((1, 0, 180)));
+    counter.follow(910_000, &Roster::new());
+    assert_eq!(sizes(&mut counter, 1820), None);
+}
+
+#[test]
+fn a_million_names_add_no_series() {
+    let mut counter = counter();
+    let mut series = |numbers: std::ops::Range<u32>| {
+        for name in numbers.map(|number| format!("x{number}")) {
+            for route in [&name, "r"] {
+                counter.count(
+                    1000,
+                    &line::Request {
+                        route,
+                        server: &name,
+                        class: 3,
+                        duration_ms: Some(0),
+                    },
+                );
+            }
+        }
+        metrics::page(&counter.totals(1000))
+    };
+    let (first, last) = (series(0..1), series(1..1_000_000));
+    assert_eq!(first.lines().count(), last.lines().count());
+    assert!(
+        last.contains(&format!(
+            "_count{{route=\"{NO_ROUTE}\",service=\"\"}} 1000000"
+        )),
+        "{last}"
+    );
+}
