@@ -93,6 +93,9 @@ pub struct Registrator {
     /// Whether it also registers the ports that are not published; see [`crate::record::Origin::unpublished`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unpublished: bool,
+    /// Whether it applies [`crate::overrides::Override::stages`]; version 0.2 does not.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stages: bool,
     /// The flags that affect registration, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, String>,

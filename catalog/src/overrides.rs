@@ -12,6 +12,25 @@ use crate::timestamp;
 
 pub const PREFIX: &str = "/muster/overrides/";
 
+/// Begins the names under which `muster deploy` keeps its stages. No container's name has a colon, and a worker may write
+/// the container overrides of its node.
+const UPDATE: &str = "deploy:";
+
+/// The part that a container has in an update.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Stage {
+    /// Has no record. A draining one would already give its options to the route.
+    Held,
+    Serving,
+    /// Has the next priority, so it gets only the requests that no other instance takes.
+    Standby,
+    Draining,
+}
+
+/// Stages by the id or the name of a container.
+pub type Stages = BTreeMap<String, Stage>;
+
 /// The scope of an override.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Target {
@@ -28,6 +47,15 @@ pub enum Target {
 }
 
 impl Target {
+    /// The place for the stages of an update. Where two places name one container, the first by `scope` wins.
+    #[must_use]
+    pub fn update(node: &str, scope: &str) -> Self {
+        Self::Container {
+            node: node.to_owned(),
+            name: format!("{UPDATE}{scope}"),
+        }
+    }
+
     #[must_use]
     pub fn key(&self) -> String {
         match self {
@@ -84,6 +112,9 @@ pub struct Override {
     /// Expiry time, RFC 3339, for registries without leases. If absent, only a lease expires the override.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<String>,
+    /// Only at a [`Target::update`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub stages: Stages,
 }
 
 impl Override {
@@ -168,7 +199,28 @@ impl Overrides {
                 source = Some(target);
             }
         }
+        if let (None, Some((Stage::Draining, target))) =
+            (sum.state, self.stage(node, (container, id)))
+        {
+            (sum.state, source) = (Some(State::Draining), Some(target));
+        }
         (sum, source)
+    }
+
+    /// The stage of a container that takes part in an update, and the target that sets it.
+    #[must_use]
+    pub fn stage(&self, node: &str, (container, id): (&str, &str)) -> Option<(Stage, &Target)> {
+        if self.0.is_empty() {
+            return None;
+        }
+        // Compose's names are ASCII.
+        let mut updates = self
+            .0
+            .range(Target::update(node, "")..Target::update(node, "\u{7f}"));
+        updates.find_map(|(target, one)| {
+            let stage = one.stages.get(id).or_else(|| one.stages.get(container))?;
+            Some((*stage, target))
+        })
     }
 
     /// Each target with its override, in order.
@@ -180,6 +232,33 @@ impl Overrides {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_running_update_wins_over_its_fallback_and_an_id_over_a_name() {
+        let stored = [
+            (
+                "/muster/overrides/container/h/deploy:shop",
+                r#"{"stages":{"a":"draining","b":"serving","web":"held"}}"#,
+            ),
+            (
+                "/muster/overrides/container/h/deploy:shop:web",
+                r#"{"stages":{"b":"standby","c":"standby"}}"#,
+            ),
+        ];
+        let all = Overrides::read(stored.map(|(key, value)| (key, value.as_bytes())));
+        for (node, container, stage) in [
+            ("h", ("web", "a"), Some(Stage::Draining)),
+            ("h", ("other", "b"), Some(Stage::Serving)),
+            ("h", ("other", "c"), Some(Stage::Standby)),
+            ("h", ("web", "d"), Some(Stage::Held)),
+            ("h", ("other", "d"), None),
+            ("g", ("web", "a"), None),
+        ] {
+            assert_eq!(all.stage(node, container).map(|found| found.0), stage);
+            let state = all.for_instance(node, container, "shop").0.state;
+            assert_eq!(state.is_some(), stage == Some(Stage::Draining));
+        }
+    }
 
     #[test]
     fn keys_lead_back_to_their_targets() {

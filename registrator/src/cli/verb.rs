@@ -12,6 +12,7 @@ mod lint;
 mod listeners;
 mod migration;
 mod networks;
+pub mod node;
 mod offline;
 mod running_agent;
 mod show;

@@ -106,6 +106,7 @@ fn registrator(status: &Status, since: &str, revision: i64) -> Registrator {
             .map(|fault| agent::line(&format!("{}: {}", fault.subject, fault.text))),
         addresses: status.addresses.clone(),
         unpublished: status.unpublished,
+        stages: true,
         withheld: withheld.into_iter().cloned().collect(),
         unrouted: unrouted.into_iter().cloned().collect(),
         ..Registrator::default()

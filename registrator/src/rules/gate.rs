@@ -4,6 +4,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use catalog::overrides::{Overrides, Stage};
 use catalog::record::State;
 
 use crate::rules::container::{Container, Health};
@@ -48,6 +49,24 @@ pub struct GateDecision {
     pub reevaluate_ms: Option<u64>,
     /// Invalid labels; the agent's settings apply instead.
     pub warnings: Vec<String>,
+}
+
+impl GateDecision {
+    /// Also blocks a container that `muster deploy` holds back.
+    #[must_use]
+    pub fn during_update(
+        mut self,
+        container: &Container,
+        node: &str,
+        overrides: &Overrides,
+    ) -> Self {
+        let stage = overrides.stage(node, (&container.name, &container.id));
+        if let (None, Some((Stage::Held, _))) = (self.blocked_reason, stage) {
+            self.state = State::Starting;
+            self.blocked_reason = Some("`muster deploy` holds it back");
+        }
+        self
+    }
 }
 
 impl Gate {

@@ -67,10 +67,15 @@ pub(super) async fn await_idle(
     }
 }
 
-/// A line for each resource in a confd's status that has not finished with the instances.
-fn pending(status: &[u8], registry: &str, instances: &BTreeMap<String, SocketAddr>) -> Vec<String> {
+/// The requests in flight to drained instances, for each resource in a confd's status. `None` if it has not confirmed the drain.
+#[must_use]
+pub fn in_flight(
+    status: &[u8],
+    registry: &str,
+    instances: &BTreeMap<String, SocketAddr>,
+) -> BTreeMap<String, Option<usize>> {
     let Some(Agent::Confd(confd)) = Agent::from_json(status) else {
-        return Vec::new();
+        return BTreeMap::new();
     };
     let mut counts = BTreeMap::<String, Option<usize>>::new();
     for FrontEnd { name, proxy, .. } in FrontEnd::from_status(status, registry) {
@@ -83,6 +88,12 @@ fn pending(status: &[u8], registry: &str, instances: &BTreeMap<String, SocketAdd
         let open = keys.map(|key| drains.open.get(key));
         counts.insert(format!("{}/{resource}", confd.node), open.sum());
     }
+    counts
+}
+
+/// A line for each resource in a confd's status that has not finished with the instances.
+fn pending(status: &[u8], registry: &str, instances: &BTreeMap<String, SocketAddr>) -> Vec<String> {
+    let counts = in_flight(status, registry, instances);
     let lines = counts.into_iter().filter_map(|(name, count)| match count {
         Some(0) => None,
         Some(count) => Some(format!(

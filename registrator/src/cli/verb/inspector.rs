@@ -90,7 +90,10 @@ impl Inspector {
         Ok(found)
     }
 
-    async fn with_shared_network(&self, container: Container) -> Result<Container, String> {
+    pub(super) async fn with_shared_network(
+        &self,
+        container: Container,
+    ) -> Result<Container, String> {
         let NetworkMode::Container(owner) = &container.network_mode else {
             return Ok(container);
         };
@@ -147,7 +150,11 @@ impl Inspector {
     fn decide(&self, container: &Container, check_results: &CheckResults) -> Evaluation {
         let now = wall_nanos();
         let stamp = timestamp::format_millis(u64::try_from(now / 1_000_000).unwrap_or(0));
-        let gate = self.rules.gate.evaluate(container, now);
+        let gate = self.rules.gate.evaluate(container, now).during_update(
+            container,
+            &self.rules.node,
+            &self.rules.overrides,
+        );
         let conditions = Conditions {
             state: gate.state,
             check_results,

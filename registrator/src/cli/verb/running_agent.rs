@@ -18,14 +18,26 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns `config` merged with the running agent's settings, if there is one.
 pub(super) async fn with_agent_settings(args: &Args, config: Config) -> Config {
+    let (config, applied) = merge(args, config).await;
+    if !applied.is_empty() {
+        eprintln!(
+            "note: using the running agent's settings: {}",
+            applied.join(" ")
+        );
+    }
+    config
+}
+
+/// Like [`with_agent_settings`], but returns the flags that it took over.
+pub(super) async fn merge(args: &Args, config: Config) -> (Config, Vec<String>) {
     // A configuration file is complete, and only etcd registries hold published settings.
     if args.config.is_some() || config.registry != Registry::Etcd {
-        return config;
+        return (config, Vec::new());
     }
     // Boxed: it holds the set-up of a connection to the engine and one to the store.
     match timeout(LOOKUP_TIMEOUT, Box::pin(agent_config(args, &config))).await {
         Ok(Some(with_agent_settings)) => with_agent_settings,
-        _ => config,
+        _ => (config, Vec::new()),
     }
 }
 
@@ -84,7 +96,7 @@ async fn registered_node(config: &Config) -> Option<String> {
     nodes.pop_first().filter(|_| nodes.is_empty())
 }
 
-async fn agent_config(args: &Args, config: &Config) -> Option<Config> {
+async fn agent_config(args: &Args, config: &Config) -> Option<(Config, Vec<String>)> {
     let node = match &config.node_id {
         Some(id) => id.clone(),
         None => Inspector::new(config).await.ok()?.rules.node,
@@ -107,11 +119,5 @@ async fn agent_config(args: &Args, config: &Config) -> Option<Config> {
     // The agent lists its address in a fleet first. Without a fleet, this is the default route's anyway.
     with_agent_settings.fleet_address = watch::channel(stored.addresses.first().copied()).1;
     with_agent_settings.unpublished = watch::channel(stored.unpublished).1;
-    if !applied.is_empty() {
-        eprintln!(
-            "note: using the running agent's settings: {}",
-            applied.join(" ")
-        );
-    }
-    Some(with_agent_settings)
+    Some((with_agent_settings, applied))
 }

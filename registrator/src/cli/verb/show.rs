@@ -312,7 +312,8 @@ async fn check_engine(config: &Config, lines: &mut Vec<Line>) -> Option<String> 
 }
 
 /// Keeps a text from a label from controlling the terminal.
-pub(super) fn printable(text: &str) -> String {
+#[must_use]
+pub fn printable(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }
 

@@ -126,7 +126,11 @@ impl Agent {
             (Some(inspected), None) => {
                 let wall_ms = u64::try_from(now.wall_nanos / 1_000_000).unwrap_or(0);
                 let stamp = catalog::timestamp::format_millis(wall_ms);
-                let gate = self.rules.gate.evaluate(inspected, now.wall_nanos);
+                let gate = self
+                    .rules
+                    .gate
+                    .evaluate(inspected, now.wall_nanos)
+                    .during_update(inspected, &self.rules.node, &self.rules.overrides);
                 again_ms = gate.reevaluate_ms;
                 let conditions = Conditions {
                     state: gate.state,

@@ -67,9 +67,28 @@ impl Client {
     /// Has no timeout. A path without a version gets the engine's own.
     async fn open(&self, path: &str) -> Result<Incoming, Error> {
         let request = Request::get(format!("{}{path}", self.origin));
-        let response = (self.transport)(request.body(bollard::body_full(Bytes::new()))?).await?;
+        self.send(request.body(bollard::body_full(Bytes::new()))?)
+            .await
+    }
+
+    pub(super) async fn request(
+        &self,
+        method: &str,
+        path: &str,
+        json: Bytes,
+    ) -> Result<Bytes, Error> {
+        let request = Request::builder()
+            .method(method)
+            .uri(format!("{}{path}", self.origin));
+        let request = request.header("content-type", "application/json");
+        collect(self.send(request.body(bollard::body_full(json))?).await?).await
+    }
+
+    async fn send(&self, request: BollardRequest) -> Result<Incoming, Error> {
+        let response = (self.transport)(request).await?;
         let status = response.status();
-        if status.is_success() {
+        // 304: the container is already started or stopped.
+        if status.is_success() || status == hyper::StatusCode::NOT_MODIFIED {
             return Ok(response.into_body());
         }
         let body = collect(response.into_body()).await?;

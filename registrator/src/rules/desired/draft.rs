@@ -3,6 +3,7 @@
 
 use catalog::instance::instance;
 use catalog::layout::registrator_id;
+use catalog::overrides::Stage;
 use catalog::reach::bridge_of;
 use catalog::record::{self, Origin, Proto, Record, State};
 use catalog::route::Route;
@@ -149,6 +150,10 @@ impl Draft<'_> {
             container.labels.get(&label).cloned()
         };
         let routes = ownership::mark_lost_routes(&self.routes, &name, &rules.owners, warnings);
+        let stage = rules
+            .overrides
+            .stage(&rules.node, (&container.name, &container.id));
+        let is_standby = matches!(stage, Some((Stage::Standby, _)));
         let record = Record {
             version: record::VERSION,
             instance: instance(&rules.node, &container.id, &port_name),
@@ -164,7 +169,7 @@ impl Draft<'_> {
                 .weight
                 .or(settings.weight)
                 .unwrap_or(record::WEIGHT_DEFAULT),
-            priority: settings.priority.unwrap_or(record::PRIORITY_DEFAULT),
+            priority: settings.priority.unwrap_or(record::PRIORITY_DEFAULT) + u32::from(is_standby),
             state,
             health: None,
             tags,

@@ -1,0 +1,159 @@
+//! This host as its running agent sees it, for `muster deploy`: the engine, and the records that a container would get.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+use agent::Failure;
+use catalog::record::{Proto, Record, State};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+pub use super::front_ends::in_flight;
+use super::inspector::Inspector;
+pub use super::show::printable;
+use super::{front_ends, running_agent, with_etcdctl_env};
+use crate::daemon::run::rules;
+use crate::rules::container::Container;
+use crate::rules::routes::Claims;
+use crate::rules::scheme::Scheme;
+use crate::settings::config::{Args, Config};
+use crate::system::clock::wall_nanos;
+use crate::system::listening::tcp_listeners;
+
+/// 500 ms: a container on this host accepts or refuses at once.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+
+pub struct Node {
+    pub config: Config,
+    /// The prefix of the native records.
+    pub registry: String,
+    inspector: Inspector,
+}
+
+/// What the agent makes of a container if its checks pass and no override applies.
+pub struct Forecast {
+    /// The verdict of the engine's health check. Unless it is `Up`, there may be no records.
+    pub health: State,
+    /// By key.
+    pub records: BTreeMap<String, Record>,
+    /// Why it lacks a route that it asks for.
+    pub unrouted: Option<String>,
+    /// The registered TCP ports on which it listens, by their numbers inside the container.
+    pub open_ports: BTreeSet<u16>,
+    pub drain_delay: Duration,
+}
+
+impl Node {
+    /// Needs the engine. Takes the running agent's settings if the store answers.
+    pub async fn open(args: &Args) -> Result<Self, Failure> {
+        let args = with_etcdctl_env(args);
+        let config = Config::resolve(&args)
+            .map_err(|error| Failure::usage(error.to_string()).maybe_hint(error.hint()))?;
+        let (config, _) = Box::pin(running_agent::merge(&args, config)).await;
+        let inspector = Inspector::new(&config).await.map_err(|reason| {
+            Failure::new(reason)
+                .hint("check that `docker ps` works for this user, or set DOCKER_HOST")
+        })?;
+        let registry = front_ends::registry(&config).ok_or_else(|| {
+            Failure::new("this host's registrator writes no native records")
+                .hint("add the layout `native`, or update with `muster drain`")
+        })?;
+        Ok(Self {
+            config,
+            registry,
+            inspector,
+        })
+    }
+
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.inspector.rules.node
+    }
+
+    /// Sends a request to the engine, without a timeout. `None` if the engine does not know the object.
+    pub async fn request(
+        &self,
+        method: &str,
+        path: &str,
+        json: String,
+    ) -> Result<Option<Vec<u8>>, String> {
+        self.inspector.engine.request(method, path, json).await
+    }
+
+    /// Whether these labels or variables ask for a route.
+    #[must_use]
+    pub fn wants_route(&self, labels: &BTreeMap<String, String>, env: &[String]) -> bool {
+        Claims::read(labels, env, &[], &self.inspector.rules.context).wants_route
+    }
+
+    /// Reads what labels refer to: policies, the owners of routes, and other containers' definitions.
+    pub async fn refresh(&mut self) -> Result<(), String> {
+        self.inspector.rules = rules(&self.config, self.name());
+        Box::pin(self.inspector.read_owners(&self.config)).await;
+        let all = self.inspector.containers().await?;
+        self.inspector.share(&all);
+        Ok(())
+    }
+
+    /// `None` if the container does not exist.
+    pub async fn forecast(&self, id: &str) -> Result<Option<Forecast>, String> {
+        let Some(container) = self.inspector.engine.inspect_now(id).await? else {
+            return Ok(None);
+        };
+        let container = self.inspector.with_shared_network(container).await?;
+        let health = self
+            .inspector
+            .rules
+            .gate
+            .evaluate(&container, wall_nanos())
+            .state;
+        let evaluation = self.inspector.evaluate_healthy(&container);
+        let native = evaluation
+            .wanted
+            .into_iter()
+            .filter(|(key, _)| key.starts_with(&self.registry));
+        let records: BTreeMap<String, Record> = native
+            .filter_map(|(key, json)| Some((key, Record::from_json(json.as_bytes()).ok()?)))
+            .collect();
+        let mut open_ports = BTreeSet::new();
+        for record in records.values().filter(|one| one.proto == Proto::Tcp) {
+            let port = record
+                .container
+                .as_ref()
+                .map_or(record.port, |one| one.port);
+            if listens(&container, port, (record.address, record.port).into()).await {
+                open_ports.insert(port);
+            }
+        }
+        let delay_ms = Scheme::new(&container.labels).drain_delay_ms;
+        Ok(Some(Forecast {
+            health,
+            records,
+            unrouted: evaluation.unrouted,
+            open_ports,
+            drain_delay: Duration::from_millis(delay_ms.unwrap_or(0)),
+        }))
+    }
+}
+
+/// Tries the registered address last, because the engine accepts connections to a published port before the container does.
+async fn listens(container: &Container, port: u16, registered: SocketAddr) -> bool {
+    if let Some(all) = container.process.as_deref().and_then(tcp_listeners) {
+        return all
+            .iter()
+            .any(|at| at.port() == port && (!at.ip().is_loopback() || *at == registered));
+    }
+    let own = container.networks.iter().find_map(|network| network.v4);
+    let own = own.map(|address| SocketAddr::new(IpAddr::V4(address), port));
+    for address in own.into_iter().chain([registered]) {
+        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+            Ok(Ok(_)) => return true,
+            Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => {
+                return false;
+            }
+            Ok(Err(_)) | Err(_) => {}
+        }
+    }
+    false
+}
