@@ -23,6 +23,7 @@ const SOURCES: &[&str] = &[
     "lib",
     "registrator",
     "relay",
+    "rollout",
     "src",
     "store",
     "templates",

@@ -22,6 +22,9 @@ readonly ETCD_DIR="$CACHE/etcd-$ETCD_VERSION"
 readonly CONSUL_DEB=pool/main/c/consul/consul_1.8.7+dfsg1-2+b3_amd64.deb
 readonly CONSUL_DEB_SHA256=e4e888bba104daba1d9161f49bfc52649a7e4efd45b1a7ead5bc54f2cb9c89d9
 readonly CONSUL_DIR="$CACHE/consul-1.8.7"
+# Debian 12 has only version 1 of Compose, which `muster deploy` cannot use.
+readonly COMPOSE_VERSION=5.5.1
+readonly COMPOSE_DIR="$CACHE/compose-$COMPOSE_VERSION"
 # systemd-resolved is only unpacked, because its package would take over this machine's resolver.
 readonly RESOLVED_DIR="$CACHE/resolved"
 # Client libraries in other languages, for tests. `tests/store/clients` pins them and their dependencies.
@@ -77,6 +80,7 @@ busybox_is_static() {
 pip_works() { have python3 && python3 -m pip --version >/dev/null 2>&1; }
 postgres_installed() { compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null; }
 consul_installed() { [ -x "$CONSUL_DIR/consul" ]; }
+compose_installed() { [ -x "${MUSTER_TEST_COMPOSE:-$COMPOSE_DIR/bin/docker-compose}" ]; }
 resolved_installed() { [ -x "$RESOLVED_DIR/lib/systemd/systemd-resolved" ]; }
 etcd_installed() { [ -x "$ETCD_DIR/etcd" ] && [ -x "$ETCD_DIR/etcdctl" ] && [ -x "$ETCD_DIR/etcdutl" ]; }
 
@@ -183,6 +187,7 @@ find_missing_for_tests() {
     consul_installed || {
         missing+=("Consul 1.8.7 (Debian 11: consul)")
     }
+    compose_installed || missing+=("Compose $COMPOSE_VERSION (conda-forge: docker-compose)")
     resolved_installed || missing+=("systemd-resolved (unpacked, not installed)")
     { have chromium && have chromedriver; } || need "headless Chromium" chromium chromium-driver
     have dpkg-deb || need "dpkg-deb" dpkg
@@ -307,6 +312,17 @@ install_consul() {
     rm -rf "$work"
 }
 
+install_compose() {
+    compose_installed && return 0
+    local by_hand="set MUSTER_TEST_COMPOSE to a current docker-compose, such as /usr/libexec/docker/cli-plugins/docker-compose"
+    have micromamba || fail "Compose $COMPOSE_VERSION comes from conda-forge, and micromamba is not installed" "install micromamba, or $by_hand"
+    log_info "fetching Compose $COMPOSE_VERSION (conda-forge) into $COMPOSE_DIR"
+    rm -rf "$COMPOSE_DIR"
+    micromamba create --quiet --yes --prefix "$COMPOSE_DIR" --override-channels --channel conda-forge \
+        "docker-compose=$COMPOSE_VERSION" >"$log" 2>&1 </dev/null ||
+        { tail -n 20 "$log" >&2; rm -rf "$COMPOSE_DIR"; fail "micromamba could not fetch Compose" "$by_hand"; }
+}
+
 install_clients() {
     clients_installed && return 0
     log_info "fetching clients to test with (PyPI, npm) into $CLIENTS"
@@ -423,6 +439,7 @@ if [ "$purpose" = tests ]; then
     install_resolved
     install_clients
     install_lint
+    install_compose
 fi
 if [ "$purpose" != build ]; then
     start_engine

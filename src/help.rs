@@ -16,7 +16,10 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "routes", "services", "traffic", "explain", "status", "doctor", "agents", "ui",
         ],
     ),
-    ("Manage traffic", &["drain", "undrain", "certs", "policy"]),
+    (
+        "Manage traffic",
+        &["deploy", "drain", "undrain", "certs", "policy"],
+    ),
     ("Several hosts", &["invite", "hosts", "recover", "upgrade"]),
     (
         "Run one part alone",

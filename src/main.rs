@@ -74,6 +74,8 @@ enum Command {
     Own(cli::Command),
     /// Show why an address, a container or a DNS name works or fails
     Explain(Box<explain::Args>),
+    /// Update a Compose project, and take a bad version back
+    Deploy(Box<rollout::Args>),
     /// Store, list, show or delete named policies for routes
     Policy(Box<policy::Args>),
     /// Read, write and administer a store, like etcdctl
@@ -194,6 +196,10 @@ fn run(
         Command::Explain(args) => {
             logging.start("error");
             Ok(runtime()?.block_on(Box::pin(explain::run(*args))))
+        }
+        Command::Deploy(args) => {
+            logging.start("error");
+            runtime()?.block_on(Box::pin(rollout::run(&args)))
         }
         Command::Policy(args) => {
             let result = runtime()?.block_on(Box::pin(policy::run(*args)));

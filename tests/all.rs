@@ -13,3 +13,4 @@ mod hosts;
 mod registrator;
 mod routes;
 mod store;
+mod updates;

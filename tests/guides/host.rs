@@ -61,13 +61,13 @@ pub(crate) fn walk(name: &str, start: &str, guide: Vec<Block>) -> usize {
 }
 
 /// The demo's web server as an image whose containers are known to be this process's.
-struct Image {
+pub(crate) struct Image {
     engine: Engine,
-    tag: String,
+    pub(crate) tag: String,
 }
 
 impl Image {
-    fn build() -> Self {
+    pub(crate) fn build() -> Self {
         let engine = Engine::of_machine();
         let built = engine.build_web_image();
         built.unwrap_or_else(|reason| panic!("{reason}"));

@@ -2,7 +2,7 @@
 //! other, and must print the output shown in the guide.
 
 mod book;
-mod host;
+pub(crate) mod host;
 mod migration;
 mod operations;
 mod quickstart;

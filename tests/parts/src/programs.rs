@@ -99,6 +99,16 @@ pub fn consul() -> PathBuf {
     present(cache().join("consul-1.8.7/consul"))
 }
 
+/// A current Compose, which `scripts/deps.sh` fetches, or the `docker-compose` that `MUSTER_TEST_COMPOSE` names.
+///
+/// # Panics
+/// When it is not there.
+#[must_use]
+pub fn compose() -> PathBuf {
+    let given = std::env::var_os("MUSTER_TEST_COMPOSE").map(PathBuf::from);
+    present(given.unwrap_or_else(|| cache().join("compose-5.5.1/bin/docker-compose")))
+}
+
 /// Debian's or Ubuntu's ZooKeeper (3.8 in Debian 12), a Java archive that lists its own dependencies.
 ///
 /// # Panics

@@ -17,6 +17,7 @@ const SLOW_MS_MAX: u64 = 60_000;
 pub(crate) async fn serve(
     mut stream: TcpStream,
     instance: Arc<str>,
+    status: u64,
     mut draining: watch::Receiver<bool>,
 ) {
     let _ = stream.set_nodelay(true);
@@ -38,7 +39,7 @@ pub(crate) async fn serve(
         }
         let close = request.close || *draining.borrow();
         if stream
-            .write_all(request.response(&instance, close).as_bytes())
+            .write_all(request.response(&instance, status, close).as_bytes())
             .await
             .is_err()
             || close
@@ -106,11 +107,15 @@ impl Request {
         Self { path, close, delay }
     }
 
-    fn response(&self, instance: &str, close: bool) -> String {
+    fn response(&self, instance: &str, status: u64, close: bool) -> String {
+        let (status, reason) = match status == 200 || self.path == "/health" {
+            true => (200, "OK"),
+            false => (status, "As Configured"),
+        };
         let body = format!("{instance} answers {}\n", self.path);
         let connection = if close { "close" } else { "keep-alive" };
         format!(
-            "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nX-Instance: {instance}\r\n\
+            "HTTP/1.1 {status} {reason}\r\nContent-Type: text/plain\r\nContent-Length: {}\r\nX-Instance: {instance}\r\n\
              Connection: {connection}\r\n\r\n{body}",
             body.len()
         )
@@ -164,7 +169,7 @@ mod tests {
     #[test]
     fn a_response_names_the_instance_and_sets_the_connection_header() {
         let request = Request::parse(b"GET /x HTTP/1.1\r\n\r\n");
-        let answer = request.response("web-1", true);
+        let answer = request.response("web-1", 200, true);
         assert!(answer.ends_with("\r\n\r\nweb-1 answers /x\n"), "{answer}");
         assert!(
             answer.contains("Content-Length: 17\r\n") && answer.contains("Connection: close\r\n"),

@@ -28,6 +28,8 @@ struct Settings {
     start: Duration,
     /// `CRASH_MS`: exit with status 1 after this long; for crash loops.
     crash: Option<Duration>,
+    /// `STATUS`: the status of every path except `/health`.
+    status: u64,
 }
 
 impl Settings {
@@ -45,6 +47,7 @@ impl Settings {
             instance: std::env::var("INSTANCE").unwrap_or_else(|_| host_name()),
             drain: Duration::from_millis(number("DRAIN_MS")?.unwrap_or(2_000)),
             start: Duration::from_millis(number("START_MS")?.unwrap_or(0)),
+            status: number("STATUS")?.unwrap_or(200),
             crash: number("CRASH_MS")?.map(Duration::from_millis),
         })
     }
@@ -108,7 +111,7 @@ async fn serve(settings: Settings) -> Result<(), String> {
         tokio::select! {
             // Cancel safe: accept, recv and join_next lose nothing, and sleep_until has an absolute deadline.
             accepted = listener.accept() => if let Ok((stream, _)) = accepted {
-                connections.spawn(connection::serve(stream, Arc::clone(&instance), drain_seen.clone()));
+                connections.spawn(connection::serve(stream, Arc::clone(&instance), settings.status, drain_seen.clone()));
             },
             Some(_) = connections.join_next(), if !connections.is_empty() => {}
             _ = terminate.recv() => start_drain(&draining, &mut end, settings.drain),

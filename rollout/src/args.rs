@@ -1,0 +1,88 @@
+//! The flags of `muster deploy`.
+//! Those that Compose has too keep its names, and are passed on to it.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use store_client::access::ConnectionArgs;
+
+use crate::decide::plan::Pull;
+
+/// Flags of `muster deploy`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  muster deploy                  update each service that has changed
+  VERSION=2 muster deploy web    update one service
+  muster deploy --dry-run        print the plan
+
+Run it in the folder of a Compose project, on the host of its containers.
+A service's deploy.update_config sets `order` and `monitor` (10s).
+
+Exit statuses: 0 all services are up to date, 1 a service was refused or taken back, 2 usage error.")]
+pub struct Args {
+    /// Services to update, without their dependencies [default: all]
+    #[arg(value_name = "SERVICE")]
+    pub(crate) services: Vec<String>,
+    /// Compose file; may be repeated
+    #[arg(short, long, value_name = "FILE")]
+    pub(crate) file: Vec<OsString>,
+    /// Name of the Compose project
+    #[arg(short, long, value_name = "NAME")]
+    project_name: Option<OsString>,
+    /// Folder of the project [default: that of the first file]
+    #[arg(long, value_name = "FOLDER")]
+    project_directory: Option<OsString>,
+    /// Profile to enable; may be repeated
+    #[arg(long, value_name = "NAME")]
+    profile: Vec<OsString>,
+    /// File with variables, in place of .env; may be repeated
+    #[arg(long, value_name = "FILE")]
+    env_file: Vec<OsString>,
+    /// Print the plan; pull and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Which images to pull [default: by pull_policy, or else all that were not built or loaded here]
+    #[arg(long, value_name = "WHEN")]
+    pub(crate) pull: Option<Pull>,
+    /// How long a new container may take to become ready; 0 for no limit
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = syntax::duration::limit)]
+    pub(crate) timeout: Duration,
+    /// Accept a new version that lacks a route of the old one
+    #[arg(long)]
+    pub(crate) drop_routes: bool,
+    /// Container engine [default: unix:///var/run/docker.sock]
+    #[arg(long, value_name = "URL", env = "DOCKER_HOST")]
+    docker_host: Option<String>,
+    /// Name of this host, if its agent was started with --node [default: the engine's host name]
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+impl Args {
+    pub(crate) fn for_compose(&self) -> Vec<OsString> {
+        let flags = [
+            ("--file", self.file.as_slice()),
+            ("--project-name", self.project_name.as_slice()),
+            ("--project-directory", self.project_directory.as_slice()),
+            ("--profile", &self.profile),
+            ("--env-file", &self.env_file),
+        ];
+        let mut words = Vec::new();
+        for (flag, values) in flags {
+            words.extend(values.iter().flat_map(|value| [flag.into(), value.clone()]));
+        }
+        words
+    }
+
+    pub(crate) fn for_registrator(&self) -> registrator::Args {
+        registrator::Args {
+            docker_host: self.docker_host.clone(),
+            node: self.node.clone(),
+            connection: self.connection.clone().without_stray_password(),
+            ..registrator::Args::default()
+        }
+    }
+}

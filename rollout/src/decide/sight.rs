@@ -1,0 +1,184 @@
+//! [pure] One look at a service during its update, and the faults of the new version that show in it.
+//! `trial.rs` decides what follows from them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use agent::Failure;
+use catalog::record::State;
+use catalog::route::{Route, lock};
+use catalog::traffic::Tally;
+
+/// The share of 5xx may rise by 5 points: a new version starts with cold caches.
+const TOLERANCE: f64 = 0.05;
+/// Fewer errors count only at the end, and only if they are most of the requests.
+const ERRORS_MIN: u64 = 5;
+/// Standard deviations that are put down to chance. Four, because the counts are judged at every look.
+const DEVIATIONS: f64 = 4.0;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Seen {
+    pub(crate) name: String,
+    /// How it ended, as in "exited with status 1".
+    pub(crate) end: Option<String>,
+    pub(crate) has_completed: bool,
+    /// The verdict of the engine's check, while it runs.
+    pub(crate) health: Option<State>,
+    /// Each registered port with its routes.
+    pub(crate) ports: BTreeMap<u16, Vec<Route>>,
+    pub(crate) open_ports: BTreeSet<u16>,
+    /// Why it lacks a route that it asks for.
+    pub(crate) unrouted: Option<String>,
+    /// The state in the store of each record that it should have.
+    pub(crate) records: Vec<Option<State>>,
+    /// The agent's reason for a missing record.
+    pub(crate) withheld: Option<String>,
+    /// Requests in flight by front end; `None` until that has confirmed a drain.
+    pub(crate) in_flight: Vec<(String, Option<usize>)>,
+    /// The label `muster.drain.delay`.
+    pub(crate) drain_delay: Duration,
+    pub(crate) tally: Tally,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Sight {
+    pub(crate) old: Vec<Seen>,
+    pub(crate) new: Vec<Seen>,
+    /// The requests to the old containers within the last minute.
+    pub(crate) recent: Tally,
+    /// Why some or all requests are not counted.
+    pub(crate) uncounted: Option<String>,
+    /// The routes that a front end rejects, by the name of their lock, with the reason.
+    pub(crate) rejected: BTreeMap<String, String>,
+    /// Whether an instance outside this update is up.
+    pub(crate) has_others: bool,
+}
+
+impl Seen {
+    pub(crate) fn routes(&self) -> impl Iterator<Item = &Route> {
+        self.ports.values().flatten()
+    }
+
+    /// Why it cannot take requests yet. It must listen on its routed ports, and on those on which the old version did.
+    pub(crate) fn unready(&self, before: &Sight) -> Option<String> {
+        if self.health != Some(State::Up) {
+            return Some(format!("{} has not passed its health check", self.name));
+        }
+        if let Some(reason) = self
+            .unrouted
+            .as_ref()
+            .filter(|_| self.routes().next().is_none())
+        {
+            return Some(format!("{} gets no route: {reason}", self.name));
+        }
+        let (port, _) = self.ports.iter().find(|(port, routes)| {
+            let is_needed = routes.iter().any(|route| route.options.redirect.is_none())
+                || before.old.iter().any(|old| old.open_ports.contains(port));
+            is_needed && !self.open_ports.contains(port)
+        })?;
+        Some(format!("{} does not listen on port {port}", self.name))
+    }
+
+    /// Why it lacks a healthy record. One that an operator has drained counts as healthy.
+    pub(crate) fn unregistered(&self) -> Option<String> {
+        let is_out =
+            |state: &Option<State>| matches!(state, None | Some(State::Starting | State::Down));
+        let reason = self
+            .withheld
+            .as_deref()
+            .unwrap_or("its check does not pass, or the registrator has stopped");
+        self.records
+            .iter()
+            .any(is_out)
+            .then(|| format!("{} is not registered: {reason}", self.name))
+    }
+
+    pub(crate) fn crash(&self) -> Option<String> {
+        let unhealthy = (self.health == Some(State::Down)).then_some("fails its health check");
+        Some(format!(
+            "{} {}",
+            self.name,
+            self.end.as_deref().or(unhealthy)?
+        ))
+    }
+
+    /// A route that the old version serves and this container would not.
+    pub(crate) fn lost_route(&self, before: &Sight, may_drop: bool) -> Option<Failure> {
+        let old = before.old.iter().flat_map(Seen::routes);
+        let mut served = old.filter(|route| !route.options.is_closed() && route.owned_by.is_none());
+        served.find_map(|route| {
+            let (text, hint) = match self
+                .routes()
+                .find(|own| own.match_key() == route.match_key())
+            {
+                None if may_drop => return None,
+                None => (
+                    format!("lacks the route {route}"),
+                    "check its labels; if you mean that, pass --drop-routes".to_owned(),
+                ),
+                Some(Route {
+                    owned_by: Some(owner),
+                    ..
+                }) => (
+                    format!("has another service name than {owner}, which owns the route {route}"),
+                    format!("label it with muster.name={owner}"),
+                ),
+                Some(own) if own.options.is_closed() => (
+                    format!(
+                        "would close the route {route}: {}",
+                        own.closed_reason().unwrap_or("an option is invalid")
+                    ),
+                    "`muster registrator lint FILE` checks the labels".to_owned(),
+                ),
+                Some(_) => return None,
+            };
+            Some(Failure::new(format!("{} {text}", self.name)).hint(hint))
+        })
+    }
+}
+
+impl Sight {
+    pub(crate) fn drain_delay(&self) -> Duration {
+        self.old
+            .iter()
+            .map(|one| one.drain_delay)
+            .max()
+            .unwrap_or_default()
+    }
+
+    /// A route of the new version that a front end has begun to reject.
+    pub(crate) fn rejection(&self, before: &Self) -> Option<String> {
+        self.new.iter().flat_map(Seen::routes).find_map(|route| {
+            let name = lock::name(route);
+            let reason = self
+                .rejected
+                .get(&name)
+                .filter(|_| !before.rejected.contains_key(&name))?;
+            Some(format!("a front end rejects the route {route}: {reason}"))
+        })
+    }
+}
+
+pub(crate) fn sum(containers: &[Seen]) -> Tally {
+    Tally {
+        requests: containers.iter().map(|one| one.tally.requests).sum(),
+        errors: containers.iter().map(|one| one.tally.errors).sum(),
+    }
+}
+
+/// Describes the new version's share of 5xx if it is clearly above that of the old one.
+pub(crate) fn regression(new: &Tally, old: &Tally, is_last_look: bool) -> Option<String> {
+    let number = |count: u64| f64::from(u32::try_from(count).unwrap_or(u32::MAX));
+    let (requests, earlier) = (number(new.requests), number(old.requests.max(1)));
+    let share = number(old.errors) / earlier;
+    // Both shares are samples, so both add to the variance.
+    let chance =
+        DEVIATIONS * (requests * share * (1.0 - share) * (1.0 + requests / earlier)).sqrt();
+    let is_enough = new.errors >= ERRORS_MIN || (is_last_look && new.errors * 2 > new.requests);
+    (is_enough && number(new.errors) > requests * (share + TOLERANCE) + chance).then(|| {
+        format!(
+            "the new version answered {} of {} requests with 5xx, the old one {} of {}",
+            new.errors, new.requests, old.errors, old.requests
+        )
+    })
+}

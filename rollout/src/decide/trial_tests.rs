@@ -1,0 +1,189 @@
+//! Trials against a model of a service, whose agent and front end follow the stages at once.
+//! Each test spoils the model in one way.
+
+use std::time::Duration;
+
+use catalog::overrides::Stage;
+use catalog::record::State;
+use catalog::route::Route;
+use catalog::traffic::Tally;
+
+use super::sight::{Seen, Sight, regression};
+use super::trial::{Terms, Trial};
+
+fn seen(name: &str, stage: Stage) -> Seen {
+    let (record, in_flight) = match stage {
+        Stage::Held => (None, Some(0)),
+        Stage::Serving | Stage::Standby => (Some(State::Up), None),
+        Stage::Draining => (Some(State::Draining), Some(0)),
+    };
+    Seen {
+        name: name.to_owned(),
+        health: Some(State::Up),
+        ports: [(80, vec![Route::parse("a.test").unwrap()])].into(),
+        open_ports: [80].into(),
+        records: vec![record],
+        in_flight: vec![("h/proxy".to_owned(), in_flight)],
+        ..Seen::default()
+    }
+}
+
+/// Looks once a second. Returns the changes of stages with their times, then the progress and the verdict.
+fn transcript(spoil: impl Fn(u64, &mut Sight)) -> String {
+    let terms = Terms {
+        ready_within: Duration::from_secs(60),
+        monitor: Duration::from_secs(10),
+        ..Terms::default()
+    };
+    let mut trial = Trial::new(
+        terms,
+        Sight {
+            old: vec![seen("old", Stage::Serving)],
+            ..Sight::default()
+        },
+    );
+    let mut changes = Vec::new();
+    for second in 0..300 {
+        let (old, new) = trial.stages();
+        assert!(old == Stage::Serving || new == Stage::Serving);
+        let mut sight = Sight {
+            old: vec![seen("old", old)],
+            new: vec![seen("new", new)],
+            ..Sight::default()
+        };
+        spoil(second, &mut sight);
+        if let Some(verdict) = trial.step(Duration::from_secs(second), &sight) {
+            let loser = if verdict.is_ok() { old } else { new };
+            assert!(matches!(loser, Stage::Held | Stage::Draining), "{loser:?}");
+            changes.push(format!(
+                "{second} {}",
+                if verdict.is_ok() { "passed" } else { "failed" }
+            ));
+            return format!("{}\n{}", changes.join(", "), trial.lines.join("\n"));
+        }
+        if trial.stages() != (old, new) {
+            changes.push(format!(
+                "{second} {:?}/{:?}",
+                trial.stages().0,
+                trial.stages().1
+            ));
+        }
+    }
+    panic!("no verdict: {changes:?}");
+}
+
+#[track_caller]
+fn check(spoil: impl Fn(u64, &mut Sight), parts: &[&str]) {
+    let text = format!("^{}", transcript(spoil));
+    assert!(parts.iter().all(|part| text.contains(part)), "{text}");
+}
+
+#[test]
+fn a_good_version_passes_and_missing_counts_are_named() {
+    let stages = "^5 Serving/Serving, 6 Standby/Serving, 16 Draining/Serving, 18 passed";
+    check(|_, _| {}, &[stages, "no request came"]);
+    check(
+        |_, sight| sight.uncounted = Some("h is silent".into()),
+        &[stages, "unseen: h is silent"],
+    );
+}
+
+#[test]
+fn a_crash_at_any_time_fails_the_version() {
+    for at in 0..=18 {
+        check(
+            |second, sight| sight.new[0].end = (second >= at).then(|| "exited".into()),
+            &["failed", "new exited"],
+        );
+    }
+}
+
+#[test]
+fn a_version_that_is_not_ready_or_loses_a_route_is_never_released() {
+    check(
+        |_, sight| sight.new[0].open_ports.clear(),
+        &["^61 failed", "does not listen on port 80"],
+    );
+    check(
+        |_, sight| sight.new[0].health = Some(State::Starting),
+        &["^61 failed", "health check"],
+    );
+    check(
+        |_, sight| sight.new[0].ports.clear(),
+        &["^1 failed", "lacks the route a.test"],
+    );
+    let renamed = |_, sight: &mut Sight| {
+        sight.new[0].ports.get_mut(&80).unwrap()[0].owned_by = Some("shop".into())
+    };
+    check(renamed, &["^1 failed", "another service name than shop"]);
+}
+
+#[test]
+fn errors_turn_the_traffic_back_at_the_first_look() {
+    let fails = |second, sight: &mut Sight| {
+        let count = if second >= 8 { 20 } else { 0 };
+        sight.new[0].tally = Tally {
+            requests: count,
+            errors: count,
+        };
+    };
+    check(fails, &["8 Serving/Standby, 9 Serving/Draining, 11 failed"]);
+    let with_options = |second, sight: &mut Sight| {
+        fails(second, sight);
+        sight.new[0].ports.get_mut(&80).unwrap()[0].strip = true;
+    };
+    check(with_options, &["9 Serving/Held"]);
+}
+
+#[test]
+fn errors_that_the_standby_has_hidden_count_during_its_drain() {
+    let busy = |second, sight: &mut Sight| {
+        let errors = if second > 16 { 20 } else { 0 };
+        sight.new[0].tally = Tally {
+            requests: 100 * second,
+            errors,
+        };
+    };
+    check(busy, &["17 Serving/Standby", "20 of 100"]);
+    let quiet = |second, sight: &mut Sight| {
+        let count = u64::from(second > 22);
+        sight.old[0].tally.requests = 2;
+        sight.new[0].tally = Tally {
+            requests: count,
+            errors: count,
+        };
+    };
+    check(quiet, &["26 Serving/Standby", "1 of 1"]);
+}
+
+#[test]
+fn a_long_request_only_delays_the_end_and_a_stuck_front_end_keeps_the_old_version() {
+    check(
+        |_, sight| sight.old[0].in_flight[0].1 = Some(1),
+        &["106 passed", "although h/proxy has requests"],
+    );
+    check(
+        |_, sight| sight.old[0].in_flight[0].1 = None,
+        &["failed", "h/proxy has not confirmed"],
+    );
+}
+
+#[test]
+fn only_a_clear_rise_of_errors_is_a_regression() {
+    let tally = |(errors, requests)| Tally { requests, errors };
+    for (new, old, expected) in [
+        ((0, 0), (0, 0), [false, false]),
+        ((5, 5), (0, 0), [true, true]),
+        ((2, 2), (0, 9), [false, true]),
+        ((1, 9), (0, 9), [false, false]),
+        ((40, 1000), (0, 1000), [false, false]),
+        ((60, 1000), (0, 1000), [true, true]),
+        ((40, 100), (300, 1000), [false, false]),
+        ((90, 100), (300, 1000), [true, true]),
+        ((50, 50), (50, 50), [false, false]),
+    ] {
+        let found =
+            [false, true].map(|is_last| regression(&tally(new), &tally(old), is_last).is_some());
+        assert_eq!(found, expected, "{new:?} after {old:?}");
+    }
+}

@@ -1,0 +1,275 @@
+//! An update's two overrides in the store, and its reads.
+//!
+//! The project's key is under a lease. It keeps a second run out, and holds the current stages. A service's key has no lease,
+//! and puts the unproven containers on standby. It applies once the lease is gone, so a killed run returns the traffic by
+//! itself. A lasting drain would cause an outage if `docker compose up` then removed the old containers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use agent::Failure;
+use catalog::agent::{Agent, Registrator, registrator_key};
+use catalog::overrides::{Override, Stage, Stages, Target};
+use catalog::traffic::{Query, Summary};
+use registrator::node::Node;
+use store_client::channel::Connection;
+use store_client::error::{DEADLINE_EXCEEDED, Error};
+use store_client::link::{Link, Retry};
+use store_client::mirror::KeyRange;
+use store_client::ops::{self, Operation};
+use store_client::session::Session;
+use tokio::time::{Instant, sleep};
+
+use crate::decide::container::Container;
+use crate::terminal::{Interrupt, say};
+
+/// 10 s: outlasts an election, and bounds the time for which a killed run leaves the traffic with an unproven version.
+const TTL_SECONDS: i64 = 10;
+/// The lease of a killed run has expired by then.
+pub(crate) const LEASE_WAIT: Duration = Duration::from_secs(TTL_SECONDS.unsigned_abs() + 3);
+/// 250 ms between looks: the front ends' counts are about that old.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+pub(crate) struct Registry {
+    link: Link,
+    node: String,
+    status_key: String,
+}
+
+/// The right to update one project on this host.
+pub(crate) struct Claim {
+    pub(crate) registry: Registry,
+    project: String,
+    session: Session,
+    /// The create revision of the project's key. Every write depends on it.
+    revision: i64,
+    /// The stages in the store; `None` after a write with an unknown outcome.
+    written: Option<Stages>,
+}
+
+impl Registry {
+    /// Fails unless the store has a majority and this host's agent can take part.
+    pub(crate) async fn open(node: &Node) -> Result<Self, Failure> {
+        let connection = Connection::open(&node.config.store)
+            .await
+            .map_err(unreachable)?;
+        let registry = Self {
+            link: Link::new(connection).await.map_err(unreachable)?,
+            node: node.name().to_owned(),
+            status_key: registrator_key(node.config.node_id.as_deref().unwrap_or(node.name())),
+        };
+        match registry.agent().await? {
+            Some(agent) if agent.stages => Ok(registry),
+            Some(_) => Err(Failure::new("the muster that runs on this host is older than this command")
+                .hint("restart it with this version")),
+            None => Err(Failure::new(format!("no registrator runs on {}", node.name()))
+                .hint("start `muster up --proxy` on this host, or pass --node with its name in `muster agents`")),
+        }
+    }
+
+    pub(crate) async fn agent(&self) -> Result<Option<Registrator>, Failure> {
+        Ok(
+            match self
+                .value(&self.status_key)
+                .await?
+                .and_then(|json| Agent::from_json(&json))
+            {
+                Some(Agent::Registrator(status)) => Some(status),
+                _ => None,
+            },
+        )
+    }
+
+    pub(crate) async fn below(&self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, Failure> {
+        self.read(&KeyRange::prefix(prefix.as_bytes())).await
+    }
+
+    pub(crate) async fn traffic(&self, services: Vec<String>) -> Result<Summary, String> {
+        let query = Query {
+            services,
+            ..Query::default()
+        };
+        store_client::traffic::read(&self.link.client().kv_client(), &query).await
+    }
+
+    async fn value(&self, key: &str) -> Result<Option<Vec<u8>>, Failure> {
+        Ok(self.read(&KeyRange::key(key.as_bytes())).await?.remove(key))
+    }
+
+    async fn read(&self, range: &KeyRange) -> Result<BTreeMap<String, Vec<u8>>, Failure> {
+        let found = self
+            .link
+            .range(Retry::Short, ops::read(range))
+            .await
+            .map_err(unreachable)?;
+        let pairs = found.kvs.iter();
+        Ok(pairs
+            .map(|pair| {
+                (
+                    String::from_utf8_lossy(&pair.key).into_owned(),
+                    pair.value.to_vec(),
+                )
+            })
+            .collect())
+    }
+
+    pub(crate) async fn claim(
+        self,
+        project: &str,
+        interrupt: &Interrupt,
+    ) -> Result<Claim, Failure> {
+        let session = Session::open(&self.link, TTL_SECONDS, Duration::ZERO)
+            .await
+            .map_err(unreachable)?;
+        let key = Target::update(&self.node, project).key();
+        let put = ops::put(&key, running(Stages::new()), session.lease());
+        let request = ops::txn([ops::absent(&key)], [put], []);
+        let mut waits_since = None;
+        loop {
+            self.link
+                .txn(Retry::Short, request.clone())
+                .await
+                .map_err(unreachable)?;
+            // A repeated request finds its own key, so the lease tells who has it.
+            let read = self
+                .link
+                .range(Retry::Short, ops::read(&KeyRange::key(key.as_bytes())));
+            let found = read.await.map_err(unreachable)?.kvs;
+            if let Some(own) = found.iter().find(|pair| pair.lease == session.lease()) {
+                let (project, revision) = (project.to_owned(), own.create_revision);
+                return Ok(Claim {
+                    registry: self,
+                    project,
+                    session,
+                    revision,
+                    written: Some(Stages::new()),
+                });
+            }
+            let since = waits_since.get_or_insert_with(|| {
+                say(project, "waiting for another run to end");
+                Instant::now()
+            });
+            if since.elapsed() >= LEASE_WAIT || *interrupt.borrow() {
+                session.close().await;
+                return Err(Failure::new(format!(
+                    "another `muster deploy` is updating {project} on this host"
+                ))
+                .hint("wait for it to end; `muster registrator overrides` names its process"));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+impl Claim {
+    pub(crate) async fn stage(&mut self, stages: Stages) -> Result<(), Failure> {
+        if self.written.take().as_ref() != Some(&stages) {
+            self.write(ops::put(
+                self.key(),
+                running(stages.clone()),
+                self.session.lease(),
+            ))
+            .await?;
+        }
+        self.written = Some(stages);
+        Ok(())
+    }
+
+    /// The containers of a service that have not passed their trial.
+    pub(crate) async fn unproven(&self, service: &str) -> Result<Stages, Failure> {
+        let key = self.service_key(service);
+        let Some(json) = self.registry.value(&key).await? else {
+            return Ok(Stages::new());
+        };
+        let stored = serde_json::from_slice::<Override>(&json);
+        let invalid = |error| {
+            Failure::during(&format!("read {key}"), &error).hint("delete it with `muster ctl del`")
+        };
+        Ok(stored.map_err(invalid)?.stages)
+    }
+
+    pub(crate) async fn set_unproven(
+        &self,
+        service: &str,
+        containers: &[Container],
+    ) -> Result<(), Failure> {
+        let key = self.service_key(service);
+        let reason = "not proven yet; `muster deploy` removes this".to_owned();
+        self.write(match containers {
+            [] => ops::delete(key),
+            _ => ops::put(
+                key,
+                value(reason, stages(&[(containers, Stage::Standby)])),
+                0,
+            ),
+        })
+        .await
+    }
+
+    pub(crate) async fn release(self) {
+        self.session.close().await;
+    }
+
+    async fn write(&self, operation: Operation) -> Result<(), Failure> {
+        let request = ops::txn(
+            [ops::created_at(self.key(), self.revision)],
+            [operation],
+            [],
+        );
+        match self
+            .registry
+            .link
+            .txn(Retry::Short, request)
+            .await
+            .map_err(unreachable)?
+            .succeeded
+        {
+            true => Ok(()),
+            false => Err(Failure::new("this run has lost its lease in the store")),
+        }
+    }
+
+    fn key(&self) -> String {
+        Target::update(&self.registry.node, &self.project).key()
+    }
+
+    fn service_key(&self, service: &str) -> String {
+        format!("{}:{service}", self.key())
+    }
+}
+
+pub(crate) fn stages(groups: &[(&[Container], Stage)]) -> Stages {
+    let all = groups.iter();
+    all.flat_map(|(containers, stage)| containers.iter().map(|one| (one.id().to_owned(), *stage)))
+        .collect()
+}
+
+fn running(stages: Stages) -> String {
+    value(
+        format!("muster deploy, process {}", std::process::id()),
+        stages,
+    )
+}
+
+fn value(reason: String, stages: Stages) -> String {
+    Override {
+        reason: Some(reason),
+        stages,
+        ..Override::default()
+    }
+    .to_json()
+}
+
+fn unreachable(error: Error) -> Failure {
+    let failure = |cause: &str| Failure::new(format!("ask muster's store: {cause}"));
+    match error.hint {
+        // This message names no cause, and the hint does.
+        Some(cause) if error.message == DEADLINE_EXCEEDED => failure(&cause).hint(
+            "check that `muster up` runs on this host; `muster status` shows the store's state",
+        ),
+        hint => failure(&error.message).hint(
+            hint.as_deref()
+                .unwrap_or("`muster status` shows the store's state"),
+        ),
+    }
+}

@@ -1,0 +1,156 @@
+//! The way back from a stop-first update, in which Compose removes the old containers.
+//!
+//! A spare is a container that never runs. Its label describes an old container, and it keeps that one's image and volumes
+//! from being pruned. It outlasts a killed run, and the secrets in the description never leave the engine.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use agent::Failure;
+use catalog::timestamp::parse_nanos;
+use serde_json::json;
+use syntax::percent::component;
+
+use crate::decide::container::{Container, repository};
+use crate::engine::Engine;
+
+const SERVICE_LABEL: &str = "muster-deploy.spare-of";
+const ORIGINAL_LABEL: &str = "muster-deploy.original";
+/// Ends the name of a spare, and is the tag of an old image that has lost its own.
+const SUFFIX: &str = "before-deploy";
+/// After an hour, the version that a killed run left counts as accepted: its data may no longer suit the one before.
+const AGE_MAX: Duration = Duration::from_secs(3600);
+
+pub(crate) struct Spares {
+    /// `project/service`.
+    service: String,
+    spares: Vec<Container>,
+}
+
+impl Spares {
+    pub(crate) async fn find(
+        engine: Engine<'_>,
+        project: &str,
+        service: &str,
+    ) -> Result<Self, Failure> {
+        let mut found = Self {
+            service: format!("{project}/{service}"),
+            spares: Vec::new(),
+        };
+        found.read(engine).await?;
+        Ok(found)
+    }
+
+    async fn read(&mut self, engine: Engine<'_>) -> Result<(), Failure> {
+        self.spares = engine
+            .labelled(&[format!("{SERVICE_LABEL}={}", self.service)])
+            .await?;
+        Ok(())
+    }
+
+    pub(crate) fn originals(&self) -> Vec<Container> {
+        let original =
+            |spare: &Container| serde_json::from_str(spare.labels().get(ORIGINAL_LABEL)?).ok();
+        self.spares
+            .iter()
+            .filter_map(original)
+            .map(Container)
+            .collect()
+    }
+
+    /// Whether a recent run has replaced or stopped the originals, and has not come to a verdict.
+    pub(crate) fn are_needed(&self, present: &[Container]) -> bool {
+        let is_recent = |spare: &Container| {
+            let created = parse_nanos(spare.text("/Created"))
+                .unwrap_or(0)
+                .unsigned_abs();
+            (UNIX_EPOCH + Duration::from_nanos(created))
+                .elapsed()
+                .unwrap_or_default()
+                < AGE_MAX
+        };
+        let runs = |original: &Container| {
+            present
+                .iter()
+                .any(|one| one.id() == original.id() && one.is_running())
+        };
+        !present.is_empty()
+            && self.spares.iter().all(is_recent)
+            && !self.originals().iter().all(runs)
+    }
+
+    pub(crate) async fn make(
+        &mut self,
+        engine: Engine<'_>,
+        originals: &[Container],
+    ) -> Result<(), Failure> {
+        for one in originals {
+            // An image that Compose has built names its project.
+            let labels = json!({SERVICE_LABEL: self.service, ORIGINAL_LABEL: one.0.to_string(), "muster.enable": "false",
+                "com.docker.compose.project": ""});
+            let body = json!({"Image": one.text("/Image"), "Entrypoint": ["/never-runs"], "Labels": labels,
+                "HostConfig": {"NetworkMode": "none", "VolumesFrom": [one.id()]}});
+            engine
+                .post(
+                    &format!("/containers/create?name={}-{SUFFIX}", one.name()),
+                    Some(&body),
+                )
+                .await?;
+        }
+        self.read(engine).await
+    }
+
+    /// Puts the originals in the place of the present containers, without starting them.
+    pub(crate) async fn restore(
+        &self,
+        engine: Engine<'_>,
+        present: Vec<Container>,
+    ) -> Result<(), Failure> {
+        let originals = self.originals();
+        let is_in =
+            |all: &[Container], one: &Container| all.iter().any(|other| other.id() == one.id());
+        let (left, new): (Vec<_>, Vec<_>) =
+            present.into_iter().partition(|one| is_in(&originals, one));
+        engine.remove(&new).await?;
+        for one in originals.iter().filter(|one| !is_in(&left, one)) {
+            let (body, networks) = one.copy(&image_name(engine, one).await?);
+            engine
+                .post(
+                    &format!("/containers/create?name={}", component(one.name())),
+                    Some(&body),
+                )
+                .await?;
+            for (network, body) in networks {
+                engine
+                    .post(
+                        &format!("/networks/{}/connect", component(&network)),
+                        Some(&body),
+                    )
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn discard(&mut self, engine: Engine<'_>) -> Result<(), Failure> {
+        engine.remove(&std::mem::take(&mut self.spares)).await
+    }
+}
+
+/// A name for the container's image, whose tag may have moved. Its id would not do: a service is named after its image.
+async fn image_name(engine: Engine<'_>, container: &Container) -> Result<String, Failure> {
+    let (name, id) = (container.text("/Config/Image"), container.text("/Image"));
+    if engine.image(name).await?.1 == id {
+        return Ok(name.to_owned());
+    }
+    let repository = repository(name);
+    engine
+        .post(
+            &format!(
+                "/images/{id}/tag?repo={}&tag={SUFFIX}",
+                component(repository)
+            ),
+            None,
+        )
+        .await?;
+    Ok(format!("{repository}:{SUFFIX}"))
+}

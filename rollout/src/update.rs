@@ -1,0 +1,322 @@
+//! Performs the plan of one service, and cleans up after a killed run.
+//! Without a verdict of the trial, no container that may have requests is removed.
+
+use std::time::Duration;
+
+use agent::Failure;
+use catalog::overrides::{Stage, Stages};
+use registrator::node::Node;
+
+use crate::args::Args;
+use crate::compose::Compose;
+use crate::decide::container::{Container, names};
+use crate::decide::plan::{Action, Order, Plan};
+use crate::decide::project::Project;
+use crate::decide::sight::Sight;
+use crate::decide::trial::{Exit, SETTLE, Terms, Trial, Verdict};
+use crate::engine::Engine;
+use crate::registry::{Claim, stages};
+use crate::spares::Spares;
+use crate::terminal::{Interrupt, quote, say};
+use crate::watch::Watch;
+
+/// 10 s: long enough for a few requests on a quiet site, and short enough to wait for.
+const MONITOR_DEFAULT: Duration = Duration::from_secs(10);
+/// Starts the containers that exist. Compose copies configs and secrets into them, and runs `post_start`.
+const START: [&str; 2] = ["--detach", "--no-recreate"];
+
+pub(crate) struct Update<'a> {
+    pub(crate) args: &'a Args,
+    pub(crate) compose: &'a Compose,
+    pub(crate) node: &'a Node,
+    pub(crate) claim: &'a mut Claim,
+    pub(crate) interrupt: &'a Interrupt,
+    pub(crate) project: &'a Project,
+    pub(crate) name: &'a str,
+}
+
+impl Update<'_> {
+    /// Removes the unproven containers of a killed run, unless no others serve.
+    pub(crate) async fn recover(&mut self) -> Result<(), Failure> {
+        let ids = self.claim.unproven(self.name).await?;
+        if ids.is_empty() {
+            return Ok(());
+        }
+        let all = self.containers().await?.into_iter();
+        let (unproven, others): (Vec<_>, Vec<_>) = all.partition(|one| ids.contains_key(one.id()));
+        if !unproven.is_empty() && self.any_serves(&others).await? {
+            say(self.name, "undoing an unfinished update");
+            self.watch(&unproven, &[]).drain().await?;
+            self.remove(&unproven).await?;
+        }
+        self.claim.set_unproven(self.name, &[]).await
+    }
+
+    /// The outer error means that the update is unfinished.
+    pub(crate) async fn perform(&mut self, plan: &Plan) -> Result<Verdict, Failure> {
+        let engine = Engine(self.node);
+        let mut spares = Spares::find(engine, &self.project.name, self.name).await?;
+        let resumes = spares.are_needed(&self.containers().await?)
+            && !matches!(plan.action, Action::Update(Order::StartFirst));
+        if !resumes {
+            spares.discard(engine).await?;
+        }
+        let verdict = match plan.action {
+            _ if resumes => {
+                say(self.name, "resuming an unfinished update");
+                self.stop_first(plan, spares).await?
+            }
+            Action::Keep => return Ok(Ok(())),
+            Action::Start => self.start().await?,
+            Action::Update(Order::StartFirst) => self.start_first(plan).await?,
+            Action::Update(Order::StopFirst) => {
+                spares
+                    .make(engine, &[&plan.old[..], &plan.kept].concat())
+                    .await?;
+                self.stop_first(plan, spares).await?
+            }
+        };
+        self.claim.stage(Stages::new()).await?;
+        Ok(verdict.map(|()| say(self.name, "up to date")))
+    }
+
+    async fn start_first(&mut self, plan: &Plan) -> Result<Verdict, Failure> {
+        let before = self.watch(&plan.old, &[]).look().await?;
+        // Compose would start them again.
+        self.remove(&plan.stopped).await?;
+        let running = [&plan.old[..], &plan.kept].concat();
+        let count = running.len() + plan.missing;
+        let mut started = self
+            .compose
+            .up(self.name, count, &["--no-start", "--no-recreate"])
+            .await;
+        let mut created = self.containers().await?;
+        created.retain(|one| running.iter().all(|other| other.id() != one.id()));
+        if started.is_ok() && created.len() != plan.missing {
+            started = Err(Failure::new(format!(
+                "Compose created {} of {} containers",
+                created.len(),
+                plan.missing
+            )));
+        }
+        self.claim.set_unproven(self.name, &created).await?;
+        self.claim.stage(stages(&[(&created, Stage::Held)])).await?;
+        if started.is_ok() && !created.is_empty() {
+            say(self.name, &format!("starting {}", names(&created)));
+            started = self.compose.up(self.name, count, &START).await;
+        }
+        let verdict = match started {
+            Ok(_) => {
+                let (name, interrupt) = (self.name, self.interrupt);
+                let (trial, new) = (
+                    Trial::new(self.terms(), before),
+                    [&created[..], &plan.kept].concat(),
+                );
+                self.watch(&plan.old, &new)
+                    .run(name, trial, &created, interrupt)
+                    .await?
+            }
+            Err(fault) => Err(fault),
+        };
+        let Err(fault) = verdict else {
+            self.claim.set_unproven(self.name, &[]).await?;
+            return self.remove(&plan.old).await.map(Ok);
+        };
+        self.show_logs(&created).await;
+        let is_left =
+            |one: &Container| one.is_running() && running.iter().any(|old| old.id() == one.id());
+        let outcome = match self.containers().await?.iter().any(is_left) {
+            true => self
+                .remove(&created)
+                .await
+                .map(|()| "the old version stays")?,
+            false => "the new version stays, because the old one has stopped",
+        };
+        self.claim.set_unproven(self.name, &[]).await?;
+        Ok(Err(with_outcome(fault, outcome)))
+    }
+
+    async fn stop_first(&mut self, plan: &Plan, mut spares: Spares) -> Result<Verdict, Failure> {
+        let engine = Engine(self.node);
+        let before = self.vacate(&plan.old).await?;
+        if *self.interrupt.borrow() {
+            if !spares.are_needed(&self.containers().await?) {
+                spares.discard(engine).await?;
+            }
+            return Ok(Err(Failure::new(
+                "the command was interrupted before any container was replaced",
+            )));
+        }
+        if !plan.old.is_empty() {
+            say(self.name, &format!("replacing {}", names(&plan.old)));
+        }
+        let verdict = self.up(self.terms(), before, &plan.kept).await?;
+        let action = self.project.services[self.name].update_config("failure_action");
+        let verdict = match (verdict, action) {
+            (Ok(()), _) => Ok(()),
+            (Err(fault), Some("pause" | "continue")) => Err(with_outcome(
+                fault,
+                "the new version stays, as failure_action asks",
+            )),
+            (Err(fault), _) => Err(match self.go_back(&spares).await? {
+                Ok(()) => with_outcome(fault, "the old version runs again"),
+                Err(second) => with_outcome(
+                    fault,
+                    &format!("the old version is back, but {}", second.message),
+                ),
+            }),
+        };
+        spares.discard(engine).await?;
+        Ok(verdict)
+    }
+
+    /// If other instances serve, drains these containers and holds back the next ones of their names. Otherwise that would
+    /// only widen the gap.
+    async fn vacate(&mut self, containers: &[Container]) -> Result<Sight, Failure> {
+        let before = self.watch(containers, &[]).look().await?;
+        let mut all = Stages::new();
+        if before.has_others {
+            self.watch(containers, &[]).drain().await?;
+            all = stages(&[(containers, Stage::Draining)]);
+            all.extend(
+                containers
+                    .iter()
+                    .map(|one| (one.name().to_owned(), Stage::Held)),
+            );
+        }
+        self.claim.stage(all).await?;
+        Ok(before)
+    }
+
+    async fn go_back(&mut self, spares: &Spares) -> Result<Verdict, Failure> {
+        say(self.name, "restoring the old version");
+        let (engine, name, present) = (Engine(self.node), self.name, self.containers().await?);
+        let has_others = self.vacate(&present).await?.has_others;
+        spares.restore(engine, present).await?;
+        let restored = self.containers().await?;
+        // The fault may be in the file.
+        if self.compose.up(name, restored.len(), &START).await.is_err() {
+            for one in &restored {
+                engine
+                    .post(&format!("/containers/{}/start", one.id()), None)
+                    .await?;
+            }
+        }
+        let trial = Trial::new(
+            Terms {
+                monitor: Duration::ZERO,
+                ..self.terms()
+            },
+            Sight::default(),
+        );
+        let (staged, never) = (
+            if has_others { &restored[..] } else { &[] },
+            tokio::sync::watch::channel(false).1,
+        );
+        self.watch(&[], &restored)
+            .run(name, trial, staged, &never)
+            .await
+    }
+
+    async fn start(&mut self) -> Result<Verdict, Failure> {
+        let service = &self.project.services[self.name];
+        let exit = match self.project.is_job(self.name) {
+            true => Exit::Awaited,
+            false if self.node.wants_route(&service.labels, &service.env()) => Exit::Fault,
+            false => Exit::Allowed,
+        };
+        let terms = self.terms();
+        let terms = Terms {
+            exit,
+            monitor: terms.monitor.min(SETTLE),
+            ..terms
+        };
+        say(self.name, "starting");
+        let verdict = self.up(terms, Sight::default(), &[]).await?;
+        Ok(verdict.map_err(|fault| with_outcome(fault, "no earlier version was running")))
+    }
+
+    /// Lets Compose replace or start the containers, and tries them.
+    async fn up(
+        &mut self,
+        terms: Terms,
+        before: Sight,
+        kept: &[Container],
+    ) -> Result<Verdict, Failure> {
+        let (name, interrupt) = (self.name, self.interrupt);
+        if let Err(fault) = self
+            .compose
+            .up(name, self.project.services[name].replicas(), &["--detach"])
+            .await
+        {
+            return Ok(Err(fault));
+        }
+        let new = self.containers().await?;
+        let mut staged = new.clone();
+        staged.retain(|one| before.has_others && kept.iter().all(|other| other.id() != one.id()));
+        let verdict = self
+            .watch(&[], &new)
+            .run(name, Trial::new(terms, before), &staged, interrupt)
+            .await?;
+        if verdict.is_err() {
+            self.show_logs(&new).await;
+        }
+        Ok(verdict)
+    }
+
+    fn terms(&self) -> Terms {
+        let monitor = self.project.services[self.name].update_config("monitor");
+        Terms {
+            ready_within: self.args.timeout,
+            monitor: monitor
+                .and_then(syntax::duration::parse_setting)
+                .unwrap_or(MONITOR_DEFAULT),
+            may_drop_routes: self.args.drop_routes,
+            exit: Exit::Fault,
+        }
+    }
+
+    fn watch<'a>(&'a mut self, old: &'a [Container], new: &'a [Container]) -> Watch<'a> {
+        Watch {
+            node: self.node,
+            claim: self.claim,
+            old,
+            new,
+        }
+    }
+
+    async fn any_serves(&mut self, containers: &[Container]) -> Result<bool, Failure> {
+        let seen = self.watch(containers, &[]).look().await?.old;
+        Ok(seen
+            .iter()
+            .any(|one| one.crash().is_none() && one.unregistered().is_none()))
+    }
+
+    async fn containers(&self) -> Result<Vec<Container>, Failure> {
+        Engine(self.node)
+            .of_service(&self.project.name, self.name)
+            .await
+    }
+
+    async fn remove(&self, containers: &[Container]) -> Result<(), Failure> {
+        if !containers.is_empty() {
+            say(self.name, &format!("removing {}", names(containers)));
+        }
+        Engine(self.node).remove(containers).await
+    }
+
+    async fn show_logs(&self, containers: &[Container]) {
+        for one in containers.iter().filter(|_| !*self.interrupt.borrow()) {
+            let log = Engine(self.node).log(one).await;
+            if !log.is_empty() {
+                say(self.name, &format!("the log of {} ends with:", one.name()));
+                quote(&log);
+            }
+        }
+    }
+}
+
+fn with_outcome(fault: Failure, outcome: &str) -> Failure {
+    let hint = fault.hint.unwrap_or_else(|| "correct the image or the file, and deploy again; `docker compose up` would start this version".to_owned());
+    Failure::new(format!("{}; {outcome}", fault.message)).hint(hint)
+}

@@ -1,0 +1,97 @@
+//! Ctrl-C, `kill -9`, a second run and the loss of the store, each under requests.
+
+use end_to_end::process::Signal;
+use end_to_end::wait;
+
+use super::site::{Site, ends};
+
+/// The lines with which the steps begin.
+const STEPS: [&str; 5] = [
+    "web: replace",
+    "web: starting",
+    "web: watching",
+    "web: draining",
+    "web: removing",
+];
+
+fn signal_each_step(signal: Signal) {
+    let site = Site::serving("nginx", "services: {}");
+    site.without_loss(|| {
+        for (number, step) in (2..).zip(STEPS) {
+            let mut run = site.spawn(&format!("INSTANCE=v{number} START_MS=300"));
+            run.wait_line(step, wait::LONG);
+            run.signal(signal);
+            let status = run.wait_exit(wait::LONG);
+            if signal == Signal::INT {
+                site.assert_tidy(1);
+                site.await_only(&format!("v{}", if status.success() { number } else { 1 }));
+                assert!(
+                    status.success() || run.tail().contains("was interrupted"),
+                    "{}",
+                    run.tail()
+                );
+            }
+        }
+        site.deploy("INSTANCE=last", 0, &["up to date"]);
+    });
+    site.await_only("last");
+    site.assert_tidy(1);
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn ctrl_c_at_each_step_loses_no_request_and_leaves_one_version() {
+    signal_each_step(Signal::INT);
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn a_kill_at_each_step_loses_no_request_and_the_next_run_cleans_up() {
+    signal_each_step(Signal::KILL);
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn a_second_run_is_refused_and_a_killed_one_returns_the_traffic_by_itself() {
+    let site = Site::serving("haproxy", "services: {}");
+    let line = "INSTANCE=v2 MONITOR=10m";
+    site.without_loss(|| {
+        let mut first = site.spawn(line);
+        first.wait_line("watching", wait::LONG);
+        site.deploy("INSTANCE=v3", 1, &["another `muster deploy` is updating"]);
+        site.await_only("v2");
+        first.kill();
+        site.await_only("v1");
+    });
+    site.compose(&format!("{line} up -d"));
+    site.await_only("v2");
+    site.deploy(line, 0, &["web: unchanged"]);
+    site.assert_tidy(1);
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn without_a_majority_no_container_is_removed_or_started() {
+    let mut site = Site::new();
+    site.add_host(&["--without=registrator"], &[]);
+    site.add_host(&["--proxy", "nginx"], &[]);
+    site.begin();
+    let mut voter = site.hosts.remove(0);
+    site.without_loss(|| {
+        let mut run = site.spawn("INSTANCE=v2 MONITOR=10m");
+        run.wait_line("watching", wait::LONG);
+        voter.kill();
+        ends(
+            run,
+            1,
+            &["the update is unfinished", "run `muster deploy` again"],
+        );
+        site.deploy("INSTANCE=v3", 1, &["ask muster's store", "hint: "]);
+        assert_eq!(site.containers().len(), 2);
+        voter.start();
+        site.host().put("/back", "1");
+        site.await_only("v1");
+        site.deploy("INSTANCE=v3", 0, &["undoing an unfinished update"]);
+    });
+    site.assert_tidy(1);
+}

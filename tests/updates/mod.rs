@@ -1,0 +1,9 @@
+//! `muster deploy` with a current Compose, on the machine's engine and under requests.
+//! `site.rs` has the project and the clients.
+
+mod bad_input;
+mod bad_versions;
+mod interruptions;
+mod series;
+mod site;
+mod stop_first;

@@ -1,0 +1,107 @@
+//! Good versions: they lose no request, and leave the project as Compose wants it.
+
+use super::site::{Site, docker};
+
+fn update_repeatedly(site: &Site, updates: usize, replicas: usize) {
+    let line = |number| format!("INSTANCE=v{number} START_MS=300");
+    let versions = site.without_loss(|| {
+        for number in 2..=updates + 1 {
+            site.deploy(
+                &line(number),
+                0,
+                &["without a gap", "0 of them with 5xx", "up to date"],
+            );
+            site.assert_tidy(replicas);
+        }
+    });
+    assert_eq!(versions.len(), updates + 1, "{versions:?}");
+    let (before, last) = (site.containers(), line(updates + 1));
+    site.compose(&format!("{last} up -d"));
+    site.deploy(&last, 0, &["web: unchanged"]);
+    assert_eq!(site.containers(), before);
+}
+
+#[test]
+fn replicas_are_replaced_without_loss_and_get_their_configs() {
+    let more = "{services: {web: {deploy: {replicas: 2}, configs: [note], ports: ['127.0.0.1::8080']}}, configs: {note: {content: hello}}}";
+    let site = Site::serving("haproxy", more);
+    update_repeatedly(&site, 1, 2);
+    assert!(docker(&["cp", &format!("{}:/note", site.containers()[0]), "-"]).contains("hello"));
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn ten_updates_on_one_host_lose_no_request() {
+    update_repeatedly(&Site::serving("nginx", "services: {}"), 10, 1);
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn ten_updates_on_a_worker_lose_no_request_and_its_errors_are_seen() {
+    let mut site = Site::new();
+    site.add_host(&["--proxy", "nginx", "--without=registrator"], &[]);
+    site.add_host(&["--proxy", "haproxy", "--without=registrator"], &[]);
+    site.add_host(&[], &["--worker"]);
+    site.begin();
+    update_repeatedly(&site, 10, 1);
+    site.without_loss(|| {
+        drop(site.deploy("START_MS=999999 --timeout=2s", 1, &["does not listen"]))
+    });
+    site.under(&["GET /"], || {
+        drop(site.deploy(
+            "STATUS=500 MONITOR=60s",
+            1,
+            &["with 5xx", "the old version stays"],
+        ))
+    });
+    site.await_only("v11");
+    site.assert_tidy(1);
+}
+
+#[test]
+fn composes_flags_apply_a_job_runs_first_and_an_idle_watch_is_reported() {
+    let site = Site::serving("nginx", "services: {}");
+    let extra = "services:
+      job: {image: $NAME, profiles: [extra], network_mode: none, entrypoint: [/busybox, $JOB], volumes: ['$BUSYBOX:/busybox:ro']}
+      web: {depends_on: {job: {condition: service_completed_successfully}}}";
+    site.write("extra.yaml", extra);
+    let busybox = end_to_end::programs::busybox();
+    site.write(
+        "other.env",
+        &format!(
+            "NAME={}\nINSTANCE=v2\nBUSYBOX={}\n",
+            site.name,
+            busybox.display()
+        ),
+    );
+    let flags = format!(
+        "-f compose.yaml -f extra.yaml -p {} --profile extra --env-file other.env",
+        site.name
+    );
+    let before = site.containers();
+    site.deploy(
+        &format!("JOB=true {flags} --dry-run"),
+        0,
+        &["job: start", "web: replace"],
+    );
+    assert_eq!(site.containers(), before);
+    site.deploy(
+        &format!("JOB=false {flags}"),
+        1,
+        &[
+            "exited with status 1",
+            "web: not updated: it depends on job",
+        ],
+    );
+    site.deploy(
+        &format!("JOB=true {flags}"),
+        0,
+        &["job: up to date", "no request came"],
+    );
+    site.await_only("v2");
+    site.deploy(
+        &format!("JOB=true {flags}"),
+        0,
+        &["job: unchanged", "web: unchanged"],
+    );
+}
