@@ -45,6 +45,14 @@ impl Default for Query {
 
 impl Query {
     #[must_use]
+    pub fn of_errors() -> Self {
+        Self {
+            only_errors: true,
+            ..Self::default()
+        }
+    }
+
+    #[must_use]
     pub fn of_route(route: &crate::route::Route) -> Self {
         Self {
             route: Some(route.to_string()),

@@ -30,7 +30,7 @@ export const draw = ({ history = [], changes = [] }) => {
         history.map((step, at) => h("rect.step", { x: STEPS - at - 1, width: 1, height: HEIGHT }, h("title", stepText(step, at)))),
         changes.map((one) => h("path.mark", { d: `M${STEPS - one.seconds_ago / STEP_SECONDS} 0V${HEIGHT}` }, h("title", changeText(one)))),
       ),
-      h("div.times", ["15m ago", "10m", "5m", "now"].map((text) => h("span", text))),
+      h("div.times", ["15m", "10m", "5m", "now"].map((text) => h("span", text))),
     );
   const unknown = history.length < STEPS && { unknown: "not counted" };
   return [

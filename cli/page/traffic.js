@@ -80,7 +80,7 @@ export class Traffic {
       route && [
         plot.draw(route),
         h(
-          "div.figures",
+          "div.counts",
           h(
             "table",
             columns("Last minute", "Requests", "Per second", "4xx", "5xx", "Median", "p99"),

@@ -17,6 +17,7 @@ pub(crate) mod page;
 mod prefixes;
 mod proxies;
 pub(crate) mod relays;
+mod traffic;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -190,6 +191,7 @@ async fn check(args: &Args) -> Vec<Finding> {
         found.extend(https::check(globals).await);
     }
     found.extend(proxies::check(globals).await);
+    found.extend(Box::pin(traffic::check(globals)).await);
     found.extend(exposure::published_ports(&routed, &args.docker_host).await);
     found.extend(merged);
     found.extend(largest(args).await);

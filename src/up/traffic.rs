@@ -7,10 +7,7 @@ use crate::up::board::Problem;
 
 /// The messages have no figures, because each new text is printed as a new problem.
 pub(super) fn problems() -> Vec<Problem> {
-    let query = Query {
-        only_errors: true,
-        ..Query::default()
-    };
+    let query = Query::of_errors();
     let summary = Summary::new(
         &query,
         [(String::new(), Ok(front::traffic::sample(&query)))].into(),

@@ -171,6 +171,15 @@ fn one_host(proxy: &str) {
         1,
         &["requests to bad on n", "`docker logs bad` on n"],
     );
+    send(&node, 10);
+    let doctor = Command::new(MUSTER)
+        .args(["doctor", "--endpoints", &node.endpoint])
+        .output()
+        .unwrap();
+    assert!(
+        String::from_utf8_lossy(&doctor.stdout).contains("requests to bad on n"),
+        "{doctor:?}"
+    );
     prints(&node.endpoint, &["traffic", "other.test"], 1, &[]);
     node.put("/services/shop/bad", "gone");
     let process = node.process.as_mut().unwrap();

@@ -77,7 +77,9 @@ memory() {
     start nginx 2000
     echo "2,000 idle routes: $(mebibytes $OFF) without counting, $(mebibytes $ON) with it"
     seq -f "http://127.0.0.1:$ON/%g/" 2000 >urls
-    answered=$(load -c 2 --rps 500 -D "${1:-60}" -i urls)
+    answered=0
+    # h2load does not connect again when nginx closes a connection after a minute.
+    for ((part = 0; part < ${1:-60} / 20; part++)); do answered=$((answered + $(load -c 2 --rps 500 -D 20 -i urls))); done
     echo "after $answered requests to all of them in ${1:-60} s: $(mebibytes $ON)"
 }
 
