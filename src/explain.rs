@@ -1,7 +1,9 @@
 //! `muster explain`: dispatches a name to the right component.
-//! The registrator explains addresses and containers; the DNS server explains DNS names.
+//! The registrator explains addresses and containers; the DNS server explains DNS names, and `cli` the grants of a service.
 
 use std::process::ExitCode;
+
+use cli::grants::Explanation;
 
 /// Flags of `muster explain`.
 #[derive(Clone, Debug, clap::Args)]
@@ -10,6 +12,7 @@ Examples:
   muster explain shop.example.com/api    an address: label, record, owner, front ends, certificate, response
   muster explain shop-web-1              a container of this host, and each of its routes
   muster explain shop.muster.internal    a DNS name; `shop` is enough if no container has that name
+  muster explain shop-db                 a service that containers call: its instances and grants, or how to grant it
 
 An address is checked with one GET through each front end.
 Without --endpoints, the ETCDCTL_… variables apply, and then the MUSTER_… ones.
@@ -44,9 +47,20 @@ pub(crate) async fn run(args: Args) -> ExitCode {
         connection: registry.connection.without_stray_password(),
         ..registrator::Args::default()
     });
-    if !is_dns_name
-        && let Some(status) = Box::pin(registrator::explain_address(&flags, &name)).await
-    {
+    let is_address = !is_dns_name && name.contains(['.', '/']);
+    let explained = match is_dns_name {
+        true => None,
+        false => Box::pin(registrator::explain_address(&flags, &name)).await,
+    };
+    if let Some(status) = explained.filter(|_| is_address) {
+        return status;
+    }
+    let calls = Box::pin(calls(&flags, name.split('.').next().unwrap_or_default())).await;
+    if let Some(Explanation::Granted(steps, passes)) = calls.as_ref().filter(|_| !is_dns_name) {
+        print!("{steps}");
+        return ExitCode::from(u8::from(!passes));
+    }
+    if let Some(status) = explained {
         return status;
     }
     let registry = dns::RegistryArgs {
@@ -54,5 +68,31 @@ pub(crate) async fn run(args: Args) -> ExitCode {
         prefix: flags.prefix,
         connection: flags.connection,
     };
-    dns::explain(&registry, &name).await
+    let status = dns::explain(&registry, &name).await;
+    match calls {
+        Some(Explanation::Advice(text, is_here)) if !is_here || status != ExitCode::SUCCESS => {
+            print!("{text}");
+        }
+        Some(Explanation::Granted(steps, _)) if status != ExitCode::SUCCESS => {
+            print!("\nContainers reach it through a grant:\n{steps}");
+        }
+        _ => {}
+    }
+    status
+}
+
+/// The other steps report a store that cannot be reached.
+async fn calls(flags: &registrator::Args, service: &str) -> Option<Explanation> {
+    let connection = flags.connection.clone().with_variables();
+    let store = connection
+        .clone()
+        .load(connection.parse_endpoints().ok()?)
+        .ok()?;
+    let in_fleet = || Some(fleet::Folder(cli::default_data_dir()?).state().ok()??.name);
+    let own = flags
+        .node
+        .clone()
+        .or_else(in_fleet)
+        .unwrap_or_else(store_ctl::process::host);
+    cli::grants::explain(&store, service, &own).await
 }

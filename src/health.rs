@@ -27,8 +27,8 @@ const MESSAGE_BYTES_MAX: usize = 4096;
 Without a URL, checks every muster process in this container (or, outside containers, on this machine): a store at
 its --listen-metrics-urls, else its --listen-client-urls; a registrator or confd at its --listen; a DNS server at its
 --status-listen. A process without such an address is healthy if it runs. A confd whose --exec service is failing is
-unhealthy. Addresses are taken from arguments and environment variables only; if a configuration file sets one, pass
-the URL.
+unhealthy, and so is a link whose service has no instance. Addresses are taken from arguments and environment
+variables only; if a configuration file sets one, pass the URL.
 
 Exit statuses: 0 all are healthy, 1 a process is unhealthy or no process was found.
 
@@ -50,7 +50,7 @@ struct Component {
     part: String,
     /// `None` if the component has no status address. It is then healthy as long as it runs.
     url: Option<String>,
-    /// Why its `--exec` service is not running.
+    /// Why its `--exec` service is not running, or its link leads nowhere.
     failure: Option<String>,
 }
 
@@ -118,8 +118,11 @@ fn running_components() -> Vec<Component> {
         }
         let args = list(&std::fs::read(folder.join("cmdline")).ok()?);
         let environment = list(&std::fs::read(folder.join("environ")).unwrap_or_default());
-        identify(args, &environment).map(|found| Component {
-            failure: confd::daemon::mark::service_failure(&folder),
+        identify(args.clone(), &environment).map(|found| Component {
+            failure: match found.part.as_str() {
+                "link" => crate::link::failure(args),
+                _ => confd::daemon::mark::service_failure(&folder),
+            },
             ..found
         })
     });
@@ -175,7 +178,7 @@ fn identify(args: Vec<OsString>, environment: &[OsString]) -> Option<Component> 
         "dns" => flag(&args, "status-listen")
             .or_else(|| variable("MUSTER_DNS_STATUS_LISTEN"))
             .map(probe_url),
-        "pause" | "gateway" | "grpc-proxy" => None,
+        "link" | "pause" | "gateway" | "grpc-proxy" => None,
         // A client command, not a server.
         _ => return None,
     };

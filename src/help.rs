@@ -8,7 +8,7 @@ use crate::failure::STATUSES;
 use crate::manual::SHORTCUTS;
 
 /// A command that is missing here is listed in the last group.
-const GROUPS: [(&str, &[&str]); 7] = [
+const GROUPS: [(&str, &[&str]); 8] = [
     ("Run", &["up"]),
     (
         "See what runs, and why",
@@ -20,6 +20,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
         "Manage traffic",
         &["deploy", "drain", "undrain", "certs", "policy"],
     ),
+    ("Connect containers", &["grant", "link"]),
     ("Several hosts", &["invite", "hosts", "recover", "upgrade"]),
     (
         "Run one part alone",

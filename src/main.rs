@@ -8,6 +8,7 @@ mod failure;
 mod fleet_commands;
 mod health;
 mod help;
+mod link;
 mod logging;
 mod manual;
 mod name;
@@ -78,6 +79,8 @@ enum Command {
     Deploy(Box<rollout::Args>),
     /// Store, list, show or delete named policies for routes
     Policy(Box<policy::Args>),
+    /// Pass the connections of a port to a service on any host
+    Link(link::Args),
     /// Read, write and administer a store, like etcdctl
     #[command(disable_help_flag = true)]
     Ctl(RawArgs),
@@ -218,6 +221,10 @@ fn run(
         Command::Relay(args) => {
             logging.start("warn");
             relay::run(&args).map(|()| ExitCode::SUCCESS)
+        }
+        Command::Link(args) => {
+            logging.start("info");
+            link::run(&args).map(|()| ExitCode::SUCCESS)
         }
         Command::Pause => pause::run(),
         Command::Completions(completions) => completions.run(),

@@ -4,6 +4,7 @@
 mod board;
 mod display;
 mod frame;
+pub(crate) mod grants;
 mod hop;
 mod membership;
 mod parts;

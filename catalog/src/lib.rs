@@ -4,6 +4,7 @@
 pub mod agent;
 pub mod certificate;
 pub mod fleet;
+pub mod grant;
 pub mod hash;
 pub mod instance;
 pub mod layout;

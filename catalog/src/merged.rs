@@ -8,15 +8,26 @@ use crate::record::Record;
 /// The Compose project of a record whose service is named after its image. It is empty for a container outside Compose.
 #[must_use]
 pub fn unnamed_in(record: &Record) -> Option<&str> {
+    let (container, rest) = record.container.as_ref().zip(before_image(record))?;
+    ((rest.is_empty() || rest.ends_with('-')) && !record.is_named())
+        .then(|| container.project.as_deref().unwrap_or_default())
+}
+
+/// Whether the service is called like the record's image, with or without the port.
+#[must_use]
+pub fn has_image_name(record: &Record) -> bool {
+    before_image(record) == Some("")
+}
+
+/// The start of a service's name that ends with its image's. The registrator may add a prefix and the port.
+fn before_image(record: &Record) -> Option<&str> {
     let container = record.container.as_ref()?;
     let image = container.image.split('@').next().unwrap_or_default();
     let image = image.rsplit('/').next().unwrap_or_default();
     let image = image.split(':').next().unwrap_or_default();
-    // The registrator may add a prefix and the port.
     let name = record.name.strip_suffix(&format!("-{}", container.port));
-    let rest = name.unwrap_or(&record.name).strip_suffix(image)?;
-    (rest.is_empty() || rest.ends_with('-'))
-        .then(|| container.project.as_deref().unwrap_or_default())
+    name.and_then(|name| name.strip_suffix(image))
+        .or_else(|| record.name.strip_suffix(image))
 }
 
 /// A message for each service that occurs with several projects. The items are services with their [`unnamed_in`].

@@ -10,6 +10,7 @@
 //! | any other host | loopback and its own container networks. In a fleet also the bridge address of a sidecar |
 //! | an unknown host | in a fleet, loopback and its own container networks; otherwise nothing |
 //!
+//! A container with a grant knows its host, and leaves out the container addresses of all others.
 //! Overlay, macvlan and routed networks are never a host's own. The crate `place` finds out where a process runs.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -30,6 +31,8 @@ pub struct Place {
     pub namespace: String,
     /// Whether it runs in a container with a network of its own. It then sees neither its host's name nor its namespace.
     pub is_container: bool,
+    /// The name of its host, if it runs in a container to which a grant tells that.
+    pub granted_on: Option<String>,
 }
 
 /// A network whose addresses reach only the containers of one host.
@@ -112,7 +115,7 @@ impl Place {
             link: networks
                 .iter()
                 .find_map(|one| one.link.filter(|_| one.range.addr() == address)),
-            unpublished: false,
+            ..Origin::default()
         })
     }
 
@@ -164,6 +167,16 @@ impl Place {
         if let Standing::Peer(host) = standing {
             let is_open = |host| is_direct(host, address, source.is_containers(), bridges);
             return (!host.is_some_and(is_open)).then_some(Refusal::Unpublished);
+        }
+        if let Some(host) = self.granted_on.as_ref().filter(|_| source.is_containers()) {
+            // A sidecar without a grant does not know its host's name.
+            let shares_bridge = || {
+                source
+                    .bridge()
+                    .is_some_and(|one| Some(one) == bridge_of(address, networks()))
+            };
+            let is_here = source.node == host || (source.engine.is_none() && shares_bridge());
+            return (!is_here).then(|| Refusal::Local(address.into()));
         }
         let is_stranger = matches!(standing, Standing::Stranger);
         let network = match self.is_elsewhere(source, address, &networks) {

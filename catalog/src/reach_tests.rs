@@ -21,6 +21,7 @@ fn process(host: u8, boot: &str, is_container: bool) -> (Place, Vec<Network>) {
         boot: boot.to_owned(),
         namespace,
         is_container,
+        granted_on: None,
     };
     let bridge = format!("bridge of {host}");
     (place, vec![network("172.17.0.1/16", Some(&bridge))])

@@ -198,6 +198,9 @@ pub struct Origin {
     /// The port is registered only for the relay of a fleet. Readers that do not use the relay skip the record.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unpublished: bool,
+    /// A label gives the service the name that it would also get from its image.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub named: bool,
 }
 
 impl Record {
@@ -218,6 +221,12 @@ impl Record {
             origin.host.as_ref()?,
             origin.link?
         ))
+    }
+
+    /// See [`Origin::named`].
+    #[must_use]
+    pub fn is_named(&self) -> bool {
+        self.origin.as_ref().is_some_and(|one| one.named)
     }
 
     /// See [`Origin::unpublished`].

@@ -6,8 +6,11 @@
 //! | [`HOSTS_FILE`] | `muster up` | [`Hosts`]: who may call, and where the others listen |
 //! | [`INSTANCES_PREFIX`]… | `muster up`, for its registrator and for the store | [`Instances`]: where this host delivers |
 //! | [`listeners_file`] | confd, for each resource | [`Listeners`]: the local addresses of other hosts' instances |
+//! | [`services::FILE`] | `muster up`, for the grants | [`services::Services`]: the sockets of whole services |
 //!
 //! A writer replaces its file in one step, and sends [`SYNC`] to [`CONTROL_SOCKET`] to have it read at once.
+
+pub mod services;
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
@@ -80,6 +83,7 @@ pub struct Listeners {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listener {
     pub address: Address,
+    /// Empty for the socket of a whole service; see [`services::Services::entrances`].
     pub target: Target,
     /// The group that gets a connection which the target has not taken. Without one, such a connection is reset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -98,7 +102,7 @@ pub enum Address {
     Tcp(SocketAddr),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Target {
     /// The name of the instance's host.
     pub host: String,

@@ -2,6 +2,7 @@
 
 import { account, begin } from "./account.js";
 import { h } from "./dom.js";
+import { Grants } from "./grants.js";
 import { Hosts } from "./hosts.js";
 import * as keyboard from "./keyboard.js";
 import { Keys } from "./keys.js";
@@ -12,7 +13,7 @@ import { Store } from "./store.js";
 
 /** The first word of a URL → the tab that it belongs to. */
 const TABS = { route: "routes", service: "services", host: "hosts", agents: "hosts", key: "keys", new: "keys" };
-const VIEWS = { routes: Overview, services: Overview, hosts: Hosts, certificates: Overview, store: Store, keys: Keys };
+const VIEWS = { routes: Overview, services: Overview, hosts: Hosts, certificates: Overview, store: Store, keys: Keys, grants: Grants };
 
 // 10 s between redraws is enough: ages are shown in seconds only for the first two minutes.
 const AGES_MS = 10_000;

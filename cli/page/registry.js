@@ -49,7 +49,7 @@ const AGENT = {
 };
 
 /** Coerces untrusted JSON to the shape of `form`. An invalid field gets its default; an invalid object becomes null. */
-const coerce = (form, input) => {
+export const coerce = (form, input) => {
   if (Array.isArray(form)) {
     const items = Array.isArray(input) ? input : [];
     return items.filter((item) => item && typeof item === typeof form[0]).map((item) => coerce(form[0], item));

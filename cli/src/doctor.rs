@@ -175,6 +175,8 @@ async fn check(args: &Args) -> Vec<Finding> {
     };
     let merged = Vec::from_iter(merged.map(note));
     routed.retain(|one| !one.routes.is_empty());
+    let (Store::Cluster(list) | Store::Fleet(_, list)) = &store;
+    let bridges = exposure::bridges(list, globals).await;
     let has_majority = match store {
         Store::Cluster(list) => {
             found.extend(Box::pin(check_cluster(&list.members, globals)).await);
@@ -193,6 +195,7 @@ async fn check(args: &Args) -> Vec<Finding> {
     found.extend(proxies::check(globals).await);
     found.extend(Box::pin(traffic::check(globals)).await);
     found.extend(exposure::published_ports(&routed, &args.docker_host).await);
+    found.extend(bridges);
     found.extend(merged);
     found.extend(largest(args).await);
     found

@@ -5,6 +5,7 @@ mod agents;
 mod certificates;
 pub mod ctl;
 mod doctor;
+pub mod grants;
 pub mod hosts;
 mod overview;
 pub mod page;
@@ -35,6 +36,8 @@ pub enum Command {
     Traffic(Box<traffic::Args>),
     /// List, import and renew certificates, or trust the local CA
     Certs(Box<certificates::Args>),
+    /// Give containers access to keys and services, through a mount
+    Grant(Box<grants::Args>),
     /// List the running agents, with their progress and failing files
     Agents(Box<agents::Args>),
     /// Summarise the store: members, leader, space, alarms, leases
@@ -55,6 +58,7 @@ impl Command {
             Self::Routes(args) => routes::run(*args).await,
             Self::Traffic(args) => Box::pin(traffic::run(*args)).await,
             Self::Certs(args) => Box::pin(certificates::run(*args)).await,
+            Self::Grant(args) => Box::pin(grants::run(*args)).await,
             Self::Agents(args) => agents::run(*args).await,
             Self::Status(args) => Box::pin(status::run(*args)).await,
             Self::Doctor(args) => Ok(Box::pin(doctor::run(*args)).await),

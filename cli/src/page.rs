@@ -66,6 +66,7 @@ const FILES: &[File] = &[
     file!("dom.js", SCRIPT),
     file!("draft.js", SCRIPT),
     file!("gateway.js", SCRIPT),
+    file!("grants.js", SCRIPT),
     file!("history.js", SCRIPT),
     file!("hosts.js", SCRIPT),
     file!("journal.js", SCRIPT),

@@ -26,7 +26,11 @@ services:
       - CF_API_KEY
       - HTTPS_PROXY
       - NO_PROXY
-    volumes: ["muster:/var/lib/muster", "${DOCKER_FOLDER:-/run}:/engine:ro", "${PROXY_FOLDER:-/etc/muster/proxy}:/etc/muster/proxy:ro"]
+    volumes:
+      - muster:/var/lib/muster
+      - ${GRANTS_FOLDER:-/var/lib/muster/grants}:/var/lib/muster/grants # other containers mount their grants from here
+      - ${DOCKER_FOLDER:-/run}:/engine:ro
+      - ${PROXY_FOLDER:-/etc/muster/proxy}:/etc/muster/proxy:ro
     restart: unless-stopped
 volumes:
   muster:

@@ -1,13 +1,12 @@
 //! The Unix socket through which commands such as `muster invite` reach the running `muster up`. Only its own user and
 //! root are served: any local process can write to the store, but an invitation also gives out the sealing key.
 
-use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd as _;
 use std::path::PathBuf;
 
 use agent::Failure;
 use tokio::net::{UnixListener, UnixStream};
+use transport::ShortPath;
 
 use crate::folder::Folder;
 use crate::message::{Command, Outcome, Problem};
@@ -15,15 +14,8 @@ use crate::wire;
 
 const NAME: &str = "control.sock";
 
-/// A socket's path has at most 107 bytes, so it is named through the open folder.
-fn short_path(folder: &Folder) -> io::Result<(File, PathBuf)> {
-    let open = File::open(&folder.0)?;
-    let path = format!("/proc/self/fd/{}/{NAME}", open.as_raw_fd());
-    Ok((open, path.into()))
-}
-
 fn connect(folder: &Folder) -> io::Result<std::os::unix::net::UnixStream> {
-    let (_open, path) = short_path(folder)?;
+    let path = ShortPath::to(&folder.path(NAME))?;
     std::os::unix::net::UnixStream::connect(path)
 }
 
@@ -39,7 +31,7 @@ pub(crate) struct Control {
 impl Control {
     /// Replaces a socket that a crash has left. The caller has checked [`is_running`].
     pub(crate) fn bind(folder: &Folder) -> io::Result<Self> {
-        let (_open, path) = short_path(folder)?;
+        let path = ShortPath::to(&folder.path(NAME))?;
         // If it stays, binding reports it.
         let _ = std::fs::remove_file(&path);
         Ok(Self {

@@ -83,6 +83,7 @@ impl CopyState {
 }
 
 pub(crate) struct LocalCopy {
+    pub(crate) credits: Arc<crate::grant_port::Credits>,
     pub(crate) tunnel: Arc<Tunnel>,
     pub(crate) state: watch::Sender<CopyState>,
     /// Locked for a whole start or stop.
@@ -92,6 +93,7 @@ pub(crate) struct LocalCopy {
 impl LocalCopy {
     pub(crate) fn new() -> Self {
         Self {
+            credits: Arc::default(),
             tunnel: Arc::new(Tunnel::new()),
             state: watch::Sender::default(),
             server: Mutex::default(),

@@ -5,7 +5,8 @@
 //! `listener` serves other hosts, `relay` the local clients and `control` the operator. `leader` runs on the store's
 //! leader and `contact` on the others. `join` and `welcome` are the two sides of a join. `worker` restricts workers.
 //! `removal` has the writes that end a membership, and `hop` what hosts of version 0.2 need.
-//! `relay_port` connects the relay between hosts, which is a process of its own. `traffic` asks the front ends for their counts.
+//! `relay_port` connects the relay between hosts, which is a process of its own, and `grant_port` the sockets of grants.
+//! `traffic` asks the front ends for their counts.
 
 mod address;
 pub mod admission;
@@ -14,6 +15,7 @@ mod contact;
 mod control;
 mod copy;
 mod folder;
+mod grant_port;
 mod hop;
 mod join;
 mod keys;
@@ -38,6 +40,7 @@ mod worker;
 pub use self::address::Given;
 pub use self::control::ask;
 pub use self::folder::{Folder, State};
+pub use self::grant_port::{GrantCaller, GrantPort};
 pub use self::hop::Hop;
 pub use self::join::enter;
 pub use self::message::{Command, Invite, Outcome};

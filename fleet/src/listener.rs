@@ -12,6 +12,7 @@ use certs::identity::Caller;
 use tokio::time::timeout;
 use transport::{Listener, Remote, Socket, Stream};
 
+use crate::grant_port::{self, GrantCaller};
 use crate::message::{Command, Hello, PROTOCOL, Problem, RESTORE_REFUSAL, Reply, Request};
 use crate::node::{Node, PROGRAM, lock};
 use crate::welcome::Welcome;
@@ -25,6 +26,9 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 const CONNECTIONS_MAX: usize = 256;
 /// Connections before the hello, from all addresses.
 const HANDSHAKES_MAX: usize = 2048;
+
+/// Connections for the grants of all hosts: a quarter of the files that the service may open.
+const GRANT_CONNECTIONS_MAX: usize = 16_384;
 
 /// Counts the open connections of each caller.
 #[derive(Default)]
@@ -58,6 +62,7 @@ struct Service {
     welcome: Welcome,
     handshakes: Connections,
     hosts: Connections,
+    grants: Connections,
 }
 
 pub(crate) async fn run(node: Arc<Node>, listener: Listener) {
@@ -66,6 +71,7 @@ pub(crate) async fn run(node: Arc<Node>, listener: Listener) {
         welcome: Welcome::default(),
         handshakes: Connections::default(),
         hosts: Connections::default(),
+        grants: Connections::default(),
     });
     let serve = |socket, remote| {
         let service = Arc::clone(&service);
@@ -116,10 +122,15 @@ impl Service {
             }
             (_, Some(host)) => {
                 drop(slot);
-                let _slot = self
-                    .hosts
-                    .enter(caller.id, usize::MAX)
-                    .ok_or(io::ErrorKind::ResourceBusy)?;
+                // A container's connections must not use up those of its host.
+                let _slot = match &hello.request {
+                    Request::Grant(one) => self.grants.enter(
+                        format!("{}/{}", caller.id, one.grant),
+                        GRANT_CONNECTIONS_MAX,
+                    ),
+                    _ => self.hosts.enter(caller.id, usize::MAX),
+                }
+                .ok_or(io::ErrorKind::ResourceBusy)?;
                 node.note_address(&host, hello.socket);
                 return self.serve_host(stream, remote, &host, hello).await;
             }
@@ -176,7 +187,12 @@ impl Service {
             _ if host.leaving => {
                 Reply::Refused(Problem::new(format!("{} is being removed", host.name)))
             }
-            Request::Store { loopback } => return self.serve_client(stream, host, loopback).await,
+            Request::Store { loopback } => {
+                return self.serve_client(stream, host, loopback, None).await;
+            }
+            Request::Grant(caller) => {
+                return self.serve_client(stream, host, false, Some(caller)).await;
+            }
             Request::Command(Command::Remove { name: None, .. }) => {
                 let name = Some(host.name.clone());
                 self.execute(Command::Remove {
@@ -213,6 +229,7 @@ impl Service {
         mut stream: Stream,
         host: &Host,
         loopback: bool,
+        caller: Option<GrantCaller>,
     ) -> io::Result<()> {
         let copy = &self.node.copy;
         let Some(store) = copy.voter().await.filter(|_| !copy.state().is_bypassed) else {
@@ -221,9 +238,20 @@ impl Service {
         let has_leader = store.handle.counters().leader.get() != 0;
         wire::send(&mut stream, &Reply::Open { has_leader }).await?;
         let serve = async {
-            match host.role {
-                Role::Member => store.entrance.serve(stream, loopback).await,
-                Role::Worker => {
+            match (caller, host.role) {
+                (Some(caller), _) => {
+                    Box::pin(grant_port::serve(
+                        copy,
+                        &store,
+                        Some(&self.node),
+                        stream,
+                        host,
+                        &caller,
+                    ))
+                    .await;
+                }
+                (None, Role::Member) => store.entrance.serve(stream, loopback).await,
+                (None, Role::Worker) => {
                     let guard = Arc::new(Worker::new(host, self.node.hosts.subscribe()));
                     store
                         .entrance

@@ -67,6 +67,8 @@ pub(crate) enum Request {
     Store {
         loopback: bool,
     },
+    /// For a client that has connected to a grant's socket on the sender. Version 0.2 refuses it as unknown.
+    Grant(crate::GrantCaller),
     /// For the sender's member of the store.
     Peer,
     Command(Command),

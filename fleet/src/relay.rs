@@ -108,7 +108,7 @@ async fn serve(node: Arc<Node>, mut socket: Socket) {
             () = node.copy.bypassed() => {}
         };
     }
-    if let Some((mut voter, _)) = Box::pin(find_voter(&node, loopback)).await {
+    if let Some((mut voter, _)) = Box::pin(find_voter(&node, &Request::Store { loopback })).await {
         // The client notices a broken connection, and connects again.
         let _ = pipe(&mut socket, &mut voter).await;
     } else if let Some(copy) = node.copy.state().running {
@@ -124,7 +124,8 @@ pub(crate) async fn search_leader(node: Arc<Node>) {
         let state = node.copy.state();
         let running = state.running.filter(|_| !state.is_bypassed);
         if running.is_some_and(|store| store.handle.counters().leader.get() == 0)
-            && let Some((_, true)) = Box::pin(find_voter(&node, false)).await
+            && let Some((_, true)) =
+                Box::pin(find_voter(&node, &Request::Store { loopback: false })).await
         {
             Box::pin(node.copy.hear_of_leader(&node)).await;
         }
@@ -132,14 +133,14 @@ pub(crate) async fn search_leader(node: Arc<Node>) {
 }
 
 /// Prefers a voter that has a leader, and returns whether it has one. One without still answers serializable reads.
-async fn find_voter(node: &Node, loopback: bool) -> Option<(Stream, bool)> {
+pub(crate) async fn find_voter(node: &Node, request: &Request) -> Option<(Stream, bool)> {
     let mut members = node.members().into_iter();
     let mut calls = FuturesUnordered::new();
     let mut leaderless = None;
     let mut patience = pin!(sleep(FALLBACK_AFTER));
     loop {
         if let Some(host) = members.next() {
-            calls.push(async move { node.call(&host, Request::Store { loopback }).await });
+            calls.push(async move { node.call(&host, request.clone()).await });
         }
         let has_fallback = leaderless.is_some() || node.copy.state.borrow().running.is_some();
         tokio::select! {

@@ -67,29 +67,33 @@ impl RelayEnds {
     }
 }
 
-/// Publishes the table of hosts, forever.
-pub(crate) async fn publish_hosts(node: Arc<Node>) {
-    let (mut table, own) = (node.hosts.subscribe(), &node.identity.id);
-    loop {
-        let listed = Arc::clone(&table.borrow_and_update());
-        let others = listed
-            .iter()
-            .filter(|host| host.id != *own && !host.leaving);
-        let others = others.map(|host| {
-            let peer = Peer {
-                id: host.id.clone(),
-                role: host.role,
-                socket: host.socket(),
-            };
-            (host.name.clone(), peer)
-        });
-        let hosts = Hosts {
-            own: node.state().name.clone(),
-            others: others.collect(),
-        };
-        node.relay.hosts.send_replace(Some((own.clone(), hosts)));
-        if table.changed().await.is_err() {
-            return;
+/// Publishes the table of hosts at once, so that a host in a fleet never looks like a single one, and then forever.
+pub(crate) fn publish_hosts(node: Arc<Node>) -> impl Future<Output = ()> {
+    let mut table = node.hosts.subscribe();
+    publish(&node);
+    async move {
+        while table.changed().await.is_ok() {
+            publish(&node);
         }
     }
+}
+
+fn publish(node: &Node) {
+    let (listed, own) = (Arc::clone(&node.hosts.borrow()), &node.identity.id);
+    let others = listed
+        .iter()
+        .filter(|host| host.id != *own && !host.leaving);
+    let others = others.map(|host| {
+        let peer = Peer {
+            id: host.id.clone(),
+            role: host.role,
+            socket: host.socket(),
+        };
+        (host.name.clone(), peer)
+    });
+    let hosts = Hosts {
+        own: node.state().name.clone(),
+        others: others.collect(),
+    };
+    node.relay.hosts.send_replace(Some((own.clone(), hosts)));
 }

@@ -63,7 +63,7 @@ pub(crate) struct Service {
     pub(crate) config: Arc<Config>,
     pub(crate) copy: Arc<LocalCopy>,
     relay: Arc<RelayEnds>,
-    pub(crate) node: OnceLock<Arc<Node>>,
+    pub(crate) node: Arc<OnceLock<Arc<Node>>>,
     /// The name that the registrator uses, once it is known.
     pub(crate) registered: OnceLock<watch::Receiver<Option<String>>>,
     founding: tokio::sync::Mutex<()>,
@@ -91,7 +91,7 @@ impl Fleet {
                 },
                 copy: Arc::new(LocalCopy::new()),
                 relay: Arc::new(relay),
-                node: OnceLock::new(),
+                node: Arc::default(),
                 registered: OnceLock::new(),
                 founding: tokio::sync::Mutex::default(),
                 tasks: Mutex::default(),
@@ -122,6 +122,14 @@ impl Fleet {
             Err(error) => tracing::warn!(%error, "failed to create the socket for `muster invite`"),
         }
         Ok(fleet)
+    }
+
+    #[must_use]
+    pub fn grant_port(&self) -> crate::GrantPort {
+        crate::GrantPort {
+            copy: Arc::clone(&self.service.copy),
+            node: Arc::clone(&self.service.node),
+        }
     }
 
     /// `None` from the second call on.

@@ -1,6 +1,8 @@
 //! Restricts a worker's connections to the store, so that it speaks only for itself. This file reads what the rules in
 //! `worker/` need. Ownership follows from keys, values and lease ids, so the store keeps no state for it.
+//! `granted.rs` builds the rules for grants on the same parts.
 
+mod granted;
 mod keys;
 mod leases;
 mod records;
@@ -16,10 +18,11 @@ use futures::future::BoxFuture;
 use store_machine::reply::TxnOpReply;
 use store_machine::request::{Compare, KeyRange, RangeRequest, TxnOp, TxnRequest};
 use store_machine::revision::LeaseId;
-use store_server::clients::guard::{Guard, Rejection};
+use store_server::clients::guard::{Guard, Rejection, Scope};
 use store_server::replica::handle::{Consistency, Failure, Handle};
 use tokio::sync::watch;
 
+pub(crate) use self::granted::Granted;
 use self::keys::Stored;
 pub use self::keys::below;
 pub(crate) use self::leases::Leases;
@@ -47,6 +50,10 @@ impl Worker {
 }
 
 impl Guard for Worker {
+    fn scope(&self) -> Scope {
+        Scope::Host
+    }
+
     fn read(&self, keys: &mut KeyRange) -> Result<(), Rejection> {
         Ok(keys::check_read(keys)?)
     }
@@ -66,10 +73,7 @@ impl Guard for Worker {
     }
 
     fn own_lease(&self, id: LeaseId) -> LeaseId {
-        match id {
-            LeaseId::NONE => self.leases.id(rand::random()),
-            id => self.leases.id(id.0),
-        }
+        self.leases.requested(id, rand::random())
     }
 
     fn grant<'a>(
@@ -112,7 +116,10 @@ impl Guard for Worker {
 }
 
 /// Reads the ranges at one revision.
-async fn read(store: &Handle, ranges: Vec<KeyRange>) -> Result<Stored, Failure> {
+pub(crate) async fn read(store: &Handle, ranges: Vec<KeyRange>) -> Result<Stored, Failure> {
+    if ranges.is_empty() {
+        return Ok(Stored::default());
+    }
     let reads = ranges.into_iter().map(RangeRequest::latest);
     let request = TxnRequest {
         success: reads.map(TxnOp::Range).collect(),

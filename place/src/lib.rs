@@ -2,6 +2,7 @@
 //! follows from that. `container.rs` covers a process in a container, which sees none of its host's bridges.
 
 mod container;
+pub mod grant;
 mod link;
 
 use std::fs;
@@ -29,6 +30,9 @@ pub fn here(node: &str) -> Place {
         boot: agent::process::boot_id().to_owned(),
         namespace: namespace.display().to_string(),
         is_container: *IS_CONTAINER,
+        granted_on: grant::mounted()
+            .and_then(grant::notice)
+            .map(|notice| notice.host),
     }
 }
 

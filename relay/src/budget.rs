@@ -2,11 +2,12 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::io;
 use std::rc::Rc;
 use std::task::Waker;
 use std::time::{Duration, Instant};
 
-use crate::limits::{BACKLOG_BYTES_MAX, FILES_RESERVED};
+use crate::limits::{BACKLOG_BYTES_MAX, FILES_RESERVED, GRANT_CONNECTIONS_MAX};
 
 /// A warning is repeated only after it has not applied for this long.
 const QUIET_TIME: Duration = Duration::from_secs(300);
@@ -29,6 +30,35 @@ pub(crate) struct Budget {
 pub(crate) struct File {
     budget: Rc<Budget>,
     is_connection: bool,
+}
+
+/// Counts things that are open, by name.
+#[derive(Default)]
+pub(crate) struct Tally(pub(crate) RefCell<BTreeMap<String, usize>>);
+
+/// One of them.
+pub(crate) struct Counted<'a>(&'a Tally, String);
+
+impl Tally {
+    /// Fails if `count_max` of this name are open.
+    pub(crate) fn count(&self, name: String, count_max: usize) -> io::Result<Counted<'_>> {
+        let mut counts = self.0.borrow_mut();
+        let count = counts.get(&name).copied().unwrap_or(0);
+        if count >= count_max {
+            return Err(io::ErrorKind::ResourceBusy.into());
+        }
+        counts.insert(name.clone(), count + 1);
+        Ok(Counted(self, name))
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        let mut counts = self.0.0.borrow_mut();
+        if let Some(count) = counts.remove(&self.1).filter(|count| *count > 1) {
+            counts.insert(std::mem::take(&mut self.1), count - 1);
+        }
+    }
 }
 
 /// One stream's part of the backlog.
@@ -84,6 +114,10 @@ impl Budget {
             ));
         }
         has_room
+    }
+
+    pub(crate) fn grant_connections_max(&self) -> usize {
+        GRANT_CONNECTIONS_MAX.min(self.files_max / 8)
     }
 
     pub(crate) fn connections(&self) -> usize {

@@ -7,10 +7,11 @@
 //! The relay is a process of its own with one thread (`process`), and outlives the `muster up` that runs its `supervisor`.
 //!
 //! Each module imports only from those before it: `limits`, `budget`, `table`, `wire`, `pipe`, `link`, `peer`,
-//! `instances`, `receiver`, `sender`, `listeners`, `control`, `process`, `supervisor`.
+//! `instances`, `entrances`, `receiver`, `sender`, `listeners`, `control`, `process`, `supervisor`.
 
 mod budget;
 mod control;
+mod entrances;
 mod instances;
 mod limits;
 mod link;
@@ -25,5 +26,5 @@ mod table;
 mod wire;
 
 pub use self::process::{Args, run};
-pub use self::supervisor::{Supervisor, stop};
+pub use self::supervisor::{Supervisor, counts, stop};
 pub use self::table::Folder;

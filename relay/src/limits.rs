@@ -22,7 +22,7 @@ pub(crate) const DIAL_PAUSE: (Duration, Duration) =
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a receiver waits for its table to name an instance that a caller knows already.
 pub(crate) const UNKNOWN_WAIT: Duration = Duration::from_secs(2);
-/// For a receiver's answer, which takes at most the two times above.
+/// For a receiver's answer, which takes at most the two times above and [`ADMISSION_WAIT`].
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 /// For all instances that a connection is offered to.
 pub(crate) const OFFER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,3 +62,9 @@ pub(crate) const HANDSHAKES_MAX: (usize, usize) = (32, 512);
 
 /// File descriptors that connections leave to listeners and links, and that those leave to the table and the control socket.
 pub(crate) const FILES_RESERVED: (usize, usize) = (64, 24);
+
+/// Open connections of one grant, or from one worker. Each also gets at most an eighth of the file descriptors, of which a
+/// connection may take two. Further ones are closed.
+pub(crate) const GRANT_CONNECTIONS_MAX: usize = 8192;
+/// How long a receiver waits for its table to admit a worker, which may have heard of a grant or an instance first.
+pub(crate) const ADMISSION_WAIT: Duration = Duration::from_millis(750);

@@ -181,6 +181,15 @@ impl Listeners {
 
 impl Port {
     async fn run(self: Rc<Self>, sender: Rc<Sender>) {
+        // An entrance keeps its socket, which the folders of grants link to.
+        while self.way.is_entrance() {
+            let socket = self.socket.borrow().clone();
+            if let Some(socket) = socket {
+                self.accept_all(&socket, &sender).await;
+            }
+            sleep(TICK).await;
+            self.listen(&sender, None);
+        }
         loop {
             let socket = self.socket.borrow().clone();
             let mut has_refused = false;
@@ -249,7 +258,15 @@ impl Port {
     }
 
     fn carry(&self, socket: Socket, file: File, sender: &Rc<Sender>) {
-        spawn_local(Rc::clone(sender).carry(socket, Rc::clone(&self.way), file));
+        let (sender, way) = (Rc::clone(sender), Rc::clone(&self.way));
+        match way.is_entrance() {
+            true => drop(spawn_local(sender.enter(
+                socket,
+                way.entry.borrow().address.clone(),
+                file,
+            ))),
+            false => drop(spawn_local(sender.carry(socket, way, file))),
+        }
     }
 
     /// Stops listening. The connections in the backlog may have sent a request, so they are still offered.
@@ -329,12 +346,14 @@ impl AsFd for Bound {
 }
 
 fn bind(address: &Address) -> io::Result<socket2::Socket> {
+    let short;
     let at = match address {
         Address::Tcp(address) => SockAddr::from(*address),
         Address::Unix(path) => {
             // Left by the last listener, if it exists. Any other failure recurs in the next step.
             let _ = std::fs::remove_file(path);
-            SockAddr::unix(path)?
+            short = transport::ShortPath::to(path)?;
+            SockAddr::unix(&short)?
         }
     };
     let socket = socket2::Socket::new(at.domain(), Type::STREAM.nonblocking(), None)?;

@@ -44,6 +44,9 @@ pub struct Args {
     /// Tells this relay from one that it replaces
     #[arg(long, value_name = "NAME", default_value = "")]
     pub build: String,
+    /// The host is in no fleet, so it has no key
+    #[arg(long)]
+    pub alone: bool,
 }
 
 struct Relay {
@@ -87,7 +90,11 @@ pub fn run(args: &Args) -> Result<(), Failure> {
 impl Relay {
     fn new(args: &Args, files_max: usize) -> io::Result<Self> {
         let read = |name| fs::read_to_string(args.data_dir.join(name));
-        let identity = Rc::new(Identity::new(&read(CERTIFICATE_FILE)?, &read(KEY_FILE)?)?);
+        let (certificate, key) = match args.alone {
+            true => Identity::generate().map_err(io::Error::other)?,
+            false => (read(CERTIFICATE_FILE)?, read(KEY_FILE)?),
+        };
+        let identity = Rc::new(Identity::new(&certificate, &key)?);
         let (budget, hosts) = (Budget::new(files_max), watch::Sender::default());
         let instances = Rc::new(Instances::new(Rc::clone(&budget)));
         let sender = Rc::new(Sender::new(
@@ -96,7 +103,13 @@ impl Relay {
             Rc::clone(&budget),
             hosts.subscribe(),
         ));
-        let receiver = Receiver::new(identity, Rc::clone(&instances), budget, hosts.subscribe());
+        let receiver = Receiver::new(
+            identity,
+            Rc::clone(&instances),
+            budget,
+            hosts.subscribe(),
+            sender.entrances.table.subscribe(),
+        );
         Ok(Self {
             folder: Folder::open(&args.data_dir)?,
             build: args.build.clone(),
@@ -149,7 +162,7 @@ impl Relay {
         let mut inherited = None;
         if UnixStream::connect(&path).await.is_ok() {
             self.read_table()?;
-            let listeners = self.table.listeners.values().flat_map(|one| &one.listeners);
+            let listeners = self.table.listeners().flat_map(|one| &one.listeners);
             let targets = Vec::from_iter(listeners.map(|one| &one.target));
             self.sender.follow(targets.into_iter());
             let settle = async {
@@ -178,7 +191,7 @@ impl Relay {
         });
         self.control = Some((control?, fs::metadata(&path)?.ino()));
         self.read_table()?;
-        self.listeners.set(self.table.listeners.values());
+        self.listeners.set(self.table.listeners());
         Ok(())
     }
 
@@ -197,16 +210,24 @@ impl Relay {
     }
 
     fn read_table(&mut self) -> io::Result<()> {
-        let [hosts, instances, listeners] = self.table.read(&self.folder)?;
+        let [hosts, instances, listeners, services] = self.table.read(&self.folder)?;
         if hosts {
             let found = self.table.hosts.values().next();
             self.hosts.send_replace(found.cloned().unwrap_or_default());
+        }
+        if services {
+            let found = self.table.services.values().next();
+            self.sender
+                .entrances
+                .table
+                .send_replace(found.cloned().unwrap_or_default());
+            self.sender.entrances.failures.take();
         }
         if instances {
             self.instances.set(self.table.instances.values().flatten());
         }
         match &self.control {
-            Some(_) if listeners => self.listeners.set(self.table.listeners.values()),
+            Some(_) if listeners => self.listeners.set(self.table.listeners()),
             Some(_) if hosts => self.listeners.follow(),
             _ if hosts => self.sender.cut_removed(),
             _ => {}
@@ -220,6 +241,7 @@ impl Relay {
                 self.last_sync = Instant::now();
                 // The next tick tries again.
                 let _ = self.read_table();
+                self.sender.entrances.write_counts(&self.folder);
                 let json = serde_json::to_vec(&self.state()).unwrap_or_default();
                 spawn_local(timeout(COMMAND_TIMEOUT, async move {
                     stream.write_all(&json).await
@@ -276,6 +298,7 @@ impl Relay {
     fn retire(&mut self) {
         self.control = None;
         self.listeners.abandon();
+        self.sender.entrances.failures.take();
         self.receiver.is_retiring.set(true);
         self.retired.get_or_insert_with(Instant::now);
     }
@@ -298,6 +321,7 @@ impl Relay {
             return true;
         }
         self.listeners.expire(false);
+        self.sender.entrances.write_counts(&self.folder);
         let is_idle = self.sender.budget.connections() == 0;
         let is_unused = is_idle && !self.receiver.has_links();
         let is_orphan = self.listeners.is_empty() && self.last_sync.elapsed() >= ORPHAN_TIMEOUT;

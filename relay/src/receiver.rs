@@ -1,14 +1,14 @@
-//! The links that other hosts open. The receiver decides: it knows each caller by its key, delivers only for members, and
-//! ends a host's streams when the host leaves the table.
+//! The links that other hosts open. The receiver decides: it knows each caller by its key, delivers for a worker only
+//! what a grant gives it, and ends a host's streams when the host or its grant leaves the table.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
 use std::rc::Rc;
 use std::task::Poll;
 
 use catalog::fleet::Role;
+use catalog::relay::services::Services;
 use catalog::relay::{GREETING, Hosts};
 use certs::identity::Identity;
 use h2::RecvStream;
@@ -20,10 +20,11 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::budget::Budget;
+use crate::budget::{Budget, Tally};
 use crate::instances::{BUSY, Instances};
 use crate::limits::{
-    DIAL_TIMEOUT, HANDSHAKES_MAX, LINK_SILENCE_TICKS_MAX, LINKS_PER_HOST_MAX, STREAMS_PER_LINK_MAX,
+    ADMISSION_WAIT, DIAL_TIMEOUT, HANDSHAKES_MAX, LINK_SILENCE_TICKS_MAX, LINKS_PER_HOST_MAX,
+    STREAMS_PER_LINK_MAX,
 };
 use crate::pipe::Pipe;
 use crate::wire::{self, Chunk, HEARTBEAT, Pulse, Wire, configured};
@@ -39,20 +40,11 @@ pub(crate) struct Receiver {
     budget: Rc<Budget>,
     hosts: watch::Receiver<Hosts>,
     /// Handshakes by address, all handshakes under the empty name, and links by host.
-    counts: RefCell<BTreeMap<String, usize>>,
+    counts: Tally,
+    /// The streams of each worker.
+    streams: Tally,
+    services: watch::Receiver<Services>,
     pub(crate) is_retiring: Cell<bool>,
-}
-
-/// One entry of [`Receiver::counts`].
-struct Counted<'a>(&'a Receiver, String);
-
-impl Drop for Counted<'_> {
-    fn drop(&mut self) {
-        let mut counts = self.0.counts.borrow_mut();
-        if let Some(count) = counts.remove(&self.1).filter(|count| *count > 1) {
-            counts.insert(std::mem::take(&mut self.1), count - 1);
-        }
-    }
 }
 
 impl Receiver {
@@ -61,27 +53,30 @@ impl Receiver {
         instances: Rc<Instances>,
         budget: Rc<Budget>,
         hosts: watch::Receiver<Hosts>,
+        services: watch::Receiver<Services>,
     ) -> Self {
         Self {
             identity,
             instances,
             budget,
             hosts,
-            counts: RefCell::default(),
+            counts: Tally::default(),
+            streams: Tally::default(),
+            services,
             is_retiring: Cell::default(),
         }
     }
 
     pub(crate) fn has_links(&self) -> bool {
-        !self.counts.borrow().is_empty()
+        !self.counts.0.borrow().is_empty()
     }
 
     /// Serves a connection to the fleet's port.
     pub(crate) async fn serve(self: Rc<Self>, socket: TcpStream) -> io::Result<()> {
         let address = socket.peer_addr()?.ip().to_canonical();
         let handshake = (
-            self.count(address.to_string(), HANDSHAKES_MAX.0)?,
-            self.count(String::new(), HANDSHAKES_MAX.1)?,
+            self.counts.count(address.to_string(), HANDSHAKES_MAX.0)?,
+            self.counts.count(String::new(), HANDSHAKES_MAX.1)?,
         );
         let file = self.budget.fixture().ok_or(io::ErrorKind::ResourceBusy)?;
         let (id, wire) = timeout(DIAL_TIMEOUT, Box::pin(self.identify(socket))).await??;
@@ -95,7 +90,7 @@ impl Receiver {
             ));
             return Ok(());
         };
-        let _link = self.count(id.clone(), LINKS_PER_HOST_MAX)?;
+        let _link = self.counts.count(id.clone(), LINKS_PER_HOST_MAX)?;
         drop(handshake);
         let mut hosts = self.hosts.clone();
         tokio::select! {
@@ -106,16 +101,6 @@ impl Receiver {
         }
         drop(file);
         Ok(())
-    }
-
-    fn count(&self, name: String, count_max: usize) -> io::Result<Counted<'_>> {
-        let mut counts = self.counts.borrow_mut();
-        let count = counts.entry(name.clone()).or_default();
-        if *count >= count_max {
-            return Err(io::ErrorKind::ResourceBusy.into());
-        }
-        *count += 1;
-        Ok(Counted(self, name))
     }
 
     async fn identify(&self, mut socket: TcpStream) -> io::Result<(String, Wire)> {
@@ -146,10 +131,7 @@ impl Receiver {
                         pulse.stream = send.ok().map(|send| (send, request.into_body()));
                     }
                     Some(call) if caller.1 == Role::Member => drop(streams.spawn_local(Rc::clone(self).deliver(call))),
-                    Some((_, respond)) => {
-                        self.budget.warn(format!("the relay refused a connection from {}, which is a worker", caller.0));
-                        refuse(respond, StatusCode::FORBIDDEN);
-                    }
+                    Some(call) => drop(streams.spawn_local(Rc::clone(self).deliver_granted(call, caller.0.clone()))),
                     None => break,
                 },
                 silent_ticks = pulse.tick(self.is_retiring.get()) => {
@@ -166,6 +148,37 @@ impl Receiver {
         // A stream that has received all of its data may still be writing it.
         while streams.join_next().await.is_some() {}
         Ok(())
+    }
+
+    async fn deliver_granted(self: Rc<Self>, (request, respond): Call, worker: String) {
+        let Ok(_stream) = self
+            .streams
+            .count(worker.clone(), self.budget.grant_connections_max())
+        else {
+            return refuse(respond, BUSY);
+        };
+        let (mut table, instance) = (
+            self.services.clone(),
+            authority(&request).unwrap_or_default(),
+        );
+        let is_admitted = |table: &Services| table.admitting(&worker, instance).next().is_some();
+        drop(timeout(ADMISSION_WAIT, table.wait_for(is_admitted)).await);
+        let services = Vec::from_iter(table.borrow().admitting(&worker, instance).cloned());
+        if services.is_empty() {
+            self.budget.warn(format!("the relay refused a connection from {worker}, which is a worker without a grant for that service"));
+            return refuse(respond, StatusCode::FORBIDDEN);
+        }
+        let is_revoked = |table: &Services| {
+            let mut callers = services
+                .iter()
+                .filter_map(|service| table.callers.get(service));
+            !callers.any(|one| one.hosts.contains(&worker))
+        };
+        tokio::select! {
+            // Cancelling it resets both ends, which is the purpose.
+            () = Rc::clone(&self).deliver((request, respond)) => {}
+            _ = table.wait_for(is_revoked) => {}
+        }
     }
 
     async fn deliver(self: Rc<Self>, (request, mut respond): Call) {

@@ -3,9 +3,11 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher as _, RandomState};
 use std::rc::Rc;
 
-use catalog::relay::{Hosts, Listener, Target};
+use catalog::grant::service::Service;
+use catalog::relay::{Address, Hosts, Listener, Target};
 use certs::identity::Identity;
 use h2::{RecvStream, SendStream};
 use http::StatusCode;
@@ -14,9 +16,12 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use transport::Socket;
 
-use crate::budget::{Budget, File};
+use crate::budget::{Budget, Counted, File};
+use crate::entrances::Entrances;
 use crate::instances::{BUSY, Instances};
-use crate::limits::{ANSWER_TIMEOUT, OFFER_TIMEOUT, OFFERS_MAX, PATIENCE_TICKS, SILENT_TICKS};
+use crate::limits::{
+    ANSWER_TIMEOUT, LINK_SILENCE_TICKS_MAX, OFFER_TIMEOUT, OFFERS_MAX, PATIENCE_TICKS, SILENT_TICKS,
+};
 use crate::link::Seat;
 use crate::peer::Peer;
 use crate::pipe::{Pipe, set_resets};
@@ -32,6 +37,7 @@ pub(crate) struct Sender {
     pub(crate) groups: RefCell<BTreeMap<String, Vec<Target>>>,
     /// The instances that did not accept when they were last asked.
     refusing: RefCell<BTreeSet<String>>,
+    pub(crate) entrances: Entrances,
 }
 
 /// A listener's entry, which its connections follow.
@@ -41,6 +47,13 @@ pub(crate) struct Way {
     pub(crate) refused: Notify,
     /// Whether it has left the table.
     pub(crate) is_lingering: Cell<bool>,
+}
+
+impl Way {
+    /// Whether it leads to a whole service instead of one instance.
+    pub(crate) fn is_entrance(&self) -> bool {
+        self.entry.borrow().target.host.is_empty()
+    }
 }
 
 /// A connection to an instance.
@@ -64,6 +77,7 @@ impl Sender {
             peers: RefCell::default(),
             groups: RefCell::default(),
             refusing: RefCell::default(),
+            entrances: Entrances::default(),
         }
     }
 
@@ -118,13 +132,110 @@ impl Sender {
     }
 
     /// Carries a connection until it ends. One that no instance accepts is reset.
-    pub(crate) async fn carry(self: Rc<Self>, mut socket: Socket, way: Rc<Way>, _file: File) {
+    pub(crate) async fn carry(self: Rc<Self>, socket: Socket, way: Rc<Way>, _file: File) {
         // Without it, replies are only later.
         let _ = socket.set_nodelay();
         set_resets(&socket, true);
         let Ok(Some(opened)) = Box::pin(timeout(OFFER_TIMEOUT, self.offer(&way))).await else {
             return;
         };
+        // A proxy would go on sending requests over a connection that it keeps.
+        let patience = || match way.entry.borrow().has_alternative {
+            true => SILENT_TICKS,
+            false => PATIENCE_TICKS,
+        };
+        self.copy(socket, opened, patience).await;
+    }
+
+    /// Carries a connection to any instance of an entrance's service, until it ends or the entrance leaves the table.
+    pub(crate) async fn enter(
+        self: Rc<Self>,
+        socket: Socket,
+        address: Address,
+        _file: File,
+    ) -> Option<()> {
+        let (all, Address::Unix(path)) = (&self.entrances, address) else {
+            return None;
+        };
+        let entrance = all.table.borrow().entrances.get(&path)?.clone();
+        let (name, count_max) = (entrance.to_string(), self.budget.grant_connections_max());
+        let fail = |reason: String| {
+            self.budget.warn(format!(
+                "the relay closed a connection through the grant {name}: {reason}"
+            ));
+            all.failures.borrow_mut().insert(name.clone(), reason);
+        };
+        let counted = all.by_grant.count(entrance.grant.clone(), count_max);
+        let _grant = counted
+            .map_err(|_| {
+                fail(format!(
+                    "a grant may have {count_max} open connections on a host"
+                ));
+            })
+            .ok()?;
+        let carry = async {
+            let offered =
+                Box::pin(timeout(OFFER_TIMEOUT, self.offer_to_any(&entrance.service))).await;
+            match offered.unwrap_or_else(|_| Err(Some("no instance answered in time".to_owned()))) {
+                Ok((opened, _instance)) => {
+                    all.failures.borrow_mut().remove(&name);
+                    let _entrance = all.by_entrance.count(name.clone(), usize::MAX);
+                    // A database session outlasts a short gap in the network.
+                    self.copy(socket, opened, || LINK_SILENCE_TICKS_MAX).await;
+                }
+                Err(reason) => reason.into_iter().for_each(fail),
+            }
+        };
+        let mut table = all.table.subscribe();
+        tokio::select! {
+            // Cancelling it resets both ends, which is the purpose.
+            () = carry => Some(()),
+            _ = table.wait_for(|table| !table.entrances.contains_key(&path)) => None,
+        }
+    }
+
+    /// The error describes the last refusal; `None` if there was no instance to ask.
+    async fn offer_to_any(
+        &self,
+        service: &Service,
+    ) -> Result<(Opened, Option<Counted<'_>>), Option<String>> {
+        let (mut tried, mut failure) = (Vec::new(), None);
+        loop {
+            let is_usable = |one: &Target| !tried.contains(one) && self.is_alive(&one.host);
+            let random = RandomState::new().hash_one(());
+            let chosen = self
+                .entrances
+                .table
+                .borrow()
+                .choose(service, &self.hosts.borrow().own, is_usable, random)
+                .cloned();
+            let target = chosen.ok_or(failure)?;
+            let counted = self
+                .entrances
+                .by_instance
+                .count(target.instance.clone(), usize::MAX)
+                .ok();
+            let cause = match self.open(&target).await {
+                Ok(opened) => return Ok((opened, counted)),
+                Err(Some(StatusCode::BAD_GATEWAY)) => {
+                    "did not accept it; check that it listens on all addresses of its container"
+                }
+                Err(Some(StatusCode::FORBIDDEN)) => "is not granted to this worker",
+                Err(Some(BUSY)) => "has too many connections",
+                Err(Some(_)) => "has stopped",
+                Err(None) => "was not reached",
+            };
+            failure = Some(format!("the instance on {} {cause}", target.host));
+            tried.push(target);
+        }
+    }
+
+    fn is_alive(&self, host: &str) -> bool {
+        *host == self.hosts.borrow().own || self.peer(host).is_some_and(|one| !one.is_dead())
+    }
+
+    /// `patience` gives the ticks of silence after which a connection to another host ends.
+    async fn copy(&self, mut socket: Socket, opened: Opened, patience: impl Fn() -> u32) {
         match opened {
             Opened::Here(mut instance, _file) => {
                 let copied = Box::pin(copy_bidirectional(&mut socket, &mut instance)).await;
@@ -133,11 +244,6 @@ impl Sender {
                 }
             }
             Opened::There(seat, stream) => {
-                // A proxy would go on sending requests over a connection that it keeps.
-                let patience = || match way.entry.borrow().has_alternative {
-                    true => SILENT_TICKS,
-                    false => PATIENCE_TICKS,
-                };
                 let mut pipe = Pipe::new((socket, false), stream, self.budget.share());
                 tokio::select! {
                     // Cancelling it resets both ends, which is the purpose.
@@ -169,11 +275,8 @@ impl Sender {
     /// The first of the group that is not known to fail, or else the first on a live host.
     fn stand_in(&self, way: &Way, tried: &[Target]) -> Option<Target> {
         let (groups, refusing) = (self.groups.borrow(), self.refusing.borrow());
-        let is_alive = |host: &str| {
-            *host == self.hosts.borrow().own || self.peer(host).is_some_and(|one| !one.is_dead())
-        };
         let group = groups.get(way.entry.borrow().group.as_ref()?)?.iter();
-        let usable = group.filter(|one| !tried.contains(one) && is_alive(&one.host));
+        let usable = group.filter(|one| !tried.contains(one) && self.is_alive(&one.host));
         usable
             .min_by_key(|one| refusing.contains(&one.instance))
             .cloned()

@@ -13,6 +13,7 @@ use std::time::Duration;
 use std::{fs, io};
 
 use agent::process::{is_running, run_name};
+use catalog::relay::services::{COUNTS_PREFIX, Counts};
 use catalog::relay::{HOSTS_FILE, Hosts, INSTANCES_PREFIX, Instances, State};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::AsyncReadExt as _;
@@ -213,6 +214,23 @@ impl Supervisor {
 async fn closed(mut stream: tokio::net::UnixStream) {
     // An error is an end too.
     let _ = stream.read_to_end(&mut Vec::new()).await;
+}
+
+/// Has the relay read its table. Returns its state, and the counts of all its processes from after that.
+pub async fn counts(folder: &Folder) -> io::Result<(State, Counts)> {
+    let (state, mut sum) = (
+        timeout(DIAL_TIMEOUT, control::sync(folder)).await??,
+        Counts::default(),
+    );
+    for name in folder.list(COUNTS_PREFIX)? {
+        let path = folder.path().join(name);
+        let counts = serde_json::from_slice::<Counts>(&fs::read(&path)?).ok();
+        match counts.filter(|counts| is_running(&counts.run) == Some(true)) {
+            Some(counts) => sum.add(counts),
+            None => fs::remove_file(path)?,
+        }
+    }
+    Ok((state, sum))
 }
 
 /// Closes the listeners of a data folder's relay, and waits up to `wait` for its end. Its open connections get a limited

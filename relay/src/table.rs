@@ -7,6 +7,7 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
+use catalog::relay::services::{self, Services};
 use catalog::relay::{
     CONTROL_SOCKET, FOLDER, HOSTS_FILE, Hosts, INSTANCES_PREFIX, Instances, LISTENERS_PREFIX,
     Listeners,
@@ -47,6 +48,10 @@ impl Folder {
         format!("/proc/self/fd/{handle}/{CONTROL_SOCKET}").into()
     }
 
+    pub fn set_services(&self, table: &Services) -> io::Result<()> {
+        self.write(services::FILE, table)
+    }
+
     /// Replaces a file of the table. On a full disk it is rewritten in place, so that a removal still takes effect.
     pub(crate) fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
         let (path, json) = (self.path.join(name), serde_json::to_vec(value)?);
@@ -77,19 +82,31 @@ impl Folder {
 pub(crate) struct Table {
     pub(crate) hosts: Files<Hosts>,
     pub(crate) instances: Files<Instances>,
-    pub(crate) listeners: Files<Listeners>,
+    listeners: Files<Listeners>,
+    pub(crate) services: Files<Services>,
+    /// The entrances of `services`.
+    entrances: Option<Listeners>,
 }
 
 impl Table {
-    /// Returns whether the hosts, the instances and the listeners have changed.
-    pub(crate) fn read(&mut self, folder: &Folder) -> io::Result<[bool; 3]> {
+    /// Returns whether the hosts, the instances, the listeners and the services have changed.
+    pub(crate) fn read(&mut self, folder: &Folder) -> io::Result<[bool; 4]> {
         let names = folder.list("")?;
         let named = |prefix| names.iter().filter(move |name| name.starts_with(prefix));
+        let services = self.services.read(folder, named(services::FILE));
+        if services {
+            self.entrances = self.services.values().next().map(Services::listeners);
+        }
         Ok([
             self.hosts.read(folder, named(HOSTS_FILE)),
             self.instances.read(folder, named(INSTANCES_PREFIX)),
-            self.listeners.read(folder, named(LISTENERS_PREFIX)),
+            self.listeners.read(folder, named(LISTENERS_PREFIX)) || services,
+            services,
         ])
+    }
+
+    pub(crate) fn listeners(&self) -> impl Iterator<Item = &Listeners> + Clone {
+        self.listeners.values().chain(&self.entrances)
     }
 }
 

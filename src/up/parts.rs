@@ -14,6 +14,7 @@ use registrator::{Agent as Registrator, Status as RegistratorStatus};
 use tokio::sync::watch;
 
 use crate::up::board::{Problem, StatusBoard};
+use crate::up::grants::{Grants, Keeper};
 use crate::up::relay::Relay;
 use crate::up::report::{add_confd, add_dns, add_registrator, add_store, addresses};
 use crate::up::settings::{Kind, Settings};
@@ -41,6 +42,7 @@ pub(crate) struct Parts {
     dns: Option<(dns::Agent, watch::Receiver<dns::Status>)>,
     orderer: Option<acme::Orderer>,
     relay: Option<Relay>,
+    grants: Option<Grants>,
     missing_confdir: Option<PathBuf>,
     notes: Vec<String>,
     /// An example command that starts a first service.
@@ -61,6 +63,7 @@ impl Parts {
             dns: None,
             orderer: None,
             relay: None,
+            grants: None,
             missing_confdir: settings.missing_confdir.clone(),
             notes: settings.notes.clone(),
             example: settings.example(),
@@ -77,9 +80,12 @@ impl Parts {
     }
 
     async fn start_all(&mut self, settings: &Settings) -> Result<(), Failure> {
+        let mut grants = None;
         if let Some(store) = &settings.store {
             let data = store.config.store.data_dir.display().to_string();
             let fleet = Box::pin(Fleet::start(store.config.clone(), store.state.clone())).await?;
+            grants = (settings.relay.clone())
+                .map(|relay| Keeper::new(relay, &fleet, store.config.name.clone()));
             self.store = Some((fleet, data));
         }
         if let Some(config) = &settings.registrator {
@@ -90,8 +96,8 @@ impl Parts {
             let is_worker = settings.store.as_ref().is_some_and(|one| one.is_worker());
             if let Some((fleet, _)) = &self.store {
                 config.fleet_address = fleet.own_address();
-                if settings.front.is_none() {
-                    config.unpublished = fleet.has_relays();
+                if let Some(grants) = grants.as_ref().filter(|_| settings.front.is_none()) {
+                    config.unpublished = grants.unpublished.subscribe();
                 }
                 if let Some(hosts) = fleet.hosts().filter(|_| is_worker) {
                     config.worker_of = hosts;
@@ -103,9 +109,15 @@ impl Parts {
             self.registrator = Some((agent, status, policy));
         }
         let port = (self.store.as_mut()).and_then(|(fleet, _)| fleet.take_relay_port());
-        if let Some((relay, port)) = settings.relay.clone().zip(port) {
+        if let Some(((relay, port), grants)) = settings.relay.clone().zip(port).zip(grants) {
             let status = self.registrator.as_ref().map(|(agent, ..)| agent.status());
-            self.relay = Some(Relay::start(relay, port, status));
+            self.relay = Some(Relay::start(
+                relay,
+                port,
+                grants.relay_need.subscribe(),
+                status.clone(),
+            ));
+            self.grants = Some(grants.start(status));
         }
         let registrator = self.registrator.as_ref();
         let registrator =
@@ -219,6 +231,7 @@ impl Parts {
         if let Some(orderer) = self.orderer.take() {
             orderer.stop().await;
         }
+        self.grants = None;
         for kind in STOP_ORDER {
             match kind {
                 Kind::Confd => {
@@ -315,6 +328,9 @@ impl Parts {
         }
         if self.front.is_some() {
             board.problems.extend(super::traffic::problems());
+        }
+        if let Some(grants) = &self.grants {
+            grants.show(&mut board);
         }
         if let Some(relay) = &self.relay {
             relay.show(&mut board);

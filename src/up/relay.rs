@@ -1,5 +1,5 @@
-//! The relay of `muster up`. It starts once the host is in a fleet, and gets the hosts from the fleet, and this host's
-//! instances from the registrator and the store. confd gives it its listeners.
+//! The relay of `muster up`. It starts once the host is in a fleet, or a grant names a service. It gets the hosts from the
+//! fleet, this host's instances from the registrator and the store, and its listeners from confd and the grants.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -39,10 +39,13 @@ const CONTAINER_WAIT: Duration = Duration::from_secs(5);
 /// The log flags of this process, for the relay's.
 pub(crate) static LOG_FLAGS: OnceLock<Vec<String>> = OnceLock::new();
 
+/// See [`crate::up::grants::Keeper::relay_need`].
+type Need = watch::Receiver<Option<String>>;
+
 #[derive(Clone)]
 pub(crate) struct RelaySettings {
-    data_dir: PathBuf,
-    store: connect::Options,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) store: connect::Options,
     /// It stops with the built-in proxy. Without one it stays, because a stop of muster ends no container's traffic.
     keep: bool,
 }
@@ -50,6 +53,7 @@ pub(crate) struct RelaySettings {
 pub(crate) struct Relay {
     settings: RelaySettings,
     report: watch::Receiver<RelayReport>,
+    need: Need,
     task: JoinHandle<()>,
 }
 
@@ -70,11 +74,18 @@ impl Relay {
     pub(crate) fn start(
         settings: RelaySettings,
         port: RelayPort,
+        need: Need,
         registrator: Option<watch::Receiver<RegistratorStatus>>,
     ) -> Self {
         Self {
             report: port.report.subscribe(),
-            task: tokio::spawn(Box::pin(run(settings.clone(), port, registrator))),
+            task: tokio::spawn(Box::pin(run(
+                settings.clone(),
+                port,
+                need.clone(),
+                registrator,
+            ))),
+            need,
             settings,
         }
     }
@@ -85,7 +96,9 @@ impl Relay {
         // It was cancelled.
         let _ = self.task.await;
         let ends_container = front::ends_container();
-        if is_removed || ends_container || !self.settings.keep {
+        // Connections through grants outlast a restart.
+        let is_kept = self.settings.keep || self.need.borrow().is_some();
+        if is_removed || ends_container || !is_kept {
             let wait = ends_container.then_some(CONTAINER_WAIT);
             relay::stop(&self.settings.data_dir, wait.unwrap_or_default()).await;
         }
@@ -109,18 +122,46 @@ impl Relay {
 async fn run(
     settings: RelaySettings,
     mut port: RelayPort,
+    mut need: Need,
     registrator: Option<watch::Receiver<RegistratorStatus>>,
 ) {
-    let Ok(Some((id, hosts))) = port
-        .hosts
-        .wait_for(Option::is_some)
-        .await
-        .map(|one| one.clone())
-    else {
-        return;
+    let mut table = port.hosts.clone();
+    let (id, hosts) = loop {
+        if let Some(found) = table.borrow_and_update().clone() {
+            break found;
+        }
+        let own = need.borrow_and_update().clone();
+        let alone = async {
+            if let Some(own) = own {
+                let hosts = Hosts {
+                    own,
+                    ..Hosts::default()
+                };
+                serve(&settings, &mut port, ("", &hosts), registrator.clone()).await;
+            }
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            biased;
+            // Both only observe.
+            Ok(()) = table.changed() => {}
+            Ok(()) = need.changed() => {}
+            // Cancelling it leaves the relay as it is. The fleet's relay takes over from it.
+            () = Box::pin(alone) => {}
+        }
     };
+    serve(&settings, &mut port, (&id, &hosts), registrator).await;
+}
+
+/// `id` is that of the host's key; empty outside a fleet.
+async fn serve(
+    settings: &RelaySettings,
+    port: &mut RelayPort,
+    (id, hosts): (&str, &Hosts),
+    registrator: Option<watch::Receiver<RegistratorStatus>>,
+) {
     let supervisor = loop {
-        match supervisor(&settings, &id, &hosts).await {
+        match supervisor(settings, id, hosts).await {
             Ok(supervisor) => break supervisor,
             Err(error) => drop(
                 port.report
@@ -158,7 +199,7 @@ async fn run(
         pass_hosts,
         pass_callers,
         pass_state,
-        follow_store(&supervisor, &settings, &hosts.own, registrator.is_some()),
+        follow_store(&supervisor, settings, &hosts.own, registrator.is_some()),
         follow_registrator(&supervisor, registrator.clone()),
     );
 }
@@ -174,11 +215,12 @@ async fn supervisor(
     let file = std::fs::metadata(PROGRAM).map(|file| (file.size(), file.mtime()));
     let (size, time) = file.unwrap_or_default();
     let build = format!("{}-{size}-{time}-{id}", crate::BUILD);
-    let (name, pipes) = (build.clone(), output.clone());
+    let (name, pipes, is_alone) = (build.clone(), output.clone(), id.is_empty());
     let command = move || {
         let mut command = Command::new(PROGRAM);
         command.arg0("muster").args(["relay", "--build", &name]);
         command.arg("--data-dir").arg(&data_dir);
+        command.args(is_alone.then_some("--alone"));
         command.args(LOG_FLAGS.get().into_iter().flatten());
         // The allocator would take 6 MiB of huge pages before the relay can refuse them.
         command.env("MIMALLOC_ALLOW_THP", "0");

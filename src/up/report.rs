@@ -20,6 +20,10 @@ pub(crate) async fn add_store(board: &mut StatusBoard, fleet: &fleet::Fleet, dat
         .map(|address| place("http://", *address))
         .collect();
     board.page = fleet.client_addrs().first().copied().map(page);
+    let has_users = fleet.store().is_some_and(|store| store.has_auth());
+    board
+        .problems
+        .extend(access_problem(fleet.client_addrs(), has_users));
     if let Some(status) = fleet.status() {
         add_fleet(board, &status);
     }
@@ -57,6 +61,24 @@ pub(crate) async fn add_store(board: &mut StatusBoard, fleet: &fleet::Fleet, dat
         location: addresses.join(", "),
         state: format!("{state}, data in {data}"),
     });
+}
+
+/// Containers reach every address of their host except loopback.
+fn access_problem(addresses: &[SocketAddr], has_users: bool) -> Option<Problem> {
+    let (message, hint) = match addresses.iter().find(|one| !one.ip().to_canonical().is_loopback()) {
+        _ if has_users => (
+            "store: authentication is enabled, which locks out the agents and grants of `muster up`".to_owned(),
+            "run `muster ctl --user root auth disable`; `muster grant` limits what a container may do",
+        ),
+        open => (
+            format!("store: every container can write to it at {}", place("", *open?)),
+            "remove --listen-client-urls, and give each container its keys with `muster grant add NAME --read PREFIX`",
+        ),
+    };
+    Some(Problem {
+        message,
+        hint: Some(hint.to_owned()),
+    })
 }
 
 /// A listen address. The wildcard is no address to connect to.

@@ -399,6 +399,15 @@ fn store(args: &Args, data_dir: &Path) -> Result<StoreConfig, Failure> {
         args.host_whitelist.as_deref().unwrap_or_default()
     );
     config.refuse_web_pages(args.cors.as_deref().unwrap_or_default(), &hosts);
+    config.health_service = Some(catalog::grant::HEALTH_SERVICE);
+    let has_agents = args.dns.is_some()
+        || [Kind::Registrator, Kind::Confd]
+            .iter()
+            .any(|kind| !args.without.contains(kind));
+    config.auth_refusal = has_agents.then_some(
+        "muster: the agents of `muster up` have no user, so authentication would lock them out. Keep the store on loopback and \
+         give containers access with `muster grant`, or run a separate `muster store` with users",
+    );
     config.page = Some(cli::page::for_store);
     Ok(config)
 }

@@ -48,6 +48,7 @@ impl Host {
         command
             .env("DOCKER_HOST", self.engine.engine().address())
             .env("DOCKER_FOLDER", self.engine.socket().parent().unwrap())
+            .env("GRANTS_FOLDER", self.folder.path().join("grants"))
             .env("PROXY_FOLDER", self.folder.path().join("proxy"))
             .args(["-p", "front", "-f"])
             .arg(shipped("compose/up.yml"))
@@ -159,6 +160,21 @@ fn the_compose_file_serves_another_project_over_https_and_forms_a_fleet() {
     assert!(records.contains("\"process\""), "{records}");
     let notices = "exec -T muster grep -c ^tokio /usr/share/doc/muster/THIRD-PARTY-NOTICES";
     output_of(&mut host.compose(notices));
+
+    host.muster("grant add app --write /app/ --register app");
+    let mount = format!(
+        "--volume={}/grants/app:/muster:ro",
+        host.folder.path().display()
+    );
+    for line in [
+        "ctl put /app/a 1",
+        "ctl service register app --port 80 -- true",
+    ] {
+        let words = ["run", "--rm", &mount, "muster:nginx"]
+            .into_iter()
+            .chain(line.split(' '));
+        docker.run(&Vec::from_iter(words)).unwrap();
+    }
 
     let id = output_of(&mut host.compose("ps -q"));
     let mut open = Process::spawn("curl", host.curl("/slow/2000").arg("--verbose"));

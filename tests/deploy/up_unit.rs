@@ -50,6 +50,15 @@ fn the_packaged_unit_serves_https_and_dns_and_keeps_its_proxy_through_restarts()
     let private = "stat --format=%a:%U /etc/default/muster /var/lib/muster/sealing.key";
     assert_eq!(machine.shell(private), "600:root\n600:root");
 
+    machine.shell(&format!(
+        "muster grant add app --write /app/ --connect {name}"
+    ));
+    let call =
+        format!("curl -fsS --unix-socket /var/lib/muster/grants/app/{name}.sock http://app/");
+    machine.until(&call);
+    machine
+        .shell("muster ctl --endpoints unix:///var/lib/muster/grants/app/store.sock put /app/a 1");
+
     let master = machine.shell(MASTER);
     add_flags(&machine, "--dns");
     machine.shell("systemctl restart muster");
@@ -66,6 +75,7 @@ fn the_packaged_unit_serves_https_and_dns_and_keeps_its_proxy_through_restarts()
 
     machine.shell("systemctl stop muster");
     assert_eq!(machine.property("muster", "Result"), "success");
+    machine.shell(&call);
     machine.write("/etc/default/muster", "MUSTER_FLAGS=--no-such-flag\n");
     assert!(machine.try_run(&["systemctl", "start", "muster"]).is_err());
     has_failed_once(&machine, "2");

@@ -2,6 +2,7 @@
 
 mod commands;
 mod drains;
+mod grants;
 mod host;
 mod joining;
 mod kept;

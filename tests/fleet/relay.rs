@@ -1,6 +1,7 @@
 //! The relays of hosts without a proxy. The tests write the listeners, as confd does, and call them over TCP.
 
 mod bad_input;
+mod grants;
 mod life;
 mod transparency;
 

@@ -8,6 +8,7 @@ mod alone;
 mod capture;
 mod drills;
 mod firewall;
+mod grants;
 mod merged;
 mod page;
 mod public_address;

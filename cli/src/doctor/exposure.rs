@@ -1,5 +1,5 @@
-//! Finds ways around the protections: routed ports that are published on a public address, and client ports of a fleet's
-//! hosts that answer other machines without a login.
+//! Finds ways around the protections: routed ports that are published on a public address, and client ports that
+//! answer other machines or containers without a login.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -14,7 +14,7 @@ use store_client::endpoint::Endpoint;
 use store_client::majority::Port;
 use store_ctl::connect::Connection;
 use store_ctl::flags::Globals;
-use store_proto::etcdserverpb::Member;
+use store_proto::etcdserverpb::{Member, MemberListResponse, RangeResponse};
 
 use super::engine;
 use super::finding::Finding;
@@ -108,22 +108,21 @@ pub(super) async fn client_ports(
     listed: &[Member],
     globals: &Globals,
 ) -> Vec<Finding> {
-    let urls = listed.iter().flat_map(|member| &member.client_ur_ls);
-    let port = |url: &String| url.trim_end_matches('/').rsplit_once(':')?.1.parse().ok();
-    let ports = urls.chain(&globals.endpoints).filter_map(port);
-    let ports: BTreeSet<u16> = ports.chain([CLIENT_PORT_DEFAULT]).collect();
+    let ports: BTreeSet<u16> = known_ports(listed, globals)
+        .chain([CLIENT_PORT_DEFAULT])
+        .collect();
     let hosts = fleet.rows.iter().map(|row| &row.host);
     let hosts = hosts.filter(|host| !host.address.is_loopback());
     let targets = hosts.flat_map(|host| ports.iter().map(move |port| (host, *port)));
     let checks = targets.map(|(host, port)| async move {
         let address = SocketAddr::new(host.address, port);
-        Box::pin(serves_anybody(address, globals)).await.then(|| {
+        Box::pin(read_as_anybody(address, globals)).await.filter(|table| table.count > 0).map(|_| {
             Finding::warning(
                 CHECK,
                 format!("{}: the store answers at {address} without a login", host.name),
                 format!(
                     "anybody who reaches that port acts as a {} of the fleet: start `muster up` there without \
-                     --listen-client-urls, or add users (`muster ctl auth enable`)",
+                     --listen-client-urls, and give containers their keys with `muster grant`",
                     host.role
                 ),
             )
@@ -132,15 +131,48 @@ pub(super) async fn client_ports(
     join_all(checks).await.into_iter().flatten().collect()
 }
 
-async fn serves_anybody(address: SocketAddr, globals: &Globals) -> bool {
+/// Tries this host's container bridges in the same way.
+pub(super) async fn bridges(list: &MemberListResponse, globals: &Globals) -> Option<Finding> {
+    // Inside a container, these are its own addresses, which its neighbours are meant to reach.
+    (!place::here("").is_container).then_some(())?;
+    let (ports, networks) = (
+        BTreeSet::from_iter(known_ports(&list.members, globals)),
+        place::networks(),
+    );
+    let addresses = networks.iter().flat_map(|one| {
+        ports
+            .iter()
+            .map(|port| SocketAddr::new(one.range.addr(), *port))
+    });
+    let checks = addresses.map(|address| async move {
+        let read = Box::pin(read_as_anybody(address, globals)).await?;
+        (read.header?.cluster_id == list.header?.cluster_id).then_some(address)
+    });
+    let address = join_all(checks).await.into_iter().flatten().next()?;
+    Some(Finding::warning(
+        CHECK,
+        format!("containers can write to the store at {address} without a login"),
+        "under `muster up`, remove --listen-client-urls and give each container its keys with `muster grant`; give a \
+         separate store users (`muster ctl auth enable`)",
+    ))
+}
+
+fn known_ports<'a>(listed: &'a [Member], globals: &'a Globals) -> impl Iterator<Item = u16> + 'a {
+    let urls = listed.iter().flat_map(|member| &member.client_ur_ls);
+    urls.chain(&globals.endpoints)
+        .filter_map(|url| url.trim_end_matches('/').rsplit_once(':')?.1.parse().ok())
+}
+
+/// Reads the table of hosts without credentials.
+async fn read_as_anybody(address: SocketAddr, globals: &Globals) -> Option<RangeResponse> {
     let read = async {
         let endpoint = Endpoint::parse(&format!("http://{address}")).ok()?;
         let connection = Connection::open(&Options::new(vec![endpoint])).await.ok()?;
         range(HOSTS_PREFIX, true, &connection, globals).await.ok()
     };
+    (Port::probe(address).await == Port::Open).then_some(())?;
     // Safe to cancel: it only reads.
-    Port::probe(address).await == Port::Open
-        && matches!(tokio::time::timeout(LOGIN_TIMEOUT, read).await, Ok(Some(table)) if table.count > 0)
+    tokio::time::timeout(LOGIN_TIMEOUT, read).await.ok()?
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! `service`: registers, lists, watches and resolves service instances. It writes the same records as the registrator
 //! does for containers, so templates and balancers treat both alike.
 
+mod granted;
+mod overridden;
 mod register;
 
 use catalog::record::Record;

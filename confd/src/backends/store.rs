@@ -259,6 +259,14 @@ fn complete_read(range: &KeyRange, snapshot: &Snapshot) -> PrefixRead {
 }
 
 fn denied_error(range: &KeyRange) -> SourceError {
+    if let Some(notice) = place::grant::mounted().and_then(place::grant::notice) {
+        let (grant, prefix) = (notice.grant, key_prefix(range));
+        let text = format!(
+            "the grant {grant} may not read {prefix}: allow it with `muster grant add {grant} --read {prefix}`"
+        );
+        return SourceError::hinted(text, "the last known keys stay in use".to_owned())
+            .with_reason(Reason::Refused);
+    }
     let key_prefix = prefix::key_prefix(range);
     SourceError::hinted(
         format!("the store does not let this user read {key_prefix}"),

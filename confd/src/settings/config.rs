@@ -527,6 +527,7 @@ impl Args {
         };
         let mut endpoints = flag_or_file(&self.connection.endpoint_list(), nodes)
             .or(self.peers(file)?)
+            .or_else(|| self.connection.variables.endpoints.clone())
             .unwrap_or_else(|| ENDPOINTS_DEFAULT.to_owned());
         let implied = self
             .connection

@@ -4,19 +4,20 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+pub(super) use catalog::grant::RECORDS;
 use catalog::record::Record;
 use catalog::route::lock::{self, Lock, Mark};
-use catalog::{agent, fleet, overrides};
+use catalog::{agent, fleet, grant, overrides};
 use store_machine::reply::KeyValue;
-use store_machine::request::{KeyRange, RangeEnd};
+use store_machine::request::{Compare, CompareTarget, KeyRange, RangeEnd, Relation};
 
-pub(super) const RECORDS: &str = "/services/";
 /// The locks of the routes in [`RECORDS`].
 pub(super) const LOCKS: &str = "/muster/routes/services/";
 const PRESENCE: &str = "/muster/agents/";
 
-const READABLE: [&str; 9] = [
+const READABLE: &[&str] = &[
     RECORDS,
+    grant::PREFIX,
     lock::PREFIX,
     overrides::PREFIX,
     "/muster/policies/",
@@ -29,25 +30,11 @@ const READABLE: [&str; 9] = [
 /// `muster status` and the page read unused keys to find the compacted revision.
 const READABLE_KEYS: [&str; 3] = [fleet::SETTINGS_KEY, "\0muster status", "\0muster ui"];
 
-/// Allows a range within one prefix of the catalogue. A template's `keys: [/services]` also spans `/services-old`, and
-/// is narrowed.
+/// Allows a range within one prefix of the catalogue.
 pub(super) fn check_read(keys: &mut KeyRange) -> Result<(), String> {
     let is_key = |key: &&str| keys.end == RangeEnd::Single && keys.start == key.as_bytes();
-    if READABLE_KEYS.iter().any(is_key) {
+    if READABLE_KEYS.iter().any(is_key) || READABLE.iter().any(|prefix| narrow_into(keys, prefix)) {
         return Ok(());
-    }
-    for prefix in READABLE {
-        let all = below(prefix);
-        if keys.end == all.end && keys.start == prefix.trim_end_matches('/') {
-            keys.start = all.start.clone();
-        }
-        let ends_inside = match (&keys.end, &all.end) {
-            (RangeEnd::Before(end), RangeEnd::Before(limit)) => end <= limit,
-            (end, _) => *end == RangeEnd::Single,
-        };
-        if ends_inside && all.contains(&keys.start) {
-            return Ok(());
-        }
     }
     Err(format!(
         "a worker may read only the catalogue, such as {RECORDS}; {} is not within it",
@@ -55,7 +42,25 @@ pub(super) fn check_read(keys: &mut KeyRange) -> Result<(), String> {
     ))
 }
 
-/// The keys that begin with `prefix`, which ends with a slash or a hash sign.
+/// Like [`is_inside`]. A template's `keys: [/services]` also spans `/services-old`, and is narrowed first.
+pub(super) fn narrow_into(keys: &mut KeyRange, prefix: &str) -> bool {
+    let all = below(prefix);
+    if keys.end == all.end && keys.start == prefix.trim_end_matches('/') {
+        keys.start = all.start;
+    }
+    is_inside(keys, prefix)
+}
+
+/// Whether all of the keys begin with `prefix`.
+pub(super) fn is_inside(keys: &KeyRange, prefix: &str) -> bool {
+    keys.start.starts_with(prefix.as_bytes())
+        && match (&keys.end, below(prefix).end) {
+            (RangeEnd::Before(end), RangeEnd::Before(limit)) => *end <= limit,
+            (end, _) => *end == RangeEnd::Single,
+        }
+}
+
+/// The keys that begin with `prefix`, which ends with a punctuation mark.
 #[must_use]
 pub fn below(prefix: &str) -> KeyRange {
     let mut end = prefix.as_bytes().to_vec();
@@ -84,6 +89,7 @@ pub(super) enum Kind<'a> {
     Mark(&'a str),
     Presence,
     Status,
+    Usage,
     Override,
 }
 
@@ -106,6 +112,7 @@ impl<'a> Kind<'a> {
             (Self::Status, agent::registrator_key(node)),
             (Self::Status, agent::confd_key(node, "")),
             (Self::Status, agent::dns_key(node, "")),
+            (Self::Usage, format!("{}{node}", grant::USAGE_PREFIX)),
             (Self::Override, format!("{}node/{node}", overrides::PREFIX)),
             (
                 Self::Override,
@@ -123,7 +130,7 @@ impl<'a> Kind<'a> {
 
 /// Some ranges of the store at one revision.
 #[derive(Debug, Default)]
-pub(super) struct Stored(BTreeMap<Bytes, KeyValue>);
+pub(crate) struct Stored(BTreeMap<Bytes, KeyValue>);
 
 impl Stored {
     pub(super) fn new(pairs: impl IntoIterator<Item = KeyValue>) -> Self {
@@ -135,13 +142,22 @@ impl Stored {
         )
     }
 
-    pub(super) fn get(&self, key: &[u8]) -> Option<&KeyValue> {
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&KeyValue> {
         self.0.get(key)
     }
 
-    pub(super) fn range(&self, keys: KeyRange) -> impl Iterator<Item = &KeyValue> {
+    pub(crate) fn range(&self, keys: KeyRange) -> impl Iterator<Item = &KeyValue> {
         let pairs = self.0.range(keys.start.clone()..).map(|(_, pair)| pair);
         pairs.take_while(move |pair| keys.contains(&pair.key))
+    }
+
+    /// The condition that a key is as it was read, or still absent.
+    pub(super) fn unchanged(&self, key: Bytes) -> Compare {
+        Compare {
+            target: CompareTarget::Mod(self.get(&key).map_or(0, |pair| pair.mod_revision.0)),
+            relation: Relation::Equal,
+            keys: KeyRange::single(key),
+        }
     }
 
     /// The records whose JSON contains one of the words, with their create revisions. Searching is much faster than

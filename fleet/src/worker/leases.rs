@@ -1,5 +1,6 @@
 //! [pure] A lease's id names its worker: the sign bit, 31 bits of the host's id, and 32 bits of the worker's choice.
 //! The store and the agents choose only positive ids, so no key that a worker could pick gives it a member's lease.
+//! A grant's leases have bits of a hash instead, and are positive, because etcdctl takes a negative id for a flag.
 
 use catalog::fleet::Host;
 use store_machine::revision::LeaseId;
@@ -10,7 +11,7 @@ const LEASES_MAX: usize = 4_096;
 const TTL_SECONDS_MAX: i64 = 31 * 86_400;
 const CHOSEN_BITS: i64 = 0xFFFF_FFFF;
 
-/// The lease ids of one worker.
+/// The lease ids of one worker, or of one grant on one host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Leases(i64);
 
@@ -18,6 +19,22 @@ impl Leases {
     pub(crate) fn of(host: &Host) -> Self {
         let digits = host.id.get(..8).unwrap_or_default();
         Self(i64::from_str_radix(digits, 16).unwrap_or(0) << 32 | i64::MIN)
+    }
+
+    /// `created` is the revision of the grant's key, so a later grant of the same name has other leases.
+    pub(crate) fn of_grant(name: &str, created: i64, host: &str) -> Self {
+        let hash = ring::digest::digest(
+            &ring::digest::SHA256,
+            format!("{name}/{created}/{host}").as_bytes(),
+        );
+        let bits = i64::from_be_bytes(hash.as_ref().first_chunk().copied().unwrap_or_default());
+        // Never the small ids that people choose by hand.
+        Self(bits & i64::MAX & !CHOSEN_BITS | 1 << 62)
+    }
+
+    /// The id for a lease that a client requests as `id`, which may leave the choice to the store.
+    pub(crate) const fn requested(self, id: LeaseId, random: i64) -> LeaseId {
+        self.id(if id.0 == 0 { random } else { id.0 })
     }
 
     pub(crate) const fn contains(self, id: LeaseId) -> bool {
@@ -28,13 +45,14 @@ impl Leases {
         LeaseId(self.0 | chosen & CHOSEN_BITS)
     }
 
-    pub(super) fn check_grant(self, ttl_seconds: i64, all: &[LeaseId]) -> Result<(), String> {
+    pub(crate) fn check_grant(self, ttl_seconds: i64, all: &[LeaseId]) -> Result<(), String> {
+        let holder = if self.0 < 0 { "worker" } else { "grant" };
         if ttl_seconds > TTL_SECONDS_MAX {
-            return Err("a worker's lease may last at most 31 days".to_owned());
+            return Err(format!("a {holder}'s lease may last at most 31 days"));
         }
         match all.iter().filter(|id| self.contains(**id)).count() {
             ..LEASES_MAX => Ok(()),
-            _ => Err(format!("a worker may hold at most {LEASES_MAX} leases")),
+            _ => Err(format!("a {holder} may hold at most {LEASES_MAX} leases")),
         }
     }
 }

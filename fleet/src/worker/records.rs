@@ -34,6 +34,18 @@ impl Rights<'_> {
         self.check_node(&record.node)?;
         self.check_instance(&record.instance)?;
         self.check_addresses(&record)?;
+        self.check_claims(put, &record, stored, |other| other.node == self.host.name)
+    }
+
+    /// Checks a record's service and routes against the records of other writers. Returns the keys of the locks that the
+    /// decision rests on.
+    pub(super) fn check_claims(
+        &self,
+        put: &PutRequest,
+        record: &Record,
+        stored: &Stored,
+        is_own: impl Fn(&Record) -> bool,
+    ) -> Result<Vec<Bytes>, String> {
         self.check_limits(&record.name, &record.routes)?;
 
         let old = stored.get(&put.key);
@@ -44,7 +56,7 @@ impl Rights<'_> {
         }
         let hosts = record.routes.iter().map(|route| route.host.as_str());
         let mut others = stored.records(&Vec::from_iter(hosts.chain(["\"forward_auth\""])));
-        others.retain(|(_, other)| other.node != self.host.name);
+        others.retain(|(_, other)| !is_own(other));
         let others = Vec::from_iter(others.into_iter().map(|(created, record)| {
             Other {
                 is_of_worker: self
@@ -55,7 +67,7 @@ impl Rights<'_> {
                 record,
             }
         }));
-        self.check_not_login(&record, &others)?;
+        self.check_not_login(record, &others)?;
 
         let mut locks = Vec::new();
         for route in &record.routes {
@@ -223,13 +235,7 @@ impl Rights<'_> {
     }
 
     fn is_listed(&self, host: &str, path: &str) -> bool {
-        let mut listed = self
-            .host
-            .limits
-            .routes
-            .iter()
-            .flat_map(|text| Route::parse(text));
-        listed.any(|one| covers(&one.host, host) && path.starts_with(&one.path))
+        lists(&self.host.limits.routes, host, path)
     }
 
     /// DNS gives a service's traffic to all of its instances. So a worker with only a list of routes joins only a service
@@ -291,8 +297,18 @@ impl Rights<'_> {
     }
 }
 
+/// Whether one of the routes in a list covers this host and path.
+pub(super) fn lists<'a>(
+    routes: impl IntoIterator<Item = &'a String>,
+    host: &str,
+    path: &str,
+) -> bool {
+    let mut listed = routes.into_iter().flat_map(|text| Route::parse(text));
+    listed.any(|one| covers(&one.host, host) && path.starts_with(&one.path))
+}
+
 /// Parses a record that every reader understands alike: one without unknown or repeated fields.
-fn parse(put: &PutRequest) -> Result<Record, String> {
+pub(super) fn parse(put: &PutRequest) -> Result<Record, String> {
     let key = String::from_utf8_lossy(&put.key);
     let layout = Layout::new(Kind::Native, RECORDS);
     let record =

@@ -8,9 +8,7 @@ use catalog::overrides::Override;
 use catalog::record::Record;
 use catalog::route::lock::{self, Mark};
 use store_machine::reply::KeyValue;
-use store_machine::request::{
-    Compare, CompareTarget, KeyRange, PutRequest, RangeEnd, Relation, TxnOp,
-};
+use store_machine::request::{Compare, KeyRange, PutRequest, RangeEnd, TxnOp};
 use store_machine::revision::LeaseId;
 
 use super::keys::{Kind, LOCKS, RECORDS, Stored, below, check_read, shown};
@@ -23,7 +21,7 @@ const BYTES_MAX: usize = 4 << 20;
 pub(super) struct Rights<'a> {
     pub(super) host: &'a Host,
     pub(super) hosts: &'a [Host],
-    leases: Leases,
+    pub(super) leases: Leases,
 }
 
 impl<'a> Rights<'a> {
@@ -93,12 +91,10 @@ impl<'a> Rights<'a> {
             decisive.extend(checked.map_err(|reason| self.denial(key, &reason))?);
             decisive.push(key.clone());
         }
-        let unchanged = |key: Bytes| Compare {
-            target: CompareTarget::Mod(stored.get(&key).map_or(0, |pair| pair.mod_revision.0)),
-            relation: Relation::Equal,
-            keys: KeyRange::single(key),
-        };
-        Ok(decisive.into_iter().map(unchanged).collect())
+        Ok(decisive
+            .into_iter()
+            .map(|key| stored.unchanged(key))
+            .collect())
     }
 
     /// Whether one of the stored records is the worker's.
@@ -204,7 +200,7 @@ impl<'a> Rights<'a> {
             Kind::Override => {
                 drop(serde_json::from_slice::<Override>(&put.value).map_err(|_| invalid())?);
             }
-            Kind::Presence => {}
+            Kind::Presence | Kind::Usage => {}
         }
         Ok(Vec::new())
     }

@@ -12,5 +12,5 @@ pub mod port_owner;
 mod stream;
 pub mod tls;
 
-pub use self::listener::{Bound, Listener, Remote, Reuse, SocketFile};
+pub use self::listener::{Bound, Listener, Remote, Reuse, ShortPath, SocketFile};
 pub use self::stream::{Socket, Stream};

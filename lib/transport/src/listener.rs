@@ -4,6 +4,7 @@
 use std::fmt;
 use std::io;
 use std::net::{self, IpAddr, SocketAddr};
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::FileTypeExt as _;
 use std::os::unix::net as unix;
 use std::path::{Path, PathBuf};
@@ -60,6 +61,39 @@ impl Drop for SocketFile {
     fn drop(&mut self) {
         // The file may already be gone.
         let _ = std::fs::remove_file(&self.0);
+    }
+}
+
+/// The path of a socket file in a form that fits into a socket's address, which has 107 bytes.
+#[derive(Debug)]
+pub struct ShortPath {
+    path: PathBuf,
+    /// A long path is named through its open folder.
+    _folder: Option<std::fs::File>,
+}
+
+impl ShortPath {
+    pub fn to(path: &Path) -> io::Result<Self> {
+        let parts = path.parent().zip(path.file_name());
+        let Some((folder, name)) = parts.filter(|_| unix::SocketAddr::from_pathname(path).is_err())
+        else {
+            return Ok(Self {
+                path: path.to_owned(),
+                _folder: None,
+            });
+        };
+        let folder = std::fs::File::open(folder)?;
+        let path = Path::new(&format!("/proc/self/fd/{}", folder.as_raw_fd())).join(name);
+        Ok(Self {
+            path,
+            _folder: Some(folder),
+        })
+    }
+}
+
+impl AsRef<Path> for ShortPath {
+    fn as_ref(&self) -> &Path {
+        &self.path
     }
 }
 

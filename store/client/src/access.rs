@@ -4,6 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
+use catalog::grant::STORE_SOCKET;
 use clap::ArgAction;
 
 use crate::connect::{Files, Options, Tls};
@@ -37,6 +38,7 @@ pub struct ConnectionArgs {
 /// The shared variables. Those for TLS have an infix, because `subscribe` sets `MUSTER_KEY` for its command.
 #[derive(Clone, Debug, Default)]
 pub struct Variables {
+    /// Without the variable, the socket of a mounted grant.
     pub endpoints: Option<String>,
     user: Option<String>,
     password: Option<String>,
@@ -49,8 +51,14 @@ impl Variables {
     #[must_use]
     pub fn read() -> Self {
         let text = |name| Some(variable(name)?.to_string_lossy().into_owned());
+        let granted = || {
+            Some(format!(
+                "unix://{}/{STORE_SOCKET}",
+                place::grant::mounted()?.display()
+            ))
+        };
         Self {
-            endpoints: text("MUSTER_ENDPOINTS"),
+            endpoints: text("MUSTER_ENDPOINTS").or_else(granted),
             user: text("MUSTER_USER"),
             password: text("MUSTER_PASSWORD"),
             cacert: variable("MUSTER_TLS_CACERT").map(PathBuf::from),
@@ -64,6 +72,28 @@ impl Variables {
     pub fn implied_scheme(&self) -> Option<&'static str> {
         implied_scheme(self.cacert.as_deref(), self.cert.as_deref())
     }
+}
+
+/// What a grant's folder says, if the endpoint is the socket in one.
+#[must_use]
+pub fn grant_of(endpoint: &Endpoint) -> Option<catalog::grant::usage::Notice> {
+    let socket = Path::new(endpoint.authority());
+    place::grant::notice(
+        socket
+            .parent()
+            .filter(|_| endpoint.is_file() && socket.ends_with(STORE_SOCKET))?,
+    )
+}
+
+/// The remedy for a store that does not answer, if a grant is or may be the way to it.
+#[must_use]
+pub fn grant_hint(endpoint: &Endpoint) -> Option<String> {
+    if endpoint.is_file() && Path::new(endpoint.authority()).ends_with(STORE_SOCKET) {
+        return Some("check that `muster up` runs on this host, and that `muster grant list` has the grant of this folder".to_owned());
+    }
+    (ENDPOINTS_DEFAULT.ends_with(endpoint.authority()) && place::here("").is_container).then(|| {
+        "in a container, set --endpoints, or run `muster grant add NAME --read PREFIX` on the host and mount its folder at /muster".to_owned()
+    })
 }
 
 /// TLS files imply `https`.

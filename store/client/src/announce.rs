@@ -1,14 +1,16 @@
 //! Publishes an agent's status key: rarely, and under a lease so that it expires with the agent. [`Pacer`] decides
 //! when to write. The registrator writes on its own lease; confd uses [`Announcer`], which has a separate connection
-//! and lease. The value is opaque here.
+//! and lease. Through a grant's socket, the status is published under the name of the container's host.
 
 use std::time::Duration;
 
+use catalog::grant::usage::Notice;
 use etcd_client::{Client, PutOptions};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use crate::access::grant_of;
 use crate::backoff::Backoff;
 use crate::connect::{self, Connector};
 use crate::failure::{self, Class};
@@ -176,8 +178,13 @@ async fn keep_announced(
             match connector.connect().await {
                 Ok(connection) => {
                     let client = client.insert(connection.client);
-                    let outcome =
-                        session(client, &options.key, &mut lease, &mut pacer, &mut backoff);
+                    let outcome = session(
+                        client,
+                        (&options.key, grant_of(&connection.endpoint)),
+                        &mut lease,
+                        &mut pacer,
+                        &mut backoff,
+                    );
                     outcome.await.unwrap_or_else(|end| end)
                 }
                 Err(error) => SessionEnd::Broken(error.to_string()),
@@ -220,7 +227,7 @@ async fn keep_announced(
 /// Updates the key until the connection or the lease is lost.
 async fn session(
     client: &Client,
-    key: &str,
+    (key, grant): (&str, Option<Notice>),
     id: &mut i64,
     pacer: &mut Pacer<StatusValue>,
     backoff: &mut Backoff,
@@ -231,7 +238,9 @@ async fn session(
     pacer.reset();
     let write = async {
         while let Some(value) = pacer.due(StatusValue::clone).await {
-            put(client, key, lease.lease.id, &value).await?;
+            let granted = grant.as_ref().and_then(|grant| grant.status(key, &value));
+            let (key, value) = granted.unwrap_or_else(|| (key.to_owned(), value));
+            put(client, &key, lease.lease.id, &value).await?;
             backoff.reset();
         }
         Ok(SessionEnd::Finished)

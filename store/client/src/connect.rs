@@ -8,7 +8,6 @@ use std::time::Duration;
 use etcd_client::{Certificate, Client, ConnectOptions, Identity, TlsOptions};
 
 use store_proto::error::EtcdError;
-use tonic::transport::Channel;
 
 use crate::endpoint::Endpoint;
 use crate::failure::{self, Class, TlsProblem};
@@ -206,7 +205,7 @@ impl Connector {
         let connect = async {
             let options = Some(self.client_options(endpoint));
             let mut client = if endpoint.is_file() {
-                let channel = Channel::from_shared(endpoint.to_string())?
+                let channel = tonic::transport::Endpoint::from_shared(endpoint.to_string())?
                     .keep_alive_timeout(self.options.ping_timeout)
                     .http2_keep_alive_interval(self.options.ping_interval);
                 Client::from_channel(
@@ -371,8 +370,9 @@ impl ConnectError {
                 "check that the store runs there, and the certificates (--cacert, --cert, --key)"
                     .to_owned(),
             ),
-            Self::Failed { .. } | Self::TimedOut { .. } => {
-                Some("check that the store runs there; the agent keeps trying".to_owned())
+            Self::Failed { endpoint, .. } | Self::TimedOut { endpoint, .. } => {
+                let usual = "check that the store runs there; the agent keeps trying";
+                crate::access::grant_hint(endpoint).or_else(|| Some(usual.to_owned()))
             }
         }
     }

@@ -51,8 +51,17 @@ impl OwnEngine {
     /// When it does not answer.
     #[must_use]
     pub fn start_on(host: &mut Host) -> Self {
+        Self::start_on_with(host, &[])
+    }
+
+    /// The same with further options for `dockerd`.
+    ///
+    /// # Panics
+    /// When it does not answer.
+    #[must_use]
+    pub fn start_on_with(host: &mut Host, options: &[&str]) -> Self {
         let bind = |file: &Path| bind_namespace(&host.namespace(), file);
-        let engine = Self::start_with(&[], Some(host.name.clone()), bind);
+        let engine = Self::start_with(options, Some(host.name.clone()), bind);
         host.engine = engine.engine().address();
         engine
     }

@@ -27,6 +27,8 @@ use tokio::time::sleep;
 use transport::dial::Destination as Dial;
 
 use super::PrefixArgs;
+use super::granted;
+use super::overridden::Overridden;
 use crate::recipes::instances::{Registry, host_port};
 
 /// 50 ms: detects the open port quickly without flooding the service's log.
@@ -82,11 +84,22 @@ impl Register {
     pub(super) async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
         validate_ttl(self.ttl)?;
         let (registry, mut networks) = (Registry::new(&self.prefix_args.prefix), place::networks());
-        let record = self.record(globals, &networks).await?;
-        let (key, mut value) = registry.entry(&record)?;
+        let granted_on = granted::host(globals).await;
+        let record = self
+            .record(globals, &networks, granted_on.as_deref())
+            .await?;
+        let (key, value) = registry.entry(&record)?;
         let link = connect::link(globals).await?;
         // Grant the lease first, so that a service that cannot be registered is not started.
         let mut session = Some(Session::open(&link, self.ttl, Duration::ZERO).await?);
+        if let Some(active) = session.as_ref().filter(|_| granted_on.is_some()) {
+            // A grant judges both branches, so this asks for the permission and writes nothing.
+            link.txn(
+                Retry::Short,
+                ops::txn([], [], [ops::put(&key, value, active.lease())]),
+            )
+            .await?;
+        }
         let announcement = if json {
             record.to_json()
         } else {
@@ -97,7 +110,13 @@ impl Register {
                 wait_for_port(SocketAddr::new(record.address, record.port)).await;
             }
             let mut announcement = Some(announcement.as_str());
+            let mut overridden = Overridden::start(&link, &record).await;
             loop {
+                let origin = place::here(&record.node).origin(record.address, &networks);
+                let (_, value) = registry.entry(&overridden.apply(Record {
+                    origin,
+                    ..record.clone()
+                }))?;
                 let kept = keep_registered(
                     (&key, &value),
                     &mut announcement,
@@ -105,16 +124,12 @@ impl Register {
                     self.ttl,
                     &mut session,
                 );
-                networks = tokio::select! {
-                    // Both are safe to cancel.
+                tokio::select! {
+                    // All arms are safe to cancel.
                     failure = kept => return Err(failure),
-                    found = place::reconnected(&networks) => found,
-                };
-                let origin = place::here(&record.node).origin(record.address, &networks);
-                (_, value) = registry.entry(&Record {
-                    origin,
-                    ..record.clone()
-                })?;
+                    found = place::reconnected(&networks) => networks = found,
+                    () = overridden.changed(&record) => {}
+                }
             }
         };
         let running = async {
@@ -144,11 +159,29 @@ impl Register {
         done
     }
 
-    async fn record(&self, globals: &Globals, networks: &[Network]) -> Result<Record, Failure> {
+    async fn record(
+        &self,
+        globals: &Globals,
+        networks: &[Network],
+        granted_on: Option<&str>,
+    ) -> Result<Record, Failure> {
         if self.port == 0 {
             return Err(Failure::bad_arguments("--port must not be 0"));
         }
-        let address = match self.address {
+        let of_container = || {
+            let first = place::grant::addresses_of(std::process::id().cast_signed())
+                .first()
+                .copied();
+            networks
+                .iter()
+                .find(|one| one.link.is_some() && one.bridge.is_some())
+                .map(|one| one.range.addr())
+                .or(first)
+        };
+        let address = match self
+            .address
+            .or_else(|| granted_on.and_then(|_| of_container()))
+        {
             Some(address) => address,
             None => own_address(globals).await?,
         };
@@ -161,10 +194,22 @@ impl Register {
         } else {
             (Proto::Tcp, self.port.to_string())
         };
-        let node = host();
-        let label = match &self.id {
-            Some(id) => label(id, LABEL_BYTES_MAX),
-            None => instance(&node, &self.name, &port_name),
+        let (node, owner) = granted_on.map_or_else(
+            || (host(), self.name.clone()),
+            |node| (node.to_owned(), host()),
+        );
+        let label = match (&self.id, granted_on) {
+            (Some(id), None) => label(id, LABEL_BYTES_MAX),
+            (None, None) => instance(&node, &self.name, &port_name),
+            (Some(id), Some(_)) => label(
+                &format!("{}-{id}", instance(&node, "", "")),
+                LABEL_BYTES_MAX,
+            ),
+            // Copies of a container may share their host name, but not their address.
+            (None, Some(_)) => label(
+                &format!("{}-{address}-{port_name}", instance(&node, "", "")),
+                LABEL_BYTES_MAX,
+            ),
         };
         if label.is_empty() {
             return Err(Failure::bad_arguments("--id has no letter or digit"));
@@ -175,7 +220,7 @@ impl Register {
             id: self
                 .id
                 .clone()
-                .unwrap_or_else(|| registrator_id(&node, &self.name, self.port, proto)),
+                .unwrap_or_else(|| registrator_id(&node, &owner, self.port, proto)),
             instance: label,
             name: self.name.clone(),
             node,

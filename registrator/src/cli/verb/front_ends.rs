@@ -6,6 +6,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use catalog::agent::{Agent, CONFD_PREFIX, FrontEnd};
+use catalog::grant::USAGE_PREFIX;
+use catalog::grant::usage::pending_drain;
 use catalog::layout::{Kind, Layout};
 use tokio::time::{Instant, sleep};
 
@@ -51,8 +53,15 @@ pub(super) async fn await_idle(
         let remaining = match store.read_prefix(CONFD_PREFIX).await {
             Ok(all) => {
                 was_read = true;
+                // A store with users may refuse this, and has no grants.
+                let usages = store.read_prefix(USAGE_PREFIX).await.unwrap_or_default();
                 all.values()
                     .flat_map(|status| pending(status, registry, instances))
+                    .chain(
+                        usages
+                            .iter()
+                            .filter_map(|(key, usage)| pending_drain(key, usage, instances.keys())),
+                    )
                     .collect()
             }
             Err(reason) => vec![format!(

@@ -154,7 +154,7 @@ impl Draft<'_> {
             .overrides
             .stage(&rules.node, (&container.name, &container.id));
         let is_standby = matches!(stage, Some((Stage::Standby, _)));
-        let record = Record {
+        let mut record = Record {
             version: record::VERSION,
             instance: instance(&rules.node, &container.id, &port_name),
             id,
@@ -189,6 +189,12 @@ impl Draft<'_> {
             origin: origin(container, endpoint, rules),
             updated_at: self.conditions.updated_at.to_owned(),
         };
+        if settings.name.is_some()
+            && rules.place.is_some()
+            && catalog::merged::has_image_name(&record)
+        {
+            record.origin.get_or_insert_default().named = true;
+        }
         (record, out)
     }
 

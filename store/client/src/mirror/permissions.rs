@@ -26,7 +26,15 @@ pub async fn may_read(
 /// Names the ranges that the user may not read, and the commands that grant them. `None` if it finds none.
 pub(super) async fn denial(client: &Client, ranges: &[KeyRange]) -> Option<String> {
     let lacks_grant = |error: &Error| failure::is_denial(error) && !failure::is_restriction(error);
-    let may = readable(client, ranges, lacks_grant).await.ok()?;
+    let may = match readable(client, ranges, lacks_grant).await {
+        Ok(may) => may,
+        // The refusal of a grant's socket names its own remedy.
+        Err(text) => {
+            return text
+                .contains("permission denied: the grant ")
+                .then(|| "waiting for that right".to_owned());
+        }
+    };
     let denied = ranges.iter().zip(may).filter(|(_, may)| !may);
     let grants: Vec<String> = denied.map(|(range, _)| grant(range)).collect();
     (!grants.is_empty()).then(|| grants.join("; "))

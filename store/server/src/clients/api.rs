@@ -74,6 +74,10 @@ pub(crate) struct Shared {
     pub(crate) upgraded: TaskTracker,
     /// Whether this member listens for peers.
     pub(crate) peer_port: bool,
+    /// See [`crate::config::Config::health_service`].
+    pub(crate) health_service: Option<&'static str>,
+    /// See [`crate::config::Config::auth_refusal`].
+    pub(crate) auth_refusal: Option<&'static str>,
     pub(crate) budget: Arc<Budget>,
     /// Limits the threads that build snapshots.
     pub(crate) snapshots: Arc<Semaphore>,

@@ -8,6 +8,7 @@ use store_machine::request::{Compare, KeyRange, TxnOp, TxnRequest};
 use store_machine::revision::LeaseId;
 use tonic::Status;
 
+use crate::clients::api::Api;
 use crate::clients::grpc::errors::{ApiError, status};
 use crate::clients::grpc::kv::mismatch;
 use crate::clients::grpc::method::Method;
@@ -16,8 +17,22 @@ use crate::replica::handle::{Failure, Handle, WithHeader};
 /// A write is judged again if a key changed in the meantime. After 4 attempts the client is told to retry.
 const ATTEMPTS_MAX: usize = 4;
 
+/// Levels of a guarded transaction. The guard's conditions add one, which must stay within the store's limit.
+const DEPTH_MAX: usize = 32;
+
+/// What a guarded connection may see besides keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// The members, the web page, and the ids of all leases.
+    Host,
+    /// Only its own leases. It may use locks, elections and nested transactions.
+    Application,
+}
+
 /// The rights of one connection. `store` is not restricted.
 pub trait Guard: Send + Sync {
+    fn scope(&self) -> Scope;
+
     /// Allows a read, compare or watch. May narrow the range.
     fn read(&self, keys: &mut KeyRange) -> Result<(), Rejection>;
 
@@ -75,31 +90,52 @@ impl From<Rejection> for Status {
 }
 
 /// The denial of something that no guard can allow.
-pub(crate) fn unavailable(what: &str) -> Status {
-    Rejection::Denied(format!("{what} is not allowed from this host")).into()
+pub(crate) fn unavailable(guard: &dyn Guard, what: &str) -> Status {
+    let place = match guard.scope() {
+        Scope::Host => "from this host",
+        Scope::Application => "through a grant",
+    };
+    Rejection::Denied(format!("{what} is not allowed {place}")).into()
+}
+
+/// The denial of a method that has no rule on this connection. `None` is an unknown method.
+pub(crate) fn refusal(api: &Api, method: Option<Method>) -> Option<Status> {
+    let guard = api.guard.as_deref()?;
+    let is_allowed = method.is_some_and(|method| allows(guard.scope(), method));
+    (!is_allowed).then(|| unavailable(guard, method.map_or("this method", Method::name)))
+}
+
+/// Whether the connection may know of a lease.
+pub(crate) fn sees_lease(api: &Api, id: LeaseId) -> bool {
+    api.guard
+        .as_ref()
+        .is_none_or(|guard| guard.scope() == Scope::Host || guard.own_lease(id) == id)
 }
 
 /// Whether the handler of a method consults the guard, or reveals only the state of the cluster.
-pub(crate) const fn allows(method: Method) -> bool {
+fn allows(scope: Scope, method: Method) -> bool {
     use Method as M;
-    matches!(
-        method,
+    match method {
         M::Range
-            | M::RangeStream
-            | M::Put
-            | M::DeleteRange
-            | M::Txn
-            | M::Watch
-            | M::LeaseGrant
-            | M::LeaseRevoke
-            | M::LeaseKeepAlive
-            | M::LeaseTimeToLive
-            | M::LeaseLeases
-            | M::MemberList
-            | M::Alarm
-            | M::Status
-            | M::HealthCheck
-    )
+        | M::RangeStream
+        | M::Put
+        | M::DeleteRange
+        | M::Txn
+        | M::Watch
+        | M::LeaseGrant
+        | M::LeaseRevoke
+        | M::LeaseKeepAlive
+        | M::LeaseTimeToLive
+        | M::LeaseLeases
+        | M::Alarm
+        | M::Status
+        | M::HealthCheck => true,
+        M::MemberList => scope == Scope::Host,
+        M::Lock | M::Unlock | M::Campaign | M::Proclaim | M::Leader | M::Observe | M::Resign => {
+            scope == Scope::Application
+        }
+        _ => false,
+    }
 }
 
 /// Checks what a transaction reads, in both branches.
@@ -110,7 +146,10 @@ pub(crate) fn check_reads(guard: &dyn Guard, txn: &mut TxnRequest) -> Result<(),
     for op in txn.success.iter_mut().chain(&mut txn.failure) {
         match op {
             TxnOp::Range(range) => guard.read(&mut range.keys)?,
-            TxnOp::Txn(_) => return Err(unavailable("a nested transaction")),
+            TxnOp::Txn(nested) if guard.scope() == Scope::Application => {
+                check_reads(guard, nested)?;
+            }
+            TxnOp::Txn(_) => return Err(unavailable(guard, "a nested transaction")),
             TxnOp::Put(_) | TxnOp::Delete(_) => {}
         }
     }
@@ -126,18 +165,22 @@ pub(crate) async fn propose(
     let op = match command {
         Command::Put(put) => TxnOp::Put(put),
         Command::Delete(delete) => TxnOp::Delete(delete),
+        Command::Txn(txn) if txn.depth() > DEPTH_MAX => {
+            return Err(unavailable(
+                guard,
+                &format!("a transaction of more than {DEPTH_MAX} levels"),
+            ));
+        }
         Command::Txn(txn) => TxnOp::Txn(txn),
         Command::LeaseRevoke { id, .. } if guard.own_lease(id) == id => {
             return store.propose(command).await.map_err(status);
         }
-        Command::LeaseRevoke { .. } => return Err(unavailable("revoking another host's lease")),
-        _ => return Err(unavailable("this change")),
+        Command::LeaseRevoke { .. } => {
+            return Err(unavailable(guard, "revoking another client's lease"));
+        }
+        _ => return Err(unavailable(guard, "this change")),
     };
-    let mut writes = match &op {
-        TxnOp::Txn(txn) => txn.success.iter().chain(&txn.failure).collect(),
-        op => vec![op],
-    };
-    writes.retain(|op| !matches!(op, TxnOp::Range(_)));
+    let writes = writes_of(&op);
     for _ in 0..ATTEMPTS_MAX {
         let guarded = TxnRequest {
             compare: guard.write(store, &writes).await?,
@@ -158,4 +201,18 @@ pub(crate) async fn propose(
         return Ok(WithHeader { header, body });
     }
     Err(ApiError::TooManyRequests.into())
+}
+
+/// The puts and deletes in all branches, at any depth.
+fn writes_of(op: &TxnOp) -> Vec<&TxnOp> {
+    match op {
+        TxnOp::Range(_) => Vec::new(),
+        TxnOp::Txn(txn) => txn
+            .success
+            .iter()
+            .chain(&txn.failure)
+            .flat_map(writes_of)
+            .collect(),
+        TxnOp::Put(_) | TxnOp::Delete(_) => vec![op],
+    }
 }

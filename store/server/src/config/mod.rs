@@ -195,6 +195,10 @@ pub struct Config {
     pub page: Option<Page>,
     /// The keys that this program computes.
     pub computed: Option<std::sync::Arc<dyn Computed>>,
+    /// A further service that gRPC health checks find, by which clients recognise the program that embeds the store.
+    pub health_service: Option<&'static str>,
+    /// Why authentication must not be enabled, if the program that embeds the store could not log in.
+    pub auth_refusal: Option<&'static str>,
     /// Enable gRPC server reflection.
     pub reflection: bool,
     /// Calls that take longer are logged.
@@ -342,6 +346,8 @@ impl Config {
             ui: args.enable_ui && args.enable_grpc_gateway,
             page: None,
             computed: None,
+            health_service: None,
+            auth_refusal: None,
             manager: None,
             reflection: args.enable_grpc_reflection,
             slow_call: args.warning_unary_request_duration,

@@ -203,6 +203,8 @@ impl Server {
                 strict_reconfig: config.strict_reconfig,
             },
             peer_port,
+            health_service: config.health_service,
+            auth_refusal: config.auth_refusal,
             budget: Budget::new(
                 config.client_bytes_max,
                 config.memory_wait_max,

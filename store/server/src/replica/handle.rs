@@ -120,6 +120,12 @@ impl Handle {
         self.counters.learner.get() == 1
     }
 
+    /// Whether clients must log in.
+    #[must_use]
+    pub fn has_auth(&self) -> bool {
+        self.auth_view().enabled()
+    }
+
     #[must_use]
     pub fn counters(&self) -> &Counters {
         &self.counters

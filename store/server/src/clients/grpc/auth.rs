@@ -58,6 +58,9 @@ pub(crate) async fn enable(
     call: Call,
     _request: pb::AuthEnableRequest,
 ) -> Result<pb::AuthEnableResponse, Status> {
+    if let Some(reason) = call.auth_refusal {
+        return Err(Status::failed_precondition(reason));
+    }
     let token_key = rand::random();
     let header = change(&call, AuthChange::Enable { token_key }).await?;
     Ok(pb::AuthEnableResponse { header })

@@ -1,5 +1,5 @@
 //! The gRPC health checking protocol.
-//! The only known service is `""`, which stands for the whole server.
+//! The service `""` stands for the whole server. The program that embeds the store may name one more.
 
 use std::sync::Arc;
 
@@ -12,10 +12,10 @@ use super::errors::ApiError;
 use crate::clients::api::Api;
 
 /// Status of the named service while the server is running.
-fn serving(service: &str) -> ServingStatus {
-    match service {
-        "" => ServingStatus::Serving,
-        _ => ServingStatus::ServiceUnknown,
+fn serving(api: &Api, service: &str) -> ServingStatus {
+    match service.is_empty() || api.health_service == Some(service) {
+        true => ServingStatus::Serving,
+        false => ServingStatus::ServiceUnknown,
     }
 }
 
@@ -26,10 +26,10 @@ fn response(status: ServingStatus) -> HealthCheckResponse {
 }
 
 pub(crate) async fn check(
-    _api: Arc<Api>,
+    api: Arc<Api>,
     request: HealthCheckRequest,
 ) -> Result<HealthCheckResponse, Status> {
-    match serving(&request.service) {
+    match serving(&api, &request.service) {
         ServingStatus::ServiceUnknown => Err(Status::not_found("unknown service")),
         status => Ok(response(status)),
     }
@@ -40,7 +40,7 @@ pub(crate) async fn watch(
     api: Arc<Api>,
     request: HealthCheckRequest,
 ) -> Result<impl Stream<Item = Result<HealthCheckResponse, Status>> + Send, Status> {
-    let now = response(serving(&request.service));
+    let now = response(serving(&api, &request.service));
     let closing = api.closing.clone().cancelled_owned();
     let end = futures::stream::once(async move {
         closing.await;

@@ -19,6 +19,7 @@ use super::errors::{ApiError, status};
 use super::stream::Messages;
 use super::{kv, translate};
 use crate::clients::call::Call;
+use crate::clients::guard;
 use crate::replica::handle::{Failure, Renewal, WithHeader};
 
 /// etcd's maximum TTL, about 285 years.
@@ -171,7 +172,7 @@ pub(crate) async fn time_to_live(
     let mut response = query.await.map_err(status)?;
     if let Some(guard) = &call.guard {
         // A restarted client looks for its lease under the id that it requested.
-        if response.body.is_none() {
+        if response.body.is_none() || !guard::sees_lease(&call, id) {
             id = guard.own_lease(id);
             let query = call.handle().lease_time_to_live(id, request.keys);
             response = query.await.map_err(status)?;
@@ -209,6 +210,7 @@ pub(crate) async fn leases(
         leases: response
             .body
             .into_iter()
+            .filter(|id| guard::sees_lease(&call, *id))
             .map(|id| pb::LeaseStatus { id: id.0 })
             .collect(),
     })

@@ -6,8 +6,8 @@ use store_machine::request::{KeyRange, RangeRequest, TxnOp, TxnRequest};
 use store_proto::v3lockpb as pb;
 use tonic::Status;
 
-use super::errors::{ApiError, status};
-use super::{translate, wait_queue};
+use super::errors::ApiError;
+use super::{kv, translate, wait_queue};
 use crate::clients::call::Call;
 
 /// Returns once the caller holds the lock. Cancelling the call removes the caller from the queue.
@@ -64,7 +64,7 @@ pub(crate) async fn unlock(
         return Err(ApiError::EmptyKey.into());
     }
     let delete = Command::Delete(wait_queue::delete(&request.key));
-    let response = call.handle().propose(delete).await.map_err(status)?;
+    let response = kv::propose(&call, 0, delete).await?;
     Ok(pb::UnlockResponse {
         header: Some(translate::header(response.header)),
     })

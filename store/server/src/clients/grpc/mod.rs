@@ -76,11 +76,14 @@ pub(crate) fn serve(
     api: Arc<Api>,
     request: Request<Incoming>,
 ) -> BoxFuture<'static, Response<Body>> {
-    match Method::from_path(request.uri().path()) {
-        Some(method) if api.guard.is_some() && !guard::allows(method) => {
-            ready(refuse(&api, method, &guard::unavailable(method.name()))).boxed()
-        }
-        None if api.guard.is_some() => ready(guard::unavailable("this method").into_http()).boxed(),
+    let method = Method::from_path(request.uri().path());
+    if let Some(status) = guard::refusal(&api, method) {
+        return match method {
+            Some(method) => ready(refuse(&api, method, &status)).boxed(),
+            None => ready(status.into_http()).boxed(),
+        };
+    }
+    match method {
         Some(method) if api.handle.is_learner() && !method.allowed_on_learner() => {
             let status = errors::ApiError::NotSupportedForLearner.into();
             ready(refuse(&api, method, &status)).boxed()

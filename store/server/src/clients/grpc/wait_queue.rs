@@ -9,6 +9,7 @@ use store_machine::request::{
     SortOrder, SortTarget, TxnOp, TxnRequest,
 };
 use store_machine::revision::{LeaseId, Revision};
+use store_proto::etcdserverpb::LeaseGrantRequest;
 use store_watch::batch::{Batch, SharedEvent};
 use store_watch::watcher::WatchSpec;
 use tonic::Status;
@@ -16,6 +17,7 @@ use tonic::Status;
 use super::errors::{ApiError, status};
 use super::kv;
 use crate::clients::call::Call;
+use crate::clients::guard;
 use crate::replica::handle::{Consistency, Header, WatchStream, WithHeader};
 
 /// TTL of the lease granted to a caller that supplies none, as in etcd. The server does not renew it.
@@ -26,11 +28,13 @@ pub(super) async fn lease(call: &Call, lease: i64) -> Result<LeaseId, Status> {
     if lease != 0 {
         return Ok(LeaseId(lease));
     }
-    let granted = call.handle().lease_grant(LeaseId::NONE, LEASE_SECONDS);
-    match granted.await.map_err(status)?.body {
-        Reply::LeaseGrant { id, .. } => Ok(id),
-        other => Err(kv::mismatch("lease grant", &other)),
-    }
+    let request = LeaseGrantRequest {
+        ttl: LEASE_SECONDS,
+        id: 0,
+    };
+    Ok(LeaseId(
+        super::lease::grant(call.clone(), request).await?.id,
+    ))
 }
 
 /// Returns `<name>/`.
@@ -100,9 +104,11 @@ pub(super) fn prefix_range(prefix: &Bytes) -> KeyRange {
     }
 }
 
-pub(super) async fn txn(call: &Call, txn: TxnRequest) -> Result<(Header, TxnReply), Status> {
-    let response = call.handle().propose(Command::Txn(txn)).await;
-    let response = response.map_err(status)?;
+pub(super) async fn txn(call: &Call, mut txn: TxnRequest) -> Result<(Header, TxnReply), Status> {
+    if let Some(guard) = &call.guard {
+        guard::check_reads(&**guard, &mut txn)?;
+    }
+    let response = kv::propose(call, 0, Command::Txn(txn)).await?;
     match response.body {
         Reply::Txn(reply) => Ok((response.header, reply)),
         other => Err(kv::mismatch("txn", &other)),
@@ -111,8 +117,11 @@ pub(super) async fn txn(call: &Call, txn: TxnRequest) -> Result<(Header, TxnRepl
 
 pub(super) async fn read(
     call: &Call,
-    range: RangeRequest,
+    mut range: RangeRequest,
 ) -> Result<WithHeader<RangeReply>, Status> {
+    if let Some(guard) = &call.guard {
+        guard.read(&mut range.keys)?;
+    }
     let response = call.handle().range(range, Consistency::Linearizable).await;
     response.map_err(status)
 }
@@ -230,7 +239,7 @@ impl Drop for KeyGuard {
         let call = self.call.clone();
         tokio::spawn(async move {
             // If the delete fails, the key is removed when its lease expires.
-            let _ = call.handle().propose(Command::Delete(delete(&key))).await;
+            let _ = kv::propose(&call, 0, Command::Delete(delete(&key))).await;
         });
     }
 }

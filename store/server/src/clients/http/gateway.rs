@@ -40,8 +40,8 @@ pub(super) async fn serve(
     let Some(method) = method(rpc) else {
         return not_found();
     };
-    if api.guard.is_some() && !guard::allows(method) {
-        return status_response(&guard::unavailable(method.name()));
+    if let Some(status) = guard::refusal(&api, Some(method)) {
+        return status_response(&status);
     }
     // A client that logs in or sends a token does not rely on its certificate's name.
     let relies_on_name =

@@ -64,8 +64,10 @@ pub(crate) async fn serve(
         Response::new(Body::Empty)
     } else if !is_served(&api, info, request.uri().path()) {
         not_found()
-    } else if api.guard.is_some() && !is_served_with_guard(&request) {
-        gateway::status_response(&guard::unavailable("this request"))
+    } else if let Some(guard) = api.guard.as_deref()
+        && !is_served_with_guard(guard.scope(), &request)
+    {
+        gateway::status_response(&guard::unavailable(guard, "this request"))
     } else {
         handle(api, request).await
     };
@@ -93,11 +95,13 @@ fn is_served(api: &Api, info: ConnectionInfo, path: &str) -> bool {
 }
 
 /// Whether a restricted connection may make the request. The gateway checks its methods itself.
-fn is_served_with_guard(request: &Request<Upload>) -> bool {
+fn is_served_with_guard(scope: guard::Scope, request: &Request<Upload>) -> bool {
     let path = request.uri().path();
     let is_probe =
         ["/health", "/version"].contains(&path) || health::Probe::from_path(path).is_some();
-    is_probe || is_page(path) || (path.starts_with("/v3/") && !websocket::is_upgrade(request))
+    is_probe
+        || (is_page(path) && scope == guard::Scope::Host)
+        || (path.starts_with("/v3/") && !websocket::is_upgrade(request))
 }
 
 fn is_page(path: &str) -> bool {

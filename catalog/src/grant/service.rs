@@ -1,0 +1,214 @@
+//! The service behind a socket: which records it means, and which of them get connections.
+//! Hosts, `muster grant` and `muster explain` judge by the same rules.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::fleet::{Host, Role};
+use crate::merged;
+use crate::record::{Proto, Record, State};
+
+/// With the mount, a port and the ending, a socket's path stays below the kernel's 108 bytes.
+const NAME_BYTES_MAX: usize = 80;
+
+/// `NAME` or `NAME:PORT`, with the port inside the container.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct Service {
+    pub name: String,
+    pub port: Option<u16>,
+}
+
+/// Why a record gets no connections.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
+pub enum Exclusion {
+    #[error(
+        "its name comes only from its image, which unrelated containers may share; name it with the label muster.name"
+    )]
+    Unnamed,
+    #[error("its container has several ports; choose one, as in {0}")]
+    SeveralPorts(Service),
+    #[error(
+        "{0} is a worker whose invitation does not name the service; invite it with `muster invite --worker --services {1}`"
+    )]
+    NotInvited(String, String),
+    #[error("{0} is not a host of this fleet; register it there through a grant with --register")]
+    UnknownHost(String),
+    #[error("{0} runs muster 0.2; upgrade it")]
+    NoRelay(String),
+    #[error("its state is {0}")]
+    NotUp(State),
+    #[error("its weight is 0")]
+    NoWeight,
+    #[error("it has the port {0}")]
+    OtherPort(u16),
+    #[error("its port is not TCP")]
+    NotTcp,
+}
+
+/// A record of a service, and why it gets no connections.
+pub type Verdict<'a> = (&'a Record, Option<Exclusion>);
+
+pub(super) fn check_name(name: &str) -> Result<(), String> {
+    if name.len() > NAME_BYTES_MAX {
+        return Err(format!(
+            "a service's name of {} bytes is too long for the path of its socket; give it a label muster.name of at most {NAME_BYTES_MAX}",
+            name.len()
+        ));
+    }
+    let is_plain = |char: char| char.is_ascii_alphanumeric() || "-_.".contains(char);
+    match name.starts_with(|char: char| char.is_ascii_alphanumeric()) && name.chars().all(is_plain)
+    {
+        true => Ok(()),
+        false => Err(format!(
+            "{name:?} is not the name of a service: use letters, digits, dashes, dots and underscores"
+        )),
+    }
+}
+
+/// The port at which an instance itself listens.
+#[must_use]
+pub fn inner_port(record: &Record) -> u16 {
+    record
+        .container
+        .as_ref()
+        .map_or(record.port, |one| one.port)
+}
+
+impl Service {
+    /// The name of its socket in a grant's folder. It has no colon, at which nginx would end the path.
+    #[must_use]
+    pub fn file(&self) -> String {
+        format!("{self}.sock").replace(':', "-")
+    }
+
+    /// Judges the records that have this name. The registrator adds the port to the name if a container has several.
+    /// `hosts` is empty outside a fleet, where only the host `own` counts, if that is known.
+    pub fn judge<'a>(
+        &self,
+        records: &'a [Record],
+        hosts: &[Host],
+        own: Option<&str>,
+    ) -> Vec<Verdict<'a>> {
+        let has_name = |record: &&Record| {
+            let rest = record.name.strip_prefix(&self.name);
+            rest.is_some_and(|rest| rest.is_empty() || rest == format!("-{}", inner_port(record)))
+        };
+        let named = Vec::from_iter(records.iter().filter(has_name));
+        let verdict = |record: &&'a Record| {
+            let checked = self
+                .check_port(record, &named)
+                .and_then(|()| check_host(record, hosts, own));
+            (*record, checked.and_then(|()| check_instance(record)).err())
+        };
+        named.iter().map(verdict).collect()
+    }
+
+    fn check_port(&self, record: &Record, named: &[&Record]) -> Result<(), Exclusion> {
+        let port = inner_port(record);
+        let is_sibling = |other: &&Record| {
+            let containers = other.container.as_ref().zip(record.container.as_ref());
+            other.proto == Proto::Tcp
+                && containers.is_some_and(|(other, own)| other.port != port && other.id == own.id)
+        };
+        match self.port {
+            _ if record.proto != Proto::Tcp => Err(Exclusion::NotTcp),
+            Some(wanted) if wanted != port => Err(Exclusion::OtherPort(port)),
+            None if record.name != self.name
+                || named
+                    .iter()
+                    .filter(|one| one.name == self.name)
+                    .any(is_sibling) =>
+            {
+                Err(Exclusion::SeveralPorts(Self {
+                    name: self.name.clone(),
+                    port: Some(port),
+                }))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Why no instance gets connections, with the most useful reason.
+    #[must_use]
+    pub fn problem(&self, verdicts: &[Verdict<'_>]) -> Option<String> {
+        match verdicts.iter().map(|(_, exclusion)| exclusion).min() {
+            Some(exclusion) => Some(format!(
+                "no instance of {self} gets connections: {}",
+                exclusion.as_ref()?
+            )),
+            None => Some(format!(
+                "no instance of {} is registered: it needs a running, healthy container with an exposed port and the label muster.name={0}",
+                self.name
+            )),
+        }
+    }
+}
+
+fn check_host(record: &Record, hosts: &[Host], own: Option<&str>) -> Result<(), Exclusion> {
+    let node = || record.node.clone();
+    match hosts
+        .iter()
+        .find(|host| host.name == record.node && !host.leaving)
+    {
+        None if hosts.is_empty() && own.is_none_or(|own| own == record.node) => Ok(()),
+        None => Err(Exclusion::UnknownHost(node())),
+        Some(host) if host.role == Role::Worker && !host.limits.services.contains(&record.name) => {
+            Err(Exclusion::NotInvited(node(), record.name.clone()))
+        }
+        Some(host) if !host.relay => Err(Exclusion::NoRelay(node())),
+        Some(_) => Ok(()),
+    }
+}
+
+fn check_instance(record: &Record) -> Result<(), Exclusion> {
+    match record.state {
+        _ if merged::has_image_name(record) && !record.is_named() => Err(Exclusion::Unnamed),
+        State::Up if record.weight == 0 => Err(Exclusion::NoWeight),
+        State::Up => Ok(()),
+        state => Err(Exclusion::NotUp(state)),
+    }
+}
+
+impl FromStr for Service {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let text = text.trim();
+        let (name, port) = text
+            .split_once(':')
+            .map_or((text, None), |(name, port)| (name, Some(port)));
+        check_name(name)?;
+        let number = |port: &str| {
+            let number = port.parse().ok().filter(|number| *number > 0);
+            number.ok_or_else(|| format!("{port:?} is not a port from 1 to 65535"))
+        };
+        Ok(Self {
+            name: name.to_owned(),
+            port: port.map(number).transpose()?,
+        })
+    }
+}
+
+impl TryFrom<String> for Service {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl From<Service> for String {
+    fn from(service: Service) -> Self {
+        service.to_string()
+    }
+}
+
+impl fmt::Display for Service {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.name)?;
+        self.port.map_or(Ok(()), |port| write!(f, ":{port}"))
+    }
+}

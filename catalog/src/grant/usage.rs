@@ -1,0 +1,113 @@
+//! What a host reports about its grants: to operators in the store, and to containers in a file beside the sockets.
+//! Both are informative. No right depends on them.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::service::Service;
+use crate::agent::{self, Drains};
+
+/// The file with the [`Notice`] in a grant's folder.
+pub const NOTICE_FILE: &str = "grant.json";
+
+/// A host's value below [`super::USAGE_PREFIX`], under a lease. A host without grants writes none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Usage {
+    /// Format version; writers set [`super::VERSION`].
+    pub version: u32,
+    /// The store revision of the grants that are in force there.
+    pub revision: i64,
+    /// The folder that holds the grants' folders.
+    pub folder: String,
+    /// By name. The empty name stands for the links of the host's operator.
+    pub grants: BTreeMap<String, Use>,
+    pub drains: Drains,
+}
+
+/// One grant on one host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Use {
+    /// Open connections to the store.
+    pub open: usize,
+    /// What is wrong with the folder.
+    pub problem: Option<String>,
+    pub services: BTreeMap<Service, Calls>,
+}
+
+/// One service's socket.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Calls {
+    pub open: usize,
+    /// Why a new connection would be closed.
+    pub problem: Option<String>,
+    /// Why the last connection was closed although an instance was up.
+    pub failure: Option<String>,
+}
+
+/// Tells the programs in a container where they run, and why a socket leads nowhere.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Notice {
+    pub grant: String,
+    pub host: String,
+    /// Each with [`Calls::problem`].
+    pub services: BTreeMap<Service, Option<String>>,
+}
+
+/// A line for a host whose grants have not finished with drained instances, which are given by the keys of their records.
+/// `key` and `value` are those of its [`Usage`].
+pub fn pending_drain<'a>(
+    key: &str,
+    value: &[u8],
+    drained: impl Iterator<Item = &'a String>,
+) -> Option<String> {
+    let (host, drains) = (
+        key.strip_prefix(super::USAGE_PREFIX)?,
+        serde_json::from_slice::<Usage>(value).ok()?.drains,
+    );
+    let mut open = drained
+        .filter(|key| drains.covers(key))
+        .map(|key| drains.open.get(key));
+    match open.try_fold(0, |sum: usize, count| Some(sum.saturating_add(*count?))) {
+        Some(0) => None,
+        Some(count) => Some(format!(
+            "{host} has {count} open connection(s) through grants, which end when the container stops"
+        )),
+        None => Some(format!(
+            "{host} has not confirmed the drain for its grants; see `muster grant list`"
+        )),
+    }
+}
+
+/// The start of the status keys that the agents of one `kind` may write through a grant on a host. No other status key
+/// has a colon.
+#[must_use]
+pub fn status_prefix(kind: &str, host: &str, grant: &str) -> String {
+    format!("{}{kind}/{host}/{grant}:", agent::PREFIX)
+}
+
+impl Notice {
+    #[must_use]
+    pub fn from_json(bytes: &[u8]) -> Option<Self> {
+        serde_json::from_slice(bytes).ok()
+    }
+
+    /// The key and value under which an agent in the container publishes its status. The agent has named both after the
+    /// container, and they are now the host's.
+    #[must_use]
+    pub fn status(&self, key: &str, value: &str) -> Option<(String, String)> {
+        let (kind, rest) = key.strip_prefix(agent::PREFIX)?.split_once('/')?;
+        let mut status: Value = serde_json::from_str(value).ok()?;
+        let container = std::mem::replace(status.get_mut("node")?, self.host.clone().into());
+        if let Some(Value::String(folder)) = status.get_mut("confdir") {
+            *folder = format!("{}:{folder}", container.as_str()?);
+        }
+        let key = status_prefix(kind, &self.host, &self.grant) + &rest.replace('/', ":");
+        Some((key, status.to_string()))
+    }
+}

@@ -1,0 +1,3 @@
+src: shop.env.tera
+dest: /config/shop.env
+keys: [/shop/]

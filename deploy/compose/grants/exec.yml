@@ -1,0 +1,11 @@
+# confd starts the program with variables from the store, and restarts it when they change. Any image that has muster in it
+# will do.
+#
+#   muster grant add shop --read /shop/
+#   muster ctl put /shop/greeting hello
+services:
+  app:
+    image: muster:nginx
+    command: [confd, --exec-env, /config/shop.env, --exec, "sh -c 'env | grep GREETING; exec sleep 1d'"]
+    volumes: ["/var/lib/muster/grants/shop:/muster:ro", "./confd:/etc/confd:ro"]
+    tmpfs: [/config]

@@ -1,0 +1,13 @@
+# A sidecar registers the application whose network it shares, once its port is open.
+#
+#   muster grant add api --register shop-api --route api.localhost
+services:
+  app:
+    image: busybox
+    command: httpd -f -p 8080 -h /var/www
+  register:
+    image: muster
+    command: ctl service register shop-api --port 8080 --route api.localhost --ready
+    network_mode: service:app
+    volumes: ["/var/lib/muster/grants/api:/muster:ro"]
+    healthcheck: {disable: true}

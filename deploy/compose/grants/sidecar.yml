@@ -1,0 +1,16 @@
+# confd keeps a file up to date in a volume that the application reads.
+#
+#   muster grant add shop --read /shop/
+#   muster ctl put /shop/greeting hello
+services:
+  confd:
+    image: muster
+    command: confd
+    user: root # a new volume belongs to root
+    volumes: ["/var/lib/muster/grants/shop:/muster:ro", "./confd:/etc/confd:ro", "config:/config"]
+  app:
+    image: busybox
+    command: sh -c 'while sleep 1; do cat /config/shop.env; done'
+    volumes: ["config:/config:ro"]
+volumes:
+  config:
