@@ -3,6 +3,8 @@
 //! A module belongs to the host's glibc, and crashes a static program that was linked with another one. Lookups therefore
 //! use only the sources that are part of glibc since 2.34: files and DNS. For a host name that these do not know, the
 //! host's `getent` asks the modules. A dynamically linked program does the same, so the tests cover what is published.
+//!
+//! The linker wraps `getaddrinfo`, so libraries that dial by themselves are covered too. This is the only unsafe code.
 
 #![expect(unsafe_code, reason = "Rust's library has no interface to NSS")]
 

@@ -2,6 +2,8 @@
 //!
 //! The cursor rests on an empty line above the frame. Erasing is therefore "clear to the end of the screen", which stays
 //! right when a resize rewraps the frame. No terminal mode outlasts a write, so a crash leaves nothing to restore.
+//!
+//! The alternate screen is not used because it would hide the log.
 
 use std::io::{self, IsTerminal as _, Write};
 use std::sync::{Mutex, MutexGuard, PoisonError};

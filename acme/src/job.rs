@@ -1,5 +1,8 @@
 //! Performs one step of the plan for one name. An order follows the status that the CA reports, so any orderer can
 //! continue it from its stored URL and key.
+//!
+//! The store holds no copy of that status, which could differ from the CA's after a crash. A CA's replicas lag, so a
+//! 404 or a garbled answer ends an order only if it lasts (`schedule::is_lost`).
 
 mod uncollected;
 

@@ -9,6 +9,8 @@
 //! | [`services::FILE`] | `muster up`, for the grants | [`services::Services`]: the sockets of whole services |
 //!
 //! A writer replaces its file in one step, and sends [`SYNC`] to [`CONTROL_SOCKET`] to have it read at once.
+//!
+//! With files, a relay that was killed or is being replaced can start without muster.
 
 pub mod services;
 

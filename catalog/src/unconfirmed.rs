@@ -7,6 +7,9 @@
 //! | runs | served |
 //! | has ended, or is of an earlier boot | down until it is rewritten |
 //! | is not named or not visible | down if it needs evidence; see [`Unconfirmed::restore`] and [`Unconfirmed::list`] |
+//!
+//! `/proc` answers without the engine and the store. A file of the registrator would not reach readers that run as
+//! other users.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

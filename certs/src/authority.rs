@@ -1,6 +1,8 @@
 //! Pure: muster's own CA for private names, and the stand-in for names without a certificate. The keys are derived from
 //! the sealing key and signatures are deterministic (RFC 6979). So all front ends make the same certificates, byte for
 //! byte, and nothing is stored.
+//!
+//! A name therefore has its certificate in the same reload as its route.
 
 use std::collections::{BTreeMap, BTreeSet};
 

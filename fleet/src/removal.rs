@@ -1,5 +1,8 @@
 //! What the store forgets and remembers when a host is removed. A removed host returns with a new key and perhaps another
 //! name, so the invitations that it may hold are revoked. The others are refused to its name.
+//!
+//! They are listed in a key of their own. A time would depend on clocks, and an earlier version would drop a new field
+//! of the invitation.
 
 use catalog::fleet::{Host, Role, VERSION};
 use catalog::overrides::{self, Target};

@@ -3,6 +3,9 @@
 //!
 //! Most of an idle nginx worker is its table of connections. While generations pile up, each takes few connections, so new
 //! workers get a smaller table.
+//!
+//! A worker counts with the memory that it had at its start. Ending it frees none for its connections, because their
+//! clients return.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,8 @@
 //! Leads an accepted connection to its instance. Nothing is read from it before an instance has accepted, so another one
 //! can stand in, and no byte is delivered twice.
+//!
+//! The streams to a silent host are ended, and sooner if the service has an instance elsewhere. A proxy sends new
+//! requests over the connections that it keeps, and the relay cannot tell those from busy ones.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

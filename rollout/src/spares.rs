@@ -2,6 +2,9 @@
 //!
 //! A spare is a container that never runs. Its label describes an old container, and it keeps that one's image and volumes
 //! from being pruned. It outlasts a killed run, and the secrets in the description never leave the engine.
+//!
+//! Compose cannot do this: it keeps no container beside one with the same `container_name`, and the earlier file is
+//! gone.
 
 use std::time::{Duration, UNIX_EPOCH};
 

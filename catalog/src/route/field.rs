@@ -3,6 +3,8 @@
 //! login service, or a redirect, which also keeps requests from the instance.
 //!
 //! A route that adds a path prefix is closed in that field, and its real form is in `prefixed_routes`.
+//!
+//! Without its prefix, such a route would offer all paths of the service.
 
 use serde::{Deserialize, Deserializer, Serializer};
 

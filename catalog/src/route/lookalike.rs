@@ -3,6 +3,8 @@
 //! looks like a path is refused, so every reading of an accepted request leads to the same route.
 //!
 //! The patterns are PCRE. They contain no quote, `$` or space, so a template needs to escape nothing.
+//!
+//! Normalising instead would change the path that a service gets, and no normal form fits every service.
 
 use std::fmt::Write as _;
 

@@ -7,6 +7,9 @@
 //!
 //! `catalog::unconfirmed` decides which of this host's containers are marked as down, and `own_containers.rs` which
 //! are added. The file holds the keys as the proxy got them, so it tells the next start what an adopted proxy serves.
+//!
+//! A saved configuration would not do: it would ignore new flags and certificates, and keep addresses that a reboot has
+//! freed.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,8 @@
 //! Pure: The local addresses at which this host's relay stands for other hosts' instances, and the listeners that one
 //! render needs. `reach.rs` puts the addresses into the records, and `system/relay.rs` hands the listeners to the relay.
+//!
+//! The addresses are derived and never stored, so `confd render` prints the same ones, and an old file cannot lead to
+//! another instance. If one is taken, confd renders again before it stages the file.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

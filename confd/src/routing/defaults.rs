@@ -1,5 +1,7 @@
 //! Pure: The options that a route gets from the front end if it sets none: the address list of an internal name, the
 //! timeout and the body limit. Templates find them in the route's own fields, so they need no rule of their own.
+//!
+//! Records stay as they are. Traefik reads no records, so its layout has the address list in the keys.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,8 @@
 //! Pure: The files through which nginx and haproxy find the certificate of each host. They hold private keys or grow with
 //! the number of hosts, so no template writes them.
+//!
+//! Both proxies load every certificate at each reload. So beyond 32 private names the names share certificates, and
+//! beyond 100 nginx loads them for each handshake instead.
 
 use std::collections::BTreeMap;
 

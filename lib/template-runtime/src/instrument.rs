@@ -11,6 +11,9 @@
 //!
 //! Tera writes the text of a `set` block, a filter section or a component's body into a buffer of its own. There each
 //! write is counted too.
+//!
+//! Tera has no hook for loops or memory, a thread cannot be killed, and a process per render would need a copy of the
+//! keys.
 
 use crate::conditions::{Usage, operands};
 use crate::hooks::GROWING_FILTERS;

@@ -1,5 +1,7 @@
 //! The folders of the grants on this host. A container that mounts one writable may put anything there, so muster opens
 //! nothing in it. Each file is made in a folder that no container sees, and then renamed into place.
+//!
+//! The sockets are hard links, so a repair needs no new listener.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, Permissions};

@@ -1,5 +1,8 @@
 //! Adds the ports that are not published to an evaluation, so that the relay of a fleet can deliver to them. The records
 //! of published ports stay exactly as they are, and only the native layout gets the others.
+//!
+//! A single evaluation would rename services with several ports. The added records are marked, and only readers that
+//! use the relay show them, so that an existing template does not begin to serve private containers.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

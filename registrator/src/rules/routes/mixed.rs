@@ -3,6 +3,8 @@
 //!
 //! A route stays as it is where the protecting kind serves that address too, and if muster's own labels both claim and
 //! protect it.
+//!
+//! Reading only one kind by default would drop routes that work.
 
 use catalog::route::{Auth, Options, Route, Tls, covers};
 

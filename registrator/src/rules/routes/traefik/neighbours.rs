@@ -1,6 +1,9 @@
 //! The routers of the engine's other containers. Traefik ranks all routers together, so a protected one keeps requests
 //! from every router that it outranks. Here it closes that route or a part of it. It never gets the route's requests, and
 //! lends it no options, because any container can define a router.
+//!
+//! A closed part stays inside the route's own options. As a route of its own, it would take the lock of the service
+//! that serves it.
 
 use std::collections::BTreeSet;
 
