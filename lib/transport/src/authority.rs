@@ -3,6 +3,7 @@
 //! Go clients of etcd 3.4 and 3.5.0 send their configured endpoint there, such as `http://127.0.0.1:2379` or
 //! `#initially=[…]` (etcd issue 13192). etcd accepts that, but the `h2` crate resets the stream (h2 issue 442, closed).
 //! This filter scans the incoming bytes and replaces such a value with [`REPLACEMENT`].
+//! The C library of gRPC sends the percent-encoded path of a Unix socket, and spells the field's name out.
 //!
 //! HPACK is stateful, so nothing else may change. A client sends its authority as a literal with static name index 1,
 //! usually once per connection, and later refers to the table entry. The replacement keeps the literal's type, so both
@@ -312,7 +313,7 @@ struct Fields<'b> {
 }
 
 impl Fields<'_> {
-    /// Finds the literal with name index 1. Returns its Huffman flag and its range with and without the length prefix.
+    /// Finds the authority's literal. Returns its Huffman flag and its range with and without the length prefix.
     fn authority(&mut self) -> Option<(bool, Range<usize>, Range<usize>)> {
         while let Some(&first) = self.block.get(self.at) {
             let name_bits = match first {
@@ -329,12 +330,13 @@ impl Fields<'_> {
                 0x00..0x20 => 4,
             };
             let name = self.number(name_bits)?;
-            if name == 0 {
-                self.text()?;
-            }
+            let is_authority = match name {
+                0 => &self.block[self.text()?.1] == b":authority",
+                index => index == 1,
+            };
             let begin = self.at;
             let (huffman, text) = self.text()?;
-            if name == 1 {
+            if is_authority {
                 return Some((huffman, begin..self.at, text));
             }
         }

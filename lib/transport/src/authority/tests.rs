@@ -169,3 +169,21 @@ fn huffman_coded_authorities_are_validated_after_decoding() {
 fn the_replacement_is_a_valid_authority() {
     assert!(Authority::try_from(&REPLACEMENT[1..]).is_ok());
 }
+
+#[tokio::test]
+async fn an_authority_whose_name_is_spelled_out_is_replaced() {
+    let request = |authority: &[u8]| {
+        let block = [
+            &b"\x83\x40\x0a:authority"[..],
+            &[authority.len() as u8],
+            authority,
+        ]
+        .concat();
+        [PREFACE, &frame(HEADERS, END_HEADERS, &block)].concat()
+    };
+    assert_eq!(
+        read(&[&request(b"muster%2Fstore.sock")]).await,
+        request(b"-")
+    );
+    assert_eq!(read(&[&request(b"localhost")]).await, request(b"localhost"));
+}
