@@ -17,8 +17,8 @@ const GROUPS: [(&str, &[&str]); 8] = [
         ],
     ),
     (
-        "Manage traffic",
-        &["deploy", "drain", "undrain", "certs", "policy"],
+        "Manage services and traffic",
+        &["deploy", "config", "drain", "undrain", "certs", "policy"],
     ),
     ("Connect containers", &["grant", "link"]),
     ("Several hosts", &["invite", "hosts", "recover", "upgrade"]),

@@ -77,6 +77,8 @@ enum Command {
     Explain(Box<explain::Args>),
     /// Update a Compose project, and take a bad version back
     Deploy(Box<rollout::Args>),
+    /// Change settings one copy at a time; list and undo changes
+    Config(Box<rollout::config::Args>),
     /// Store, list, show or delete named policies for routes
     Policy(Box<policy::Args>),
     /// Pass the connections of a port to a service on any host
@@ -204,6 +206,7 @@ fn run(
             logging.start("error");
             runtime()?.block_on(Box::pin(rollout::run(&args)))
         }
+        Command::Config(args) => runtime()?.block_on(Box::pin(rollout::config::run(&args))),
         Command::Policy(args) => {
             let result = runtime()?.block_on(Box::pin(policy::run(*args)));
             Ok(result.unwrap_or_else(|failure| failure.report()))

@@ -4,6 +4,7 @@
 mod cli;
 mod cluster;
 mod confd;
+mod config;
 mod ctl;
 mod deploy;
 mod dns;

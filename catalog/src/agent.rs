@@ -184,6 +184,9 @@ pub struct Confd {
     /// The resources that reach other hosts through the relay, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub drains: BTreeMap<String, Drains>,
+    /// Its part in `muster config`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<Box<crate::change::Reader>>,
 }
 
 /// What a drain waits for at one resource. Unlike [`Proxy::drained`], it tells apart the equal addresses of two hosts.

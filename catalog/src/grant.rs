@@ -108,9 +108,9 @@ impl Grant {
             return Err(format!("the prefix {prefix:?} does not end with a slash"));
         }
         for prefix in &self.write {
-            if prefix.starts_with(OWN_KEYS) {
+            if prefix.starts_with(OWN_KEYS) || prefix.starts_with(crate::change::VALUES_PREFIX) {
                 return Err(format!(
-                    "--write {prefix}: the keys below {OWN_KEYS} are muster's own; choose another prefix"
+                    "--write {prefix}: these keys are muster's own; choose another prefix"
                 ));
             }
             if prefix.starts_with(RECORDS) {

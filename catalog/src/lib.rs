@@ -3,6 +3,7 @@
 
 pub mod agent;
 pub mod certificate;
+pub mod change;
 pub mod fleet;
 pub mod grant;
 pub mod hash;

@@ -1,6 +1,7 @@
 // Entry point: routes between views and dispatches user input to the current one.
 
 import { account, begin } from "./account.js";
+import { Changes } from "./changes.js";
 import { h } from "./dom.js";
 import { Grants } from "./grants.js";
 import { Hosts } from "./hosts.js";
@@ -13,7 +14,7 @@ import { Store } from "./store.js";
 
 /** The first word of a URL → the tab that it belongs to. */
 const TABS = { route: "routes", service: "services", host: "hosts", agents: "hosts", key: "keys", new: "keys" };
-const VIEWS = { routes: Overview, services: Overview, hosts: Hosts, certificates: Overview, store: Store, keys: Keys, grants: Grants };
+const VIEWS = { routes: Overview, services: Overview, hosts: Hosts, certificates: Overview, store: Store, keys: Keys, grants: Grants, changes: Changes };
 
 // 10 s between redraws is enough: ages are shown in seconds only for the first two minutes.
 const AGES_MS = 10_000;

@@ -62,6 +62,7 @@ const FILES: &[File] = &[
     file!("agents.js", SCRIPT),
     file!("bytes.js", SCRIPT),
     file!("certificates.js", SCRIPT),
+    file!("changes.js", SCRIPT),
     file!("diff.js", SCRIPT),
     file!("dom.js", SCRIPT),
     file!("draft.js", SCRIPT),

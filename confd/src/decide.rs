@@ -3,6 +3,7 @@
 pub(crate) mod additions;
 pub mod agent;
 pub mod bundle;
+pub mod change;
 pub mod child;
 mod culprits;
 pub mod defaults;

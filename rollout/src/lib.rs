@@ -2,10 +2,13 @@
 //!
 //! `decide` chooses the way for each service and judges the new containers. `update` performs that with the user's Compose,
 //! the engine and the store. Start reading at `command.rs` and `decide/trial.rs`.
+//!
+//! `muster config` does the same for settings, and starts at `config.rs`.
 
 mod args;
 mod command;
 mod compose;
+pub mod config;
 mod decide;
 mod engine;
 mod registry;

@@ -260,7 +260,7 @@ fn value(reason: String, stages: Stages) -> String {
     .to_json()
 }
 
-fn unreachable(error: Error) -> Failure {
+pub(crate) fn unreachable(error: Error) -> Failure {
     let failure = |cause: &str| Failure::new(format!("ask muster's store: {cause}"));
     match error.hint {
         // This message names no cause, and the hint does.

@@ -177,7 +177,7 @@ impl Watch<'_> {
         match Engine(self.node).inspect(container.id()).await? {
             Some(now) => {
                 (seen.end, seen.has_completed) =
-                    (now.end(container.restarts()), now.has_completed())
+                    (now.end(container.restarts()), now.has_completed());
             }
             None => seen.end = Some("was removed".to_owned()),
         }

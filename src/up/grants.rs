@@ -284,6 +284,7 @@ impl Keeper {
         let status = StatusValue {
             stable_part: value.clone(),
             value,
+            urgent_part: String::new(),
         };
         let (latest, _) = self.announced.get_or_insert_with(|| {
             let (latest, followed) = watch::channel(status.clone());

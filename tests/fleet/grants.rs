@@ -1,5 +1,7 @@
 //! The store through a grant's socket, and the folder that holds it. `relay/grants.rs` covers the sockets of services.
 
+#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
+
 mod model;
 
 use std::fs;
@@ -77,7 +79,7 @@ fn etcdctl_has_the_same_rights_on_a_voter_a_member_and_a_worker() {
     hosts[0].put("/shop/a", "1");
     for (host, release) in hosts.iter().zip(RELEASES.into_iter().cycle()) {
         let client = Etcdctl::new(release, &endpoint(host, "shop"));
-        client.run(&["endpoint", "health"]);
+        let _ = client.run(&["endpoint", "health"]);
         assert_eq!(client.keys("/shop/").unwrap(), ["/shop/a"]);
         assert_eq!(
             client
@@ -130,7 +132,7 @@ fn a_folder_is_adopted_repaired_and_keeps_its_inode() {
     let inode = fs::metadata(&shop).unwrap().ino();
     host.start();
     run(&host, "grant add shop --write /shop/").unwrap();
-    etcdctl(&host, "shop").run(&["put", "/shop/a", "1"]);
+    let _ = etcdctl(&host, "shop").run(&["put", "/shop/a", "1"]);
 
     symlink(&victim, shop.join("planted")).unwrap();
     fs::rename(shop.join("planted"), shop.join("store.sock")).unwrap();
@@ -191,7 +193,7 @@ fn a_grant_that_floods_or_fills_the_store_leaves_the_others_working() {
         "grant show loud",
         "256 connections to the store, and further ones wait",
     );
-    calm.run(&["put", "/calm/a", "1"]);
+    let _ = calm.run(&["put", "/calm/a", "1"]);
 }
 
 #[test]

@@ -1,7 +1,5 @@
 //! Grants with real containers: the shipped examples, and the tutorial with PostgreSQL and Redis.
 
-mod projects;
-
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
@@ -11,15 +9,15 @@ use end_to_end::net::Net;
 use end_to_end::process::Signal;
 use end_to_end::{programs, wait};
 
-use self::projects::Projects;
 use super::capture::Capture;
 use super::page::Page;
+use super::projects::Projects;
 use super::{MUSTER, await_status, await_voters, hosts_in, json};
 use crate::guides::script::{document, fences, first_missing, spaced};
 
 /// Waits until a command prints a text, whether it succeeds or not.
 #[track_caller]
-fn await_text(host: &Host, line: &str, wanted: &str) {
+pub(super) fn await_text(host: &Host, line: &str, wanted: &str) {
     wait::until(wanted, wait::LONG, || {
         let text = host
             .try_run(&format!("{line} 2>&1"))
@@ -96,7 +94,7 @@ fn the_examples_run_on_a_worker_without_flags_for_the_connection() {
         r#""node":"h2""#,
     );
 
-    await_status(&member, "api.localhost", 200);
+    await_text(&member, "curl -si http://api.localhost/", "HTTP/1.1 200");
     for (words, reason) in [
         ("shop-db", "`muster grant add api --register shop-db`"),
         (
@@ -115,7 +113,7 @@ fn the_examples_run_on_a_worker_without_flags_for_the_connection() {
         );
     }
     member.run("muster drain node/h2 --wait");
-    await_status(&member, "api.localhost", 503);
+    await_text(&member, "curl -si http://api.localhost/", "HTTP/1.1 503");
 }
 
 #[test]
@@ -274,7 +272,7 @@ fn the_tutorial_connects_three_hosts_and_a_database_session_lasts() {
     };
     let first = backend().unwrap();
     disturb(&net, &mut hosts, |event| {
-        assert_eq!(backend().as_ref(), Some(&first), "after {event}")
+        assert_eq!(backend().as_ref(), Some(&first), "after {event}");
     });
     drop(backend);
     assert!(psql.wait().unwrap().success());

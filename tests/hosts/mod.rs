@@ -6,11 +6,13 @@
 mod addresses;
 mod alone;
 mod capture;
+mod config;
 mod drills;
 mod firewall;
 mod grants;
 mod merged;
 mod page;
+mod projects;
 mod public_address;
 mod reach;
 mod sidecars;

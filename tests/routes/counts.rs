@@ -180,6 +180,16 @@ fn one_host(proxy: &str) {
         String::from_utf8_lossy(&doctor.stdout).contains("requests to bad on n"),
         "{doctor:?}"
     );
+    send(&node, 10);
+    let routes = Command::new(MUSTER)
+        .args(["routes", "--endpoints", &node.endpoint])
+        .output()
+        .unwrap();
+    assert!(
+        String::from_utf8_lossy(&routes.stderr).contains("requests to bad on n"),
+        "{routes:?}"
+    );
+    prints(&node.endpoint, &["traffic", "shop"], 0, &["CONTAINER"]);
     prints(&node.endpoint, &["traffic", "other.test"], 1, &[]);
     node.put("/services/shop/bad", "gone");
     let process = node.process.as_mut().unwrap();

@@ -45,14 +45,14 @@ fn ten_updates_on_a_worker_lose_no_request_and_its_errors_are_seen() {
     site.begin();
     update_repeatedly(&site, 10, 1);
     site.without_loss(|| {
-        drop(site.deploy("START_MS=999999 --timeout=2s", 1, &["does not listen"]))
+        drop(site.deploy("START_MS=999999 --timeout=2s", 1, &["does not listen"]));
     });
     site.under(&["GET /"], || {
         drop(site.deploy(
             "STATUS=500 MONITOR=60s",
             1,
             &["with 5xx", "the old version stays"],
-        ))
+        ));
     });
     site.await_only("v11");
     site.assert_tidy(1);

@@ -2,6 +2,7 @@
 //! `store_client::announce` writes it at a limited rate.
 
 mod drains;
+pub(super) mod orders;
 mod proxies;
 
 use std::time::Duration;
@@ -46,6 +47,7 @@ impl Announcement {
         started_unix: Duration,
         mut status: watch::Receiver<Status>,
         seed: u64,
+        orders: watch::Sender<orders::News>,
     ) -> Option<Self> {
         let BackendKind::Store(connect) = &config.backend else {
             return None;
@@ -75,6 +77,7 @@ impl Announcement {
         let proxies = Proxies::new(config.built_in.clone(), connect.endpoints.first().cloned());
         let authority = config.sealing_key.clone();
         let authority = authority.map(|key| (key, config.private_domains.clone()));
+        let companion = orders::companion(status.clone(), orders);
         let updater = tokio::spawn(async move {
             summarizer.proxies = proxies.await;
             summarizer.proxies.authority = authority
@@ -102,7 +105,7 @@ impl Announcement {
             }
         });
         Some(Self {
-            announcer: Announcer::start(options, summary),
+            announcer: Announcer::start_with(options, summary, companion),
             updater,
         })
     }
@@ -144,10 +147,18 @@ impl Summarizer {
             resources,
             left_out: omitted,
             drains: self.drains.by_resource(),
+            settings: Some(Box::new((*status.settings).clone()))
+                .filter(|reader| !reader.run.is_empty()),
         });
         StatusValue {
             value: agent.to_json(),
             stable_part: agent.without_volatile_fields().to_json(),
+            urgent_part: status
+                .settings
+                .reply
+                .as_ref()
+                .map(|reply| format!("{reply:?}"))
+                .unwrap_or_default(),
         }
     }
 }

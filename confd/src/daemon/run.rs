@@ -29,6 +29,7 @@ mod settings;
 pub(crate) mod staging;
 mod supervised;
 mod template_time;
+mod trial;
 mod versions;
 
 use std::collections::BTreeMap;
@@ -55,7 +56,9 @@ use self::requests::Requests;
 use self::saved_keys::Saved;
 pub(crate) use self::settings::load;
 use self::supervised::Supervised;
+use self::trial::Trial;
 use crate::backends::{self, Backend, Source};
+use crate::daemon::announce::orders::News;
 use crate::daemon::api;
 use crate::daemon::status::Status;
 use crate::decide::agent::{Effect, Input, Machine, Options};
@@ -98,6 +101,7 @@ struct Runner {
     relay: RelayWatch,
     additions: Option<AdditionWatch>,
     old_workers: Option<catalog::agent::OldWorkers>,
+    trial: Trial,
 }
 
 impl Runner {
@@ -106,6 +110,7 @@ impl Runner {
         backend: Box<dyn Backend>,
         status_tx: watch::Sender<Status>,
         exec: Option<Link>,
+        orders: watch::Receiver<News>,
     ) -> Self {
         let mut problems = Vec::new();
         let (state, manifest) = StateFile::open(config.state_dir.clone()).unwrap_or_else(|error| {
@@ -147,6 +152,7 @@ impl Runner {
             saved: exec.as_ref().and_then(|_| Saved::open(&config)),
             additions: AdditionWatch::start(&config),
             old_workers: None,
+            trial: Trial::new(seed(started_unix), orders),
             supervised: Supervised::new(exec.as_ref()),
             machine,
             jobs: Jobs::new(
@@ -195,18 +201,14 @@ impl Runner {
         };
         let server = listener.map(|listener| tokio::spawn(serve(listener)));
         self.problems.extend(watcher.problem());
-        let mut requests = match &self.config.state_dir {
-            Some(state) if !self.config.onetime && !self.config.noop => {
-                Requests::listen(state).await
-            }
-            _ => Requests::disabled(),
-        };
+        let mut requests = requests(&self.config).await;
         let built_in = self.config.built_in.as_ref();
         let mut old_workers = built_in.map_or(watch::channel(Default::default()).1, |one| {
             one.old_workers()
         });
         self.old_workers = built_in.map(|_| *old_workers.borrow());
         let halted = loop {
+            let trial_at = self.advance_trial(&mut effects);
             let start_at = self.start_service(&mut effects);
             self.perform(&mut effects);
             // Only `event` clears this flag.
@@ -218,10 +220,15 @@ impl Runner {
                 .map(|deadline| self.started + deadline);
             let is_debouncing = self.jobs.running_steps() == 0 && self.machine.is_debouncing();
             idle::allow(deadline.filter(|_| is_debouncing).map(Instant::into_std));
-            let deadline = [publish_at, start_at, deadline].into_iter().flatten().min();
+            let deadline = [publish_at, start_at, trial_at, deadline]
+                .into_iter()
+                .flatten()
+                .min();
             tokio::select! {
                 // The source keeps an event until it is polled.
-                event = next_event(&mut self.source) => self.event(event, &mut effects),
+                event = next_event(&mut self.source) => self.stored(event, &mut effects),
+                // News stay in their channel, and results in their tasks.
+                fact = self.trial.next() => self.trial_learned(fact, &mut effects),
                 // A result stays in the channel until received.
                 Some(result) = self.jobs.step_finished() => self.step_finished(result, &mut effects),
                 // Holds no state.
@@ -358,6 +365,7 @@ impl Runner {
         let compiled_resources = self.instances.expand(snapshot, manifest);
         self.jobs.load(&compiled_resources);
         self.retain_listeners(&compiled_resources);
+        self.list_settings();
         let ranges = self
             .jobs
             .compiled_resources()
@@ -400,6 +408,13 @@ impl Runner {
             self.machine.expect_listing();
         }
         self.step(Input::Resources(inputs), effects);
+    }
+}
+
+async fn requests(config: &Config) -> Requests {
+    match &config.state_dir {
+        Some(state) if !config.onetime && !config.noop => Requests::listen(state).await,
+        _ => Requests::disabled(),
     }
 }
 

@@ -31,6 +31,9 @@ pub struct Status {
     pub old_workers: Option<catalog::agent::OldWorkers>,
     /// With `onetime`: whether the run succeeded, once it has finished.
     pub finished: Option<bool>,
+    /// For the status in the store.
+    #[serde(skip)]
+    pub settings: std::sync::Arc<catalog::change::Reader>,
 }
 
 /// The source of keys.

@@ -11,10 +11,11 @@ mod exec;
 mod fault;
 mod groups;
 mod last_good;
+mod proposal;
 mod reconciler;
 mod report;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -164,6 +165,8 @@ pub struct Machine {
     exec: Exec,
     /// When `start_passes` last ran. Passes that were due then but did not start wait for another pass to end.
     scheduled_at: Duration,
+    /// The resources that start no pass, because a check of proposed values uses their staged files.
+    paused: BTreeSet<String>,
 }
 
 impl Machine {
@@ -181,6 +184,7 @@ impl Machine {
             groups: Groups::default(),
             exec: Exec::default(),
             scheduled_at: Duration::ZERO,
+            paused: BTreeSet::new(),
         }
     }
 
@@ -221,7 +225,9 @@ impl Machine {
     /// Starts the passes and shared reloads that are due.
     pub fn start_due(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let known = effects.len();
-        self.blame_change(now, effects);
+        if self.paused.is_empty() {
+            self.blame_change(now, effects);
+        }
         self.retry_change(now);
         self.start_passes(now, effects);
         self.start_group_reloads(now, effects);
@@ -244,6 +250,9 @@ impl Machine {
         to: Option<u64>,
         effects: &mut Vec<Effect>,
     ) -> Result<Generation, String> {
+        if self.paused.contains(name) {
+            return Err("a change is being checked; try again when it has finished".to_owned());
+        }
         let reconciler = self
             .reconcilers
             .get_mut(name)
@@ -549,7 +558,7 @@ impl Machine {
             if free == 0 {
                 return;
             }
-            if any_isolated && self.must_wait(&name) {
+            if self.paused.contains(&name) || (any_isolated && self.must_wait(&name)) {
                 continue;
             }
             let keys = self.exec.stand_in_for(&name).or(self.snapshot.as_ref());

@@ -22,7 +22,7 @@ pub(crate) const TRIAL: Duration = Duration::from_secs(30);
 /// A child has recovered from one exit when it has run twice as long as before, and this much longer.
 pub(crate) const RECOVERY_MARGIN: Duration = Duration::from_secs(1);
 /// A child that outlives a reload signal by this long handles that signal.
-const SIGNAL_SURVIVAL: Duration = Duration::from_secs(1);
+pub(crate) const SIGNAL_SURVIVAL: Duration = Duration::from_secs(1);
 
 /// How a run ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,6 +6,7 @@
 //! `agents/registrar.rs` and `agents/renderer.rs`; the invariants are in `invariants/`: `registered.rs`, `kept.rs`, `rendered.rs`,
 //! `whole.rs`.
 
+mod changer;
 mod context;
 mod editor;
 mod engine;
@@ -24,10 +25,11 @@ use store_watch::batch::{Batch, StreamId};
 use crate::bugs::Bug;
 use crate::clock::Time;
 use crate::invariants::kept::Kept;
-use crate::invariants::{Check, broken};
+use crate::invariants::{Check, broken, changed};
 use crate::queue::Event;
 use crate::rng::Rng;
 use crate::world::World;
+use changer::Changer;
 use context::{Ask, Caller, Context, Line};
 use editor::Editor;
 use engine::Engine;
@@ -94,6 +96,8 @@ pub(crate) enum AgentEvent {
     },
     /// The editor writes.
     Edit,
+    /// A command `muster config` takes its next step.
+    Change { changer: usize },
     /// A member answers.
     Answered {
         ask: usize,
@@ -116,6 +120,9 @@ pub(crate) struct Agents {
     sites: Vec<Site>,
     renderers: Vec<Renderer>,
     editor: Editor,
+    changers: [Changer; 2],
+    /// Changes of settings that were tried and written.
+    pub(crate) settings: u64,
     /// All watch streams, open or closed.
     lines: Vec<Line>,
     asks: Vec<Ask>,
@@ -149,6 +156,8 @@ impl Agents {
                 .map(|number| Renderer::new(number, plan.last_edit, bug))
                 .collect(),
             editor: Editor::default(),
+            changers: Default::default(),
+            settings: 0,
             lines: Vec::new(),
             plan,
             rng,
@@ -186,6 +195,12 @@ impl Agents {
             }
         }
         first.push((1_000_000, Event::Agents(AgentEvent::Edit)));
+        if !self.renderers.is_empty() && self.bug.is_none() {
+            first.extend(
+                (0..self.changers.len())
+                    .map(|changer| (1_000_000, Event::Agents(AgentEvent::Change { changer }))),
+            );
+        }
         first
     }
 
@@ -264,7 +279,13 @@ impl Agents {
                         );
                     }
                     Caller::Editor => self.editor.answered(ask, &outcome),
+                    Caller::Changer(changer) => {
+                        self.changers[changer].answered(&mut context, ask, revision, outcome.ok())
+                    }
                 }
+            }
+            AgentEvent::Change { changer } => {
+                self.changers[changer].tick(&mut context, changer, self.quiet)
             }
             AgentEvent::Edit => self.editor.edit(&mut context, self.quiet),
             AgentEvent::StartRenderer { renderer } => self.renderers[renderer].start(&mut context),
@@ -359,6 +380,14 @@ impl Agents {
                 format!("transaction {ask} of an agent is in the log again"),
             );
         }
+        changed::written(events)?;
+        let is_logged = |event: &KeyEvent| {
+            event
+                .kv
+                .key
+                .starts_with(rollout::config::decide::log::ENTRIES_PREFIX.as_bytes())
+        };
+        self.settings += u64::from(events.iter().any(is_logged));
         let ordered = self.asks[ask].asked;
         for event in events {
             let key = String::from_utf8_lossy(&event.kv.key);
@@ -401,6 +430,9 @@ impl Agents {
     pub(crate) fn unsettled(&self, world: &World) -> Check {
         for site in &self.sites {
             site.registrar.unsettled(world, &site.engine)?;
+        }
+        if !self.changers.iter().all(Changer::is_idle) {
+            return broken("every change ends", String::from("a command still runs"));
         }
         if self.plan.last_edit {
             self.editor.unsettled()?;

@@ -5,6 +5,7 @@
 //! A check sees everything at once, as no client can; it returns the first invariant that is violated.
 
 pub(crate) mod answers;
+pub(crate) mod changed;
 pub(crate) mod durability;
 pub(crate) mod election;
 #[cfg(test)]

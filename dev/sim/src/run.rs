@@ -56,6 +56,8 @@ pub struct Outcome {
     pub registrations: usize,
     /// Files agents put in place.
     pub placed: u64,
+    /// Changes of settings that were tried and written.
+    pub settings: u64,
     /// Hosts that a fleet has admitted.
     pub joins: usize,
 }
@@ -120,6 +122,7 @@ pub fn run(seed: u64, options: Options) -> Outcome {
         shown: world.shown_events(),
         registrations: world.agents_ordered(),
         placed: world.agents_placed(),
+        settings: world.settings_changed(),
         joins: world.fleet.joins.admitted(),
     }
 }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use catalog::agent::{Agent, Proxy};
+use catalog::change::{ORDER_KEY, PROPOSED_PREFIX, VALUES_PREFIX};
 use catalog::fleet::{Host, Role};
 use catalog::grant::usage::status_prefix;
 use catalog::grant::{Grant, OWN_KEYS};
@@ -59,7 +60,11 @@ impl Granted {
                 .iter()
                 .map(|service| format!("{RECORDS}{service}/")),
         );
-        let mut implied = Vec::new();
+        let mut implied = Vec::from_iter(
+            grant
+                .readable()
+                .map(|prefix| format!("{PROPOSED_PREFIX}{prefix}")),
+        );
         if reads_registry(&grant) {
             implied.push(lock::PREFIX.to_owned());
         }
@@ -110,6 +115,9 @@ impl Granted {
             return Ok(());
         }
         self.check_exists()?;
+        if keys.end == RangeEnd::Single && keys.start == ORDER_KEY {
+            return Ok(());
+        }
         let is_granted = self
             .grant
             .readable()
@@ -182,7 +190,7 @@ impl Granted {
     }
 
     fn check_plain(&self, write: &TxnOp, keys: &KeyRange) -> Result<(), String> {
-        if overlaps(keys, OWN_KEYS) {
+        if overlaps(keys, OWN_KEYS) || overlaps(keys, VALUES_PREFIX) {
             return Err(format!(
                 "the keys below {OWN_KEYS} are muster's own; a container registers itself with `muster ctl service register`"
             ));

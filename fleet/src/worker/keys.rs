@@ -28,7 +28,12 @@ const READABLE: &[&str] = &[
     catalog::traffic::PREFIX,
 ];
 /// `muster status` and the page read unused keys to find the compacted revision.
-const READABLE_KEYS: [&str; 3] = [fleet::SETTINGS_KEY, "\0muster status", "\0muster ui"];
+const READABLE_KEYS: [&str; 4] = [
+    fleet::SETTINGS_KEY,
+    catalog::change::ORDER_KEY,
+    "\0muster status",
+    "\0muster ui",
+];
 
 /// Allows a range within one prefix of the catalogue.
 pub(super) fn check_read(keys: &mut KeyRange) -> Result<(), String> {

@@ -2,6 +2,7 @@
 //! when to write. The registrator writes on its own lease; confd uses [`Announcer`], which has a separate connection
 //! and lease. Through a grant's socket, the status is published under the name of the container's host.
 
+use std::pin::Pin;
 use std::time::Duration;
 
 use catalog::grant::usage::Notice;
@@ -41,6 +42,8 @@ pub struct StatusValue {
     pub value: String,
     /// The value without its progress fields. A change here is written soon; other changes are delayed.
     pub stable_part: String,
+    /// A part of the value that a command waits for. A change to anything but the empty text is written at once.
+    pub urgent_part: String,
 }
 
 /// Decides when to write a value. All times come from one monotonic clock.
@@ -63,6 +66,11 @@ impl WriteSchedule {
         match &self.written {
             None => Some(self.started_at + FIRST_DELAY),
             Some((_, written)) if written.value == status.value => None,
+            Some((at, written))
+                if written.urgent_part != status.urgent_part && !status.urgent_part.is_empty() =>
+            {
+                Some(*at)
+            }
             Some((at, written)) if written.stable_part != status.stable_part => {
                 Some(*at + CHANGE_INTERVAL)
             }
@@ -130,6 +138,10 @@ pub struct Options {
     pub seed: u64,
 }
 
+/// Work that shares the announcer's connection. It is dropped with the connection, and returns a reason to get a new one.
+pub type Companion =
+    Box<dyn Fn(Client) -> Pin<Box<dyn Future<Output = String> + Send>> + Send + Sync>;
+
 /// Keeps a key up to date. Stops when dropped, and the key is deleted with its lease.
 #[derive(Debug)]
 pub struct Announcer {
@@ -141,10 +153,29 @@ impl Announcer {
     /// Spawns the task on the current runtime. It stops when the sender of `status` is dropped.
     #[must_use]
     pub fn start(options: Options, status: watch::Receiver<StatusValue>) -> Self {
+        Self::start_with(
+            options,
+            status,
+            Box::new(|_| Box::pin(std::future::pending())),
+        )
+    }
+
+    /// Like [`Announcer::start`], and runs `companion` on each connection.
+    #[must_use]
+    pub fn start_with(
+        options: Options,
+        status: watch::Receiver<StatusValue>,
+        companion: Companion,
+    ) -> Self {
         let (stop, stopped) = oneshot::channel();
         Self {
             stop,
-            task: tokio::spawn(keep_announced(options, Pacer::new(status), stopped)),
+            task: tokio::spawn(keep_announced(
+                options,
+                Pacer::new(status),
+                companion,
+                stopped,
+            )),
         }
     }
 
@@ -166,6 +197,7 @@ enum SessionEnd {
 async fn keep_announced(
     options: Options,
     mut pacer: Pacer<StatusValue>,
+    companion: Companion,
     mut stopped: oneshot::Receiver<()>,
 ) {
     let mut lease = lease_id(&options.key, TTL_SECONDS);
@@ -185,7 +217,11 @@ async fn keep_announced(
                         &mut pacer,
                         &mut backoff,
                     );
-                    outcome.await.unwrap_or_else(|end| end)
+                    tokio::select! {
+                        // Both are safe to cancel: the next connection starts them again.
+                        outcome = outcome => outcome.unwrap_or_else(|end| end),
+                        reason = companion(client.clone()) => SessionEnd::Broken(reason),
+                    }
                 }
                 Err(error) => SessionEnd::Broken(error.to_string()),
             }
@@ -284,6 +320,7 @@ mod tests {
         StatusValue {
             value: value.into(),
             stable_part: essence.into(),
+            urgent_part: String::new(),
         }
     }
 

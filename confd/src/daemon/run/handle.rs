@@ -105,9 +105,16 @@ impl Agent {
                 }
                 let status = status_tx.subscribe();
                 let started = unix_time();
-                let announcement =
-                    Announcement::start(&config, hostname(&config), started, status, seed(started));
-                let mut runner = Runner::new(config, backend, status_tx, exec);
+                let (news, orders) = watch::channel(Default::default());
+                let announcement = Announcement::start(
+                    &config,
+                    hostname(&config),
+                    started,
+                    status,
+                    seed(started),
+                    news,
+                );
+                let mut runner = Runner::new(config, backend, status_tx, exec, orders);
                 let mut effects = Vec::new();
                 runner.pass_additions();
                 runner.loaded(compiled_resources, &mut effects);

@@ -12,7 +12,7 @@ use crate::render::hash::ContentHash;
 use crate::settings::confdir::{self, CompiledResource, CompiledResources};
 
 /// The loaded resources and their latest expansion.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Instances {
     loaded: CompiledResources,
     /// The last valid version of each `for_each` resource, so that a bad edit deletes no files.

@@ -102,6 +102,7 @@ impl Runner {
             service_failure,
             old_workers: self.old_workers,
             finished: self.finished(),
+            settings: self.trial.reader(),
         };
         self.status_tx.send_if_modified(|old| {
             let changed = *old != status;

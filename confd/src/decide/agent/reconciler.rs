@@ -331,6 +331,7 @@ impl Reconciler {
             .as_mut()
             .map(|routes| mem::take(&mut routes.claimed));
         self.status.notes = output.notes;
+        self.status.is_kept = output.waits_for.is_some();
         if let Some(key) = output.waits_for {
             let note = format!("key {key} does not exist: the file stays as it is");
             self.status.notes.push(note);
@@ -485,6 +486,7 @@ impl Reconciler {
     fn succeed(&mut self, now: Duration) {
         self.status.outcome = Some(Outcome::Succeeded);
         self.status.last_success = Some((now, self.revision));
+        self.status.succeeded_pass = self.pass;
         self.end_without_failure(now);
     }
 

@@ -122,7 +122,7 @@ fn list_path(label: &str) -> String {
 }
 
 /// The engine's descriptions of the running containers with the label; `None` if it does not list them.
-pub(super) async fn inspect(label: &str, socket: &Path) -> Option<Vec<serde_json::Value>> {
+pub(crate) async fn inspect(label: &str, socket: &Path) -> Option<Vec<serde_json::Value>> {
     let client = Client::with_tls(unix_target(socket, "docker"), None);
     let get = async |path: String| {
         let response = client.get(&path, INSPECT_TIMEOUT).await.ok()?;
@@ -134,6 +134,14 @@ pub(super) async fn inspect(label: &str, socket: &Path) -> Option<Vec<serde_json
         found.extend(get(format!("/containers/{id}/json")).await);
     }
     Some(found)
+}
+
+/// Starts those of the containers that have exited. The caller sees a failure when it looks at them again.
+pub(crate) async fn start(ids: &[String], socket: &Path) {
+    let client = Client::with_tls(unix_target(socket, "docker"), None);
+    for id in ids {
+        let _ = send(&client, "POST", &format!("/containers/{id}/start"), fault).await;
+    }
 }
 
 async fn send(

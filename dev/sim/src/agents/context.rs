@@ -28,6 +28,8 @@ pub(crate) enum Caller {
     Renderer { renderer: usize, incarnation: u64 },
     /// The writer of the keys that belong to no container.
     Editor,
+    /// One of the operators who run `muster config`.
+    Changer(usize),
 }
 
 /// A request to a member.

@@ -7,6 +7,7 @@ mod feed;
 mod jobs;
 mod resources;
 mod service;
+mod trial;
 
 pub(super) use resources::PAIR;
 
@@ -14,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use confd::decide::agent::{Done, Effect, Input, Machine, Options};
+use confd::decide::change::Participant;
 use confd::decide::output::render;
 use confd::decide::plan::Manifest;
 use confd::deliver::files::{self, Staged};
@@ -27,11 +29,12 @@ use super::AgentEvent;
 use super::context::Context;
 use crate::bugs::Bug;
 use crate::clock::{Clock, Time};
-use crate::invariants::{Check, rendered, whole};
+use crate::invariants::{Check, broken, rendered, whole};
 use crate::world::World;
 use disk::MemoryDisk;
 use feed::{Feed, clock_time};
 use service::Service;
+use trial::Trial;
 
 /// Time between two comparisons of every file with its render: longer in production.
 const RESYNC: Duration = Duration::from_secs(15);
@@ -61,13 +64,17 @@ pub(crate) enum Fact {
     Wake,
     /// Its mirror's deadline is due.
     FeedWake,
+    /// It reads the order of `muster config`.
+    Poll,
+    /// The check of proposed values has ended.
+    Checked { is_rejected: bool },
 }
 
 /// A pass under way.
 struct Job {
     unit: CompiledResource,
     revision: i64,
-    /// The mirror could not know whether it showed all of that revision.
+    /// The mirror could not know whether it showed all of that revision, or proposed values lay over it.
     doubted: bool,
     staged: Option<Staged>,
 }
@@ -79,6 +86,7 @@ struct Incarnation {
     wake_at: Time,
     feed: Feed,
     jobs: BTreeMap<String, Job>,
+    trial: Trial,
 }
 
 pub(crate) struct Renderer {
@@ -163,6 +171,11 @@ impl Renderer {
             wake_at: Time::MAX,
             feed: Feed::new(context.rng.next()),
             jobs: BTreeMap::new(),
+            trial: Trial {
+                participant: Participant::new(format!("{}.{}", self.number, self.incarnation)),
+                rests: self.bug.is_some(),
+                ..Trial::default()
+            },
         });
         context
             .world
@@ -170,6 +183,9 @@ impl Renderer {
         self.load(context);
         self.later(context, 1_000, Fact::Connect);
         self.later(context, 1_000_000, Fact::Look);
+        if self.bug.is_none() {
+            self.later(context, 1_000, Fact::Poll);
+        }
     }
 
     /// The process is gone; commands that it started may keep running.
@@ -256,6 +272,19 @@ impl Renderer {
             Fact::Wake => self.wake(context),
             Fact::Connect => self.connect(context),
             Fact::Timeout { ask } => self.on_timeout(context, ask),
+            Fact::Poll => self.poll(context),
+            Fact::Checked { is_rejected } => self.checked(context, is_rejected),
+            Fact::Answered {
+                ask,
+                outcome: Ok(Body::Range(found)),
+                ..
+            } if self
+                .up
+                .as_ref()
+                .is_some_and(|up| up.trial.reading == Some(ask)) =>
+            {
+                self.polled(context, &found.kvs)
+            }
             Fact::Answered {
                 ask,
                 revision,
@@ -276,8 +305,16 @@ impl Renderer {
         let now = Duration::from_millis(incarnation.clock.moment(context.now).0);
         let mut effects = Vec::new();
         incarnation.machine.step(now, input, &mut effects);
+        let action =
+            incarnation
+                .trial
+                .participant
+                .step(now, &mut incarnation.machine, &mut effects);
         for effect in effects {
             self.order(context, effect);
+        }
+        if let Some(action) = action {
+            self.act(context, action);
         }
         self.plan_wake(context);
     }
@@ -356,6 +393,12 @@ impl Renderer {
 
     /// Whether every file equals a fresh render, and its service runs on it.
     pub(crate) fn unsettled(&self, world: &World) -> Check {
+        if self.up.as_ref().is_some_and(|up| !up.trial.rests) {
+            return broken(
+                "every change ends",
+                format!("confd {} still takes part in one", self.number),
+            );
+        }
         let revision = world.reference.model.revision();
         for (name, unit) in resources::edition(self.edition) {
             let fresh = fresh(world, unit, revision);

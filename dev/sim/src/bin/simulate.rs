@@ -188,7 +188,7 @@ fn report(outcomes: &[Outcome], took: Duration, threads: u64, options: Options) 
     let steps = sum(|outcome| outcome.steps);
     let simulated: Duration = outcomes.iter().map(|outcome| outcome.simulated).sum();
     println!(
-        "{} runs, {broken} broken; {} faults, {} leaders, {} entries, {} requests, {} writes done, {} leases ended, {} snapshots handed over, {} changes of members, {} events shown, {} transactions of agents, {} files put in place, {} hosts joined",
+        "{} runs, {broken} broken; {} faults, {} leaders, {} entries, {} requests, {} writes done, {} leases ended, {} snapshots handed over, {} changes of members, {} events shown, {} transactions of agents, {} files put in place, {} changes of settings, {} hosts joined",
         outcomes.len(),
         sum(|outcome| outcome.faults),
         sum(|outcome| outcome.leaders as u64),
@@ -201,6 +201,7 @@ fn report(outcomes: &[Outcome], took: Duration, threads: u64, options: Options) 
         sum(|outcome| outcome.shown),
         sum(|outcome| outcome.registrations as u64),
         sum(|outcome| outcome.placed),
+        sum(|outcome| outcome.settings),
         sum(|outcome| outcome.joins as u64),
     );
     #[expect(clippy::cast_precision_loss, reason = "a rate for display")]

@@ -87,6 +87,11 @@ impl World {
         self.agents.as_ref().map_or(0, Agents::placed)
     }
 
+    /// Changes of settings that were tried and written.
+    pub(crate) fn settings_changed(&self) -> u64 {
+        self.agents.as_ref().map_or(0, |agents| agents.settings)
+    }
+
     /// Hosts a client may try.
     pub(crate) fn used_hosts(&self) -> Vec<usize> {
         let used = |place: &usize| {

@@ -137,6 +137,19 @@ impl Node {
     }
 }
 
+/// The connection to the store, from these flags and the variables that `muster ctl` reads.
+pub fn store(
+    connection: store_client::access::ConnectionArgs,
+) -> Result<store_client::connect::Options, Failure> {
+    let args = with_etcdctl_env(&Args {
+        connection: connection.without_stray_password(),
+        ..Args::default()
+    });
+    let config = Config::resolve(&args)
+        .map_err(|error| Failure::usage(error.to_string()).maybe_hint(error.hint()))?;
+    Ok(config.store)
+}
+
 /// Tries the registered address last, because the engine accepts connections to a published port before the container does.
 async fn listens(container: &Container, port: u16, registered: SocketAddr) -> bool {
     if let Some(all) = container.process.as_deref().and_then(tcp_listeners) {

@@ -123,7 +123,7 @@ impl Snapshot {
     }
 
     /// Sets a key and returns its previous entry.
-    pub(super) fn insert(&mut self, key: Bytes, entry: KeyState) -> Option<KeyState> {
+    pub fn insert(&mut self, key: Bytes, entry: KeyState) -> Option<KeyState> {
         let at = self.page_of(&key);
         let pages = Arc::make_mut(&mut self.pages);
         // A key after all others goes into the last page.
@@ -153,7 +153,7 @@ impl Snapshot {
     }
 
     /// Removes a key and returns its entry.
-    pub(super) fn remove(&mut self, key: &[u8]) -> Option<KeyState> {
+    pub fn remove(&mut self, key: &[u8]) -> Option<KeyState> {
         let at = self.page_of(key);
         // Search first: deleting an absent key must not copy a shared page.
         let found = self

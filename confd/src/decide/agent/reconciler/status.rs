@@ -24,6 +24,9 @@ pub(in crate::decide::agent) struct Status {
     pub(super) outcome: Option<Outcome>,
     /// Time and revision of the last successful pass.
     pub(super) last_success: Option<(Duration, i64)>,
+    pub(super) succeeded_pass: u64,
+    /// The last render missed a key, and `missing_keys: keep` left the file as it was.
+    pub(super) is_kept: bool,
     /// The latest failure, and the time of the first failure in the series.
     pub(super) stale: Option<(Step, Fault, Duration)>,
     pub(super) notes: Vec<String>,
@@ -33,6 +36,10 @@ pub(in crate::decide::agent) struct Status {
 }
 
 impl Status {
+    pub(in crate::decide::agent) fn has_file(&self) -> bool {
+        !self.is_kept && !matches!(self.stale, Some((Step::Render | Step::Check, ..)))
+    }
+
     pub(super) fn mark_stale(&mut self, now: Duration, step: Step, fault: Fault) {
         let since = self.stale.as_ref().map_or(now, |(_, _, since)| *since);
         self.stale = Some((step, fault, since));
@@ -50,6 +57,17 @@ impl Reconciler {
     /// Whether the service runs on the last render.
     pub(in crate::decide::agent) fn is_applied(&self) -> bool {
         !self.is_busy() && !self.has_searched && self.status.stale.is_none()
+    }
+
+    /// The result of the passes after number `pass`; `None` until one has ended.
+    pub(in crate::decide::agent) fn result_after(&self, pass: u64) -> Option<Result<(), &Fault>> {
+        let has_succeeded = self.status.succeeded_pass > pass;
+        match &self.status.stale {
+            Some((_, fault, _)) => {
+                (has_succeeded || (self.pass > pass && !self.is_busy())).then_some(Err(fault))
+            }
+            None => has_succeeded.then_some(Ok(())),
+        }
     }
 
     /// Schedules a pass if the resource may use the relay.

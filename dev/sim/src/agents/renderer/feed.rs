@@ -247,6 +247,10 @@ impl Renderer {
                 if feed.doubtful {
                     feed.doubted.insert(snapshot.revision());
                 }
+                if incarnation.trial.is_applying() {
+                    incarnation.trial.overlaid.insert(snapshot.revision());
+                }
+                let event = incarnation.trial.participant.filter(event);
                 self.step(context, confd::decide::agent::Input::Store(event));
             }
         }

@@ -12,7 +12,7 @@ use super::service::Service;
 use super::{Fact, Job, Renderer, fresh, resources};
 use crate::agents::AgentEvent;
 use crate::agents::context::Context;
-use crate::invariants::{Check, Violation, whole};
+use crate::invariants::{Check, Violation, changed, whole};
 
 impl Renderer {
     /// A step of a pass is carried out, and its end is reported a little later.
@@ -115,12 +115,20 @@ impl Renderer {
         let revision = snapshot.revision();
         let feed = self.up.as_ref().map(|incarnation| &incarnation.feed);
         let doubted = feed.is_some_and(|feed| feed.doubted.contains(&revision));
+        let is_overlaid = self
+            .up
+            .as_ref()
+            .is_some_and(|up| up.trial.overlaid.contains(&revision));
         if !doubted {
-            whole::seen(
-                &context.world.reference.model,
-                resources::ranges(),
-                snapshot,
-            )?;
+            let (model, mut keys) = (&context.world.reference.model, snapshot.clone());
+            if is_overlaid {
+                keys = changed::without_proposal(
+                    keys,
+                    &whole::snapshot(model, resources::ranges(), revision),
+                );
+            }
+            changed::seen(snapshot)?;
+            whole::seen(model, resources::ranges(), &keys)?;
         }
         whole::forward(name, self.rendered_at, revision)?;
         self.rendered_at = self.rendered_at.max(revision);
@@ -133,7 +141,7 @@ impl Renderer {
         let job = Job {
             unit,
             revision,
-            doubted,
+            doubted: doubted || is_overlaid,
             staged: None,
         };
         if let Some(incarnation) = &mut self.up {

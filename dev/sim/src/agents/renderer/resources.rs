@@ -45,6 +45,10 @@ const RESOURCES: [(&str, &str, &str, &str); 3] = [
 ];
 const HEAD: &str = "{{ getv(key=\"/conf/first\", default=\"none\") }}; {{ getv(key=\"/settings/second\", default=\"none\") }};\n";
 
+/// The keys that `muster config` changes.
+const TRIED: &str =
+    "{{ getv(key='/conf/tried', default='') }} {{ getv(key='/settings/tried', default='') }}\n";
+
 /// The file of a resource.
 pub(super) fn dest(name: &str) -> PathBuf {
     PathBuf::from(format!("{FOLDER}/{name}"))
@@ -73,7 +77,7 @@ fn compile(edition: usize) -> BTreeMap<&'static str, CompiledResource> {
         let file = format!("{name}.tera");
         let text = format!("src: {file}\ndest: {FOLDER}/{name}\nkeys: {keys}\n{lines}");
         let parsed = resource::parse(&format!("{name}.yaml"), &text, &Defaults::default());
-        let source = format!("# edition {edition}\n{HEAD}{body}");
+        let source = format!("# edition {edition}\n{HEAD}{TRIED}{body}");
         let sources = Sources::from([(file.clone(), source.clone().into_bytes())]);
         let options = CompileOptions { trim_blocks: true };
         let template = Tera.compile(&file, &sources, &options);

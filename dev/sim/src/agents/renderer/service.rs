@@ -26,7 +26,10 @@ impl Service {
         succeeds: bool,
     ) -> Result<(), String> {
         let poisoned = |content: &Vec<u8>| content.windows(POISON.len()).any(|it| it == POISON);
-        if !succeeds && content.as_ref().is_some_and(poisoned) {
+        let is_fatal = content.as_ref().is_some_and(|content| {
+            String::from_utf8_lossy(content).contains(crate::invariants::changed::FATAL)
+        });
+        if is_fatal || (!succeeds && content.as_ref().is_some_and(poisoned)) {
             return Err("the service rejects the file".to_owned());
         }
         self.runs = content;

@@ -1,0 +1,172 @@
+//! Renders and checks with proposed values, and replaces nothing.
+//! A file that fails in the same way with the stored keys says nothing about the values, so it is only named.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use catalog::agent::line;
+use catalog::change::Reply;
+use catalog::hash::fnv_1a;
+use store_client::mirror::Snapshot;
+
+use super::service::Service;
+use crate::daemon::run::redact_output::redact_fault;
+use crate::daemon::run::{services, staging, time_limit};
+use crate::decide::agent::{Fault, Output};
+use crate::decide::child::Settings;
+use crate::decide::resource::Resource;
+use crate::deliver::disk::OsDisk;
+use crate::deliver::{files, side_files};
+use crate::render::engine::Globals;
+use crate::settings::confdir::CompiledResource;
+
+/// The files that a reply names: enough for one line of progress.
+const FILES_MAX: usize = 3;
+
+pub(super) struct Check {
+    pub(super) candidates: Vec<Candidate>,
+    pub(super) stored: Snapshot,
+    pub(super) proposed: Snapshot,
+    pub(super) is_guarded: bool,
+    pub(super) runs_commands: bool,
+    /// The `--exec` service.
+    pub(super) child: Option<Settings>,
+}
+
+/// A resource that may read a proposed key.
+pub(super) struct Candidate {
+    pub(super) name: String,
+    pub(super) compiled: CompiledResource,
+    pub(super) globals: Globals,
+    /// The values add or remove its name of `for_each`.
+    pub(super) is_new: bool,
+}
+
+pub(in crate::daemon::run) struct Checked {
+    /// The resources whose files would change.
+    pub(super) names: Vec<String>,
+    pub(super) reply: Reply,
+    pub(super) service: Service,
+}
+
+enum Verdict {
+    Unchanged,
+    Changed,
+    Untried(Fault),
+}
+
+impl Check {
+    pub(super) async fn run(self) -> Checked {
+        let (mut reply, mut changed) = (Reply::default(), Vec::new());
+        for one in &self.candidates {
+            let describe = |mut fault: Fault| {
+                redact_fault(&mut fault, &one.compiled, &self.proposed);
+                redact_fault(&mut fault, &one.compiled, &self.stored);
+                Some(line(&format!(
+                    "{}: {}",
+                    one.compiled.resource.dest.display(),
+                    fault.message
+                )))
+            };
+            match self.judge(one).await {
+                Ok(Verdict::Unchanged) => {}
+                Ok(Verdict::Changed) => changed.push(one),
+                Ok(Verdict::Untried(fault)) => reply.note = describe(fault),
+                Err(fault) => {
+                    reply.error = describe(fault);
+                    break;
+                }
+            }
+        }
+        let resources = Vec::from_iter(changed.iter().map(|one| &*one.compiled.resource));
+        let service = Service::find(&resources, self.child.as_ref()).await;
+        let kinds = BTreeSet::from_iter(
+            resources
+                .iter()
+                .map(|one| (&one.name, &one.src, &one.prefix, &one.keys)),
+        );
+        reply.kind = format!("{:x}", fnv_1a(format!("{kinds:?}").bytes()));
+        reply.files = resources
+            .iter()
+            .take(FILES_MAX)
+            .map(|one| one.dest.display().to_string())
+            .collect();
+        reply.restarts = service.restarts.clone();
+        Checked {
+            names: changed.iter().map(|one| one.name.clone()).collect(),
+            reply,
+            service,
+        }
+    }
+
+    async fn judge(&self, one: &Candidate) -> Result<Verdict, Fault> {
+        let resource = &one.compiled.resource;
+        if !resource.layers.is_empty() {
+            return Ok(Verdict::Untried(Fault::new(
+                "its resource has `backends` of its own",
+            )));
+        }
+        if resource.deleted {
+            return Ok(Verdict::Changed);
+        }
+        if !one.is_new && !resource.scope().may_render(&self.stored) {
+            return Ok(Verdict::Untried(Fault::new("its keys have not been read")));
+        }
+        let (before, after) = (
+            render(one, &self.stored).await?,
+            render(one, &self.proposed).await?,
+        );
+        if after.waits_for.is_some()
+            || (after.result.is_ok() && after.result == before.result && !one.is_new)
+        {
+            return Ok(Verdict::Unchanged);
+        }
+        let Err(fault) = self.check(resource, after).await else {
+            return Ok(Verdict::Changed);
+        };
+        match self.check(resource, before).await {
+            Err(earlier) if earlier == fault && !one.is_new => Ok(Verdict::Untried(Fault::new(
+                format!("it already fails: {}", fault.message),
+            ))),
+            _ => Err(fault),
+        }
+    }
+
+    async fn check(&self, resource: &Arc<Resource>, output: Output) -> Result<(), Fault> {
+        let (text, staging, is_guarded) = (output.result?, resource.clone(), self.is_guarded);
+        let staged = blocking(move || {
+            output
+                .reads
+                .routes
+                .iter()
+                .try_for_each(|routes| side_files::add(&routes.side_files))?;
+            staging::stage(&OsDisk, &staging, &text, is_guarded)
+        });
+        let staged = staged.await??;
+        let mut resource = Resource::clone(resource);
+        resource.check_cmd = resource.implied_check_cmd().or(resource.check_cmd.take());
+        let result = match self.runs_commands {
+            true => services::check(&resource, &staged).await.0,
+            false => Ok(()),
+        };
+        staged.iter().for_each(|one| files::discard(&OsDisk, one));
+        result
+    }
+}
+
+async fn render(one: &Candidate, keys: &Snapshot) -> Result<Output, Fault> {
+    let (compiled, keys) = (one.compiled.clone(), keys.clone());
+    let globals = Globals {
+        timer: Some(time_limit()),
+        ..one.globals.clone()
+    };
+    blocking(move || staging::render_all(&compiled, &keys, &globals)).await
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Fault> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|error| Fault::new(error.to_string()))
+}

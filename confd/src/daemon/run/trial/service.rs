@@ -1,0 +1,160 @@
+//! Finds the service that a change restarts, and tells when it takes connections again.
+//! A restart returns when the process exists, which is long before most programs listen.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use catalog::change::Restarts;
+use serde_json::Value;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::decide::change::Readiness;
+use crate::decide::child::{SIGNAL_SURVIVAL, Settings};
+use crate::decide::reload::{DockerAction, Driver};
+use crate::decide::resource::Resource;
+use crate::deliver::drivers;
+use crate::system::listeners;
+
+/// A container on this host accepts or refuses at once. Silence means that confd has no way to it.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Clone, Default)]
+pub(in crate::daemon::run) struct Service {
+    pub(super) restarts: Restarts,
+    /// The time before the first look, in which a program that exits at the reload signal may still listen.
+    pub(super) lag: Duration,
+    /// The `--exec` service was listening before the change.
+    was_listening: bool,
+    /// The ports that were open beside confd. A registered port that was closed need not open.
+    open: BTreeSet<u16>,
+    /// For each driver `docker`: its label and socket, and the ids of the containers that ran.
+    labelled: BTreeSet<(String, PathBuf, Vec<String>)>,
+}
+
+impl Service {
+    /// The service of these resources, before it gets the change.
+    pub(super) async fn find(resources: &[&Resource], child: Option<&Settings>) -> Self {
+        let (mut service, mut restarts_here) = (Self::default(), false);
+        for resource in resources {
+            restarts_here |= match (&resource.reload, &resource.reload_cmd) {
+                (
+                    Some(Driver::Docker {
+                        label,
+                        action,
+                        socket,
+                    }),
+                    _,
+                ) => {
+                    let running = drivers::inspect(label, socket).await.unwrap_or_default();
+                    let ids = Vec::from_iter(
+                        running
+                            .iter()
+                            .filter_map(|one| one["Id"].as_str().map(str::to_owned)),
+                    );
+                    service.restarts.containers.extend(
+                        ids.iter()
+                            .filter(|_| *action == DockerAction::Restart)
+                            .cloned(),
+                    );
+                    service
+                        .labelled
+                        .insert((label.clone(), socket.clone(), ids));
+                    false
+                }
+                (Some(Driver::Systemd { action, .. }), _) => action != "reload",
+                (Some(_), _) => false,
+                (None, Some(_)) => true,
+                // A program without a handler exits at the reload signal, and is started again.
+                (None, None) => child.is_some(),
+            };
+        }
+        if !restarts_here {
+            return service;
+        }
+        let urls = resources
+            .iter()
+            .flat_map(|one| one.verify_url.iter().chain(&one.verify_hash));
+        let mut ports = child
+            .map(|_| listeners::of_descendants())
+            .unwrap_or_default();
+        service.was_listening = !ports.is_empty();
+        if service.was_listening && child.is_some_and(|child| child.reload_signal.is_some()) {
+            service.lag = SIGNAL_SURVIVAL;
+        }
+        ports.extend(
+            urls.filter_map(|url| Some(url.parse::<hyper::Uri>().ok()?.port_u16().unwrap_or(80))),
+        );
+        let container = listeners::container();
+        if container.is_some() || !ports.is_empty() {
+            service.open = listeners::all();
+            service.restarts.addresses.extend(
+                if_addrs::get_if_addrs()
+                    .unwrap_or_default()
+                    .iter()
+                    .map(if_addrs::Interface::ip),
+            );
+        }
+        service.restarts.ports = if place::here("").is_container {
+            service.open.clone()
+        } else {
+            ports
+        };
+        service.restarts.containers.extend(container);
+        service
+    }
+
+    /// `ports` are those of the service's records.
+    pub(super) async fn readiness(&self, ports: &BTreeSet<u16>, is_returning: bool) -> Readiness {
+        if !self.open.is_disjoint(ports)
+            && let Some(port) = (&self.open & ports).difference(&listeners::all()).next()
+        {
+            return Readiness::Waiting(format!("nothing listens on port {port}"));
+        }
+        if self.was_listening && listeners::of_descendants().is_empty() {
+            return Readiness::Waiting("the --exec service listens on no port".to_owned());
+        }
+        for (label, socket, ids) in &self.labelled {
+            let Some(running) = drivers::inspect(label, socket).await else {
+                return Readiness::Waiting("Docker does not answer".to_owned());
+            };
+            if running.len() < ids.len() {
+                // The driver reaches only running containers, so it cannot bring back one that the values have ended.
+                if is_returning {
+                    drivers::start(ids, socket).await;
+                }
+                return Readiness::Dead(format!("a container with the label {label} has exited"));
+            }
+            for container in &running {
+                if refuses_all(container, ports).await {
+                    return Readiness::Waiting(format!(
+                        "a container with the label {label} refuses connections"
+                    ));
+                }
+            }
+        }
+        Readiness::Ready
+    }
+}
+
+async fn refuses_all(container: &Value, ports: &BTreeSet<u16>) -> bool {
+    let mut networks = container["NetworkSettings"]["Networks"]
+        .as_object()
+        .into_iter()
+        .flatten();
+    let Some(address) =
+        networks.find_map(|(_, one)| one["IPAddress"].as_str()?.parse::<IpAddr>().ok())
+    else {
+        return false;
+    };
+    for port in ports {
+        let result = timeout(CONNECT_TIMEOUT, TcpStream::connect((address, *port))).await;
+        if !matches!(result, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused) {
+            return false;
+        }
+    }
+    !ports.is_empty()
+}

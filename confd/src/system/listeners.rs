@@ -1,0 +1,70 @@
+//! The TCP ports that are open in confd's network, and the container that owns that network.
+//! All of it comes from `/proc` (proc_net(5)).
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{BufRead as _, BufReader};
+use std::path::PathBuf;
+
+use agent::process::{Stat, all_pids, listed_children};
+
+/// The state of a listening socket.
+const LISTEN: &str = "0A";
+const CONTAINER_ID_DIGITS: usize = 64;
+
+pub(crate) fn all() -> BTreeSet<u16> {
+    sockets().map(|(port, _)| port).collect()
+}
+
+/// The ports of the processes that confd has started, and of their children.
+pub(crate) fn of_descendants() -> BTreeSet<u16> {
+    let (mut open, mut parents) = (BTreeSet::new(), vec![std::process::id().cast_signed()]);
+    while let Some(parent) = parents.pop() {
+        let is_child =
+            |pid: &u32| Stat::of(pid.cast_signed()).is_some_and(|stat| stat.parent == parent);
+        for pid in listed_children(parent).unwrap_or_else(|| all_pids().filter(is_child).collect())
+        {
+            let files = fs::read_dir(format!("/proc/{pid}/fd"))
+                .into_iter()
+                .flatten()
+                .flatten();
+            open.extend(files.filter_map(|file| file.path().read_link().ok()));
+            parents.push(pid.cast_signed());
+        }
+    }
+    sockets()
+        .filter(|(_, link)| open.contains(link))
+        .map(|(port, _)| port)
+        .collect()
+}
+
+/// The id of confd's container, or of the container whose network it has joined. Docker and Podman both mount
+/// `/etc/hosts` from a folder with that name.
+pub(crate) fn container() -> Option<String> {
+    let mounts = fs::read_to_string("/proc/self/mountinfo").ok()?;
+    let line = mounts
+        .lines()
+        .find(|line| line.split(' ').nth(4) == Some("/etc/hosts"))?;
+    let is_id = |name: &&str| {
+        name.len() == CONTAINER_ID_DIGITS && name.bytes().all(|byte| byte.is_ascii_hexdigit())
+    };
+    line.split(' ')
+        .nth(3)?
+        .rsplit('/')
+        .find(is_id)
+        .map(str::to_owned)
+}
+
+/// Each listener's port, with the target of a link to its descriptor. The kernel lists them before all connections.
+fn sockets() -> impl Iterator<Item = (u16, PathBuf)> {
+    let listener = |line: std::io::Result<String>| {
+        let line = line.ok()?;
+        let fields = Vec::from_iter(line.split_whitespace());
+        let port = u16::from_str_radix(fields.get(1)?.rsplit(':').next()?, 16).ok()?;
+        (*fields.get(3)? == LISTEN).then_some((port, format!("socket:[{}]", fields.get(9)?).into()))
+    };
+    let tables = ["/proc/net/tcp", "/proc/net/tcp6"]
+        .into_iter()
+        .flat_map(File::open);
+    tables.flat_map(move |table| BufReader::new(table).lines().skip(1).map_while(listener))
+}

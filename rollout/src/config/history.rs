@@ -1,0 +1,187 @@
+//! Reads the log of changes: to print it, to reverse an entry, and to drop the oldest ones.
+//! A value is printed only if the user may also read its key.
+
+use std::collections::BTreeMap;
+
+use agent::Failure;
+use serde_json::{Value, json};
+use store_client::mirror::KeyRange;
+use store_client::ops;
+
+use super::decide::input;
+use super::decide::log::{
+    ENTRIES_MAX, ENTRIES_PREFIX, Edits, Entry, RUNNING_KEY, edits_key, entry_key,
+};
+use super::decide::proposal::Proposal;
+use super::report;
+use super::store::Store;
+
+/// Stands for the revision in an entry whose values are hidden.
+const UNSEEN: i64 = -1;
+
+/// For each key, the revision that its next change found, or else that it has now; `None` if the user may not read it.
+type Later = BTreeMap<String, Option<i64>>;
+
+pub(super) async fn print(store: &Store, prefix: &str, is_json: bool) -> Result<(), Failure> {
+    let request = ops::txn(
+        [],
+        [ops::get(&KeyRange::prefix(ENTRIES_PREFIX.as_bytes()))],
+        [],
+    );
+    let found = store
+        .txn(request, &format!("read {ENTRIES_PREFIX}"))
+        .await?;
+    let is_selected = |entry: &Entry| entry.keys.iter().any(|key| key.starts_with(prefix));
+    let running = store.json::<Entry>(RUNNING_KEY).await?.filter(is_selected);
+    let (mut later, mut changes) = (Later::new(), Vec::new());
+    let mut lines = Vec::from_iter(running.iter().map(|one| {
+        format!(
+            "in progress, on {} of {} agents  {}",
+            one.tried,
+            one.agents,
+            heading(one)
+        )
+    }));
+    for pair in ops::kvs_of(&found, 0).iter().rev() {
+        let Some(entry) = serde_json::from_slice(&pair.value).ok().filter(is_selected) else {
+            continue;
+        };
+        lines.push(format!("{}  {}", entry.number, heading(&entry)));
+        let mut change = summary(&entry);
+        change["difference"] = difference(
+            store,
+            (&entry, pair.mod_revision),
+            prefix,
+            &mut later,
+            &mut lines,
+        )
+        .await?
+        .into();
+        changes.push(change);
+    }
+    if is_json {
+        lines =
+            vec![json!({"running": running.as_ref().map(summary), "changes": changes}).to_string()];
+    } else if lines.is_empty() {
+        lines.push(format!("the log has no change below {prefix}"));
+    }
+    lines.iter().for_each(|line| report::print(line.trim_end()));
+    Ok(())
+}
+
+fn heading(entry: &Entry) -> String {
+    format!(
+        "{}  {}@{}  {}",
+        entry.time, entry.user, entry.host, entry.message
+    )
+}
+
+fn summary(entry: &Entry) -> Value {
+    json!({"number": entry.number, "time": entry.time, "user": entry.user, "host": entry.host, "message": entry.message, "tried": entry.tried})
+}
+
+/// Describes the keys of an entry that was written at `revision`, in `lines` and as JSON.
+async fn difference(
+    store: &Store,
+    (entry, revision): (&Entry, i64),
+    prefix: &str,
+    later: &mut Later,
+    lines: &mut Vec<String>,
+) -> Result<Vec<Value>, Failure> {
+    let edits: Edits = store
+        .json(&edits_key(entry.number, &entry.keys))
+        .await?
+        .unwrap_or_default();
+    let mut all = Vec::new();
+    for key in entry.keys.iter().filter(|key| key.starts_with(prefix)) {
+        if !later.contains_key(key) {
+            let stored = store.read(&KeyRange::key(key.as_bytes())).await?;
+            later.insert(
+                key.clone(),
+                stored.map(|found| found.first().map_or(0, |pair| pair.mod_revision)),
+            );
+        }
+        let Some((edit, next)) = edits.get(key).zip(later[key]) else {
+            lines.push(format!("    {key}: this user may not read the values"));
+            all.push(json!({"key": key, "hidden": true}));
+            later.insert(key.clone(), later[key].map(|_| UNSEEN));
+            continue;
+        };
+        let is_overwritten = ![UNSEEN, edit.new.as_ref().map_or(0, |_| revision)].contains(&next);
+        later.insert(key.clone(), Some(edit.revision));
+        lines.extend(report::lines(key, edit).map(|line| format!("    {line}")));
+        lines.extend(
+            is_overwritten.then(|| format!("    note: {key} was later written some other way")),
+        );
+        all.push(json!({"key": key, "old": edit.shown.0, "new": edit.shown.1, "overwritten": is_overwritten}));
+    }
+    Ok(all)
+}
+
+/// The change that undoes an entry.
+pub(super) async fn reverse(
+    store: &Store,
+    number: u64,
+    is_forced: bool,
+) -> Result<Proposal, Failure> {
+    let missing = || {
+        Failure::new(format!("the log has no change {number}"))
+            .hint(format!("`muster config log` lists the last {ENTRIES_MAX}"))
+    };
+    store.names(ENTRIES_PREFIX).await?;
+    let entry: Entry = store.json(&entry_key(number)).await?.ok_or_else(missing)?;
+    let key = edits_key(number, &entry.keys);
+    let mut edits: Edits = store
+        .json(&key)
+        .await?
+        .ok_or_else(|| Failure::new(format!("{key} is missing, or this user may not read it")))?;
+    // A role that may write the log of one folder must not decide about other keys.
+    edits.retain(|key, _| entry.keys.contains(key));
+    let wanted = input::collect(
+        edits
+            .iter()
+            .map(|(key, edit)| (key.clone(), edit.old.clone())),
+    )
+    .map_err(Failure::new)?;
+    let proposal = store.propose(&wanted).await?;
+    match proposal
+        .edits
+        .iter()
+        .find(|(key, edit)| edit.old != edits[*key].new && !is_forced)
+    {
+        Some((key, _)) => Err(Failure::new(format!(
+            "{key} has been changed again since change {number}"
+        ))
+        .hint(format!(
+            "`muster config log {key}` shows how; --force overwrites it"
+        ))),
+        None => Ok(proposal),
+    }
+}
+
+/// Drops the entries beyond the limit. One that this user may not delete is left to the next change.
+pub(super) async fn trim(store: &Store, newest: u64) {
+    let Some(oldest) = newest.checked_sub(ENTRIES_MAX) else {
+        return;
+    };
+    let range = KeyRange {
+        start: ENTRIES_PREFIX.into(),
+        end: Some(entry_key(oldest + 1).into()),
+    };
+    for pair in store.read(&range).await.ok().flatten().unwrap_or_default() {
+        let entry: Entry = serde_json::from_slice(&pair.value).unwrap_or_default();
+        let _ = store
+            .txn(
+                ops::txn(
+                    [],
+                    [
+                        ops::delete(&pair.key),
+                        ops::delete(edits_key(entry.number, &entry.keys)),
+                    ],
+                    [],
+                ),
+                "",
+            )
+            .await;
+    }
+}

@@ -1,0 +1,173 @@
+//! Follows the agents' statuses and the registry during a change.
+//! A worker or a container can claim anything in its status, so it counts only for the keys that it may read.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use agent::Failure;
+use catalog::agent::{Agent, CONFD_PREFIX, FrontEnd};
+use catalog::fleet::{HOSTS_PREFIX, Host, Role};
+use catalog::grant::{Grants, RECORDS, RIGHTS_PREFIX};
+use catalog::record::{Record, State};
+use registrator::node::in_flight;
+use store_client::mirror::{Event, Follow, KeyRange, Snapshot};
+
+use super::decide::sight::{Seen, Sight};
+use super::report::Report;
+use super::store::{Store, failure};
+
+pub(super) struct Survey {
+    pub(super) sight: Sight,
+    keys: Vec<String>,
+    grants: Grants,
+    workers: BTreeSet<String>,
+    statuses: Follow,
+    latest: Snapshot,
+    /// The prefix of the records that the front ends serve.
+    registry: String,
+    records: Option<Follow>,
+}
+
+impl Survey {
+    pub(super) async fn start(
+        store: &Store,
+        keys: Vec<String>,
+        report: &mut Report,
+    ) -> Result<Self, Failure> {
+        let hosts = store.all::<Host>(HOSTS_PREFIX).await?.into_values();
+        let mut survey = Self {
+            sight: Sight::default(),
+            keys,
+            grants: store.all(RIGHTS_PREFIX).await?,
+            workers: hosts
+                .filter(|host| host.role == Role::Worker)
+                .map(|host| host.name)
+                .collect(),
+            statuses: Follow::new(&store.link, KeyRange::prefix(CONFD_PREFIX.as_bytes())),
+            latest: Snapshot::default(),
+            registry: RECORDS.to_owned(),
+            records: None,
+        };
+        survey.changed().await?;
+        survey.find_registry();
+        let mut records = Follow::new(&store.link, KeyRange::prefix(survey.registry.as_bytes()));
+        match records.next().await {
+            Ok(event) => {
+                survey.take_records(&event);
+                survey.records = Some(records);
+            }
+            Err(error) => report.note(format!(
+                "copies stay in traffic while they restart: read {}: {error}",
+                survey.registry
+            )),
+        }
+        Ok(survey)
+    }
+
+    /// Safe to cancel.
+    pub(super) async fn changed(&mut self) -> Result<(), Failure> {
+        let records = async { Some(self.records.as_mut()?.next().await) };
+        tokio::select! {
+            // An event stays in its channel until it is returned.
+            event = self.statuses.next() => self.take_statuses(&event.map_err(|error| failure(error, &format!("read {CONFD_PREFIX}")))?),
+            Some(event) = records => self.take_records(&event.map_err(|error| failure(error, "read the registry"))?),
+        }
+        Ok(())
+    }
+
+    /// Updates [`Sight::idle`].
+    pub(super) fn count(&mut self, drained: &BTreeMap<String, Record>) {
+        let out = drained
+            .keys()
+            .filter_map(|key| self.sight.records.get_key_value(key))
+            .filter(|(_, record)| record.state != State::Up);
+        let out = BTreeMap::from_iter(
+            out.map(|(key, record)| (key.clone(), (record.address, record.port).into())),
+        );
+        let mut counts = self
+            .latest
+            .values()
+            .flat_map(|(_, status)| in_flight(status, &self.registry, &out).into_values());
+        let is_idle = out.is_empty() || counts.all(|count| count == Some(0));
+        self.sight.idle = out.keys().filter(|_| is_idle).cloned().collect();
+    }
+
+    /// Keeps the usual registry unless the front ends serve only another.
+    fn find_registry(&mut self) {
+        let statuses = || self.latest.values().map(|(_, status)| status);
+        let other = |status| match Agent::from_json(status)? {
+            Agent::Confd(confd) => confd.resources.into_iter().find_map(|one| one.proxy),
+            _ => None,
+        };
+        if statuses().all(|status| FrontEnd::from_status(status, RECORDS).is_empty())
+            && let Some(proxy) = statuses().find_map(other)
+        {
+            self.registry = proxy.registry;
+        }
+    }
+
+    fn take_statuses(&mut self, event: &Event) {
+        for change in event.changes() {
+            let key = String::from_utf8_lossy(&change.key);
+            let [before, after] = [&change.before, &change.after]
+                .map(|state| self.reader(&key, &state.as_ref()?.value));
+            if let Some((run, _)) = before {
+                self.sight.agents.remove(&run);
+            }
+            self.sight.agents.extend(after);
+        }
+        self.latest = event.snapshot().clone();
+    }
+
+    fn take_records(&mut self, event: &Event) {
+        for change in event.changes() {
+            let key = String::from_utf8_lossy(&change.key).into_owned();
+            match change
+                .after
+                .as_ref()
+                .and_then(|state| Record::from_json(&state.value).ok())
+            {
+                Some(record) => self.sight.records.insert(key, record),
+                None => self.sight.records.remove(&key),
+            };
+        }
+    }
+
+    /// The agent of a status, if it may read a changed key.
+    fn reader(&self, key: &str, status: &[u8]) -> Option<(String, Seen)> {
+        let Agent::Confd(confd) = Agent::from_json(status)? else {
+            return None;
+        };
+        let grant = key
+            .strip_prefix(CONFD_PREFIX)?
+            .split_once('/')?
+            .1
+            .split_once(':')
+            .map(|(name, _)| self.grants.get(name));
+        let may_read = |key: &&String| match grant {
+            Some(grant) => {
+                grant.is_some_and(|grant| grant.readable().any(|prefix| key.starts_with(prefix)))
+            }
+            None => !self.workers.contains(&confd.node),
+        };
+        let is_only_built_in = confd
+            .resources
+            .iter()
+            .all(|one| one.proxy.as_ref().is_some_and(|proxy| proxy.http.is_some()));
+        let reader = confd.settings.map(|reader| *reader);
+        self.keys.iter().filter(may_read).find(|key| {
+            reader
+                .as_ref()
+                .map_or(!is_only_built_in, |reader| reader.covers(key))
+        })?;
+        let run = reader.as_ref().map_or(key, |reader| &reader.run).to_owned();
+        Some((
+            run,
+            Seen {
+                host: confd.node,
+                confdir: confd.confdir,
+                is_granted: grant.is_some(),
+                reader,
+            },
+        ))
+    }
+}

@@ -1,0 +1,82 @@
+//! Changes that meet other writers, other agents, their own death and a lost store. All end with one state.
+
+use end_to_end::process::Signal;
+use end_to_end::wait;
+
+use super::Shop;
+
+/// Stays on its first agent.
+const SLOW: &str = "config set /shop/workers=8 --watch 10m";
+
+#[test]
+fn a_second_change_is_refused_and_a_plain_write_wins() {
+    let shop = Shop::new(2);
+    let mut change = shop.spawn(SLOW);
+    shop.await_starts(&["4 8", "4"]);
+    shop.expect(
+        1,
+        "config set /other/a=1",
+        &["ann@", "began another change"],
+    );
+    shop.expect(0, "config log", &["in progress, on 0 of 2 agents"]);
+    shop.ok("ctl put /shop/workers 6");
+    change.wait_line("/shop/workers was written some other way", wait::LONG);
+    assert_eq!(change.wait_exit(wait::LONG).code(), Some(1));
+    shop.await_starts(&["4 8 6", "4 6"]);
+}
+
+#[test]
+fn the_agents_return_when_the_command_is_killed_or_the_store_is_lost() {
+    let (killed, mut lost) = (Shop::new(2), Shop::new(2));
+    let mut changes = [&killed, &lost].map(|shop| shop.spawn(SLOW));
+    killed.await_starts(&["4 8", "4"]);
+    lost.await_starts(&["4 8", "4"]);
+    changes[0].kill();
+    lost.store.kill();
+    changes[1].wait_line(
+        "the agents return to the stored values by themselves",
+        wait::LONG,
+    );
+    assert_eq!(changes[1].wait_exit(wait::LONG).code(), Some(1));
+    killed.await_starts(&["4 8 4", "4"]);
+    lost.await_starts(&["4 8 4", "4"]);
+    assert_eq!(killed.ok("ctl get --prefix /muster-config/"), "");
+    killed.assert_stored("4");
+}
+
+#[test]
+fn a_silent_agent_holds_the_change_and_one_that_starts_meanwhile_gets_a_turn() {
+    let mut shop = Shop::new(2);
+    shop.copies[1].agent.process().signal(Signal::STOP);
+    shop.expect(
+        1,
+        "config set /shop/workers=8 --timeout 2s",
+        &["failed     h2", "has not answered after 2s"],
+    );
+    let mut change = shop.spawn("config set /shop/workers=8 --watch 300ms");
+    change.wait_line("checked    h1", wait::LONG);
+    shop.add(&[]);
+    change.wait_line("checked    h3", wait::LONG);
+    shop.await_starts(&["4"; 3]);
+    shop.copies[1].agent.process().signal(Signal::CONT);
+    change.wait_line("applied    h3", wait::LONG);
+    assert!(change.wait_exit(wait::LONG).success(), "{}", change.tail());
+    shop.await_starts(&["4 8"; 3]);
+}
+
+#[test]
+fn a_change_repairs_failing_agents_and_names_an_older_one() {
+    let mut shop = Shop::new(0);
+    shop.ok("ctl put /shop/workers ten");
+    shop.add(&[]);
+    shop.await_agents();
+    let older = r#"{"agent":"confd","version":1,"node":"old","program":"0.2.0","since":"","confdir":"/c","revision":1,"resources":[{"name":"a","dest":"/a","state":"current","revision":1}]}"#;
+    shop.ok(&format!("ctl put /muster/status/confd/old/c {older}"));
+    shop.expect(
+        0,
+        "config set /shop/workers=10 --watch 0",
+        &["skipped    old (/c): it is older", "applied    h1"],
+    );
+    shop.expect(1, "config set /other/a=1", &["no agent could try", "--now"]);
+    shop.ok("config set /other/a=1 --now");
+}

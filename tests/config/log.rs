@@ -1,0 +1,142 @@
+//! The log of changes: its text, its page, its bound, its readers and its stored form.
+
+use end_to_end::browser::Browser;
+use end_to_end::store::StoreKind;
+use end_to_end::wait;
+
+use super::Shop;
+
+#[test]
+fn the_log_hides_secrets_notes_other_writes_and_rolls_back() {
+    let shop = Shop::new(1);
+    let printed = shop.ok("config set /shop/workers=8 /shop/password=hunter2 /shop/url=db://hunter2@x -m <b>sale --watch 300ms");
+    shop.await_starts(&["4 8"]);
+    shop.ok("ctl put /shop/workers 9");
+    shop.await_starts(&["4 8 9"]);
+    let texts = [
+        "ann@",
+        "<b>sale",
+        "+ /shop/password=[redacted]",
+        "+ /shop/workers=8\n    note: /shop/workers was later written",
+    ];
+    let log = shop.expect(0, "config log /shop/", &texts);
+    assert_eq!(log.matches("note:").count(), 1);
+    assert!(
+        ![printed, log, shop.ok("config log --json")]
+            .concat()
+            .contains("hunter2")
+    );
+    shop.expect(
+        1,
+        "config rollback 1",
+        &["/shop/workers has been changed again", "--force"],
+    );
+    shop.expect(
+        0,
+        "config rollback 1 --force --watch 300ms",
+        &["applied    h1"],
+    );
+    shop.await_starts(&["4 8 9 4"]);
+    assert_eq!(shop.ok("ctl get --prefix /shop/"), "/shop/workers\n4\n");
+
+    let _change = shop.spawn("config set /shop/workers=16 --watch 10m");
+    let browser = Browser::start();
+    browser.open(&format!("{}/ui/#/changes", shop.store.endpoint()));
+    for (number, text) in [
+        (3, "on 0 of 1 agent"),
+        (2, "rollback of 1"),
+        (1, "<b>sale"),
+        (1, "+ /shop/url=db://[redacted]@x"),
+    ] {
+        browser.wait(&format!("tbody[data-key='{number}']"), text);
+    }
+    browser.screenshot("changes");
+    assert_eq!(browser.console_errors(), [""; 0]);
+}
+
+/// The first entry is in the stored form of version 1.
+#[test]
+fn a_stored_entry_is_read_and_dropped_after_a_hundred_changes() {
+    let shop = Shop::new(0);
+    for line in include_str!("kept/log-1.txt").lines() {
+        shop.ok(&format!("ctl put {line}"));
+    }
+    shop.ok("ctl put /muster/config/log/0000000100 {}");
+    shop.ok("ctl compact 4");
+    shop.expect(0, "config log", &["1  2026-11-20T09:12:44.120Z  ann@h1  sale\n    - /shop/workers=2\n    + /shop/workers=4"]);
+    shop.expect(0, "config rollback 1", &["change 101 is written"]);
+    shop.assert_stored("2");
+    assert!(
+        !shop
+            .ok("ctl get --prefix --keys-only /muster")
+            .contains("0000000001")
+    );
+}
+
+#[test]
+fn on_etcd_with_users_the_rights_of_the_manual_suffice_and_others_see_no_value() {
+    let mut shop = Shop::on(StoreKind::Etcd, 0);
+    let writer = "/shop/ /muster/config/ /muster/overrides/ /muster-config/proposed/shop/ /muster-config/log/shop/";
+    for (name, read, write) in [
+        ("root", "", ""),
+        (
+            "agent",
+            "/shop/ /muster/config/order /muster-config/proposed/shop/",
+            "/muster/status/",
+        ),
+        ("half", "/shop/ /muster/", "/muster/status/"),
+        ("old", "/shop/", "/muster/status/"),
+        ("writer", "/muster/status/ /services/", writer),
+    ] {
+        for line in [
+            format!("user add {name}:x"),
+            format!("role add {name}"),
+            format!("user grant-role {name} {name}"),
+        ] {
+            shop.ok(&format!("ctl {line}"));
+        }
+        for (kind, prefixes) in [("read", read), ("readwrite", write)] {
+            prefixes.split_whitespace().for_each(|prefix| {
+                drop(shop.ok(&format!(
+                    "ctl role grant-permission {name} {kind} {prefix} --prefix"
+                )));
+            });
+        }
+    }
+    shop.ok("ctl auth enable");
+    for user in ["agent:x", "half:x", "old:x"] {
+        shop.add(&["--user", user]);
+    }
+    wait::until("three statuses", wait::LONG, || {
+        let found = shop.ok("ctl get --user root:x --prefix --print-value-only /muster/status/");
+        (found.lines().count() == 3).then_some(()).ok_or(found)
+    });
+    shop.await_starts(&["4"; 3]);
+    shop.expect(
+        1,
+        "config set /shop/workers=5 --user half:x",
+        &["may not write"],
+    );
+    let texts = [
+        "applied    h1",
+        "read /muster-config/proposed/shop/ --prefix",
+        "read /muster/config/order",
+    ];
+    shop.expect(
+        0,
+        "config set /shop/workers=many --watch 0 --user writer:x",
+        &texts,
+    );
+    shop.await_starts(&["4 many"; 3]);
+    shop.expect(0, "config log --user writer:x", &["writer@", "=many"]);
+    shop.expect(
+        0,
+        "config log --user half:x",
+        &["/shop/workers: this user may not read the values"],
+    );
+    assert!(
+        !shop
+            .ok("ctl get --prefix /muster/ --user half:x")
+            .contains("many")
+    );
+}
