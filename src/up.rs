@@ -5,6 +5,7 @@ mod board;
 mod display;
 mod frame;
 pub(crate) mod grants;
+mod help;
 mod hop;
 mod membership;
 mod parts;

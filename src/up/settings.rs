@@ -25,24 +25,7 @@ const ENDPOINTS_HELP: &str = "Members of an external store to use instead of the
 
 /// Flags of `muster up`.
 #[derive(clap::Args, Clone, Debug)]
-#[command(after_help = "\
-Examples:
-  muster up                                  everything, data in the default folder
-  muster up --internal                       containers are reached at their own addresses, not at published ports
-  muster up --proxy                          containers with a label muster.route=NAME are reached at http://NAME/
-  muster up --proxy --acme YOUR_EMAIL        and public names at https://NAME/, with certificates from Let's Encrypt
-  muster up --proxy --join TOKEN             as a further host; `muster invite` on the first prints the token
-  muster up --without confd                  store and registrator only
-  muster up --endpoints http://10.0.0.5:2379 registrator and confd for an external store
-  muster up --dns                            also serve DNS names such as shop.muster.internal
-
-Once it runs:
-  docker run -d -p 8000:80 nginx             appears under /services/nginx/ in the store
-  etcdctl get --prefix /services/            shows it (any etcd v3 client does)
-  /etc/confd/conf.d/*.yaml, *.toml           define which files to render from it, and what to reload
-
-SIGTERM or Ctrl-C stops confd, then the registrator, then the store. Records stay for their time to live; the proxy
-stops unless --proxy-keep is set. To run one component: muster store, muster registrator, muster confd.")]
+#[command(after_help = super::help::EXAMPLES, mut_args(super::help::under_heading))]
 #[command(mut_arg("endpoints", |flag| flag.help(ENDPOINTS_HELP)))]
 pub(crate) struct Args {
     /// Folder for all persistent data [default: /var/lib/muster as root, else ~/.local/share/muster]
