@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use agent::Failure;
 use catalog::agent::{CONFD_PREFIX, FrontEnd};
+use catalog::grant::{USAGE_PREFIX, usage};
 use catalog::overrides::Stage;
 use catalog::record::{Record, State};
 use registrator::node::{Node, in_flight};
@@ -29,6 +30,8 @@ pub(crate) struct Watch<'a> {
 #[derive(Default)]
 struct Stored {
     statuses: Vec<Vec<u8>>,
+    /// What the hosts report about their grants, by key.
+    usages: BTreeMap<String, Vec<u8>>,
     services: BTreeSet<String>,
     /// All records of those services, by key.
     records: BTreeMap<String, Record>,
@@ -103,6 +106,8 @@ impl Watch<'_> {
         let statuses = registry.below(CONFD_PREFIX).await?.into_values().collect();
         let mut stored = Stored {
             statuses,
+            // A store with users may refuse this, and has no grants.
+            usages: registry.below(USAGE_PREFIX).await.unwrap_or_default(),
             ..Stored::default()
         };
         let mut sight = Sight::default();
@@ -170,6 +175,13 @@ impl Watch<'_> {
             seen.in_flight = statuses
                 .flat_map(|status| in_flight(status, &self.node.registry, &drained))
                 .collect();
+            let links = stored
+                .usages
+                .iter()
+                .filter_map(|(key, value)| usage::in_flight(key, value, drained.keys()));
+            seen.in_flight
+                .extend(links.map(|(host, open)| (format!("a link on {host}"), open)));
+            seen.is_called = forecast.is_called;
             (seen.health, seen.unrouted) = (Some(forecast.health), forecast.unrouted);
             (seen.open_ports, seen.drain_delay) = (forecast.open_ports, forecast.drain_delay);
         }
@@ -217,6 +229,19 @@ impl Watch<'_> {
         let containers = self.old.iter().chain(self.new);
         for (seen, container) in sight.old.iter_mut().chain(&mut sight.new).zip(containers) {
             seen.tally = summary.of_container(container.id());
+            let all = summary.routes.iter().flat_map(|route| &route.instances);
+            let own = all.filter(|one| {
+                one.instance
+                    .as_ref()
+                    .is_some_and(|one| one.container_id == container.id())
+            });
+            seen.served = own
+                .map(|one| {
+                    one.figures
+                        .requests
+                        .saturating_sub(one.figures.status_4xx + one.figures.status_5xx)
+                })
+                .sum();
         }
         for one in summary.routes.iter().flat_map(|route| &route.instances) {
             let id = one

@@ -73,3 +73,19 @@ fn a_version_that_passes_its_check_and_answers_500_is_out_within_five_seconds() 
     site.await_only("v1");
     site.assert_tidy(1);
 }
+
+#[test]
+#[ignore = "run by `make long`"]
+fn a_version_that_passes_its_check_and_hangs_or_answers_only_404_goes_back() {
+    let site = Site::serving("haproxy", CHECKED);
+    for (status, cause) in [
+        (404, "has served none of"),
+        (0, "accepts requests and has served none"),
+    ] {
+        site.under(&["GET /"], || {
+            drop(site.deploy(&format!("INSTANCE=bad STATUS={status}"), 1, &[cause, STAYS]))
+        });
+        site.await_only("v1");
+        site.assert_tidy(1);
+    }
+}

@@ -105,3 +105,25 @@ fn composes_flags_apply_a_job_runs_first_and_an_idle_watch_is_reported() {
         &["job: unchanged", "web: unchanged"],
     );
 }
+
+#[test]
+#[ignore = "run by `make long`"]
+fn an_update_waits_for_a_connection_through_a_grant() {
+    let site = Site::serving("nginx", "services: {web: {labels: {muster.name: $NAME}}}");
+    site.host()
+        .try_run(&["grant", "add", "app", "--connect", &site.name])
+        .expect("a grant");
+    let socket = site
+        .host()
+        .data()
+        .join(format!("grants/app/{}.sock", site.name));
+    let connection = std::os::unix::net::UnixStream::connect(socket).expect("its socket");
+    let mut run = site.spawn("INSTANCE=v2");
+    run.wait_line(
+        "a link on h0 has requests in flight",
+        end_to_end::wait::LONG,
+    );
+    assert_eq!(site.containers().len(), 2);
+    drop(connection);
+    super::site::ends(run, 0, &["up to date"]);
+}

@@ -59,21 +59,31 @@ pub struct Notice {
     pub services: BTreeMap<Service, Option<String>>,
 }
 
-/// A line for a host whose grants have not finished with drained instances, which are given by the keys of their records.
-/// `key` and `value` are those of its [`Usage`].
+/// A host's name, and its open connections to drained instances, which are given by the keys of their records. The count is
+/// `None` until the host has confirmed the drain. `key` and `value` are those of its [`Usage`].
+pub fn in_flight<'a, 'k>(
+    key: &'k str,
+    value: &[u8],
+    drained: impl Iterator<Item = &'a String>,
+) -> Option<(&'k str, Option<usize>)> {
+    let drains = serde_json::from_slice::<Usage>(value).ok()?.drains;
+    let mut open = drained
+        .filter(|key| drains.covers(key))
+        .map(|key| drains.open.get(key));
+    Some((
+        key.strip_prefix(super::USAGE_PREFIX)?,
+        open.try_fold(0, |sum: usize, count| Some(sum.saturating_add(*count?))),
+    ))
+}
+
+/// The same as a line, if the host has not finished with those instances.
 pub fn pending_drain<'a>(
     key: &str,
     value: &[u8],
     drained: impl Iterator<Item = &'a String>,
 ) -> Option<String> {
-    let (host, drains) = (
-        key.strip_prefix(super::USAGE_PREFIX)?,
-        serde_json::from_slice::<Usage>(value).ok()?.drains,
-    );
-    let mut open = drained
-        .filter(|key| drains.covers(key))
-        .map(|key| drains.open.get(key));
-    match open.try_fold(0, |sum: usize, count| Some(sum.saturating_add(*count?))) {
+    let (host, open) = in_flight(key, value, drained)?;
+    match open {
         Some(0) => None,
         Some(count) => Some(format!(
             "{host} has {count} open connection(s) through grants, which end when the container stops"

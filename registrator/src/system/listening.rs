@@ -34,12 +34,28 @@ pub(crate) fn ports(pid: i64, id: &str) -> Option<BTreeSet<Port>> {
 
 /// Returns the TCP listeners in the network of the run that `agent::process::run_name` named. `None` if it is not visible.
 pub(crate) fn tcp_listeners(run: &str) -> Option<Vec<SocketAddr>> {
+    Some(
+        tcp_tables(run)?
+            .iter()
+            .flat_map(|table| sockets(table, Proto::Tcp))
+            .collect(),
+    )
+}
+
+/// Whether a connection to this port is open in that network (state 01), or only its peer has closed it (state 08).
+pub(crate) fn is_called(run: &str, port: u16) -> bool {
+    let tables = tcp_tables(run).unwrap_or_default();
+    let mut open = tables
+        .iter()
+        .flat_map(|table| in_state(table, "01").chain(in_state(table, "08")));
+    open.any(|at| at.port() == port)
+}
+
+fn tcp_tables(run: &str) -> Option<[String; 2]> {
     agent::process::is_running(run)?.then_some(())?;
     let pid = run.rsplit('/').nth(1)?;
     let table = |name| std::fs::read_to_string(format!("/proc/{pid}/net/{name}"));
-    let tables = [table("tcp").ok()?, table("tcp6").unwrap_or_default()];
-    let all = tables.iter().flat_map(|table| sockets(table, Proto::Tcp));
-    Some(all.collect())
+    Some([table("tcp").ok()?, table("tcp6").unwrap_or_default()])
 }
 
 /// Returns the ports of the sockets, except on loopback.
@@ -55,7 +71,10 @@ fn read(table: &str, proto: Proto) -> BTreeSet<Port> {
 
 /// Returns the addresses of listening TCP (state 0A) or unconnected UDP (state 07) sockets.
 fn sockets(table: &str, proto: Proto) -> impl Iterator<Item = SocketAddr> {
-    let state = if proto == Proto::Tcp { "0A" } else { "07" };
+    in_state(table, if proto == Proto::Tcp { "0A" } else { "07" })
+}
+
+fn in_state(table: &str, state: &str) -> impl Iterator<Item = SocketAddr> {
     table.lines().skip(1).filter_map(move |line| {
         let mut words = line.split_whitespace().skip(1);
         let (address, number) = words.next()?.split_once(':')?;

@@ -127,7 +127,7 @@ impl Change<'_> {
         let mut survey = survey.await.map_err(|_| lost())??;
         let (started, mut verified_at) = (Instant::now(), Instant::now());
         loop {
-            survey.count(&rollout.drained);
+            survey.count(self.store, &rollout.drained).await;
             let verdict = rollout.step(started.elapsed(), &survey.sight);
             rollout
                 .news

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use agent::Failure;
 use catalog::agent::{Agent, CONFD_PREFIX, FrontEnd};
 use catalog::fleet::{HOSTS_PREFIX, Host, Role};
-use catalog::grant::{Grants, RECORDS, RIGHTS_PREFIX};
+use catalog::grant::{Grants, RECORDS, RIGHTS_PREFIX, USAGE_PREFIX, usage};
 use catalog::record::{Record, State};
 use registrator::node::in_flight;
 use store_client::mirror::{Event, Follow, KeyRange, Snapshot};
@@ -75,7 +75,7 @@ impl Survey {
     }
 
     /// Updates [`Sight::idle`].
-    pub(super) fn count(&mut self, drained: &BTreeMap<String, Record>) {
+    pub(super) async fn count(&mut self, store: &Store, drained: &BTreeMap<String, Record>) {
         let out = drained
             .keys()
             .filter_map(|key| self.sight.records.get_key_value(key))
@@ -87,7 +87,15 @@ impl Survey {
             .latest
             .values()
             .flat_map(|(_, status)| in_flight(status, &self.registry, &out).into_values());
-        let is_idle = out.is_empty() || counts.all(|count| count == Some(0));
+        let mut is_idle = !out.is_empty() && counts.all(|count| count == Some(0));
+        if is_idle {
+            let usages = store.read(&KeyRange::prefix(USAGE_PREFIX.as_bytes())).await;
+            is_idle = usages.is_ok_and(|all| {
+                all.iter().flatten().all(|pair| {
+                    usage::pending_drain(USAGE_PREFIX, &pair.value, out.keys()).is_none()
+                })
+            });
+        }
         self.sight.idle = out.keys().filter(|_| is_idle).cloned().collect();
     }
 

@@ -38,6 +38,10 @@ pub(crate) struct Seen {
     /// The label `muster.drain.delay`.
     pub(crate) drain_delay: Duration,
     pub(crate) tally: Tally,
+    /// Its responses below 400 within the last minute.
+    pub(crate) served: u64,
+    /// Whether one of its routed ports has a connection.
+    pub(crate) is_called: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -144,6 +148,27 @@ impl Sight {
             .map(|one| one.drain_delay)
             .max()
             .unwrap_or_default()
+    }
+
+    /// Describes a new version that gets requests and has served none, where the old one served most of a steady stream. A
+    /// request that hangs is not counted until it ends, and one whose client gives up counts as 4xx.
+    pub(crate) fn stall(&self, before: &Self) -> Option<String> {
+        let served = |containers: &[Seen]| containers.iter().map(|one| one.served).sum::<u64>();
+        let was_busy = sum(&self.old).requests >= sum(&before.old).requests + ERRORS_MIN
+            && served(&self.old) * 2 >= self.recent.requests;
+        if !was_busy || served(&self.new) > 0 || self.uncounted.is_some() {
+            return None;
+        }
+        match sum(&self.new).requests {
+            requests @ ERRORS_MIN.. => Some(format!(
+                "the new version has served none of {requests} requests: it answered with errors, or their clients gave up"
+            )),
+            _ => self
+                .new
+                .iter()
+                .find(|one| one.is_called)
+                .map(|one| format!("{} accepts requests and has served none", one.name)),
+        }
     }
 
     /// A route of the new version that a front end has begun to reject.

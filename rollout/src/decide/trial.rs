@@ -27,6 +27,9 @@ pub(crate) const SETTLE: Duration = Duration::from_secs(2);
 /// 90 s for requests in flight, as for `drain`. The status of a dead front end expires before that.
 pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(90);
 
+const STALL_HINT: &str =
+    "if its requests take that long, raise deploy.update_config.monitor; 0s accepts it unwatched";
+
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Terms {
     pub(crate) ready_within: Duration,
@@ -152,6 +155,14 @@ impl Trial {
             Phase::Watching if sight.old.is_empty() => return self.conclude(sight),
             Phase::Watching => {
                 self.judge(sight, true)?;
+                match sight
+                    .stall(&self.before)
+                    .filter(|_| !self.terms.monitor.is_zero())
+                {
+                    Some(_) if now - self.since < STEADY => return Ok(false),
+                    Some(text) => return Err(Failure::new(text).hint(STALL_HINT)),
+                    None => {}
+                }
                 let was_hidden = sum(&sight.new).requests == 0
                     && sum(&sight.old).requests > sum(&self.before.old).requests;
                 let span = if was_hidden {
@@ -294,7 +305,11 @@ impl Trial {
                 }
                 false
             }
-            Phase::Leaving(_) => match busy(&sight.new).filter(|_| elapsed < DRAIN_MAX) {
+            // The requests of a version that hangs would never end.
+            Phase::Leaving(_) => match busy(&sight.new).filter(|(_, is_confirmed)| {
+                elapsed < DRAIN_MAX
+                    && !(*is_confirmed && elapsed >= STEADY && sight.stall(&self.before).is_some())
+            }) {
                 Some((reason, _)) => {
                     self.wait(now, reason);
                     false

@@ -113,9 +113,27 @@ fn a_version_that_is_not_ready_or_loses_a_route_is_never_released() {
         &["^1 failed", "lacks the route a.test"],
     );
     let renamed = |_, sight: &mut Sight| {
-        sight.new[0].ports.get_mut(&80).unwrap()[0].owned_by = Some("shop".into())
+        sight.new[0].ports.get_mut(&80).unwrap()[0].owned_by = Some("shop".into());
     };
     check(renamed, &["^1 failed", "another service name than shop"]);
+}
+
+#[test]
+fn a_version_that_serves_nothing_fails_only_if_it_gets_the_requests_of_a_busy_service() {
+    for (old, (is_called, requests, served), verdict) in [
+        (50, (true, 0, 0), "accepts requests and has served none"),
+        (50, (false, 9, 0), "served none of 9 requests"),
+        (50, (true, 9, 1), "18 passed"),
+        (50, (false, 0, 0), "passed"),
+        (1, (true, 0, 0), "passed"),
+    ] {
+        let spoil = |_, sight: &mut Sight| {
+            (sight.old[0].tally.requests, sight.old[0].served) = (old, old);
+            let new = &mut sight.new[0];
+            (new.is_called, new.tally.requests, new.served) = (is_called, requests, served);
+        };
+        check(spoil, &[verdict]);
+    }
 }
 
 #[test]

@@ -34,6 +34,9 @@ pub(crate) async fn serve(
         };
         let request = Request::parse(&buffer[..head_bytes]);
         buffer.drain(..head_bytes);
+        if status == 0 && request.path != "/health" {
+            return std::future::pending().await;
+        }
         if let Some(delay) = request.delay {
             tokio::time::sleep(delay).await;
         }

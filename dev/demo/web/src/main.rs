@@ -28,7 +28,7 @@ struct Settings {
     start: Duration,
     /// `CRASH_MS`: exit with status 1 after this long; for crash loops.
     crash: Option<Duration>,
-    /// `STATUS`: the status of every path except `/health`.
+    /// `STATUS`: the status of every path except `/health`; with 0, those get no response.
     status: u64,
 }
 

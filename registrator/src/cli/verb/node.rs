@@ -19,7 +19,7 @@ use crate::rules::routes::Claims;
 use crate::rules::scheme::Scheme;
 use crate::settings::config::{Args, Config};
 use crate::system::clock::wall_nanos;
-use crate::system::listening::tcp_listeners;
+use crate::system::listening::{self, tcp_listeners};
 
 /// 500 ms: a container on this host accepts or refuses at once.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -41,6 +41,8 @@ pub struct Forecast {
     pub unrouted: Option<String>,
     /// The registered TCP ports on which it listens, by their numbers inside the container.
     pub open_ports: BTreeSet<u16>,
+    /// Whether one of its routed ports has a connection.
+    pub is_called: bool,
     pub drain_delay: Duration,
 }
 
@@ -116,12 +118,17 @@ impl Node {
         let records: BTreeMap<String, Record> = native
             .filter_map(|(key, json)| Some((key, Record::from_json(json.as_bytes()).ok()?)))
             .collect();
-        let mut open_ports = BTreeSet::new();
+        let (mut open_ports, mut is_called) = (BTreeSet::new(), false);
         for record in records.values().filter(|one| one.proto == Proto::Tcp) {
             let port = record
                 .container
                 .as_ref()
                 .map_or(record.port, |one| one.port);
+            is_called |= !record.routes.is_empty()
+                && container
+                    .process
+                    .as_deref()
+                    .is_some_and(|run| listening::is_called(run, port));
             if listens(&container, port, (record.address, record.port).into()).await {
                 open_ports.insert(port);
             }
@@ -132,6 +139,7 @@ impl Node {
             records,
             unrouted: evaluation.unrouted,
             open_ports,
+            is_called,
             drain_delay: Duration::from_millis(delay_ms.unwrap_or(0)),
         }))
     }
