@@ -52,11 +52,16 @@ impl OutputArgs {
 
 /// Prints a view once, or until interrupted.
 pub(crate) async fn show<V: View>(view: &V, output: OutputArgs) -> Result<ExitCode, Failure> {
+    shown(view, output).await.map(|_| ExitCode::SUCCESS)
+}
+
+/// Like [`show`], and returns the connection's settings for further reads.
+pub(crate) async fn shown<V: View>(view: &V, output: OutputArgs) -> Result<Globals, Failure> {
     let (globals, screen, watch) = output.ready().await?;
     if watch {
         follow::live(view, &globals, screen).await?;
     } else {
         follow::once(view, &globals, screen).await?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(globals)
 }

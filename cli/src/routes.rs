@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 
 use crate::overview::routes::Routes;
-use crate::overview::{OutputArgs, show};
+use crate::overview::{OutputArgs, shown};
 use store_ctl::failure::Failure;
 
 /// Flags of `muster routes`.
@@ -33,5 +33,13 @@ pub(crate) async fn run(args: Args) -> Result<ExitCode, Failure> {
         texts: args.texts,
         lists_unrouted: !args.output.is_json(),
     };
-    show(&view, args.output).await
+    let globals = shown(&view, args.output).await?;
+    if view.lists_unrouted {
+        for (problem, _) in crate::traffic::problems(&globals).await {
+            if view.texts.is_empty() || view.texts.iter().any(|text| problem.contains(text)) {
+                eprintln!("warning: {problem}");
+            }
+        }
+    }
+    Ok(ExitCode::SUCCESS)
 }

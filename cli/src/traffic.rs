@@ -98,7 +98,8 @@ pub(crate) async fn run(args: Args) -> Result<ExitCode, Failure> {
 
 /// Fails unless a front end has answered.
 async fn read(link: &Link, query: &Query) -> Result<Summary, Failure> {
-    let summary = store_client::traffic::read(&link.client().kv_client(), query).await;
+    let keys = link.client_of_any_member().await?.kv_client();
+    let summary = store_client::traffic::read(&keys, query).await;
     let summary = summary.map_err(|reason| {
         Failure::error(reason).hint("each front end also has its figures at confd's /metrics")
     })?;
@@ -114,4 +115,19 @@ async fn read(link: &Link, query: &Query) -> Result<Summary, Failure> {
         String::from_iter(reasons)
     );
     Err(Failure::error(crate::printable(&text)).hint("`muster up --proxy` runs one that does"))
+}
+
+/// A line and a hint for each instance whose requests fail; none if the figures are missing.
+pub(crate) async fn problems(globals: &Globals) -> Vec<(String, String)> {
+    let Ok(link) = store_ctl::connect::link(globals).await else {
+        return Vec::new();
+    };
+    let summary = read(&link, &Query::of_errors()).await.unwrap_or_default();
+    let all = summary.routes.iter().flat_map(|route| {
+        route
+            .problems()
+            .map(|(one, problem)| (format!("{}: {problem}", route.route), one.hint()))
+    });
+    all.map(|(problem, hint)| (crate::printable(&problem), crate::printable(&hint)))
+        .collect()
 }

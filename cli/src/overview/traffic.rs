@@ -8,29 +8,37 @@ use super::table::{Cell, Style, Tone, printable, render_table};
 
 const FIGURES: [&str; 6] = ["REQUESTS", "PER SECOND", "4XX", "5XX", "MEDIAN", "P99"];
 
-/// The route that has this name, or else the narrowest one that covers this address.
+/// The route that has this name, the first one of this service, or else the narrowest one that covers this address.
 pub(crate) fn find<'a>(summary: &'a Summary, text: &str) -> Option<&'a str> {
     let names = || summary.routes.iter().map(|one| one.route.as_str());
-    names().find(|name| *name == text).or_else(|| {
-        let wanted = trace::request(text).ok()?;
-        let exact = Route {
-            exact: true,
-            ..wanted.clone()
-        }
-        .to_string();
-        let routes = names().filter_map(|name| Some((Route::parse(name).ok()?, name)));
-        let covering = routes.filter(|(route, _)| route.matches(&wanted.host, &wanted.path));
-        let narrowest = covering.max_by_key(|(route, _)| {
-            (
-                route.host == wanted.host,
-                route.host.len(),
-                route.path.len(),
-            )
-        });
-        names()
-            .find(|name| *name == exact)
-            .or(narrowest.map(|(_, name)| name))
-    })
+    let of_service = summary
+        .routes
+        .iter()
+        .find(|one| one.service == text)
+        .map(|one| one.route.as_str());
+    names()
+        .find(|name| *name == text)
+        .or(of_service)
+        .or_else(|| {
+            let wanted = trace::request(text).ok()?;
+            let exact = Route {
+                exact: true,
+                ..wanted.clone()
+            }
+            .to_string();
+            let routes = names().filter_map(|name| Some((Route::parse(name).ok()?, name)));
+            let covering = routes.filter(|(route, _)| route.matches(&wanted.host, &wanted.path));
+            let narrowest = covering.max_by_key(|(route, _)| {
+                (
+                    route.host == wanted.host,
+                    route.host.len(),
+                    route.path.len(),
+                )
+            });
+            names()
+                .find(|name| *name == exact)
+                .or(narrowest.map(|(_, name)| name))
+        })
 }
 
 pub(crate) fn page(summary: &Summary, has_instances: bool, style: Style) -> String {

@@ -48,6 +48,15 @@ impl Link {
         &self.client
     }
 
+    /// Like [`Link::client`], for reads that a member without a leader may answer.
+    pub async fn client_of_any_member(&self) -> Result<Client, Error> {
+        Ok(Client::from_channel(
+            Channel::Custom(BoxCloneSyncService::new(self.connection.clone())),
+            None,
+        )
+        .await?)
+    }
+
     pub fn options(&self) -> &Options {
         self.connection.options()
     }
