@@ -15,6 +15,7 @@ mod page;
 mod projects;
 mod public_address;
 mod reach;
+mod readme;
 mod sidecars;
 mod traffic;
 mod vanished;

@@ -135,6 +135,7 @@ fn settings(image: &str) -> String {
         "muster" => format!("{muster}\nUSER 65532"),
         "muster:nginx" => muster.to_owned(),
         "postgres" => format!("USER postgres\nEXPOSE 5432\nCMD {POSTGRES}"),
+        "nginx" => "EXPOSE 80\nCMD exec httpd -f -h /var/www".to_owned(),
         "redis" => "EXPOSE 6379\nCMD exec redis-server --protected-mode no".to_owned(),
         "example/api" => {
             "ENV PGHOST=db PGUSER=postgres PGPASSWORD=change-me\nCMD exec httpd -f -p 8080 -h /api"
