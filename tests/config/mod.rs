@@ -71,7 +71,7 @@ impl Shop {
                 &name,
                 "--exec",
                 &program,
-                "--exec-reload-signal=none",
+                "--exec-signal=restart",
             ])
             .with(flags)
             .started();

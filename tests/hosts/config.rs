@@ -133,8 +133,14 @@ fn three_copies_with_a_grant_lose_no_request_to_a_good_a_rejected_or_a_fatal_val
         projects.up(host, "shop", &file);
     }
     try_values(&hosts);
-    let plain = ["9", "bad && sleep 2", "ten && sleep 2"]
-        .map(|value| under_requests(&hosts, &format!("muster ctl put /shop/workers {value}"), 9).1);
+    let plain = ["9", "bad", "ten"].map(|value| {
+        under_requests(
+            &hosts,
+            &format!("sh -c 'muster ctl put /shop/workers {value}; sleep 2'"),
+            9,
+        )
+        .1
+    });
     assert!(plain[0] > 0, "a plain write restarts all copies together");
 }
 
