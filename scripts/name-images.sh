@@ -7,5 +7,6 @@ set -euo pipefail
 [ -n "${MUSTER_REPOSITORY-}" ] || exit 0
 # The tags are those of .github/workflows/release.yml. Registries take only lower case.
 image=${MUSTER_REPOSITORY,,}:v$("$(dirname "$0")/version.sh")
-sed -i -E -e "/image: |docker run /s|([ -])muster:latest|\1$image|" -e "/image: |docker run /s|([ -])muster:nginx|\1$image-nginx|" \
-    "$1"/deploy/compose/*.yml "$1"/deploy/kubernetes/*.yaml "$1/deploy/README.md" "$1/docs/install.md"
+sed -i -E -e "s|image: muster$|image: $image|" \
+    -e "/image: |docker run /s|([ -])muster:latest|\1$image|" -e "/image: |docker run /s|([ -])muster:nginx|\1$image-nginx|" \
+    "$1"/deploy/compose/*.yml "$1"/deploy/compose/grants/*.yml "$1"/deploy/kubernetes/*.yaml "$1/deploy/README.md" "$1/docs/install.md"

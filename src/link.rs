@@ -224,7 +224,7 @@ impl Way {
         {
             Some((_, Some(Some(problem)))) => Some(cli::printable(problem)),
             Some((grant, None)) if self.data_dir.is_none() => Some(cli::printable(&format!(
-                "the grant {grant} does not include {service}; allow it with `muster grant add {grant} --connect {service}`"
+                "the grant {grant} does not include {service}; name the service as `muster grant list` does, or allow it with `muster grant add {grant} --connect {service}`"
             ))),
             Some((_, Some(None))) if self.is_listening() => None,
             _ => Some(waiting()),

@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use self::service::Service;
 use crate::fleet::Role;
-use crate::instance::is_label;
+use crate::instance::{LABEL_BYTES_MAX, instance, is_label, label};
 use crate::route::Route;
 
 /// Holds the two prefixes below.
@@ -85,6 +85,34 @@ pub fn check_name(name: &str) -> Result<(), String> {
             "{name:?} is not a name for a grant: use up to 63 lower-case letters, digits and single dashes, as in shop-web"
         )),
     }
+}
+
+/// The upper half of the ids of a grant's leases on one host. `created` is the revision of the grant's key, so a later
+/// grant of the same name has other leases.
+#[must_use]
+pub fn lease_block(name: &str, created: i64, host: &str) -> i64 {
+    let hash = ring::digest::digest(
+        &ring::digest::SHA256,
+        format!("{name}/{created}/{host}").as_bytes(),
+    );
+    let bits = i64::from_be_bytes(hash.as_ref().first_chunk().copied().unwrap_or_default());
+    // Positive, and never the small ids that people choose by hand.
+    (bits & i64::MAX | 1 << 62) >> 32
+}
+
+/// The start of the instance names of the container with this address. Without `--read`, it may read only those records.
+#[must_use]
+pub fn instance_prefix(host: &str, address: std::net::IpAddr) -> String {
+    label(
+        &format!("{}-{address}", instance(host, "", "")),
+        LABEL_BYTES_MAX - 2,
+    ) + "-"
+}
+
+/// Whether one of the routes in a list covers this host and path.
+pub fn lists<'a>(routes: impl IntoIterator<Item = &'a String>, host: &str, path: &str) -> bool {
+    let mut listed = routes.into_iter().flat_map(|text| Route::parse(text));
+    listed.any(|one| crate::route::covers(&one.host, host) && path.starts_with(&one.path))
 }
 
 impl Grant {

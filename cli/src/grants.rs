@@ -92,7 +92,7 @@ struct Add {
     /// Hosts that get the folder; may name workers [default: all members]
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     hosts: Vec<String>,
-    /// Drop the rights and hosts that the grant has, instead of adding to them
+    /// Drop the rights that the grant has, instead of adding to them; with --hosts, also its hosts
     #[arg(long)]
     replace: bool,
 }
@@ -135,7 +135,7 @@ pub(crate) async fn run(args: Args) -> Result<ExitCode, Failure> {
                     ops::txn([], [ops::delete(format!("{RIGHTS_PREFIX}{name}"))], []),
                 )
                 .await?;
-            await_hosts(&link, &name, ops::revision_of(&removed)).await?;
+            await_hosts(&link, &survey, &name, ops::revision_of(&removed)).await?;
             (
                 json!({"name": name, "result": "removed"}),
                 printable(&format!("{name}: removed")),
@@ -186,7 +186,7 @@ impl Add {
             );
             let written = link.txn(Retry::Short, write).await?;
             if written.succeeded {
-                return await_hosts(link, &self.name, ops::revision_of(&written)).await;
+                return await_hosts(link, &survey, &self.name, ops::revision_of(&written)).await;
             }
         }
     }
@@ -210,6 +210,10 @@ impl Add {
             version: VERSION,
             ..stored.unwrap_or_default()
         };
+        // Without its hosts, a grant would spread to all members.
+        if let Some(earlier) = survey.grant(&self.name).filter(|_| self.hosts.is_empty()) {
+            grant.hosts.clone_from(&earlier.hosts);
+        }
         let lists = [
             (&mut grant.read, &self.read),
             (&mut grant.write, &self.write),
@@ -276,19 +280,37 @@ async fn read(link: &Link, services: &[Service]) -> Result<Survey, Failure> {
     Ok(Survey::new(&pairs))
 }
 
-async fn await_hosts(link: &Link, name: &str, revision: i64) -> Result<Survey, Failure> {
+/// Waits until the hosts have followed a change, and deletes the records that it no longer allows. Their leases may last for days.
+async fn await_hosts(
+    link: &Link,
+    before: &Survey,
+    name: &str,
+    revision: i64,
+) -> Result<Survey, Failure> {
     let started = Instant::now();
     loop {
         let survey = read(link, &[]).await?;
-        let late = survey.late_hosts(name, revision);
-        if late.is_empty() {
-            return Ok(survey);
+        for service in before.grant(name).iter().flat_map(|grant| &grant.register) {
+            let records = ops::read(&KeyRange::prefix(format!("{RECORDS}{service}/").as_bytes()));
+            for pair in link
+                .range(Retry::Short, records)
+                .await?
+                .kvs
+                .iter()
+                .filter(|pair| before.is_revoked(name, survey.grant(name), pair))
+            {
+                link.txn(Retry::Short, ops::txn([], [ops::delete(&pair.key)], []))
+                    .await?;
+            }
         }
-        if started.elapsed() >= HOSTS_WAIT {
-            eprintln!(
-                "note: not yet confirmed by {}; a host follows as soon as its muster reaches the store",
-                printable(&late.join(", "))
-            );
+        let late = survey.late_hosts(name, revision);
+        if late.is_empty() || started.elapsed() >= HOSTS_WAIT {
+            for host in BTreeSet::from_iter(before.silent_hosts(name).chain(late)) {
+                eprintln!(
+                    "note: not yet confirmed by {}; its sockets for services stay as they were until its muster reaches the store",
+                    printable(&host)
+                );
+            }
             return Ok(survey);
         }
         tokio::time::sleep(POLL_PAUSE).await;

@@ -110,11 +110,7 @@ fn etcdctl_has_the_same_rights_on_a_voter_a_member_and_a_worker() {
         ["/shop/", "/jobs/"].map(|prefix| client.spawn(&["watch", "--rev=1", "--prefix", prefix]));
     lost.wait_line("/shop/a", wait::LONG);
     kept.wait_line("/jobs/lock", wait::LONG);
-    run(
-        &hosts[0],
-        "grant add shop --replace --write /jobs/ --hosts w",
-    )
-    .unwrap();
+    run(&hosts[0], "grant add shop --replace --write /jobs/").unwrap();
     hosts[0].put("/shop/later", "secret");
     hosts[0].put("/jobs/later", "open");
     kept.wait_line("/jobs/later", wait::LONG);

@@ -112,6 +112,18 @@ fn the_examples_run_on_a_worker_without_flags_for_the_connection() {
             reason,
         );
     }
+    await_text(
+        &worker,
+        "docker exec register-register muster ctl get --prefix /services/shop-api/",
+        "may not read",
+    );
+    member.run("muster grant add api --replace --register shop-api");
+    assert_eq!(
+        member.run("muster ctl get --prefix /services/shop-api/"),
+        ""
+    );
+    member.run("muster grant add api --route api.localhost");
+    await_text(&member, "curl -si http://api.localhost/", "HTTP/1.1 200");
     member.run("muster drain node/h2 --wait");
     await_text(&member, "curl -si http://api.localhost/", "HTTP/1.1 503");
 }
@@ -328,6 +340,7 @@ fn disturb(net: &Net, hosts: &mut [Host; 3], mut check: impl FnMut(&str)) {
         hosts[0]
             .try_run("muster ctl put /a b --command-timeout 1s")
             .unwrap_err();
+        await_text(&hosts[0], "muster traffic", "not included: h2");
         check("an outage of the store");
         for host in &mut hosts[1..] {
             host.start("muster up --proxy");

@@ -83,7 +83,7 @@ fn a_version_that_passes_its_check_and_hangs_or_answers_only_404_goes_back() {
         (0, "accepts requests and has served none"),
     ] {
         site.under(&["GET /"], || {
-            drop(site.deploy(&format!("INSTANCE=bad STATUS={status}"), 1, &[cause, STAYS]))
+            drop(site.deploy(&format!("INSTANCE=bad STATUS={status}"), 1, &[cause, STAYS]));
         });
         site.await_only("v1");
         site.assert_tidy(1);

@@ -25,6 +25,8 @@ pub(super) struct Survey {
     usages: BTreeMap<String, Usage>,
     hosts: Vec<Host>,
     records: Vec<Record>,
+    /// The create revision of each grant.
+    created: BTreeMap<String, i64>,
 }
 
 pub enum Explanation {
@@ -40,6 +42,7 @@ impl Survey {
         for pair in pairs {
             let (key, value) = (String::from_utf8_lossy(&pair.key), &pair.value);
             if let Some(name) = key.strip_prefix(RIGHTS_PREFIX) {
+                survey.created.insert(name.to_owned(), pair.create_revision);
                 survey.grants.insert(
                     name.to_owned(),
                     (pair.mod_revision, Grant::from_json(name, value)),
@@ -120,6 +123,42 @@ impl Survey {
             })
             .cloned()
             .collect()
+    }
+
+    /// The hosts that should serve a grant and do not report it. Their relays may still have its sockets.
+    pub(super) fn silent_hosts(&self, name: &str) -> impl Iterator<Item = String> {
+        let grant = self.grant(name);
+        let serving = self
+            .hosts
+            .iter()
+            .filter(move |host| grant.is_some_and(|grant| grant.is_on(&host.name, host.role)));
+        serving
+            .filter(|host| !self.usages.contains_key(&host.name))
+            .map(|host| host.name.clone())
+    }
+
+    /// Whether this record was registered through the grant, and its `next` rights do not allow it.
+    pub(super) fn is_revoked(&self, name: &str, next: Option<&Grant>, pair: &KeyValue) -> bool {
+        let Some((record, created)) = Record::from_json(&pair.value)
+            .ok()
+            .zip(self.created.get(name))
+        else {
+            return false;
+        };
+        let role = self
+            .hosts
+            .iter()
+            .find(|host| host.name == record.node)
+            .map_or(Role::Member, |host| host.role);
+        let allows = |grant: &Grant| {
+            let has_routes = record
+                .routes
+                .iter()
+                .all(|route| catalog::grant::lists(&grant.routes, &route.host, &route.path));
+            has_routes && grant.register.contains(&record.name) && grant.is_on(&record.node, role)
+        };
+        pair.lease >> 32 == catalog::grant::lease_block(name, *created, &record.node)
+            && !next.is_some_and(allows)
     }
 
     pub(super) fn json(&self, name: &str) -> Value {

@@ -8,7 +8,7 @@ use catalog::agent::{Agent, Proxy};
 use catalog::change::{ORDER_KEY, PROPOSED_PREFIX, VALUES_PREFIX};
 use catalog::fleet::{Host, Role};
 use catalog::grant::usage::status_prefix;
-use catalog::grant::{Grant, OWN_KEYS};
+use catalog::grant::{Grant, OWN_KEYS, instance_prefix, lists};
 use catalog::overrides;
 use catalog::record::Record;
 use catalog::route::{Route, lock};
@@ -17,7 +17,7 @@ use store_machine::revision::LeaseId;
 
 use super::keys::{self, LOCKS, RECORDS, Stored, below, is_inside, narrow_into, shown};
 use super::leases::Leases;
-use super::records::{lists, parse};
+use super::records::parse;
 use super::rights::Rights;
 
 /// Records, and statuses, of one grant on one host. Every front end or command reads them all.
@@ -65,6 +65,17 @@ impl Granted {
                 .readable()
                 .map(|prefix| format!("{PROPOSED_PREFIX}{prefix}")),
         );
+        for area in &leased {
+            match area.starts_with(RECORDS) {
+                // The records of other containers hold password hashes and headers.
+                true => implied.extend(
+                    addresses
+                        .iter()
+                        .map(|address| format!("{area}{}", instance_prefix(&host.name, *address))),
+                ),
+                false => implied.push(area.clone()),
+            }
+        }
         if reads_registry(&grant) {
             implied.push(lock::PREFIX.to_owned());
         }
@@ -124,11 +135,7 @@ impl Granted {
             .any(|prefix| narrow_into(keys, prefix));
         let is_private = overlaps(keys, OWN_KEYS) && keys::check_read(keys).is_err();
         if (is_granted && !is_private)
-            || self
-                .leased
-                .iter()
-                .chain(&self.implied)
-                .any(|prefix| narrow_into(keys, prefix))
+            || self.implied.iter().any(|prefix| narrow_into(keys, prefix))
         {
             return Ok(());
         }
@@ -350,10 +357,10 @@ impl Granted {
         let start = format!("{}/", shown(&keys.start));
         let mut prefixes = start.rmatch_indices('/').map(|(at, _)| &start[..=at]);
         match prefixes.find(|prefix| narrow_into(&mut keys.clone(), prefix)) {
-            Some(prefix) if prefix != "/" || keys.end == RangeEnd::Single => {
+            Some(prefix) if prefix != "/" => {
                 self.remedy(flag, prefix.as_bytes())
             }
-            _ => "a grant covers only prefixes that end with a slash, such as /shop/".to_owned(),
+            _ => "a grant covers the keys inside a folder, such as /shop/ with --prefix, and this call reaches outside one".to_owned(),
         }
     }
 

@@ -21,15 +21,9 @@ impl Leases {
         Self(i64::from_str_radix(digits, 16).unwrap_or(0) << 32 | i64::MIN)
     }
 
-    /// `created` is the revision of the grant's key, so a later grant of the same name has other leases.
+    /// See [`catalog::grant::lease_block`].
     pub(crate) fn of_grant(name: &str, created: i64, host: &str) -> Self {
-        let hash = ring::digest::digest(
-            &ring::digest::SHA256,
-            format!("{name}/{created}/{host}").as_bytes(),
-        );
-        let bits = i64::from_be_bytes(hash.as_ref().first_chunk().copied().unwrap_or_default());
-        // Never the small ids that people choose by hand.
-        Self(bits & i64::MAX & !CHOSEN_BITS | 1 << 62)
+        Self(catalog::grant::lease_block(name, created, host) << 32)
     }
 
     /// The id for a lease that a client requests as `id`, which may leave the choice to the store.

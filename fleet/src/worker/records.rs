@@ -5,10 +5,11 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use catalog::fleet::Role;
+use catalog::grant::lists;
 use catalog::instance::{instance, is_label, label};
 use catalog::layout::{Kind, Layout};
 use catalog::record::Record;
-use catalog::route::{ForwardAuth, Route, covers, lock};
+use catalog::route::{ForwardAuth, Route, lock};
 use serde_json::Value;
 use store_machine::request::PutRequest;
 
@@ -295,16 +296,6 @@ impl Rights<'_> {
             _ => Ok(()),
         }
     }
-}
-
-/// Whether one of the routes in a list covers this host and path.
-pub(super) fn lists<'a>(
-    routes: impl IntoIterator<Item = &'a String>,
-    host: &str,
-    path: &str,
-) -> bool {
-    let mut listed = routes.into_iter().flat_map(|text| Route::parse(text));
-    listed.any(|one| covers(&one.host, host) && path.starts_with(&one.path))
 }
 
 /// Parses a record that every reader understands alike: one without unknown or repeated fields.

@@ -229,7 +229,18 @@ impl Connection {
         request: Request<Body>,
         no_majority: &OnceLock<String>,
     ) -> Result<Response<Body>, StdError> {
-        let reason = |last: LastFailure| no_majority.get().cloned().unwrap_or(last.reason);
+        let reason = |last: LastFailure| match (
+            no_majority.get(),
+            self.0
+                .options
+                .endpoints
+                .first()
+                .and_then(crate::access::grant_hint),
+        ) {
+            (Some(text), _) => text.clone(),
+            (None, Some(hint)) => format!("{}; {hint}", last.reason),
+            (None, None) => last.reason,
+        };
         let (parts, body) = request.into_parts();
         let body = body.collect().await?.to_bytes();
         let path = parts.uri.path().to_owned();

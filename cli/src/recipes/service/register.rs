@@ -201,13 +201,10 @@ impl Register {
         let label = match (&self.id, granted_on) {
             (Some(id), None) => label(id, LABEL_BYTES_MAX),
             (None, None) => instance(&node, &self.name, &port_name),
-            (Some(id), Some(_)) => label(
-                &format!("{}-{id}", instance(&node, "", "")),
-                LABEL_BYTES_MAX,
-            ),
             // Copies of a container may share their host name, but not their address.
-            (None, Some(_)) => label(
-                &format!("{}-{address}-{port_name}", instance(&node, "", "")),
+            (id, Some(_)) => label(
+                &(catalog::grant::instance_prefix(&node, address)
+                    + id.as_ref().unwrap_or(&port_name)),
                 LABEL_BYTES_MAX,
             ),
         };
