@@ -202,7 +202,7 @@ impl<'a> Run<'a> {
         {
             Some(other) if !matches!(plan.action, Action::Keep) => {
                 Err(Failure::new(format!("not updated: it depends on {other}"))
-                    .hint(format!("`muster deploy {name}` updates it alone")))
+                    .hint(format!("mend {other} first; if {name} does not need it, `muster deploy {name}` updates it alone")))
             }
             _ => Ok((plan, facts)),
         }

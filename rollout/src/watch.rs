@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use agent::Failure;
 use catalog::agent::{CONFD_PREFIX, FrontEnd};
+use catalog::fleet::{HOSTS_PREFIX, Host};
 use catalog::grant::{USAGE_PREFIX, usage};
 use catalog::overrides::Stage;
 use catalog::record::{Record, State};
 use registrator::node::{Node, in_flight};
-use tokio::time::{Instant, sleep};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::decide::container::Container;
 use crate::decide::sight::{Seen, Sight};
@@ -18,6 +20,9 @@ use crate::decide::trial::{DRAIN_MAX, Trial, Verdict, busy};
 use crate::engine::Engine;
 use crate::registry::{Claim, LEASE_WAIT, POLL_INTERVAL, stages};
 use crate::terminal::{Interrupt, say};
+
+/// A host that is switched off costs this much at each look.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) struct Watch<'a> {
     pub(crate) node: &'a Node,
@@ -145,7 +150,19 @@ impl Watch<'_> {
                     .any(|one| Some(one.id()) == id)
         });
         if !stored.services.is_empty() {
-            self.count(stored.services, &mut sight).await;
+            let silent = self.count(stored.services, &mut sight).await;
+            for host in self.stranded(silent, &stored.statuses).await? {
+                for one in sight
+                    .old
+                    .iter_mut()
+                    .filter(|one| one.routes().next().is_some())
+                {
+                    one.in_flight.push((
+                        format!("the proxy on {host}, whose muster does not answer,"),
+                        None,
+                    ));
+                }
+            }
         }
         Ok(sight)
     }
@@ -213,12 +230,46 @@ impl Watch<'_> {
         Ok(())
     }
 
-    async fn count(&self, services: BTreeSet<String>, sight: &mut Sight) {
+    /// Those of the `silent` hosts whose proxy runs on without its muster. It has no status, and knows only the old containers.
+    async fn stranded(
+        &self,
+        mut silent: BTreeSet<String>,
+        statuses: &[Vec<u8>],
+    ) -> Result<Vec<String>, Failure> {
+        let (mut ports, mut found) = (BTreeSet::new(), Vec::new());
+        for one in statuses
+            .iter()
+            .flat_map(|status| FrontEnd::from_status(status, &self.node.registry))
+        {
+            silent.retain(|host| !one.name.starts_with(&format!("{host}/")));
+            ports.extend(one.proxy.http.map(|address| address.port()));
+        }
+        if silent.is_empty() {
+            return Ok(found);
+        }
+        let (hosts, port) = (
+            self.claim.registry.below(HOSTS_PREFIX).await?,
+            ports.first().copied().unwrap_or(80),
+        );
+        for host in hosts
+            .values()
+            .filter_map(|json| Host::from_json(json))
+            .filter(|host| silent.contains(&host.name))
+        {
+            let connected =
+                timeout(CONNECT_TIMEOUT, TcpStream::connect((host.address, port))).await;
+            found.extend(matches!(connected, Ok(Ok(_))).then_some(host.name));
+        }
+        Ok(found)
+    }
+
+    /// Returns the front ends whose requests are missing.
+    async fn count(&self, services: BTreeSet<String>, sight: &mut Sight) -> BTreeSet<String> {
         let summary = match self.claim.registry.traffic(Vec::from_iter(services)).await {
             Ok(summary) => summary,
             Err(reason) => {
                 sight.uncounted = Some(reason);
-                return;
+                return BTreeSet::new();
             }
         };
         sight.uncounted = summary
@@ -253,5 +304,6 @@ impl Watch<'_> {
                 sight.recent.errors += one.figures.status_5xx;
             }
         }
+        summary.silent.into_keys().collect()
     }
 }

@@ -95,3 +95,32 @@ fn without_a_majority_no_container_is_removed_or_started() {
     });
     site.assert_tidy(1);
 }
+
+#[test]
+#[ignore = "run by `make long`"]
+fn the_old_version_stays_for_a_proxy_whose_muster_is_stopped() {
+    let site = Site::serving("nginx", "services: {}");
+    let mut other =
+        crate::fleet::Host::new("other").with(&["--proxy=nginx", "--without=registrator"]);
+    other.flags.push(format!(
+        "--proxy-listen={}:{}",
+        other.address,
+        site.fronts[0].port()
+    ));
+    other.join(&site.host().invite(&[]));
+    let process = other.process.as_mut().expect("it runs");
+    process.signal(Signal::STOP);
+    // As when its lease has expired.
+    site.host()
+        .try_run(&["ctl", "del", "--prefix", "/muster/status/confd/other/"])
+        .expect("deleted");
+    let mut run = site.spawn("INSTANCE=v2");
+    run.wait_line(
+        "the proxy on other, whose muster does not answer",
+        wait::LONG,
+    );
+    assert_eq!(site.containers().len(), 2);
+    process.signal(Signal::CONT);
+    ends(run, 0, &["up to date"]);
+    other.stop();
+}

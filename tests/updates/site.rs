@@ -33,7 +33,7 @@ pub(super) struct Site {
     pub(super) name: String,
     /// The last one has the containers.
     pub(super) hosts: Vec<Host>,
-    fronts: Vec<SocketAddr>,
+    pub(super) fronts: Vec<SocketAddr>,
     folder: tempfile::TempDir,
     _image: Image,
 }

@@ -31,7 +31,7 @@ fn turns(kinds: &str, fatal: &[usize]) -> (Vec<usize>, Option<String>) {
             let run = format!("h{number}");
             match (rollout.order.apply.contains_key(&run), reply.step) {
                 (true, _) if fatal.contains(&number) => {
-                    (reply.step, reply.error) = (Step::Returned, Some("f: exited".into()))
+                    (reply.step, reply.error) = (Step::Returned, Some("f: exited".into()));
                 }
                 (true, _) => reply.step = Step::Applied,
                 (false, Step::Applied) => reply.step = Step::Returned,
