@@ -124,6 +124,13 @@ fn the_examples_run_on_a_worker_without_flags_for_the_connection() {
     );
     member.run("muster grant add api --route api.localhost");
     await_text(&member, "curl -si http://api.localhost/", "HTTP/1.1 200");
+    worker.run("docker restart -t 0 register-app");
+    await_text(
+        &worker,
+        "docker logs register-register",
+        "no longer has the address",
+    );
+    await_text(&member, "curl -si http://api.localhost/", "HTTP/1.1 200");
     member.run("muster drain node/h2 --wait");
     await_text(&member, "curl -si http://api.localhost/", "HTTP/1.1 503");
 }

@@ -9,5 +9,6 @@ services:
     image: muster
     command: ctl service register shop-api --port 8080 --route api.localhost --ready
     network_mode: service:app
+    restart: always # it exits when the application restarts, and then joins the new network
     volumes: ["/var/lib/muster/grants/api:/muster:ro"]
     healthcheck: {disable: true}

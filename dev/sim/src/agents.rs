@@ -280,12 +280,12 @@ impl Agents {
                     }
                     Caller::Editor => self.editor.answered(ask, &outcome),
                     Caller::Changer(changer) => {
-                        self.changers[changer].answered(&mut context, ask, revision, outcome.ok())
+                        self.changers[changer].answered(&mut context, ask, revision, outcome.ok());
                     }
                 }
             }
             AgentEvent::Change { changer } => {
-                self.changers[changer].tick(&mut context, changer, self.quiet)
+                self.changers[changer].tick(&mut context, changer, self.quiet);
             }
             AgentEvent::Edit => self.editor.edit(&mut context, self.quiet),
             AgentEvent::StartRenderer { renderer } => self.renderers[renderer].start(&mut context),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use catalog::grant::STORE_SOCKET;
 use store_client::access::{grant_hint, grant_of};
 use store_client::endpoint::Endpoint;
+use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
 use tokio::net::UnixStream;
 
@@ -26,4 +27,14 @@ pub(super) async fn host(globals: &Globals) -> Option<String> {
         tokio::time::sleep(POLL_PAUSE).await;
     }
     Some(grant_of(&endpoint)?.host)
+}
+
+/// Returns when this container has lost its address. A sidecar is left in a dead network when its application restarts, and
+/// only a new start joins the new one.
+pub(super) async fn stranded(address: std::net::IpAddr) -> Failure {
+    while place::grant::addresses_of(std::process::id().cast_signed()).contains(&address) {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    Failure::error(format!("this container no longer has the address {address}"))
+        .hint("give it `restart: always`, so that it follows a restart of the container whose network it shares")
 }

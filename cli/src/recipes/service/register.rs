@@ -152,6 +152,7 @@ impl Register {
         let done = tokio::select! {
             done = running => done,
             failed = registered => failed,
+            failure = granted::stranded(record.address), if granted_on.is_some() && self.command.is_empty() => Err(failure),
         };
         if let Some(session) = session {
             session.close().await;

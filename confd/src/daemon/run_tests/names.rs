@@ -221,7 +221,13 @@ impl Driven {
         let backend = Box::new(fixture.memory.clone());
         let status = watch::channel(Status::default()).0;
         let mut driven = Self {
-            runner: Runner::new(fixture.config(), backend, status, None),
+            runner: Runner::new(
+                fixture.config(),
+                backend,
+                status,
+                None,
+                watch::channel(Default::default()).1,
+            ),
             effects: Vec::new(),
         };
         driven.load(fixture);

@@ -204,7 +204,7 @@ impl Command {
             Body::Applied(Reply::Txn(reply)) => {
                 match self.proposal.judge(&wire::response(&reply)) {
                     Standing::Accepted if !self.may_commit => {
-                        self.written = Some(self.rollout.order.clone())
+                        self.written = Some(self.rollout.order.clone());
                     }
                     Standing::Repeat => self.written = None,
                     Standing::Overtaken(key) => {

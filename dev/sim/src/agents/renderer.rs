@@ -283,7 +283,7 @@ impl Renderer {
                 .as_ref()
                 .is_some_and(|up| up.trial.reading == Some(ask)) =>
             {
-                self.polled(context, &found.kvs)
+                self.polled(context, &found.kvs);
             }
             Fact::Answered {
                 ask,
