@@ -155,8 +155,8 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, Front
     let tls = tls.transpose()?;
     let nginx = (proxy == Proxy::Nginx).then_some(program.as_path());
     let mut requests = Requests::detect(&options.requests, nginx);
-    requests.count_mark =
-        (is_public && !options.requests.no_count).then(|| traffic::mark(folder.path()));
+    requests.count_mark = (is_public && !options.requests.no_count)
+        .then(|| traffic::mark(config.state_dir.as_deref().unwrap_or(folder.path())));
     for scheme in [Scheme::Http, Scheme::Https] {
         let wanted = options.requests.proxy_protocol[scheme as usize].filter(|_| is_public);
         let chosen = wanted.map(|wanted| choose(scheme, Some(wanted)));

@@ -9,11 +9,9 @@ mod series;
 mod tests;
 
 use std::hash::{BuildHasher as _, RandomState};
-use std::io::Write as _;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
 use catalog::traffic::{Query, Sample};
 use confd::Roster;
@@ -48,25 +46,22 @@ fn lock() -> (MutexGuard<'static, State>, u64) {
 }
 
 /// The secret word in each line. nginx's error messages share the pipe, and quote text from clients with its line breaks.
+/// It is kept in `folder`, so that a later muster can adopt the proxy, and a restart renders the same file.
 pub(crate) fn mark(folder: &Path) -> String {
     let path = folder.join(MARK_FILE);
     let saved = std::fs::read_to_string(&path).unwrap_or_default();
     if saved.len() == MARK_CHARS && saved.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return saved;
     }
-    format!("{:0MARK_CHARS$x}", RandomState::new().hash_one(()))
+    let mark = format!("{:0MARK_CHARS$x}", RandomState::new().hash_one(()));
+    // Without the file, that muster counts from its first reload.
+    let made = std::fs::create_dir_all(folder);
+    let _ =
+        made.and_then(|()| agent::private_file::replace(&path, mark.as_bytes(), SystemTime::now()));
+    mark
 }
 
-/// Saves the mark beside the configuration file, for a later muster that adopts the proxy.
 pub(crate) fn start(dest: &Path, mark: Option<&str>) {
-    if let Some(mark) = mark {
-        let mut options = std::fs::File::options();
-        options.write(true).create(true).truncate(true).mode(0o600);
-        // Without the file, that muster counts from its first reload.
-        let _ = options
-            .open(dest.with_file_name(MARK_FILE))
-            .and_then(|mut file| file.write_all(mark.as_bytes()));
-    }
     let (mut state, _) = lock();
     (state.dest, state.mark) = (dest.display().to_string(), mark.map(str::to_owned));
 }

@@ -62,26 +62,26 @@ fn reports(node: &Node, route: &str, expected: &[(&str, Value)]) {
     });
 }
 
-/// Asks for different unknown hosts and paths on one connection.
+/// Asks for different unknown hosts and paths until `count` are answered. A reload ends a connection after any response.
 fn flood(node: &Node, count: usize) {
-    let stream = TcpStream::connect(node.plain).unwrap();
-    stream.set_read_timeout(Some(wait::LONG)).unwrap();
-    std::thread::scope(|scope| {
-        scope.spawn(|| {
-            for number in 0..count {
-                let text = format!("HEAD /{number} HTTP/1.1\r\nHost: h{number}.example\r\n\r\n");
-                (&stream).write_all(text.as_bytes()).unwrap();
-            }
-        });
-        let lines = BufReader::new(&stream).lines().map(Result::unwrap);
-        assert_eq!(
-            lines
-                .filter(|line| line.contains("HTTP/1.1 404"))
-                .take(count)
-                .count(),
-            count
-        );
-    });
+    let (mut answered, started) = (0, std::time::Instant::now());
+    while answered < count {
+        assert!(started.elapsed() < wait::LONG, "{answered} of {count}");
+        let mut stream = TcpStream::connect(node.plain).unwrap();
+        stream.set_read_timeout(Some(wait::LONG)).unwrap();
+        let batch = answered..count.min(answered + 500);
+        let requests = batch
+            .clone()
+            .map(|number| format!("HEAD /{number} HTTP/1.1\r\nHost: h{number}.example\r\n\r\n"));
+        stream
+            .write_all(String::from_iter(requests).as_bytes())
+            .unwrap();
+        let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+        answered += lines
+            .filter(|line| line.contains("HTTP/1.1 404"))
+            .take(batch.len())
+            .count();
+    }
 }
 
 fn with_log(name: &str, proxy: &str, folder: &tempfile::TempDir) -> Node {
@@ -282,6 +282,17 @@ fn figures_need_the_permission_to_read_them() {
     node.flags.push("--proxy-no-count".to_owned());
     node.start();
     echo::wait_until_served(&node.endpoint, node.plain);
+    let silent = Command::new(MUSTER)
+        .args(["traffic", "--endpoints", &node.endpoint])
+        .output()
+        .unwrap();
+    assert!(
+        String::from_utf8_lossy(&silent.stderr).contains("n: it runs with --proxy-no-count"),
+        "{silent:?}"
+    );
+    // Only an `up` without agents may have users.
+    let mut node = crate::fleet::Host::new("store");
+    node.start();
     let run = |line: &str| {
         let output = Command::new(MUSTER)
             .args(line.split(' '))
@@ -306,7 +317,7 @@ fn figures_need_the_permission_to_read_them() {
     fails("traffic", "user name is empty");
     fails("traffic --user ann:a", "permission denied");
     run("ctl --user root:r role grant-permission see --prefix read /muster/traffic/");
-    fails("traffic --user ann:a", "n: it runs with --proxy-no-count");
+    fails("traffic --user ann:a", "no front end reports its requests");
 }
 
 #[test]
