@@ -31,7 +31,7 @@ pub use self::consul::Consul;
 pub use self::discovered::Discovered;
 pub use self::env::Environment;
 pub(crate) use self::env::environment;
-pub use self::file::{FileError, Files, flatten};
+pub use self::file::{FileError, Files};
 pub(crate) use self::overlays::Overlays;
 pub use self::redis::Redis;
 pub use self::store::Store;

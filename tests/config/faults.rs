@@ -55,6 +55,7 @@ fn a_silent_agent_holds_the_change_and_one_that_starts_meanwhile_gets_a_turn() {
     );
     let mut change = shop.spawn("config set /shop/workers=8 --watch 300ms");
     change.wait_line("checked    h1", wait::LONG);
+    change.signal(Signal::HUP);
     shop.add(&[]);
     change.wait_line("checked    h3", wait::LONG);
     shop.await_starts(&["4"; 3]);

@@ -1,5 +1,6 @@
 //! Good, rejected and fatal values, and which agents they reach.
 
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::time::Duration;
 
 use end_to_end::store::StoreKind;
@@ -158,4 +159,52 @@ fn a_file_sets_keys_as_written_and_bad_input_changes_nothing() {
     );
     shop.expect(2, "config set /shop/workers 5", &["not KEY=VALUE"]);
     shop.assert_stored("4");
+}
+
+#[test]
+fn a_service_that_answers_with_errors_goes_back_also_if_its_old_worker_passed_the_verification() {
+    for stale_answers in [0, 3] {
+        let shop = Shop::new(1);
+        let (folder, server) = (
+            &shop.copies[0].folder,
+            std::net::TcpListener::bind("127.0.0.1:0").unwrap(),
+        );
+        let more = format!(
+            "reload_cmd: 'true'\nreload_cmd_timeout: 10m\nverify_url: http://{}/",
+            server.local_addr().unwrap()
+        );
+        let (file, mut answers) = (folder.output("status"), 0);
+        std::thread::spawn(move || {
+            for stream in server.incoming().flatten() {
+                BufReader::new(&stream)
+                    .lines()
+                    .map_while(Result::ok)
+                    .find(String::is_empty);
+                let is_bad = std::fs::read(&file).unwrap_or_default() == b"500";
+                answers += usize::from(is_bad);
+                let status = if is_bad && answers > stale_answers {
+                    500
+                } else {
+                    200
+                };
+                let _ = write!(
+                    &stream,
+                    "HTTP/1.1 {status} X\r\nContent-Length: 0\r\nConnection: close\r\n\r\n"
+                );
+            }
+        });
+        folder.add(
+            "status",
+            "/shop/",
+            "{{ getv(key='/shop/status', default='200') }}",
+            &more,
+        );
+        folder.becomes("status", "200");
+        shop.expect(
+            1,
+            "config set /shop/status=500 --watch 1m",
+            &["status 500", "returned   h1"],
+        );
+        assert_eq!(folder.rendered("status").as_deref(), Some("200"));
+    }
 }

@@ -129,7 +129,7 @@ impl Files {
 }
 
 /// Flattens `value` into keys below `path`.
-pub fn flatten(
+fn flatten(
     path: &str,
     value: &Value,
     depth: usize,

@@ -23,6 +23,9 @@ use crate::render::hash::ContentHash;
 /// An agent that cannot read the order for this long must assume that the command's lease has ended.
 const SILENCE_MAX: Duration = Duration::from_secs(TTL_SECONDS.unsigned_abs());
 
+/// A service that answers its verification with errors for this long is broken. It must be back within 5 s.
+pub(crate) const FAILING_MAX: Duration = Duration::from_secs(2);
+
 /// An order that names this agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Offer {
@@ -49,6 +52,8 @@ pub enum Readiness {
     Ready,
     /// With what is missing.
     Waiting(String),
+    /// Its verification fails although it had passed, as when an old worker gave that answer.
+    Failing(String),
     /// With the reason.
     Dead(String),
 }
@@ -72,6 +77,7 @@ struct Part {
     turn: Turn,
     /// `None` while passes run, because the old process may still answer.
     readiness: Option<Readiness>,
+    failing_since: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -156,6 +162,13 @@ impl Participant {
         {
             *readiness = found;
         }
+    }
+
+    /// Whether the machine sees proposed values.
+    pub fn is_applying(&self) -> bool {
+        self.part
+            .as_ref()
+            .is_some_and(|part| matches!(part.phase, Phase::Applying { .. }))
     }
 
     pub fn reply(&self) -> Option<&Reply> {
@@ -261,6 +274,7 @@ impl Part {
             resources: BTreeMap::new(),
             turn: Turn::default(),
             readiness: None,
+            failing_since: None,
         }
     }
 
@@ -301,7 +315,7 @@ impl Part {
                     (Some(_), Some(_)) => None,
                 };
                 let (pass, is_due) = (*pass, until.is_some_and(|until| until <= now));
-                self.judge(pass, machine);
+                self.judge(now, pass, machine);
                 if is_due || self.reply.error.is_some() {
                     return self.leave(now, machine);
                 }
@@ -329,7 +343,7 @@ impl Part {
         Some(Action::Show(Event::Advanced { snapshot, changes }))
     }
 
-    fn judge(&mut self, pass: u64, machine: &Machine) {
+    fn judge(&mut self, now: Duration, pass: u64, machine: &Machine) {
         let results = Vec::from_iter(
             self.resources
                 .keys()
@@ -344,14 +358,23 @@ impl Part {
             .find_map(Result::err)
             .map(|error| line(&error));
         (self.reply.step, self.reply.note) = (Step::Applying, outage(machine));
+        self.failing_since = self
+            .failing_since
+            .or(Some(now))
+            .filter(|_| matches!(self.readiness, Some(Readiness::Failing(_))));
+        let is_recent = self
+            .failing_since
+            .is_none_or(|since| now < since + FAILING_MAX);
         match &self.readiness {
             _ if self.reply.note.is_some() => {}
             Some(Readiness::Ready) => self.reply.step = Step::Applied,
-            Some(Readiness::Waiting(reason)) => self.reply.note = Some(reason.clone()),
-            Some(Readiness::Dead(reason)) => {
+            Some(Readiness::Waiting(reason) | Readiness::Failing(reason)) if is_recent => {
+                self.reply.note = Some(reason.clone());
+            }
+            Some(Readiness::Dead(reason) | Readiness::Failing(reason)) => {
                 self.reply.error = Some(format!("{}: {reason}", self.reply.files.join(", ")));
             }
-            Some(Readiness::Unknown) | None => {}
+            _ => {}
         }
     }
 

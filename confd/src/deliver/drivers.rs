@@ -10,7 +10,7 @@ mod process;
 use std::sync::Arc;
 
 pub(crate) use self::containers::container_warnings;
-pub(crate) use self::http::{inspect, start};
+pub(crate) use self::http::{inspect, start, status};
 pub(crate) use self::in_flight::{in_flight, relayed_in_flight};
 pub(crate) use self::process::signal_number;
 use crate::decide::agent::Fault;

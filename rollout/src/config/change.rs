@@ -12,6 +12,7 @@ use catalog::record::Record;
 use store_client::ops;
 use store_client::session::Session;
 use store_proto::etcdserverpb::TxnRequest;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::args::Manner;
@@ -92,7 +93,10 @@ fn sign(proposal: &mut Proposal, store: &Store, message: &str) {
         .unwrap_or_default()
         .as_millis();
     let entry = &mut proposal.entry;
-    entry.user = user.unwrap_or_else(|| format!("uid {}", rustix::process::getuid().as_raw()));
+    entry.user = user.unwrap_or_else(|| match rustix::process::getuid().as_raw() {
+        0 => "root".to_owned(),
+        id => format!("uid {id}"),
+    });
     entry.host = rustix::system::uname()
         .nodename()
         .to_string_lossy()
@@ -119,6 +123,8 @@ impl Change<'_> {
         };
         let mut rollout = Rollout::new(self.proposal.entry.change, pace);
         let mut signals = Shutdown::listen()?;
+        // A lost ssh connection must not end the command, because the agents would return without drains.
+        let _hangups = signal(SignalKind::hangup())?;
         self.direct(&rollout).await??;
         let survey = timeout(
             LEASE_WAIT,

@@ -83,6 +83,8 @@ pub(super) struct Jobs {
     /// Diffs are printed instead of applied.
     prints_diffs: bool,
     versions: Versions,
+    /// The keys hold proposed values, so a verification does not wait for a service that answers with errors.
+    pub(super) is_trying: bool,
     jobs: BTreeMap<String, Job>,
     results_tx: mpsc::Sender<StepResult>,
     results: mpsc::Receiver<StepResult>,
@@ -130,6 +132,7 @@ impl Jobs {
             accepts_loss,
             prints_diffs,
             versions: Versions::default(),
+            is_trying: false,
             jobs: BTreeMap::new(),
             results_tx,
             results,

@@ -5,13 +5,15 @@ use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, oneshot};
 
 use crate::decide::agent::Fault;
+use crate::decide::change::FAILING_MAX;
 use crate::decide::child::Failure;
 use crate::decide::output::is_hash;
+use crate::decide::reload::Driver;
 use crate::decide::resource::Resource;
 use crate::deliver::command::{self, CommandError, Placeholders};
 use crate::deliver::drivers;
@@ -209,6 +211,44 @@ pub(crate) async fn verify_unless_exited(resource: &Resource, exec: Option<Link>
         // Only observes.
         Some(fault) = exited => (Err(fault), String::new()),
     }
+}
+
+/// Returns once `verify_url` has answered with errors for [`FAILING_MAX`]. A service that may be starting is allowed 502 to 504.
+pub(crate) async fn refuted(resource: &Resource) -> Option<Fault> {
+    let (url, mut since) = (resource.verify_url.as_ref()?, None);
+    let may_be_starting = matches!(
+        resource.reload,
+        None | Some(Driver::Systemd { .. } | Driver::Docker { .. })
+    );
+    loop {
+        match drivers::status(url).await {
+            Some(502..=504) if may_be_starting => since = None,
+            Some(status @ 300..)
+                if since.get_or_insert_with(Instant::now).elapsed() >= FAILING_MAX =>
+            {
+                return Some(Fault::new(format!("GET {url}: status {status}")));
+            }
+            Some(300..) => {}
+            _ => since = None,
+        }
+        tokio::time::sleep(FAILING_MAX / 10).await;
+    }
+}
+
+/// Repeats a verification that has passed, without waiting for a URL to recover.
+pub(crate) async fn verify_again(resource: &Resource) -> Result<(), Fault> {
+    verify(&Resource {
+        verify_url: None,
+        verify_hash: None,
+        ..resource.clone()
+    })
+    .await
+    .0?;
+    for url in resource.verify_url.iter().chain(&resource.verify_hash) {
+        let response = tokio::time::timeout(FAILING_MAX, drivers::fetch(url)).await;
+        response.map_err(|_| Fault::new(format!("GET {url}: no response")))??;
+    }
+    Ok(())
 }
 
 /// Whether the service's response is a config hash that occurs in one of the resource's files.

@@ -23,9 +23,6 @@ use crate::decide::resource::Resource;
 use crate::render::engine::Globals;
 use crate::render::tree::Scope;
 
-/// Between two looks at the service. Each reads the kernel's socket table, or asks the engine.
-const PROBE_INTERVAL: Duration = Duration::from_millis(100);
-
 pub(super) struct Trial {
     pub(super) participant: Participant,
     orders: watch::Receiver<News>,
@@ -123,7 +120,7 @@ impl Runner {
                 self.step(Input::Tick, effects);
             }
             Fact::Probed(readiness) => {
-                (trial.probe, trial.pause) = (None, PROBE_INTERVAL);
+                (trial.probe, trial.pause) = (None, trial.service.interval());
                 trial.participant.probed(readiness);
             }
         }
@@ -141,6 +138,7 @@ impl Runner {
                 Action::Show(event) => self.event(Some(event), effects),
             }
         }
+        self.jobs.is_trying = self.trial.participant.is_applying();
         let trial = &mut self.trial;
         let is_returning = trial
             .participant

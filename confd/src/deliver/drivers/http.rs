@@ -41,6 +41,13 @@ pub(super) async fn request(method: &str, url: &str) -> Result<String, Fault> {
     )))
 }
 
+/// The status with which a URL answers, if it does.
+pub(crate) async fn status(url: &str) -> Option<u16> {
+    let (target, path) = parse(url).ok()?;
+    let client = Client::new(target, &TlsFiles::default(), HeaderMap::new()).ok()?;
+    Some(send(&client, "GET", &path, fault).await.ok()?.status)
+}
+
 /// Splits a URL into target and request path. A Unix socket is written as in nginx: `http://unix:/run/web.sock:/path`.
 pub(crate) fn parse(url: &str) -> Result<(Target, String), String> {
     if let Some(socket) = socket_file(url) {

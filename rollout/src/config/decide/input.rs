@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use agent::Failure;
 use catalog::change::VALUES_PREFIX;
 use catalog::grant::OWN_KEYS;
+use serde_yaml::Value;
 use syntax::yaml::{self, Scalars};
 
 /// Each key is read to find the difference.
@@ -100,15 +101,37 @@ fn is_blank(line: &str) -> bool {
 fn tree(text: &str) -> Result<Vec<(String, String)>, String> {
     let value =
         yaml::parse(text, &|_| Scalars::Text).map_err(|error| yaml::describe(&error, text))?;
-    if !value.is_mapping() && !value.is_null() {
-        return Err("expected names with values, such as `workers: 8`".to_owned());
+    let mut pairs = Vec::new();
+    match &value {
+        Value::Null => {}
+        Value::Mapping(_) => flatten("", &value, &mut pairs)?,
+        _ => return Err("expected names with values, such as `workers: 8`".to_owned()),
     }
-    let mut keys = BTreeMap::new();
-    confd::backends::flatten("", &value, 0, &mut keys)?;
-    Ok(keys
-        .into_iter()
-        .map(|(path, value)| (path[1..].to_owned(), value))
-        .collect())
+    Ok(pairs)
+}
+
+/// Unlike that backend, it refuses what it would have to skip or guess. `path` is empty or begins with a slash.
+fn flatten(path: &str, value: &Value, pairs: &mut Vec<(String, String)>) -> Result<(), String> {
+    let name = path.get(1..).unwrap_or_default();
+    match value {
+        Value::String(text) => pairs.push((name.to_owned(), text.clone())),
+        Value::Sequence(list) => {
+            for (index, value) in list.iter().enumerate() {
+                flatten(&format!("{path}/{index}"), value, pairs)?;
+            }
+        }
+        Value::Mapping(map) => {
+            for (inner, value) in map {
+                let inner = inner
+                    .as_str()
+                    .ok_or_else(|| format!("a name below {name:?} is not text"))?;
+                flatten(&format!("{path}/{}", inner.trim_matches('/')), value, pairs)?;
+            }
+        }
+        Value::Null => return Err(format!("{name} has no value; write \"\" for an empty one")),
+        _ => return Err(format!("{name} has a tag; write its value as plain text")),
+    }
+    Ok(())
 }
 
 fn assignment(line: &str) -> Option<(&str, &str)> {

@@ -64,7 +64,7 @@ impl Proposal {
                 BYTES_MAX >> 10
             );
             return Err(
-                Failure::new(text).hint("no key was changed; split it into several changes")
+                Failure::new(text).hint("no key was changed; split it into several changes, or write a large value with `muster ctl put`")
             );
         }
         let (keys, number) = (

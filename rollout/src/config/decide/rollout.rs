@@ -192,7 +192,7 @@ impl Rollout {
                 self.drained.clear();
                 self.enter(now, Phase::Watching(None));
             }
-            Phase::Restarting => self.switch(now),
+            Phase::Restarting => self.enter(now, Phase::Draining),
             Phase::Watching(_) | Phase::Choosing => self.enter(now, Phase::Choosing),
         }
     }
@@ -461,7 +461,14 @@ impl Rollout {
                 "requests are still in flight, or a front end has not confirmed the drain",
             )
         }));
-        if late.is_empty() || now >= self.since + DRAIN_MAX {
+        // An earlier copy that has failed late is restarting, so this group must not restart beside it.
+        let group = self.group();
+        let must_wait = self.agents.iter().any(|(run, agent)| {
+            agent.state == State::Failed
+                && agent.reply.step == Step::Returning
+                && !group.contains(run)
+        });
+        if (late.is_empty() && !must_wait) || now >= self.since + DRAIN_MAX {
             self.news.extend(late);
             self.switch(now);
         }

@@ -135,6 +135,10 @@ fn values_stay_as_written_however_the_file_was_saved() {
         }
     }
     assert_eq!(
+        read("a.json", r#"{"a": true, "b": [1e3]}"#),
+        "/p/a=true /p/b/0=1e3"
+    );
+    assert_eq!(
         read(".env", "a=\"x\\\"\ny\"\nb=$c#d"),
         "/p/a=x\"\ny /p/b=$c#d"
     );
@@ -144,6 +148,9 @@ fn values_stay_as_written_however_the_file_was_saved() {
 fn a_doubtful_file_is_refused() {
     for (name, text, reason) in [
         ("a.yaml", "", "it has no setting"),
+        ("a.yaml", "a: 1\nb:", "b has no value"),
+        ("a.yaml", "a/b: 1\na: {b: 2}", "is given twice"),
+        ("a.yaml", "a: !vault x", "a has a tag"),
         ("a.yaml", "a=1", "expected names with values"),
         ("a.json", "{\"a\": \"1", "line 1"),
         ("a.env", "a=1\nb", "line 2 is not NAME=value"),

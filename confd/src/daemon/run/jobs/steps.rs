@@ -280,7 +280,15 @@ impl Jobs {
             return self.fail_without_pass(name, pass, Done::Verified);
         };
         let exec = self.exec.clone();
-        let verify = async move { services::verify_unless_exited(&resource, exec).await };
+        let is_trying = self.is_trying;
+        let verify = async move {
+            tokio::select! {
+                // Cancelling kills `verify_cmd`.
+                outcome = services::verify_unless_exited(&resource, exec) => outcome,
+                // Only observes.
+                Some(fault) = services::refuted(&resource), if is_trying => (Err(fault), String::new()),
+            }
+        };
         self.spawn(name, pass, Done::Verified, verify);
     }
 

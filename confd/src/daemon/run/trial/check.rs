@@ -10,6 +10,7 @@ use catalog::hash::fnv_1a;
 use store_client::mirror::Snapshot;
 
 use super::service::Service;
+use crate::daemon::run::preview::secrets;
 use crate::daemon::run::redact_output::redact_fault;
 use crate::daemon::run::{services, staging, time_limit};
 use crate::decide::agent::{Fault, Output};
@@ -79,7 +80,14 @@ impl Check {
             }
         }
         let resources = Vec::from_iter(changed.iter().map(|one| &*one.compiled.resource));
-        let service = Service::find(&resources, self.child.as_ref()).await;
+        let mut service = Service::find(&resources, self.child.as_ref()).await;
+        for one in changed
+            .iter()
+            .map(|one| &one.compiled)
+            .filter(|one| one.resource.is_verified() && !one.resource.deleted && self.runs_commands)
+        {
+            service.verify(one.resource.clone(), secrets(one, &self.proposed));
+        }
         let kinds = BTreeSet::from_iter(
             resources
                 .iter()

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::change::Restarts;
@@ -12,13 +13,19 @@ use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::daemon::run::services;
 use crate::decide::change::Readiness;
 use crate::decide::child::{SIGNAL_SURVIVAL, Settings};
 use crate::decide::reload::{DockerAction, Driver};
 use crate::decide::resource::Resource;
 use crate::deliver::drivers;
+use crate::render::redact::Secrets;
 use crate::system::listeners;
 
+/// Between two looks at the service. Each reads the kernel's socket table, or asks the engine.
+const PROBE_INTERVAL: Duration = Duration::from_millis(100);
+/// The same if a look also runs a verification. By then, a server that reloads in the background has its new workers.
+const VERIFY_INTERVAL: Duration = Duration::from_millis(400);
 /// A container on this host accepts or refuses at once. Silence means that confd has no way to it.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -31,6 +38,8 @@ pub(in crate::daemon::run) struct Service {
     was_listening: bool,
     /// The ports that were open beside confd. A registered port that was closed need not open.
     open: BTreeSet<u16>,
+    /// The resources with a verification, each with the secrets that its errors may quote.
+    verified: Vec<(Arc<Resource>, Secrets)>,
     /// For each driver `docker`: its label and socket, and the ids of the containers that ran.
     labelled: BTreeSet<(String, PathBuf, Vec<String>)>,
 }
@@ -107,6 +116,20 @@ impl Service {
         service
     }
 
+    /// Repeats this resource's verification at each look.
+    pub(super) fn verify(&mut self, resource: Arc<Resource>, secrets: Secrets) {
+        self.verified.push((resource, secrets));
+        self.lag = self.lag.max(VERIFY_INTERVAL);
+    }
+
+    pub(super) fn interval(&self) -> Duration {
+        if self.verified.is_empty() {
+            PROBE_INTERVAL
+        } else {
+            VERIFY_INTERVAL
+        }
+    }
+
     /// `ports` are those of the service's records.
     pub(super) async fn readiness(&self, ports: &BTreeSet<u16>, is_returning: bool) -> Readiness {
         if !self.open.is_disjoint(ports)
@@ -134,6 +157,13 @@ impl Service {
                         "a container with the label {label} refuses connections"
                     ));
                 }
+            }
+        }
+        for (resource, secrets) in self.verified.iter().filter(|_| !is_returning) {
+            if let Err(fault) = services::verify_again(resource).await {
+                return Readiness::Failing(catalog::agent::line(
+                    &secrets.redact_values(&fault.message),
+                ));
             }
         }
         Readiness::Ready

@@ -247,7 +247,7 @@ impl Renderer {
                 if feed.doubtful {
                     feed.doubted.insert(snapshot.revision());
                 }
-                if incarnation.trial.is_applying() {
+                if incarnation.trial.participant.is_applying() {
                     incarnation.trial.overlaid.insert(snapshot.revision());
                 }
                 let event = incarnation.trial.participant.filter(event);

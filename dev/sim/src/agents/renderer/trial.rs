@@ -28,14 +28,6 @@ pub(super) struct Trial {
     pub(super) rests: bool,
 }
 
-impl Trial {
-    pub(super) fn is_applying(&self) -> bool {
-        self.participant
-            .reply()
-            .is_some_and(|reply| matches!(reply.step, Step::Applying | Step::Applied))
-    }
-}
-
 impl Renderer {
     fn caller(&self) -> Caller {
         Caller::Renderer {
