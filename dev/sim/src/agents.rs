@@ -138,14 +138,19 @@ pub(crate) struct Agents {
 
 impl Agents {
     /// The agents of a world, where it has some.
-    pub(crate) fn draw(seed: u64, world: &crate::plan::Plan, bug: Option<Bug>) -> Option<Self> {
+    pub(crate) fn draw(
+        seed: u64,
+        world: &crate::plan::Plan,
+        bug: Option<Bug>,
+        always: bool,
+    ) -> Option<Self> {
         let mut rng = Rng::new(seed ^ SALT);
         let wanted = bug.is_some_and(Bug::is_of_agents);
         if bug.is_some() && !wanted {
             // A bug of the store is looked for in the worlds that are about the store alone.
             return None;
         }
-        let plan = Plan::draw(&mut rng, world, wanted)?;
+        let plan = Plan::draw(&mut rng, world, wanted || always)?;
         let sites = (0..plan.sites).map(|site| Site {
             engine: Engine::new(site),
             registrar: Registrar::new(site, &plan, bug),

@@ -19,6 +19,8 @@ pub struct Options {
     pub blind: bool,
     /// The members belong to a fleet, which changes them itself. A bug of the fleet implies it.
     pub fleet: bool,
+    /// Every world that can have agents has confds, and so changes of settings.
+    pub agents: bool,
 }
 
 /// The result of a run.
@@ -74,7 +76,13 @@ impl Outcome {
             .bug
             .map_or_else(String::new, |bug| format!(" --bug {bug:?}"));
         let blind = if options.blind { " --blind" } else { "" };
-        let fleet = if options.fleet { " --fleet" } else { "" };
+        let fleet = if options.fleet {
+            " --fleet"
+        } else if options.agents {
+            " --agents"
+        } else {
+            ""
+        };
         let (seed, steps) = (self.seed, self.steps);
         let seconds = self.simulated.as_secs_f64();
         let mut detail = violation.to_string();

@@ -139,7 +139,7 @@ impl World {
             quiet: false,
             faults: 0,
             transfers: 0,
-            agents: Agents::draw(seed, &plan, bug).filter(|_| !is_fleet),
+            agents: Agents::draw(seed, &plan, bug, options.agents).filter(|_| !is_fleet),
             fleet: if is_fleet {
                 Fleet::founded()
             } else {

@@ -36,6 +36,9 @@ struct Args {
     /// Run fleets, whose hosts join, leave and fail, and whose leader chooses the voters
     #[arg(long)]
     fleet: bool,
+    /// Give every world confds, and operators who change settings
+    #[arg(long, conflicts_with = "fleet")]
+    agents: bool,
     /// Print a line per run
     #[arg(long)]
     verbose: bool,
@@ -54,7 +57,13 @@ fn main() -> ExitCode {
         }
     };
     let default_hook = std::panic::take_hook();
-    let fleet = if args.fleet { " --fleet" } else { "" };
+    let fleet = if args.fleet {
+        " --fleet"
+    } else if args.agents {
+        " --agents"
+    } else {
+        ""
+    };
     std::panic::set_hook(Box::new(move |panic| {
         println!(
             "seed {}: a panic\n  replay: simulate --seed {0}{fleet} --trace",
@@ -70,6 +79,7 @@ fn main() -> ExitCode {
         trace: args.trace,
         blind: args.blind,
         fleet: args.fleet,
+        agents: args.agents,
     };
     let began = Instant::now();
     let outcomes = match (args.seed, args.minutes) {
