@@ -9,7 +9,7 @@ mod series;
 mod tests;
 
 use std::hash::{BuildHasher as _, RandomState};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Instant, SystemTime};
 
@@ -33,6 +33,8 @@ struct State {
     dest: String,
     /// `None` if the proxy does not count.
     mark: Option<String>,
+    /// The file for a mark that is new.
+    unsaved: Option<PathBuf>,
     roster: Option<Arc<Roster>>,
 }
 
@@ -53,16 +55,18 @@ pub(crate) fn mark(folder: &Path) -> String {
     if saved.len() == MARK_CHARS && saved.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return saved;
     }
-    let mark = format!("{:0MARK_CHARS$x}", RandomState::new().hash_one(()));
-    // Without the file, that muster counts from its first reload.
-    let made = std::fs::create_dir_all(folder);
-    let _ =
-        made.and_then(|()| agent::private_file::replace(&path, mark.as_bytes(), SystemTime::now()));
-    mark
+    lock().0.unsaved = Some(path);
+    format!("{:0MARK_CHARS$x}", RandomState::new().hash_one(()))
 }
 
+/// Saves a new mark only now, so that a start that fails earlier leaves no file.
 pub(crate) fn start(dest: &Path, mark: Option<&str>) {
     let (mut state, _) = lock();
+    if let Some((path, mark)) = state.unsaved.take().zip(mark) {
+        // Without the file, a later muster counts from its first reload.
+        let _ = path.parent().map(std::fs::create_dir_all);
+        let _ = agent::private_file::replace(&path, mark.as_bytes(), SystemTime::now());
+    }
     (state.dest, state.mark) = (dest.display().to_string(), mark.map(str::to_owned));
 }
 
