@@ -62,7 +62,7 @@ fix: deps ## apply clippy's fixes, then format
 ## Releases
 
 .PHONY: image
-image: ## build the image muster:latest, from scratch, with an SBOM; under 32 MiB
+image: ## build the image muster:latest, from scratch, with an SBOM; under 36 MiB
 	@scripts/deps.sh --for demo
 	$(WITH_DOCKER) scripts/image.sh
 

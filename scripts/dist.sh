@@ -19,8 +19,7 @@ cargo fetch --locked --quiet --target "$target" >&2
 rules=("$cargo_home=/cargo" "$(rustc --print sysroot)=/rust" "$root=/muster")
 for registry in "$cargo_home"/registry/src/*; do rules+=("$registry=/crates"); done
 
-# A panic aborts, and a backtrace of the stripped program names nothing, so unwind tables would only take space.
-flags="-C target-feature=+crt-static -C force-unwind-tables=no"
+flags="-C target-feature=+crt-static"
 cflags=""
 for rule in "${rules[@]}"; do
     flags+=" --remap-path-prefix=$rule"

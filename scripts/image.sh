@@ -9,8 +9,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# 32 MiB: every host has to pull the image before it can start.
-readonly BYTES_MAX=$((32 << 20))
+# 36 MiB: every host has to pull the image before it can start.
+readonly BYTES_MAX=$((36 << 20))
 readonly USER_ID=65532
 
 binary='' base='' tags=() target=''
