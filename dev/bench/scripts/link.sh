@@ -33,7 +33,8 @@ echo postgres:x:999:999::/tmp: >root/etc/passwd
 for folder in bin lib lib64; do ln -s "usr/$folder" "root/$folder"; done
 tar -C root -c . | docker import - "$name" >/dev/null
 run() { docker run --detach --user postgres --volume /usr:/usr:ro --name "$@" >/dev/null; }
-gateway=$(docker network inspect --format '{{(index .IPAM.Config 0).Gateway}}' bridge)
+# A new engine does not report its gateway.
+gateway=$(ip -4 -brief address show docker0 | grep -oE '([0-9]+\.){3}[0-9]+')
 run "$name-db" --label "muster.name=$name-db" --publish "$gateway:25432:5432" "$name" sh -c \
     "$programs/initdb -N -D /tmp/data && echo host all all all trust >>/tmp/data/pg_hba.conf && exec $programs/postgres -D /tmp/data -h 0.0.0.0 -k /tmp"
 "$muster" grant add bench --connect "$name-db" --endpoints 127.38.0.1:2379 >/dev/null
@@ -44,7 +45,7 @@ export PGUSER=postgres PGPORT=25432 PATH=$programs:$PATH
 retry pg_isready --host "$link"
 memory() { awk '/RssAnon/ { printf "%.1f", $2 / 1024 }' "/proc/$(docker inspect --format '{{.State.Pid}}' "$name-link")/status"; }
 echo "idle link: $(memory) MiB allocated"
-pgbench --initialize --quiet --host "$gateway" 2>/dev/null
+pgbench --initialize --quiet --host "$gateway" 2>init.log || { cat init.log >&2; exit 1; }
 
 rate() { pgbench --select-only --no-vacuum --time "$seconds" "$@" | awk '/^tps/ { print $3; exit }'; }
 query() { rate | awk '{ print 1000 / $1 }'; }
@@ -54,7 +55,7 @@ bulk() {
     psql --command "copy (select repeat('x', 100000) from generate_series(1, 5000)) to stdout" >/dev/null
     awk "BEGIN { print 500 / ($EPOCHREALTIME - $start) }"
 }
-for case in "query, ms" "connections per second" "bulk, MB/s"; do
+for case in "query, ms" "connections per second" "bulk, MB per second"; do
     for _ in 1 2 3; do
         for host in "$gateway" "$link"; do PGHOST=$host "${case%%[, ]*}" >>"$case $host"; done
     done
