@@ -94,6 +94,31 @@ fn proxy_in(line: &str) -> Option<SocketAddr> {
     Some(([127, 0, 0, 1], port.trim_end_matches('/').parse().ok()?).into())
 }
 
+/// Each screen has its evidence, and fits a terminal of 30 lines.
+#[track_caller]
+fn shows_the_four_screens(lines: &[String]) {
+    let text = lines.join("\n");
+    let screens = Vec::from_iter(text.split("\n── ").skip(1));
+    let expected: [&[&str]; 4] = [
+        &["\"Key\" : \"/services/demo-", "granted with TTL"],
+        &["{% for one in services(", "$ docker stop", "server 1"],
+        &["shop v1 in", "--then remove", "shop v2 in", ", 0 failed"],
+        &[
+            "PORT=eighty",
+            "no key was changed",
+            "\n8080\n",
+            ", 0 failed",
+        ],
+    ];
+    assert_eq!(screens.len(), expected.len(), "{text}");
+    for (screen, parts) in screens.into_iter().zip(expected) {
+        for part in parts {
+            assert!(screen.contains(part), "no `{part}` in {screen}");
+        }
+        assert!(screen.lines().count() <= 30, "{screen}");
+    }
+}
+
 #[test]
 #[ignore = "run by `make long`"]
 fn runs_beside_ten_containers_with_its_ports_taken_and_beside_another() {
@@ -115,6 +140,7 @@ fn runs_beside_ten_containers_with_its_ports_taken_and_beside_another() {
     assert_ne!(second.proxy(), proxy);
     assert!(second.process.wait_exit(wait::LONG * 4).success());
     second.left_nothing();
+    shows_the_four_screens(&second.process.lines());
 
     first.process.wait_line("stays up", wait::LONG * 4);
     let answering =
@@ -140,7 +166,12 @@ fn runs_beside_ten_containers_with_its_ports_taken_and_beside_another() {
 #[ignore = "run by `make long`"]
 fn an_interrupt_at_any_stage_leaves_nothing_behind() {
     let _place = processor::quiet();
-    for moment in ["starting muster", "  store ", "1. three", "2. scale"] {
+    for moment in [
+        "starting muster",
+        "── 1. ",
+        "$ muster drain",
+        "$ muster config set",
+    ] {
         let mut demo = Demo::start("");
         demo.process.wait_line(moment, wait::LONG * 4);
         // The status that shells report for a program ended by Ctrl-C.

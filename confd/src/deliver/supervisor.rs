@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::process::ExitStatusExt as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use crate::decide::child::{Effect, Ending, Failure, Input, Machine, Settings};
 use crate::decide::env_file;
 use crate::deliver::drivers::signal_number;
 
+const SHELL: &str = "/bin/sh";
 /// Interval between scans for orphaned zombies. They are harmless for 1 s.
 const REAP_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between looks at a group that is being stopped. Each reads all of `/proc`.
@@ -199,13 +200,7 @@ impl Supervisor {
     }
 
     fn start(&mut self) -> bool {
-        let mut command = Command::new("/bin/sh");
-        // `exec` replaces the shell, so that signals reach the service.
-        command.arg("-c").arg(format!("exec {}", self.command));
-        command.process_group(0).kill_on_drop(true);
-        let environment = self.environment();
-        let spawned = environment.and_then(|variables| command.envs(variables).spawn());
-        match spawned {
+        match self.spawn() {
             Ok(child) => {
                 tracing::info!(pid = child.id(), "service started");
                 self.guard = child.id().and_then(guard);
@@ -219,6 +214,14 @@ impl Supervisor {
                 false
             }
         }
+    }
+
+    fn spawn(&self) -> io::Result<Child> {
+        let (program, arguments) = invocation(&self.command, Path::new(SHELL).exists())?;
+        let mut command = Command::new(&program);
+        command.args(arguments).envs(self.environment()?);
+        let spawned = command.process_group(0).kill_on_drop(true).spawn();
+        spawned.map_err(|error| io::Error::new(error.kind(), format!("{program}: {error}")))
     }
 
     /// Returns an error message if the running child must not be restarted because its env file is invalid. confd
@@ -323,11 +326,29 @@ async fn stop_groups(groups: &[Pid], kill_at: Instant) {
     }
 }
 
+/// The program and the arguments that run `command`. An image without a shell gets the command's words as they stand.
+fn invocation(command: &str, has_shell: bool) -> io::Result<(String, Vec<String>)> {
+    if has_shell {
+        // `exec` replaces the shell, so that signals reach the service.
+        let arguments = vec!["-c".to_owned(), format!("exec {command}")];
+        return Ok((SHELL.to_owned(), arguments));
+    }
+    if command.contains(['$', '`']) {
+        let text = format!("there is no {SHELL} to expand the `$` or backquote in --exec");
+        return Err(io::Error::other(text));
+    }
+    let words = shlex::split(command).unwrap_or_default();
+    match words.split_first() {
+        Some((program, arguments)) => Ok((program.clone(), arguments.to_vec())),
+        None => Err(io::Error::other("--exec is empty or has an open quote")),
+    }
+}
+
 /// Under systemd, starts a shell that kills the child's group if confd dies, which closes the shell's input. The shipped
 /// unit signals only confd, so that the built-in proxy can outlive it.
 fn guard(group: u32) -> Option<Child> {
     std::env::var_os("NOTIFY_SOCKET")?;
-    let mut command = Command::new("/bin/sh");
+    let mut command = Command::new(SHELL);
     command.args(["-c", &format!("read -r line; kill -s KILL -- -{group}")]);
     command.stdin(Stdio::piped()).kill_on_drop(true);
     command.spawn().ok()
@@ -374,7 +395,7 @@ mod tests {
         response.await.unwrap().unwrap();
     }
 
-    async fn wait_for_log(log: &std::path::Path, text: &str) {
+    async fn wait_for_log(log: &Path, text: &str) {
         let holds = async {
             while std::fs::read_to_string(log).unwrap_or_default() != text {
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -385,6 +406,29 @@ mod tests {
             .is_err()
         {
             panic!("{:?}", std::fs::read_to_string(log));
+        }
+    }
+
+    #[test]
+    fn without_a_shell_a_command_is_split_into_its_words() {
+        let words = |command, has_shell| match invocation(command, has_shell) {
+            Ok((program, arguments)) => format!("{program} {arguments:?}"),
+            Err(error) => error.to_string(),
+        };
+        assert_eq!(words("app $A", true), r#"/bin/sh ["-c", "exec app $A"]"#);
+        for (command, expected) in [
+            (" /app ", "/app []"),
+            (
+                r#"nginx -g "daemon off;" 'a b'"#,
+                r#"nginx ["-g", "daemon off;", "a b"]"#,
+            ),
+            (
+                "app $A",
+                "there is no /bin/sh to expand the `$` or backquote in --exec",
+            ),
+            ("app 'a", "--exec is empty or has an open quote"),
+        ] {
+            assert_eq!(words(command, false), expected);
         }
     }
 

@@ -1,208 +1,173 @@
-//! Owns everything the demo creates: work folder, `muster up --proxy`, containers, observers and client. Field order is
-//! drop order: clients stop before servers.
+//! Owns everything that the demo creates: the work folder, `muster up --proxy`, the image and the containers. It runs
+//! muster's commands against them. Field order is drop order.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use parts::docker::{Container, Engine, Image, Spec};
+use parts::process::Process;
 use parts::web;
 
-use crate::client::Client;
 use crate::host::{self, PortLock};
-use crate::journal::{Journal, address_of, addresses};
 use crate::muster_up::MusterUp;
-use crate::observers::Observers;
 use crate::shutdown::{STEP_TIMEOUT, Shutdown};
+use crate::{files, terminal};
 
 /// Default ports, used if free because users type them by hand.
 const PROXY_PORT: u16 = 8080;
 const STORE_PORT: u16 = 2379;
 
 pub(crate) struct Deployment {
-    client: Option<Client>,
-    observers: Option<Observers>,
-    containers: Vec<Container>,
+    /// The containers that should serve, oldest first.
+    pub(crate) containers: Vec<Container>,
     /// Short ids of all containers that were started, also of those that are gone.
-    started: BTreeSet<String>,
+    started: Vec<String>,
     image: Image,
-    proxy: SocketAddr,
-    muster: MusterUp,
+    pub(crate) muster: MusterUp,
+    pub(crate) program: PathBuf,
     engine: Engine,
-    journal: Journal,
-    shutdown: Shutdown,
-    /// The service name. It includes the proxy port to avoid collisions with other containers.
-    service: String,
-    endpoint: String,
-    work_dir: tempfile::TempDir,
+    pub(crate) shutdown: Shutdown,
+    pub(crate) proxy: SocketAddr,
+    /// The service's name. It includes the proxy's port, so that other containers and demos do not share it.
+    pub(crate) service: String,
+    /// The host name of its route.
+    pub(crate) route: String,
+    pub(crate) endpoint: String,
+    pub(crate) work_dir: tempfile::TempDir,
 }
 
 impl Deployment {
-    /// Starts muster and the observers, and builds the image from the program `web`. Starts no container or client.
+    /// Starts muster, and builds the application's image from the programs `muster` and `web`. Starts no container.
     pub(crate) fn start(muster: &Path, web: &Path, shutdown: &Shutdown) -> Result<Self, String> {
         let engine = Engine::try_of_machine()?;
+        let program = std::path::absolute(muster).map_err(|cause| cause.to_string())?;
         let work_dir = host::work_folder()?;
         let port_lock = PortLock::wait(shutdown)?;
         let port = host::free_port(PROXY_PORT, "nginx")?;
-        let service = format!("demo-{port}");
+        let (service, route) = (format!("demo-{port}"), format!("demo-{port}.localhost"));
         let proxy = SocketAddr::from(([127, 0, 0, 1], port));
         let store_port = host::free_port(STORE_PORT, "the store")?;
         let endpoint = format!("http://127.0.0.1:{store_port}");
-        let mut muster =
-            MusterUp::spawn(muster, work_dir.path(), &endpoint, proxy, &host_name(proxy))?;
-        let file = muster.wait_ready(proxy, shutdown)?;
+        files::write(work_dir.path(), &service)?;
+        let mut muster = MusterUp::spawn(&program, work_dir.path(), &endpoint, proxy, &route)?;
+        muster.wait_ready(proxy, shutdown)?;
         drop(port_lock);
-        shutdown.check()?;
-        let image = engine.own_web_image(web, &format!("muster-demo-web:{port}"))?;
-        let journal = Journal::default();
-        let registry = format!("/services/{service}/");
-        let observers = Observers::start(&journal, &endpoint, registry, file)?;
-        Ok(Self {
-            client: None,
-            observers: Some(observers),
+        let context = work_dir.path().join(files::IMAGE);
+        let programs = [(&*program, "muster-program"), (web, "demo-web")];
+        let image = engine.own_image(&context, &programs, &format!("muster-shop:{port}"))?;
+        let deployment = Self {
             containers: Vec::new(),
-            started: BTreeSet::new(),
+            started: Vec::new(),
             image,
-            proxy,
             muster,
+            program,
             engine,
-            journal,
             shutdown: shutdown.clone(),
+            proxy,
             service,
+            route,
             endpoint,
             work_dir,
-        })
-    }
-
-    /// The command that a user can run to add a container.
-    pub(crate) fn command_to_add(&self) -> String {
-        let (service, image) = (&self.service, self.image.tag());
-        let host = host_name(self.proxy);
-        format!("docker run -d --label muster.route={host} --label SERVICE_NAME={service} {image}")
-    }
-
-    pub(crate) fn journal(&self) -> &Journal {
-        &self.journal
-    }
-
-    pub(crate) fn shutdown(&self) -> &Shutdown {
-        &self.shutdown
-    }
-
-    pub(crate) fn endpoint(&self) -> &str {
-        &self.endpoint
-    }
-
-    pub(crate) fn work_dir(&self) -> &Path {
-        self.work_dir.path()
+        };
+        deployment.ask("config set /shop/port=8080 --now")?;
+        deployment.ask("grant add shop --read /shop/")?;
+        Ok(deployment)
     }
 
     /// The URL to open in a browser.
     pub(crate) fn url(&self) -> String {
-        format!("http://{}:{}/", host_name(self.proxy), self.proxy.port())
+        format!("http://{}:{}/", self.route, self.proxy.port())
     }
 
-    /// The client, once started.
-    pub(crate) fn client(&self) -> Option<&Client> {
-        self.client.as_ref()
+    /// The options of `docker run` for a container of the application, then its image.
+    pub(crate) fn options(&self, version: u8) -> [String; 5] {
+        let grant = self.work_dir.path().join("data/grants/shop");
+        [
+            format!("--label=muster.name={}", self.service),
+            format!("--label=muster.route={}", self.route),
+            format!("--volume={}:/muster:ro", grant.display()),
+            format!("--env=VERSION={version}"),
+            self.image.tag().to_owned(),
+        ]
     }
 
-    pub(crate) fn start_client(&mut self) {
-        self.client = Some(Client::start(
-            self.proxy,
-            &host_name(self.proxy),
-            &self.journal,
-        ));
-    }
-
-    /// Starts containers until there are `count`.
-    pub(crate) fn scale_to(&mut self, count: usize) -> Result<(), String> {
-        let spec = Spec::of(self.image.tag())
-            .label("SERVICE_NAME", &self.service)
-            .label("muster.route", &host_name(self.proxy));
-        while self.containers.len() < count {
+    /// Starts `count` containers, and waits until they serve.
+    pub(crate) fn add(&mut self, count: usize, version: u8) -> Result<(), String> {
+        let [options @ .., image] = self.options(version);
+        let spec = (options.iter()).fold(Spec::of(&image), |spec, option| spec.option(option));
+        for _ in 0..count {
             self.shutdown.check()?;
             let container = self.engine.try_start(&spec)?;
-            self.started.insert(container.short_id().to_owned());
+            println!("{}", container.short_id());
+            self.started.push(container.short_id().to_owned());
             self.containers.push(container);
         }
-        Ok(())
+        self.settle()
     }
 
-    /// Takes the oldest container off the list of those expected, to be killed or stopped.
-    pub(crate) fn take_container(&mut self) -> Option<Container> {
-        (!self.containers.is_empty()).then(|| self.containers.remove(0))
-    }
-
-    /// Short ids of the containers that should serve.
-    pub(crate) fn expected(&self) -> BTreeSet<String> {
-        self.containers
-            .iter()
-            .map(|container| container.short_id().to_owned())
-            .collect()
-    }
-
-    /// Waits until registry, file and nginx have exactly the expected containers, ignoring those the demo did not
-    /// start. On timeout the error names the part that differs.
+    /// Waits until the rendered file and nginx have exactly the demo's running containers. Containers that the user has
+    /// added do not count.
     pub(crate) fn settle(&mut self) -> Result<(), String> {
-        let expected = self.expected();
-        let (journal, proxy, muster) = (self.journal.clone(), self.proxy, &mut self.muster);
-        let own = |named: &dyn Fn(&str) -> bool| -> BTreeSet<String> {
-            let started = self.started.iter();
-            started.filter(|id| named(id)).cloned().collect()
-        };
-        let what = "registry, file and nginx to agree";
+        let expected = BTreeSet::from_iter(self.containers.iter().map(Container::short_id));
+        let what = "the file and nginx to follow the containers";
         self.shutdown.wait_until(what, STEP_TIMEOUT, || {
-            if let Err(reason) = muster.check_running() {
+            if let Err(reason) = self.muster.check_running() {
                 return Ok(Err(reason));
             }
-            let registry = journal.registry();
-            let registered = own(&|id| registry.keys().any(|key| key.contains(id)));
-            if registered != expected {
-                return Err(format!(
-                    "the store has {registered:?}, expected {expected:?}"
-                ));
-            }
-            let file = journal.file();
-            let served: BTreeSet<_> = addresses(&file).map(str::to_owned).collect();
-            if served
-                != registry
-                    .values()
-                    .filter_map(|record| address_of(record))
-                    .collect()
-            {
-                return Err(format!("the file has {served:?}, the store {registry:?}"));
-            }
+            let file = std::fs::read_to_string(self.work_dir.path().join(files::UPSTREAM));
+            let servers = file.unwrap_or_default().matches("server ").count();
             // Each nginx worker balances independently, so reaching all instances takes several rounds.
-            let responding = web::instances_of(proxy, &host_name(proxy), 4 * registry.len())?;
-            let responding = own(&|id| responding.contains(id));
-            if responding != expected {
-                return Err(format!(
-                    "nginx routes to {responding:?}, expected {expected:?}"
-                ));
+            let answers = web::instances_of(self.proxy, &self.route, 8 * servers.max(1))?;
+            let is_answering = |id: &&str| answers.iter().any(|answer| answer.ends_with(id));
+            let own = self.started.iter().map(String::as_str).filter(is_answering);
+            match BTreeSet::from_iter(own) == expected && servers == answers.len() {
+                true => Ok(Ok(())),
+                false => Err(format!(
+                    "the file has {servers} servers and {answers:?} answer, expected {expected:?}"
+                )),
             }
-            Ok(Ok(()))
         })
     }
 
-    /// Stops `muster up` with SIGTERM. Fails unless it exits with 0 in time.
-    pub(crate) fn stop_muster(&mut self) -> Result<(), String> {
-        self.muster.stop()
+    /// Returns the output of a muster command that must succeed.
+    pub(crate) fn ask(&self, words: &str) -> Result<String, String> {
+        match self.execute(words, |_| ())? {
+            (true, output) => Ok(output),
+            (false, output) => Err(format!("`muster {words}` failed:\n{output}")),
+        }
     }
 
-    /// The last lines of muster's output.
-    pub(crate) fn muster_tail(&self) -> String {
-        self.muster.tail()
+    /// Prints a muster command, and its output as it comes. Returns whether it succeeded, and that output.
+    pub(crate) fn show(&self, words: &str) -> Result<(bool, String), String> {
+        terminal::command(&format!("muster {words}"));
+        self.execute(words, |line| println!("{line}"))
     }
 
-    /// Stops the client and the observers before the servers shut down.
-    pub(crate) fn stop_clients(&mut self) {
-        self.client = None;
-        self.observers = None;
+    fn execute(&self, words: &str, on_line: impl Fn(&str)) -> Result<(bool, String), String> {
+        let mut command = Command::new(&self.program);
+        // The user's variables may name another store.
+        for (name, _) in std::env::vars_os() {
+            let text = name.to_string_lossy();
+            if text.starts_with("ETCDCTL_") || text.starts_with("MUSTER_") {
+                command.env_remove(&name);
+            }
+        }
+        command.args(words.split(' ')).process_group(0);
+        command.env("MUSTER_ENDPOINTS", &self.endpoint);
+        command.envs(host::engine_address().map(|address| ("DOCKER_HOST", address)));
+        let mut process = Process::spawn("muster", &mut command);
+        let mut seen = 0;
+        let status = self.shutdown.wait_until(words, STEP_TIMEOUT, || {
+            let status = process.exited().map(|_| process.wait_exit(STEP_TIMEOUT));
+            for line in &process.lines()[seen..] {
+                on_line(line);
+                seen += 1;
+            }
+            status.map(Ok).ok_or_else(|| process.tail())
+        })?;
+        Ok((status.success(), process.lines().join("\n")))
     }
-}
-
-/// The host name of the demo's containers. The port tells two demos apart.
-fn host_name(proxy: SocketAddr) -> String {
-    format!("demo-{}.localhost", proxy.port())
 }

@@ -3,7 +3,7 @@
 
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use parts::process::{Process, Signal};
@@ -25,9 +25,6 @@ impl MusterUp {
         proxy: SocketAddr,
         host_name: &str,
     ) -> Result<Self, String> {
-        // An empty confdir keeps the demo from running the resources in /etc/confd.
-        std::fs::create_dir_all(work.join("confd/conf.d"))
-            .map_err(|cause| format!("create the confd folder: {cause}"))?;
         let mut command = Command::new(binary);
         command
             .arg("up")
@@ -37,6 +34,7 @@ impl MusterUp {
             .args(["--proxy", "nginx", "--proxy-listen", &proxy.to_string()])
             // Other containers on this machine may have labels for a front end.
             .args(["--routes", host_name])
+            // Without this flag, the demo would run the resources in /etc/confd.
             .arg("--confdir")
             .arg(work.join("confd"));
         if let Some(address) = host::engine_address() {
@@ -48,24 +46,18 @@ impl MusterUp {
         Ok(Self { process })
     }
 
-    /// Waits until nginx answers on `proxy`, and returns the path of its configuration.
+    /// Waits until nginx answers on `proxy`.
     pub(crate) fn wait_ready(
         &mut self,
         proxy: SocketAddr,
         shutdown: &Shutdown,
-    ) -> Result<PathBuf, String> {
+    ) -> Result<(), String> {
         shutdown.wait_until("muster up to be ready", STEP_TIMEOUT, || {
             if let Err(reason) = self.check_running() {
                 return Ok(Err(reason));
             }
             http::get(proxy, "/").map_err(|_| self.tail())?;
-            // Its status block has the line `proxy FILE STATE`.
-            let file = |line: &String| {
-                let (file, _) = line.strip_prefix("  proxy ")?.rsplit_once("  ")?;
-                Some(Ok(PathBuf::from(file.trim())))
-            };
-            let lines = self.process.lines();
-            lines.iter().find_map(file).ok_or_else(|| self.tail())
+            Ok(Ok(()))
         })
     }
 

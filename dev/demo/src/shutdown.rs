@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parts::wait;
 
-/// 120 s: a step takes under a second, but up to 100 times longer on a machine that is busy compiling.
+/// 120 s: a wait takes seconds, but many times longer on a machine that is busy compiling.
 pub(crate) const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Shared flag: whether shutdown was requested.

@@ -133,46 +133,51 @@ impl Engine {
     /// # Errors
     /// Returns the builder's output if the build fails.
     pub fn build_web_image(&self) -> Result<String, String> {
-        self.build_web(&programs::demo_web(), WEB_IMAGE, &[])
+        let context =
+            tempfile::tempdir().map_err(|cause| format!("make a build folder: {cause}"))?;
+        let dockerfile = programs::source().join("dev/demo/Dockerfile");
+        copy(&dockerfile, &context.path().join("Dockerfile"))?;
+        let server = programs::demo_web();
+        self.build(context.path(), &[(&server, "demo-web")], WEB_IMAGE, &[])
     }
 
-    /// The same from a web server that is built already, as an image of the caller's own under `tag`.
+    /// Builds the Dockerfile in `context` as an image of the caller's own. Each program is first copied into the context's
+    /// folder `root` under the given name, with its libraries.
     ///
     /// # Errors
     /// Returns the builder's output if the build fails.
-    pub fn own_web_image(&self, server: &Path, tag: &str) -> Result<Image, String> {
+    pub fn own_image(
+        &self,
+        context: &Path,
+        programs: &[(&Path, &str)],
+        tag: &str,
+    ) -> Result<Image, String> {
         let image = Image {
             engine: self.clone(),
             tag: tag.to_owned(),
         };
         // The label makes the image differ from other builds of the same files.
         let owner = format!("{OWNER_LABEL}={}", std::process::id());
-        self.build_web(server, tag, &["--label", &owner])?;
+        self.build(context, programs, tag, &["--label", &owner])?;
         Ok(image)
     }
 
-    fn build_web(&self, server: &Path, tag: &str, options: &[&str]) -> Result<String, String> {
-        let context =
-            tempfile::tempdir().map_err(|cause| format!("make a build folder: {cause}"))?;
-        let place = |from: &Path, name: &Path| {
-            let to = context.path().join(name);
-            let placed = std::fs::create_dir_all(to.parent().unwrap_or(&to))
-                .and_then(|()| std::fs::copy(from, &to));
-            placed.map_err(|cause| format!("copy {}: {cause}", from.display()))
-        };
-        let root = Path::new("root");
-        place(server, &root.join("demo-web"))?;
-        for library in libraries(server) {
-            place(
-                &library,
-                &root.join(library.strip_prefix("/").unwrap_or(&library)),
-            )?;
+    fn build(
+        &self,
+        context: &Path,
+        programs: &[(&Path, &str)],
+        tag: &str,
+        options: &[&str],
+    ) -> Result<String, String> {
+        let root = context.join("root");
+        for (program, name) in programs {
+            copy(program, &root.join(name))?;
+            for library in libraries(program) {
+                let name = library.strip_prefix("/").unwrap_or(&library);
+                copy(&library, &root.join(name))?;
+            }
         }
-        place(
-            &programs::source().join("dev/demo/Dockerfile"),
-            Path::new("Dockerfile"),
-        )?;
-        let folder = context.path().display().to_string();
+        let folder = context.display().to_string();
         let mut arguments = vec!["build", "--quiet", "--tag", tag];
         arguments.extend(options);
         arguments.push(&folder);
@@ -206,6 +211,14 @@ impl Engine {
         self.try_start(spec)
             .unwrap_or_else(|reason| panic!("{reason}"))
     }
+}
+
+/// Copies a file, and makes the folders of the copy.
+fn copy(from: &Path, to: &Path) -> Result<(), String> {
+    std::fs::create_dir_all(to.parent().unwrap_or(to))
+        .and_then(|()| std::fs::copy(from, to))
+        .map(drop)
+        .map_err(|cause| format!("copy {}: {cause}", from.display()))
 }
 
 /// The libraries that a program is loaded with, and the loader; none for a static one.
