@@ -48,6 +48,9 @@ pub struct Args {
     /// How long a new container may take to become ready; 0 for no limit
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = syntax::duration::limit)]
     pub(crate) timeout: Duration,
+    /// How long connections through links may stay open before the old version is stopped
+    #[arg(long, value_name = "DURATION", default_value = "90s", value_parser = syntax::duration::parse)]
+    pub(crate) link_wait: Duration,
     /// Accept a new version that lacks a route of the old one
     #[arg(long)]
     pub(crate) drop_routes: bool,

@@ -73,20 +73,30 @@ impl Engine<'_> {
         })
     }
 
-    /// Stops each container with its own signal and timeout, and removes it.
-    pub(crate) async fn remove(self, containers: &[Container]) -> Result<(), Failure> {
+    /// Stops each container with its own signal and timeout.
+    pub(crate) async fn stop(self, containers: &[Container]) -> Result<(), Failure> {
         for one in containers {
             let grace = Duration::from_secs(one.0["Config"]["StopTimeout"].as_u64().unwrap_or(0));
-            let path = format!("/containers/{}", one.id());
-            self.call("POST", &format!("{path}/stop"), None, grace)
+            let path = format!("/containers/{}/stop", one.id());
+            self.call("POST", &path, None, grace).await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn start(self, containers: &[Container]) -> Result<(), Failure> {
+        for one in containers {
+            self.post(&format!("/containers/{}/start", one.id()), None)
                 .await?;
-            self.call(
-                "DELETE",
-                &format!("{path}?force=true"),
-                None,
-                Duration::ZERO,
-            )
-            .await?;
+        }
+        Ok(())
+    }
+
+    /// Stops each container, and removes it.
+    pub(crate) async fn remove(self, containers: &[Container]) -> Result<(), Failure> {
+        for one in containers {
+            self.stop(std::slice::from_ref(one)).await?;
+            let path = format!("/containers/{}?force=true", one.id());
+            self.call("DELETE", &path, None, Duration::ZERO).await?;
         }
         Ok(())
     }

@@ -46,7 +46,7 @@ impl Update<'_> {
         let (unproven, others): (Vec<_>, Vec<_>) = all.partition(|one| ids.contains_key(one.id()));
         if !unproven.is_empty() && self.any_serves(&others).await? {
             say(self.name, "undoing an unfinished update");
-            self.watch(&unproven, &[]).drain().await?;
+            self.drain(&unproven).await?;
             self.remove(&unproven).await?;
         }
         self.claim.set_unproven(self.name, &[]).await
@@ -176,7 +176,7 @@ impl Update<'_> {
         let before = self.watch(containers, &[]).look().await?;
         let mut all = Stages::new();
         if before.has_others {
-            self.watch(containers, &[]).drain().await?;
+            self.drain(containers).await?;
             all = stages(&[(containers, Stage::Draining)]);
             all.extend(
                 containers
@@ -196,11 +196,7 @@ impl Update<'_> {
         let restored = self.containers().await?;
         // The fault may be in the file.
         if self.compose.up(name, restored.len(), &START).await.is_err() {
-            for one in &restored {
-                engine
-                    .post(&format!("/containers/{}/start", one.id()), None)
-                    .await?;
-            }
+            engine.start(&restored).await?;
         }
         let trial = Trial::new(
             Terms {
@@ -271,6 +267,7 @@ impl Update<'_> {
             monitor: monitor
                 .and_then(syntax::duration::parse_setting)
                 .unwrap_or(MONITOR_DEFAULT),
+            link_wait: self.args.link_wait,
             may_drop_routes: self.args.drop_routes,
             exit: Exit::Fault,
         }
@@ -283,6 +280,11 @@ impl Update<'_> {
             old,
             new,
         }
+    }
+
+    async fn drain(&mut self, containers: &[Container]) -> Result<(), Failure> {
+        let link_wait = self.args.link_wait;
+        self.watch(containers, &[]).drain(link_wait).await
     }
 
     async fn any_serves(&mut self, containers: &[Container]) -> Result<bool, Failure> {

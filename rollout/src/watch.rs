@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::decide::container::Container;
+use crate::decide::errors::Routed;
 use crate::decide::sight::{Seen, Sight};
 use crate::decide::trial::{DRAIN_MAX, Trial, Verdict, busy};
 use crate::engine::Engine;
@@ -54,6 +55,8 @@ impl Watch<'_> {
     ) -> Result<Verdict, Failure> {
         // Only the time with a view of the service counts as watched.
         let (mut now, mut seen_at) = (Duration::ZERO, Instant::now());
+        // `None` after a call that failed, and so may have reached only some containers.
+        let mut is_old_stopped = Some(false);
         loop {
             let started = Instant::now();
             if *interrupt.borrow() {
@@ -64,12 +67,19 @@ impl Watch<'_> {
                 );
             }
             let (old, new) = trial.stages();
-            let written = self
+            let mut written = self
                 .claim
                 .stage(stages(&[(self.old, old), (staged, new)]))
                 .await;
             for line in trial.lines.drain(..) {
                 say(service, &line);
+            }
+            if written.is_ok() && is_old_stopped != Some(trial.stops_old()) {
+                written = match trial.stops_old() {
+                    true => Engine(self.node).stop(self.old).await,
+                    false => Engine(self.node).start(self.old).await,
+                };
+                is_old_stopped = written.is_ok().then(|| trial.stops_old());
             }
             sleep(POLL_INTERVAL).await;
             let sight = match written {
@@ -91,7 +101,7 @@ impl Watch<'_> {
     }
 
     /// Drains the old containers, and waits for their requests.
-    pub(crate) async fn drain(&mut self) -> Result<(), Failure> {
+    pub(crate) async fn drain(&mut self, link_wait: Duration) -> Result<(), Failure> {
         self.claim
             .stage(stages(&[(self.old, Stage::Draining)]))
             .await?;
@@ -99,7 +109,10 @@ impl Watch<'_> {
         loop {
             sleep(POLL_INTERVAL).await;
             let sight = self.look().await?;
-            if busy(&sight.old).is_none() || started.elapsed() >= DRAIN_MAX {
+            let elapsed = started.elapsed();
+            if busy(&sight.old, elapsed < link_wait).is_none()
+                || elapsed >= DRAIN_MAX.max(link_wait)
+            {
                 sleep(sight.drain_delay()).await;
                 return Ok(());
             }
@@ -196,8 +209,7 @@ impl Watch<'_> {
                 .usages
                 .iter()
                 .filter_map(|(key, value)| usage::in_flight(key, value, drained.keys()));
-            seen.in_flight
-                .extend(links.map(|(host, open)| (format!("a link on {host}"), open)));
+            seen.links = links.map(|(host, open)| (host.to_owned(), open)).collect();
             seen.is_called = forecast.is_called;
             (seen.health, seen.unrouted) = (Some(forecast.health), forecast.unrouted);
             (seen.open_ports, seen.drain_delay) = (forecast.open_ports, forecast.drain_delay);
@@ -265,7 +277,10 @@ impl Watch<'_> {
 
     /// Returns the front ends whose requests are missing.
     async fn count(&self, services: BTreeSet<String>, sight: &mut Sight) -> BTreeSet<String> {
-        let summary = match self.claim.registry.traffic(Vec::from_iter(services)).await {
+        let has_callers = sight.is_linked();
+        // An empty list stands for all services.
+        let services = Vec::from_iter(services.into_iter().filter(|_| !has_callers));
+        let summary = match self.claim.registry.traffic(services).await {
             Ok(summary) => summary,
             Err(reason) => {
                 sight.uncounted = Some(reason);
@@ -303,6 +318,9 @@ impl Watch<'_> {
                 sight.recent.requests += one.figures.requests;
                 sight.recent.errors += one.figures.status_5xx;
             }
+        }
+        if has_callers {
+            sight.callers = Routed::of(&summary);
         }
         summary.silent.into_keys().collect()
     }

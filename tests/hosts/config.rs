@@ -19,7 +19,7 @@ time.sleep(0.5)
 class Page(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
         time.sleep(0.1)
-        self.send_response(200)
+        self.send_response(200 if workers else 500)
         self.send_header("X-Instance", f"{sys.argv[1]}-{workers}")
         self.send_header("Content-Length", "0")
         self.end_headers()
@@ -133,6 +133,13 @@ fn three_copies_with_a_grant_lose_no_request_to_a_good_a_rejected_or_a_fatal_val
         projects.up(host, "shop", &file);
     }
     try_values(&hosts);
+    // The program runs with this value, and has no verification.
+    let (result, _) = under_requests(&hosts, "muster config set /shop/workers=0", 8);
+    let text = result.unwrap_err();
+    assert!(
+        text.contains("requests with 5xx") && !text.contains("applied"),
+        "{text}"
+    );
     let plain = ["9", "bad", "ten"].map(|value| {
         under_requests(
             &hosts,

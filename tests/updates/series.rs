@@ -119,10 +119,7 @@ fn an_update_waits_for_a_connection_through_a_grant() {
         .join(format!("grants/app/{}.sock", site.name));
     let connection = std::os::unix::net::UnixStream::connect(socket).expect("its socket");
     let mut run = site.spawn("INSTANCE=v2");
-    run.wait_line(
-        "a link on h0 has requests in flight",
-        end_to_end::wait::LONG,
-    );
+    run.wait_line("links on h0 have open connections", end_to_end::wait::LONG);
     assert_eq!(site.containers().len(), 2);
     drop(connection);
     super::site::ends(run, 0, &["up to date"]);

@@ -9,6 +9,7 @@ use agent::shutdown::{FORCED, Shutdown};
 use catalog::change::{Order, PROPOSED_PREFIX, TTL_SECONDS};
 use catalog::overrides::{self, Override, Stage, Stages, Target};
 use catalog::record::Record;
+use catalog::traffic::Query;
 use store_client::ops;
 use store_client::session::Session;
 use store_proto::etcdserverpb::TxnRequest;
@@ -19,10 +20,12 @@ use super::args::Manner;
 use super::decide::log;
 use super::decide::proposal::{Proposal, Standing};
 use super::decide::rollout::{Pace, Rollout};
+use super::decide::traffic::Traffic;
 use super::history;
 use super::report::{Outcome, Report, UNKNOWN};
 use super::store::Store;
 use super::survey::Survey;
+use crate::decide::errors::Routed;
 use crate::registry::{LEASE_WAIT, POLL_INTERVAL, unreachable};
 
 /// The scope of the drains among the overrides. No Compose project has a name with a dot.
@@ -131,9 +134,22 @@ impl Change<'_> {
             Survey::start(self.store, self.proposal.entry.keys.clone(), report),
         );
         let mut survey = survey.await.map_err(|_| lost())??;
-        let (started, mut verified_at) = (Instant::now(), Instant::now());
+        let mut traffic = self.routed().await.map(Traffic::new);
+        let started = Instant::now();
+        let (mut verified_at, mut counted_at) = (started, started);
         loop {
             survey.count(self.store, &rollout.drained).await;
+            if let Some((traffic, since)) = traffic.as_mut().zip(rollout.watched_since())
+                && counted_at.elapsed() >= POLL_INTERVAL
+            {
+                let look = self.routed().await;
+                counted_at = Instant::now();
+                if let Some(failure) =
+                    look.and_then(|look| traffic.judge(started.elapsed(), since, look))
+                {
+                    rollout.abort(started.elapsed(), failure);
+                }
+            }
             let verdict = rollout.step(started.elapsed(), &survey.sight);
             rollout
                 .news
@@ -173,6 +189,13 @@ impl Change<'_> {
                 }
             }
         }
+    }
+
+    /// `None` if the store is not that of `muster up`, or the user may not read the figures.
+    async fn routed(&self) -> Option<Routed> {
+        let client = self.store.link.client().kv_client();
+        let summary = store_client::traffic::read(&client, &Query::default()).await;
+        summary.ok().map(|summary| Routed::of(&summary))
     }
 
     async fn direct(&mut self, rollout: &Rollout) -> Result<Result<(), Failure>, Failure> {

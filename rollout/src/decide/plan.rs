@@ -143,8 +143,11 @@ impl Facts<'_> {
                 ),
             ),
             _ if !self.has_route => (
-                "it has no route, so muster cannot move its traffic".to_owned(),
-                format!("label it with muster.route, or set {ORDER} to start-first or stop-first"),
+                "it has no route, so muster cannot tell whether two copies may run at once"
+                    .to_owned(),
+                format!(
+                    "set {ORDER} to start-first if they may, as for an API behind a link, or else to stop-first"
+                ),
             ),
             _ => return Ok(Order::StartFirst),
         };

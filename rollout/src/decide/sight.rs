@@ -9,12 +9,7 @@ use catalog::record::State;
 use catalog::route::{Route, lock};
 use catalog::traffic::Tally;
 
-/// The share of 5xx may rise by 5 points: a new version starts with cold caches.
-const TOLERANCE: f64 = 0.05;
-/// Fewer errors count only at the end, and only if they are most of the requests.
-const ERRORS_MIN: u64 = 5;
-/// Standard deviations that are put down to chance. Four, because the counts are judged at every look.
-const DEVIATIONS: f64 = 4.0;
+use super::errors::{ERRORS_MIN, Routed, is_worse};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen {
@@ -35,6 +30,8 @@ pub(crate) struct Seen {
     pub(crate) withheld: Option<String>,
     /// Requests in flight by front end; `None` until that has confirmed a drain.
     pub(crate) in_flight: Vec<(String, Option<usize>)>,
+    /// The same for the connections through each host's links. A caller's pool may keep them open without a request.
+    pub(crate) links: Vec<(String, Option<usize>)>,
     /// The label `muster.drain.delay`.
     pub(crate) drain_delay: Duration,
     pub(crate) tally: Tally,
@@ -56,6 +53,8 @@ pub(crate) struct Sight {
     pub(crate) rejected: BTreeMap<String, String>,
     /// Whether an instance outside this update is up.
     pub(crate) has_others: bool,
+    /// For a service behind a link, whose responses no proxy sees: the routed instances of the fleet, which may call it.
+    pub(crate) callers: Routed,
 }
 
 impl Seen {
@@ -142,6 +141,12 @@ impl Seen {
 }
 
 impl Sight {
+    /// Whether a grant names the service. A host reports no count for such an instance while it is up.
+    pub(crate) fn is_linked(&self) -> bool {
+        let mut links = self.old.iter().chain(&self.new).flat_map(|one| &one.links);
+        links.any(|(_, count)| *count != Some(0))
+    }
+
     pub(crate) fn drain_delay(&self) -> Duration {
         self.old
             .iter()
@@ -193,14 +198,7 @@ pub(crate) fn sum(containers: &[Seen]) -> Tally {
 
 /// Describes the new version's share of 5xx if it is clearly above that of the old one.
 pub(crate) fn regression(new: &Tally, old: &Tally, is_last_look: bool) -> Option<String> {
-    let number = |count: u64| f64::from(u32::try_from(count).unwrap_or(u32::MAX));
-    let (requests, earlier) = (number(new.requests), number(old.requests.max(1)));
-    let share = number(old.errors) / earlier;
-    // Both shares are samples, so both add to the variance.
-    let chance =
-        DEVIATIONS * (requests * share * (1.0 - share) * (1.0 + requests / earlier)).sqrt();
-    let is_enough = new.errors >= ERRORS_MIN || (is_last_look && new.errors * 2 > new.requests);
-    (is_enough && number(new.errors) > requests * (share + TOLERANCE) + chance).then(|| {
+    is_worse(new, old, is_last_look).then(|| {
         format!(
             "the new version answered {} of {} requests with 5xx, the old one {} of {}",
             new.errors, new.requests, old.errors, old.requests

@@ -8,6 +8,10 @@
 //! ```
 //! On standby, the old containers take the requests of a new one that crashes. That also hides a version that drops
 //! connections, so the judging goes on while they drain.
+//!
+//! A caller's pool keeps its connections through a link, so the new version may get no request while the old one runs. Then
+//! Stopping and Proving follow Retiring: the old containers are stopped but kept, and the new ones are watched again. After a
+//! fault there, Reviving starts the old ones before Returning.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,6 +22,7 @@ use catalog::record::State;
 use catalog::traffic::Tally;
 use syntax::duration::format;
 
+use super::errors::{Routed, difference};
 use super::sight::{Seen, Sight, regression, sum};
 
 /// 5 s without requests, as for `drain --unless-last`: many programs listen first and then fail to reach their database.
@@ -29,11 +34,14 @@ pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(90);
 
 const STALL_HINT: &str =
     "if its requests take that long, raise deploy.update_config.monitor; 0s accepts it unwatched";
+const CALLER_HINT: &str = "if that has another cause, deploy again; deploy.update_config.monitor: 0s accepts a version unwatched";
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Terms {
     pub(crate) ready_within: Duration,
     pub(crate) monitor: Duration,
+    /// How long open connections through links delay the old version's stop.
+    pub(crate) link_wait: Duration,
     pub(crate) may_drop_routes: bool,
     pub(crate) exit: Exit,
 }
@@ -54,6 +62,9 @@ enum Phase {
     Watching,
     /// Lasts at least this long.
     Retiring(Duration),
+    Stopping,
+    Proving,
+    Reviving,
     Returning,
     /// The new containers drain, or lose their records at once.
     Leaving(Stage),
@@ -71,6 +82,10 @@ pub(crate) struct Trial {
     since: Duration,
     /// The new version's counts when the phase began.
     earlier: Tally,
+    /// The callers' counts at that time.
+    callers: Routed,
+    /// Whether a caller had a request while the new version was watched.
+    was_called: bool,
     fault: Option<Failure>,
     /// The last reason to wait, so that it is told once.
     awaited: String,
@@ -86,6 +101,8 @@ impl Trial {
             phase: Phase::Starting,
             since: Duration::ZERO,
             earlier: Tally::default(),
+            callers: Routed::default(),
+            was_called: false,
             fault: None,
             awaited: String::new(),
             lines: Vec::new(),
@@ -96,12 +113,19 @@ impl Trial {
     pub(crate) fn stages(&self) -> (Stage, Stage) {
         match self.phase {
             Phase::Starting => (Stage::Serving, Stage::Held),
-            Phase::Joining => (Stage::Serving, Stage::Serving),
+            Phase::Joining | Phase::Reviving => (Stage::Serving, Stage::Serving),
             Phase::Watching => (Stage::Standby, Stage::Serving),
-            Phase::Retiring(_) => (Stage::Draining, Stage::Serving),
+            Phase::Retiring(_) | Phase::Stopping | Phase::Proving => {
+                (Stage::Draining, Stage::Serving)
+            }
             Phase::Returning => (Stage::Serving, Stage::Standby),
             Phase::Leaving(stage) => (Stage::Serving, stage),
         }
+    }
+
+    /// Whether the old containers should be stopped. They are started again if this turns false.
+    pub(crate) fn stops_old(&self) -> bool {
+        matches!(self.phase, Phase::Stopping | Phase::Proving)
     }
 
     /// Turns back. Only the first fault counts.
@@ -111,7 +135,10 @@ impl Trial {
         }
         self.lines.push(format!("giving up: {}", fault.message));
         self.fault = Some(fault);
-        if self.phase != Phase::Starting {
+        if self.stops_old() {
+            self.lines.push("starting the old version again".to_owned());
+            (self.phase, self.since) = (Phase::Reviving, now);
+        } else if self.phase != Phase::Starting {
             (self.phase, self.since) = (Phase::Returning, now);
         }
     }
@@ -138,6 +165,7 @@ impl Trial {
             return Ok(true);
         }
         self.judge(sight, false)?;
+        self.judge_callers(now, sight)?;
         match self.phase {
             Phase::Starting => self.start(now, sight)?,
             Phase::Joining => match sight.new.iter().find_map(Seen::unregistered) {
@@ -178,9 +206,44 @@ impl Trial {
                 );
             }
             Phase::Retiring(span) if now - self.since >= span => return self.retire(now, sight),
-            Phase::Retiring(_) | Phase::Returning | Phase::Leaving(_) => {}
+            // The next look follows the stop, however long that took.
+            Phase::Stopping => {
+                let span = format(self.terms.monitor);
+                self.lines
+                    .push(format!("watching the new version alone for {span}"));
+                self.enter(Phase::Proving, now, sight);
+            }
+            Phase::Proving if now - self.since >= SETTLE + self.terms.monitor => {
+                return self.conclude(sight);
+            }
+            _ => {}
         }
         Ok(false)
+    }
+
+    /// Any routed instance may fail for a cause of its own, so the callers count only while the new version is watched.
+    fn judge_callers(&mut self, now: Duration, sight: &Sight) -> Result<(), Failure> {
+        match self.phase {
+            // The old version may have cut some requests at its stop.
+            Phase::Proving if now - self.since < SETTLE => self.callers.clone_from(&sight.callers),
+            // After a gap, the callers need time to connect again.
+            Phase::Watching
+                if sight.old.is_empty()
+                    && now - self.since < SETTLE.max(self.terms.monitor / 2) =>
+            {
+                self.callers.clone_from(&sight.callers);
+            }
+            Phase::Watching | Phase::Proving if !self.terms.monitor.is_zero() => {
+                self.was_called |=
+                    (sight.callers.since(&self.callers)).any(|(_, calls)| calls.requests > 0);
+                if let Some(text) = sight.callers.failing(&self.callers, &self.before.callers) {
+                    let text = format!("{text}; it may call the new version");
+                    return Err(Failure::new(text).hint(CALLER_HINT));
+                }
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     fn judge(&self, sight: &Sight, is_last_look: bool) -> Result<(), Failure> {
@@ -189,10 +252,7 @@ impl Trial {
             .iter()
             .filter(|one| self.terms.exit == Exit::Fault || !one.has_completed);
         let all = sum(&sight.new);
-        let latest = Tally {
-            requests: all.requests.saturating_sub(self.earlier.requests),
-            errors: all.errors.saturating_sub(self.earlier.errors),
-        };
+        let latest = difference(all, self.earlier);
         let was_registered = !matches!(self.phase, Phase::Starting | Phase::Joining);
         let fault = running
             .find_map(Seen::crash)
@@ -229,8 +289,9 @@ impl Trial {
     }
 
     fn retire(&mut self, now: Duration, sight: &Sight) -> Result<bool, Failure> {
-        match busy(&sight.old) {
-            Some((reason, _)) if now - self.since < DRAIN_MAX => {
+        let (elapsed, link_wait) = (now - self.since, self.terms.link_wait);
+        match busy(&sight.old, elapsed < link_wait) {
+            Some((reason, _)) if elapsed < DRAIN_MAX.max(link_wait) => {
                 self.wait(now, reason);
                 return Ok(false);
             }
@@ -244,12 +305,25 @@ impl Trial {
             )),
             None => {}
         }
+        if let Some(hosts) = linking_hosts(&sight.old).filter(|_| !self.terms.monitor.is_zero()) {
+            self.lines.push(format!(
+                "stopping the old version, so that its callers on {hosts} connect to the new one"
+            ));
+            self.enter(Phase::Stopping, now, sight);
+            return Ok(false);
+        }
         self.conclude(sight)
     }
 
     fn conclude(&mut self, sight: &Sight) -> Result<bool, Failure> {
         self.judge(sight, true)?;
         if sight.new.iter().flat_map(Seen::routes).next().is_none() {
+            if !self.before.old.is_empty() {
+                self.lines.push(match self.was_called {
+                    true => "it has no route, so muster watched the fleet's routes instead; their share of 5xx did not rise",
+                    false => "muster saw none of its responses, so only exits and health were checked",
+                }.to_owned());
+            }
             return Ok(true);
         }
         let Tally { requests, errors } = sum(&sight.new);
@@ -276,6 +350,15 @@ impl Trial {
         let elapsed = now - self.since;
         match self.phase {
             _ if sight.old.iter().all(|one| one.end.is_some()) => true,
+            Phase::Reviving => {
+                let is_ready = |one: &Seen| {
+                    one.end.is_some() || one.unready(&self.before).or(one.unregistered()).is_none()
+                };
+                if sight.old.iter().all(is_ready) || elapsed >= self.terms.ready_within {
+                    self.enter(Phase::Returning, now, sight);
+                }
+                false
+            }
             Phase::Returning => {
                 let is_draining = sight
                     .old
@@ -305,8 +388,8 @@ impl Trial {
                 }
                 false
             }
-            // The requests of a version that hangs would never end.
-            Phase::Leaving(_) => match busy(&sight.new).filter(|(_, is_confirmed)| {
+            // The requests of a version that hangs would never end, and a pool would go on calling a bad one.
+            Phase::Leaving(_) => match busy(&sight.new, false).filter(|(_, is_confirmed)| {
                 elapsed < DRAIN_MAX
                     && !(*is_confirmed && elapsed >= STEADY && sight.stall(&self.before).is_some())
             }) {
@@ -340,11 +423,21 @@ impl Trial {
 
     fn enter(&mut self, phase: Phase, now: Duration, sight: &Sight) {
         (self.phase, self.since, self.earlier) = (phase, now, sum(&sight.new));
+        self.callers.clone_from(&sight.callers);
     }
 }
 
-/// Why these containers may still have requests, and whether all front ends have confirmed their drain.
-pub(crate) fn busy(containers: &[Seen]) -> Option<(String, bool)> {
+/// The hosts whose links have connections to these containers.
+fn linking_hosts(containers: &[Seen]) -> Option<String> {
+    let links = containers.iter().flat_map(|one| &one.links);
+    let open = links.filter(|(_, count)| count.is_some_and(|count| count > 0));
+    let hosts = BTreeSet::from_iter(open.map(|(host, _)| host.as_str()));
+    (!hosts.is_empty()).then(|| Vec::from_iter(hosts).join(", "))
+}
+
+/// Why these containers may still have requests, and whether all front ends and links have confirmed their drain. Open
+/// connections through links count only if it `waits_for_links`.
+pub(crate) fn busy(containers: &[Seen], waits_for_links: bool) -> Option<(String, bool)> {
     if let Some(one) = containers
         .iter()
         .find(|one| one.records.contains(&Some(State::Up)))
@@ -354,14 +447,26 @@ pub(crate) fn busy(containers: &[Seen]) -> Option<(String, bool)> {
             false,
         ));
     }
+    let mut links = containers.iter().flat_map(|one| &one.links);
+    if let Some((host, _)) = links.find(|(_, count)| count.is_none()) {
+        return Some((
+            format!("a link on {host} has not confirmed the drain"),
+            false,
+        ));
+    }
     let counts = containers.iter().flat_map(|one| &one.in_flight);
     let open = BTreeSet::from_iter(
         counts
             .filter(|(_, count)| *count != Some(0))
             .map(|(name, count)| (count.is_some(), name)),
     );
-    open.first().map(|(is_confirmed, name)| match is_confirmed {
+    let front_end = open.first().map(|(is_confirmed, name)| match is_confirmed {
         true => (format!("{name} has requests in flight"), true),
         false => (format!("{name} has not confirmed the drain"), false),
+    });
+    front_end.or_else(|| {
+        let hosts = linking_hosts(containers).filter(|_| waits_for_links)?;
+        let text = format!("links on {hosts} have open connections, perhaps idle ones; --link-wait limits this wait");
+        Some((text, true))
     })
 }

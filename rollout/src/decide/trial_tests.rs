@@ -8,6 +8,7 @@ use catalog::record::State;
 use catalog::route::Route;
 use catalog::traffic::Tally;
 
+use super::errors::Requests;
 use super::sight::{Seen, Sight, regression};
 use super::trial::{Terms, Trial};
 
@@ -33,15 +34,21 @@ fn transcript(spoil: impl Fn(u64, &mut Sight)) -> String {
     let terms = Terms {
         ready_within: Duration::from_secs(60),
         monitor: Duration::from_secs(10),
+        link_wait: Duration::from_secs(20),
         ..Terms::default()
     };
-    let mut trial = Trial::new(
-        terms,
-        Sight {
-            old: vec![seen("old", Stage::Serving)],
-            ..Sight::default()
-        },
-    );
+    let mut before = Sight {
+        old: vec![seen("old", Stage::Serving)],
+        ..Sight::default()
+    };
+    // The old version's routes and callers were the same before the update.
+    let mut first = Sight {
+        new: before.old.clone(),
+        ..before.clone()
+    };
+    spoil(0, &mut first);
+    (before.old[0].ports, before.callers) = (first.old.remove(0).ports, first.callers);
+    let mut trial = Trial::new(terms, before);
     let mut changes = Vec::new();
     for second in 0..300 {
         let (old, new) = trial.stages();
@@ -51,6 +58,7 @@ fn transcript(spoil: impl Fn(u64, &mut Sight)) -> String {
             new: vec![seen("new", new)],
             ..Sight::default()
         };
+        sight.old[0].end = trial.stops_old().then(|| "exited".to_owned());
         spoil(second, &mut sight);
         if let Some(verdict) = trial.step(Duration::from_secs(second), &sight) {
             let loser = if verdict.is_ok() { old } else { new };
@@ -184,6 +192,91 @@ fn a_long_request_only_delays_the_end_and_a_stuck_front_end_keeps_the_old_versio
         |_, sight| sight.old[0].in_flight[0].1 = None,
         &["failed", "h/proxy has not confirmed"],
     );
+}
+
+/// A service without a route whose caller serves ten requests a second, and fails in the seconds of `failing`.
+fn linked(is_pooled: bool, failing: std::ops::Range<u64>) -> impl Fn(u64, &mut Sight) {
+    move |second, sight| {
+        let is_kept = is_pooled && sight.old[0].end.is_none();
+        for (one, open) in [(&mut sight.old[0], is_kept), (&mut sight.new[0], is_pooled)] {
+            one.ports.insert(80, Vec::new());
+            one.links = vec![("h".to_owned(), Some(usize::from(open)))];
+        }
+        let total = Tally {
+            requests: 10 * second,
+            errors: 10 * (second.clamp(failing.start, failing.end) - failing.start),
+        };
+        let recent = Tally::default();
+        sight
+            .callers
+            .0
+            .insert("web".to_owned(), Requests { total, recent });
+    }
+}
+
+#[test]
+fn a_service_behind_a_link_is_judged_by_its_callers() {
+    check(linked(false, 0..0), &["18 passed", "did not rise"]);
+    check(
+        linked(false, 7..99),
+        &["8 Serving/Standby", "failed", "web answered 10 of 20"],
+    );
+    let unseen = |second, sight: &mut Sight| {
+        linked(false, 0..0)(second, sight);
+        sight.callers.0.clear();
+    };
+    check(unseen, &["18 passed", "only exits and health"]);
+}
+
+#[test]
+fn after_a_gap_the_callers_have_half_of_the_watch_to_recover() {
+    for (failing, expected) in [(0..5, Ok(())), (0..99, Err(()))] {
+        let terms = Terms {
+            monitor: Duration::from_secs(10),
+            ..Terms::default()
+        };
+        let look = |second| {
+            let (old, new) = (seen("old", Stage::Serving), seen("new", Stage::Serving));
+            let mut sight = Sight {
+                old: vec![old],
+                new: vec![new],
+                ..Sight::default()
+            };
+            linked(false, failing.clone())(second, &mut sight);
+            sight
+        };
+        let mut trial = Trial::new(terms, look(0));
+        let verdict = (0..30).find_map(|second| {
+            let sight = Sight {
+                old: Vec::new(),
+                ..look(second)
+            };
+            trial.step(Duration::from_secs(second), &sight)
+        });
+        assert_eq!(verdict.map(|one| one.map_err(drop)), Some(expected));
+    }
+}
+
+#[test]
+fn pooled_connections_end_while_the_old_version_can_still_return() {
+    let stopped = "so that its callers on h connect";
+    check(linked(true, 0..0), &["--link-wait", stopped, "49 passed"]);
+    // Neither errors during the long wait nor those at the stop are the new version's.
+    check(linked(true, 20..38), &[stopped, "49 passed"]);
+    let back = "40 Serving/Serving, 41 Serving/Standby, 42 Serving/Draining, 44 failed";
+    check(
+        linked(true, 39..99),
+        &[back, "starting the old version again"],
+    );
+    let slow = |second, sight: &mut Sight| {
+        linked(true, 39..99)(second, sight);
+        sight.old[0].health = Some(if (40..50).contains(&second) {
+            State::Starting
+        } else {
+            State::Up
+        });
+    };
+    check(slow, &["40 Serving/Serving, 50 Serving/Standby"]);
 }
 
 #[test]

@@ -10,9 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use agent::Failure;
-use catalog::change::{ORDER_KEY, Order, Reply, Step, Turn};
+use catalog::change::{ORDER_KEY, Order, Step, Turn};
 use catalog::record::{Proto, Record};
 
+use super::copy::{Agent, State};
 use super::sight::{Seen, Sight};
 
 /// The wait for requests in flight. A front end confirms within 3 s, and a WebSocket never ends.
@@ -69,86 +70,6 @@ enum Phase {
     Watching(Option<Duration>),
 }
 
-#[derive(Debug, Default)]
-struct Agent {
-    seen: Seen,
-    state: State,
-    asked_at: Duration,
-    /// Whether a line has said that the change waits for it.
-    is_named: bool,
-    reply: Reply,
-    /// [`Reply::kind`] and the names of its services.
-    kind: (String, BTreeSet<String>),
-    instances: BTreeMap<String, Record>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum State {
-    #[default]
-    Asked,
-    Unaffected,
-    /// It cannot try the values, or has gone.
-    Skipped,
-    Checked,
-    Passed,
-    Failed,
-}
-
-impl Agent {
-    fn news(&self, state: &'static str, detail: &str) -> News {
-        News {
-            host: self.seen.host.clone(),
-            confdir: self.seen.confdir.clone(),
-            state,
-            detail: detail.to_owned(),
-        }
-    }
-
-    /// Takes the answer to the check.
-    fn checked(&mut self, sight: &Sight) -> News {
-        self.instances = sight.instances(&self.seen, &self.reply.restarts);
-        self.kind = (
-            self.reply.kind.clone(),
-            self.instances
-                .values()
-                .map(|record| record.name.clone())
-                .collect(),
-        );
-        let (state, word, detail) = match (self.reply.files.join(", "), &self.reply.note) {
-            (files, None) if files.is_empty() => (
-                State::Unaffected,
-                "unaffected",
-                "no file changes".to_owned(),
-            ),
-            (files, Some(note)) if files.is_empty() => (State::Skipped, "skipped", note.clone()),
-            (files, Some(note)) => (State::Checked, "checked", format!("{files}; not {note}")),
-            (files, None) => (State::Checked, "checked", files),
-        };
-        self.state = state;
-        self.news(word, &detail)
-    }
-
-    /// Why it is not yet at the `goal` of its turn.
-    fn lack(&self, goal: Step, sight: Option<&Sight>) -> Option<String> {
-        // An agent that has missed its whole turn has nothing to return from.
-        let is_there =
-            self.reply.step == goal || (goal, self.reply.step) == (Step::Returned, Step::Checked);
-        if !is_there {
-            let reason = self
-                .reply
-                .note
-                .as_deref()
-                .unwrap_or("its reload or verification has not ended");
-            return Some(format!("{}: {reason}", self.reply.files.join(", ")));
-        }
-        let sight = sight?;
-        self.instances
-            .keys()
-            .find(|key| !sight.is_up(key))
-            .map(|key| format!("the instance {key} is not up"))
-    }
-}
-
 impl Rollout {
     pub fn new(change: i64, pace: Pace) -> Self {
         Self {
@@ -178,6 +99,14 @@ impl Rollout {
 
     pub fn is_advancing(&self) -> bool {
         self.failure.is_none()
+    }
+
+    /// The time since which a group has been in traffic with the new values.
+    pub fn watched_since(&self) -> Option<Duration> {
+        match self.phase {
+            Phase::Watching(since) if self.is_advancing() => since,
+            _ => None,
+        }
     }
 
     /// Takes the change back. The first reason stays.

@@ -1,0 +1,82 @@
+//! [pure] Decides whether a share of 5xx has clearly risen: that of a new version, or that of any routed instance. The
+//! latter judges a change whose own responses no proxy sees, such as a setting or a service behind a link.
+
+use std::collections::BTreeMap;
+
+use catalog::traffic::{Summary, Tally};
+
+/// The share of 5xx may rise by 5 points: a new version starts with cold caches.
+const TOLERANCE: f64 = 0.05;
+/// Fewer errors count only at the end, and only if they are most of the requests.
+pub(super) const ERRORS_MIN: u64 = 5;
+/// Standard deviations that are put down to chance. Four, because the counts are judged at every look.
+const DEVIATIONS: f64 = 4.0;
+
+/// One look at the requests of the routed instances, by their names.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Routed(pub(crate) BTreeMap<String, Requests>);
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Requests {
+    /// Since the front ends started.
+    pub(crate) total: Tally,
+    /// Within the last minute.
+    pub(crate) recent: Tally,
+}
+
+impl Routed {
+    pub(crate) fn of(summary: &Summary) -> Self {
+        let mut all = BTreeMap::<_, Requests>::new();
+        for one in summary.routes.iter().flat_map(|route| &route.instances) {
+            if let Some(instance) = &one.instance {
+                let name = format!("{} on {}", instance.container, instance.host);
+                let sum = all.entry(name).or_default();
+                sum.total.add(one.total);
+                sum.recent.requests += one.figures.requests;
+                sum.recent.errors += one.figures.status_5xx;
+            }
+        }
+        Self(all)
+    }
+
+    /// The requests of each instance since an earlier look.
+    pub(crate) fn since<'a>(
+        &'a self,
+        earlier: &'a Self,
+    ) -> impl Iterator<Item = (&'a String, Tally)> {
+        self.0.iter().filter_map(|(name, one)| {
+            Some((name, difference(one.total, earlier.0.get(name)?.total)))
+        })
+    }
+
+    /// Describes an instance whose share of 5xx since an `earlier` look is clearly above its share `before` the change.
+    pub(crate) fn failing(&self, earlier: &Self, before: &Self) -> Option<String> {
+        self.since(earlier).find_map(|(name, now)| {
+            let usual = before.0.get(name)?.recent;
+            is_worse(&now, &usual, false).then(|| {
+                format!(
+                    "{name} answered {} of {} requests with 5xx, and {} of {} before the change",
+                    now.errors, now.requests, usual.errors, usual.requests
+                )
+            })
+        })
+    }
+}
+
+pub(super) const fn difference(later: Tally, earlier: Tally) -> Tally {
+    Tally {
+        requests: later.requests.saturating_sub(earlier.requests),
+        errors: later.errors.saturating_sub(earlier.errors),
+    }
+}
+
+pub(super) fn is_worse(new: &Tally, old: &Tally, is_last_look: bool) -> bool {
+    let number = |count: u64| f64::from(u32::try_from(count).unwrap_or(u32::MAX));
+    let (requests, earlier) = (number(new.requests), number(old.requests.max(1)));
+    let share = number(old.errors) / earlier;
+    // Both shares are samples, so both add to the variance.
+    let chance =
+        DEVIATIONS * (requests * share * (1.0 - share) * (1.0 + requests / earlier)).sqrt();
+    let is_enough = new.errors >= ERRORS_MIN || (is_last_look && new.errors * 2 > new.requests);
+    is_enough && number(new.errors) > requests * (share + TOLERANCE) + chance
+}
