@@ -46,6 +46,9 @@ pub const MOUNT: &str = "/muster";
 /// The socket for etcd's protocol in a grant's folder.
 pub const STORE_SOCKET: &str = "store.sock";
 
+/// In [`Grant::hosts`], beside the names of workers. No host's name has a space.
+pub const ALL_MEMBERS: &str = "all members";
+
 /// Entries of each list. Every request is checked against them.
 const ENTRIES_MAX: usize = 64;
 /// Hosts of a grant: more than a fleet is made for.
@@ -72,7 +75,7 @@ pub struct Grant {
     pub routes: BTreeSet<String>,
     #[serde(default)]
     pub connect: BTreeSet<Service>,
-    /// The hosts that have its folder; empty for all members.
+    /// The hosts that have its folder. Empty means the same as only [`ALL_MEMBERS`].
     #[serde(default)]
     pub hosts: BTreeSet<String>,
 }
@@ -175,7 +178,12 @@ impl Grant {
     /// Whether this host has the grant's folder.
     #[must_use]
     pub fn is_on(&self, host: &str, role: Role) -> bool {
-        self.hosts.contains(host) || (self.hosts.is_empty() && role == Role::Member)
+        self.hosts.contains(host) || (self.is_on_all_members() && role == Role::Member)
+    }
+
+    #[must_use]
+    pub fn is_on_all_members(&self) -> bool {
+        self.hosts.is_empty() || self.hosts.contains(ALL_MEMBERS)
     }
 
     /// Whether it allows every read that `earlier` did, so that open watches may go on.

@@ -191,6 +191,8 @@ async fn check(args: &Args) -> Vec<Finding> {
     found.extend(drains(globals).await);
     if has_majority {
         found.extend(https::check(globals).await);
+        let grants = Box::pin(crate::grants::problems(globals)).await.into_iter();
+        found.extend(grants.map(|one| Finding::warning("grants", one, "")));
     }
     found.extend(proxies::check(globals).await);
     found.extend(Box::pin(traffic::check(globals)).await);

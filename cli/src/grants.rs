@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use catalog::fleet::HOSTS_PREFIX;
+use catalog::fleet::{HOSTS_PREFIX, Role};
 use catalog::grant::service::Service;
-use catalog::grant::{self, Grant, HEALTH_SERVICE, RECORDS, RIGHTS_PREFIX, VERSION};
+use catalog::grant::{self, ALL_MEMBERS, Grant, HEALTH_SERVICE, RECORDS, RIGHTS_PREFIX, VERSION};
 use serde_json::{Value, json};
 use store_client::connect::Options;
 use store_client::link::{Link, Retry};
@@ -89,7 +89,7 @@ struct Add {
     /// Let such an instance claim this route
     #[arg(long, value_name = "HOST[/PATH]", value_delimiter = ',')]
     route: Vec<String>,
-    /// Hosts that get the folder; may name workers [default: all members]
+    /// Hosts that get the folder, such as a worker; an existing grant keeps its own [default: all members]
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     hosts: Vec<String>,
     /// Drop the rights that the grant has, instead of adding to them; with --hosts, also its hosts
@@ -200,11 +200,18 @@ impl Add {
         let stored = stored
             .transpose()
             .map_err(|reason| format!("the stored grant is damaged ({reason}); use --replace"))?;
-        if stored.as_ref().is_some_and(|one| one.hosts.is_empty()) && !self.hosts.is_empty() {
-            return Err(format!(
-                "all members have the grant {}, and --hosts would take it from them; use --replace with all rights and hosts, or another name",
-                self.name
-            ));
+        let mut hosts = BTreeSet::new();
+        let keeps_members = stored.as_ref().is_some_and(Grant::is_on_all_members);
+        for name in &self.hosts {
+            let host = survey.host(name.trim())?;
+            if keeps_members && host.role == Role::Member {
+                return Err(format!(
+                    "all members have the grant {} already; to limit it to some, use --replace with all rights and hosts",
+                    self.name
+                ));
+            }
+            hosts.insert(host.name.clone());
+            hosts.extend(keeps_members.then(|| ALL_MEMBERS.to_owned()));
         }
         let mut grant = Grant {
             version: VERSION,
@@ -227,12 +234,7 @@ impl Add {
             survey.check_service(service)?;
             grant.connect.insert(service.clone());
         }
-        grant.hosts.extend(
-            self.hosts
-                .iter()
-                .map(|name| survey.host(name.trim()))
-                .collect::<Result<BTreeSet<_>, _>>()?,
-        );
+        grant.hosts.extend(hosts);
         if grant.readable().chain(&grant.register).count() + grant.connect.len() == 0 {
             return Err("a grant needs --read, --write, --register or --connect".to_owned());
         }
@@ -315,6 +317,13 @@ async fn await_hosts(
         }
         tokio::time::sleep(POLL_PAUSE).await;
     }
+}
+
+/// The problems that `grant list` prints, for `doctor`. Its other checks report a store that does not answer.
+pub(crate) async fn problems(globals: &Globals) -> Vec<String> {
+    let survey = async { read(&connect::link(globals).await?, &[]).await };
+    let survey = survey.await.unwrap_or_default();
+    survey.all_problems().map(|one| printable(&one)).collect()
 }
 
 /// Explains the way from the host `own` to a service. `None` if the store has no grants, or knows nothing of the service.

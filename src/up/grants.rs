@@ -168,6 +168,16 @@ impl Keeper {
         for (name, problem) in self.folders.arrange(&notices) {
             grants.entry(name).or_default().problem = Some(problem);
         }
+        for name in self.sources.grants.keys() {
+            if !own.contains_key(name) && self.folders.is_awaited(name) {
+                let (host, folder) = (&self.host.0, self.root.join(name));
+                grants.entry(name.clone()).or_default().problem = Some(format!(
+                    "a container has mounted this grant, but {host} is not among its hosts; run `muster grant add {name} --hosts {host}` \
+                     on a member, or delete {} if no container needs it",
+                    folder.display()
+                ));
+            }
+        }
         let problems = grants
             .iter()
             .filter_map(|(name, one)| Some(format!("grant {name}: {}", one.problem.as_ref()?)));

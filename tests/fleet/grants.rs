@@ -119,6 +119,40 @@ fn etcdctl_has_the_same_rights_on_a_voter_a_member_and_a_worker() {
 }
 
 #[test]
+fn a_worker_that_lacks_a_mounted_grant_is_named_and_can_be_added() {
+    let [member, mut worker] = [single(), Host::new("w")];
+    worker.join(&member.invite(&["--worker"]));
+    run(&member, "grant add shop --read /shop/ --connect db").unwrap();
+    // As Docker does for a container's mount.
+    fs::create_dir_all(folder(&worker, "shop")).unwrap();
+    let remedy = "grant add shop --hosts w";
+    for (host, line) in [
+        (&member, "grant list"),
+        (&member, "doctor"),
+        (&worker, "doctor"),
+    ] {
+        await_text(host, line, &format!("`muster {remedy}`"));
+    }
+    await_text(&member, "doctor", "no instance of db is registered");
+    assert!(!folder(&worker, "shop").join("store.sock").exists());
+
+    refused(run(&member, "grant add shop --hosts h1"), "--replace");
+    assert!(run(&member, remedy).unwrap().contains("all members, w"));
+    member.put("/shop/a", "1");
+    let mut later = Host::new("h2");
+    later.join(&member.invite(&[]));
+    for host in [&member, &worker, &later] {
+        assert_eq!(etcdctl(host, "shop").keys("/shop/").unwrap(), ["/shop/a"]);
+    }
+
+    // The folder that a revoked grant leaves behind is no problem.
+    run(&member, "grant add shop --replace --read /shop/ --hosts h1").unwrap();
+    assert!(!folder(&worker, "shop").join("store.sock").exists());
+    let listed = run(&member, "grant list").unwrap();
+    assert!(!listed.contains("not among its hosts"), "{listed}");
+}
+
+#[test]
 fn a_folder_is_adopted_repaired_and_keeps_its_inode() {
     let mut host = Host::new("h1");
     let (shop, victim) = (folder(&host, "shop"), host.data().with_file_name("victim"));

@@ -140,7 +140,7 @@ impl Service {
                 exclusion.as_ref()?
             )),
             None => Some(format!(
-                "no instance of {} is registered: it needs a running, healthy container with an exposed port and the label muster.name={0}",
+                "no instance of {} is registered: it needs a running, healthy container with an exposed port and the label muster.name={0}; `docker ps --all` on its host shows one that has stopped",
                 self.name
             )),
         }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use catalog::fleet::{HOSTS_PREFIX, Host, Role};
 use catalog::grant::service::{Exclusion, Service, inner_port};
 use catalog::grant::usage::{Usage, Use};
-use catalog::grant::{Grant, MOUNT, RIGHTS_PREFIX, USAGE_PREFIX};
+use catalog::grant::{ALL_MEMBERS, Grant, MOUNT, RIGHTS_PREFIX, USAGE_PREFIX};
 use catalog::instance::{LABEL_BYTES_MAX, label};
 use catalog::record::Record;
 use serde_json::{Value, json};
@@ -71,13 +71,13 @@ impl Survey {
             .filter_map(move |(host, usage)| Some((host, usage.grants.get(name)?)))
     }
 
-    /// A host's name as the fleet spells it.
-    pub(super) fn host(&self, name: &str) -> Result<String, String> {
+    /// The host with this name, in any letter case.
+    pub(super) fn host(&self, name: &str) -> Result<&Host, String> {
         let found = self
             .hosts
             .iter()
             .find(|host| host.name.eq_ignore_ascii_case(name));
-        found.map(|host| host.name.clone()).ok_or_else(|| {
+        found.ok_or_else(|| {
             format!("--hosts: no host of a fleet is called {name:?}; `muster hosts` lists them")
         })
     }
@@ -204,6 +204,15 @@ impl Survey {
             .collect()
     }
 
+    /// The problems of all grants, each after its grant's name.
+    pub(super) fn all_problems(&self) -> impl Iterator<Item = String> {
+        self.grants.keys().flat_map(|name| {
+            self.problems(name, None)
+                .into_iter()
+                .map(move |one| format!("{name} {one}"))
+        })
+    }
+
     pub(super) fn list(&self) -> String {
         if self.grants.is_empty() {
             return "no grants; add one with `muster grant add NAME --read PREFIX --connect SERVICE`".to_owned();
@@ -233,12 +242,7 @@ impl Survey {
             &Vec::from_iter(self.grants.keys().map(row)),
             Style { colours: false },
         );
-        let problems = self.grants.keys().flat_map(|name| {
-            self.problems(name, None)
-                .into_iter()
-                .map(move |one| format!("{name} {one}"))
-        });
-        table + &text(problems)
+        table + &text(self.all_problems())
     }
 
     pub(super) fn show(&self, name: &str) -> String {
@@ -267,7 +271,7 @@ impl Survey {
         lines.extend(
             self.problems(name, None)
                 .iter()
-                .map(|problem| step("PROBLEM", problem)),
+                .map(|problem| step("problem", problem)),
         );
         let folder = format!("{}/{name}", self.folder());
         if grant.readable().chain(&grant.register).next().is_some() {
@@ -340,10 +344,9 @@ impl Survey {
                 granted.entry(service).or_default().push((name, grant));
             }
         }
-        let is_here = granted
-            .values()
-            .flatten()
-            .any(|(_, grant)| grant.is_on(own, role));
+        let is_here = granted.values().flatten().any(|(name, grant)| {
+            grant.is_on(own, role) || self.uses(name).any(|(host, _)| host == own)
+        });
         if granted.is_empty() || (role == Role::Worker && !is_here) {
             return self.advice(asked, own, role);
         }
@@ -449,7 +452,7 @@ fn rights(grant: &Grant) -> impl Iterator<Item = (&'static str, String)> {
 
 fn hosts(grant: &Grant) -> String {
     match grant.hosts.is_empty() {
-        true => "all members".to_owned(),
+        true => ALL_MEMBERS.to_owned(),
         false => joined(&grant.hosts),
     }
 }

@@ -4,6 +4,7 @@
 services:
   app:
     image: busybox
+    restart: unless-stopped
     command: httpd -f -p 8080 -h /var/www
   register:
     image: muster

@@ -5,11 +5,13 @@
 services:
   confd:
     image: muster
+    restart: unless-stopped
     command: confd
-    user: root # a new volume belongs to root
+    user: "0" # a new volume belongs to root
     volumes: ["/var/lib/muster/grants/shop:/muster:ro", "./confd:/etc/confd:ro", "config:/config"]
   app:
     image: busybox
+    restart: unless-stopped
     command: sh -c 'while sleep 1; do cat /config/shop.env; done'
     volumes: ["config:/config:ro"]
 volumes:

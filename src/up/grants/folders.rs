@@ -18,6 +18,9 @@ const ENTRIES_MAX: usize = 256;
 /// The name of the next file, before it is renamed.
 const STAGED: &str = "staged";
 
+/// In the folder of the sockets, followed by a grant's name. Says that this host has had the grant, whose folder stays.
+const FORMER_PREFIX: &str = "former-";
+
 /// Tells whether a file was touched.
 type Stamp = (u64, i64, i64);
 
@@ -57,6 +60,8 @@ impl Folders {
             let folder = self.root.join(&name);
             let _ = remove_sockets(&folder, &BTreeMap::new());
             let _ = fs::remove_file(folder.join(NOTICE_FILE));
+            // Without the mark, the folder is reported as awaited, which harms nothing.
+            let _ = fs::write(former_mark(&self.root, &name), "");
             self.links.retain(|path, _| !path.starts_with(&folder));
             self.tampered.remove(&name);
         }
@@ -80,6 +85,11 @@ impl Folders {
             problems.insert(name.clone(), problem);
         }
         problems
+    }
+
+    /// Whether a container waits for a grant that this host has never had: Docker makes a folder that is to be mounted.
+    pub(super) fn is_awaited(&self, name: &str) -> bool {
+        !name.is_empty() && self.root.join(name).is_dir() && !former_mark(&self.root, name).exists()
     }
 
     fn arrange_one(&mut self, notice: &Notice) -> io::Result<()> {
@@ -155,6 +165,11 @@ impl Folders {
         let _ = fs::remove_file(&path);
         path
     }
+}
+
+fn former_mark(root: &Path, name: &str) -> PathBuf {
+    root.join(SOCKETS_FOLDER)
+        .join(format!("{FORMER_PREFIX}{name}"))
 }
 
 /// Gives a file that no container can replace to this user, with this mode.
