@@ -52,6 +52,14 @@ pub async fn enter(config: &Config) -> Result<Option<State>, Failure> {
                 "start it without --join and run `muster hosts leave`, or use another --data-dir",
             ));
         }
+        let is_new = |token: &&Token| state.invitation != Some(token.id());
+        if config.token.as_ref().filter(is_new).is_some() {
+            tracing::warn!(
+                "this host is in the fleet already, so the new token changes neither its role nor its limits; for that, run \
+                 `muster hosts remove {}` on a member, and join with an invitation made after it",
+                state.name
+            );
+        }
         return Ok(Some(state));
     }
     let pending = folder

@@ -104,7 +104,7 @@ impl Front {
     pub fn summary(&self) -> String {
         let Some(listen) = self.listen else {
             return format!(
-                "{} serves only front ends of version 0.2",
+                "{} takes no clients on a worker; --proxy is needed here only while a front end runs version 0.2",
                 self.proxy.name()
             );
         };

@@ -353,13 +353,16 @@ impl Parts {
     }
 }
 
-/// Whether the data folder was last used in another boot. Records this one.
+/// Whether the data folder was last used in another boot. Records this one. A host that is itself a container keeps the
+/// kernel's boot id, and gets another PID namespace.
 fn is_first_start_of_boot(data_dir: &Path) -> bool {
     let (file, boot) = (data_dir.join("boot"), agent::process::boot_id());
+    let mark = format!("{boot} {}", agent::process::namespace());
     let last = std::fs::read_to_string(&file);
     // Without the file, the next registrator only starts later.
-    let _ = std::fs::write(&file, boot);
-    last.is_ok_and(|last| last != boot)
+    let _ = std::fs::write(&file, &mark);
+    // Version 0.2 wrote only the boot id.
+    last.is_ok_and(|last| last != mark && last != boot)
 }
 
 /// Waits until the records are current, unless the engine or the store is away. Until then, a container whose process is not
@@ -399,4 +402,24 @@ fn registered(mut status: watch::Receiver<RegistratorStatus>) -> watch::Receiver
         }
     });
     node
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_kernel_or_pid_namespace_is_another_boot() {
+        let (folder, boot) = (tempfile::tempdir().unwrap(), agent::process::boot_id());
+        assert!(!is_first_start_of_boot(folder.path()));
+        for (last, is_other) in [
+            (boot.to_owned(), false),
+            ("another".to_owned(), true),
+            (format!("{boot} pid:[1]"), true),
+        ] {
+            std::fs::write(folder.path().join("boot"), &last).unwrap();
+            assert_eq!(is_first_start_of_boot(folder.path()), is_other, "{last}");
+            assert!(!is_first_start_of_boot(folder.path()), "{last}");
+        }
+    }
 }

@@ -21,6 +21,24 @@ fn assert_refused(member: &Host, host: &Host, token: &str, reason: &str) {
 }
 
 #[test]
+fn a_new_token_on_a_joined_worker_says_how_to_change_its_limits() {
+    let [mut member, mut worker] = ["h1", "w"].map(Host::new);
+    member.start();
+    worker.join(&member.invite(&["--worker", "--services", "shop"]));
+    worker.stop();
+    let wider = ["--worker", "--services", "shop,blog"];
+    let started = worker.spawn(&["--join", &member.invite(&wider)]);
+    started.wait_line("`muster hosts remove w`", wait::LONG);
+    started.wait_line("muster is up", wait::LONG);
+
+    member.ask(&["hosts", "remove", "w"]);
+    worker.ends_as_removed();
+    worker.join(&member.invite(&wider));
+    let entry = member.entries("hosts").expect("the hosts")["w"].to_string();
+    assert!(entry.contains("blog"), "{entry}");
+}
+
+#[test]
 fn a_running_host_opens_no_port_until_it_invites_and_then_shares_its_keys() {
     let (mut h1, mut h2) = (Host::new("h1"), Host::new("h2"));
     h1.start();

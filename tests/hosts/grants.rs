@@ -54,6 +54,8 @@ fn the_examples_run_on_a_worker_without_flags_for_the_connection() {
         member.run("muster invite --quiet --worker")
     ));
     worker.muster().wait_line("muster is up", wait::LONG);
+    let authority = "muster certs trust --print";
+    assert_eq!(worker.run(authority), member.run(authority));
     member.run("muster grant add shop --read /other/ --hosts h2");
     await_text(
         &worker,

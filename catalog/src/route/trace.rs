@@ -108,7 +108,7 @@ impl Trace {
         let name = &one.container;
         let hint = match one.state {
             _ if one.refused => format!(
-                "mend that, and {node} writes the record by itself; a worker gets wider limits with a new invitation"
+                "mend that, and {node} writes the record by itself; for wider limits, run `muster hosts remove {node}` and join it with a new invitation"
             ),
             State::Starting => format!(
                 "it gets requests once the check passes; if that takes too long, see `docker logs {name}` on {node}"

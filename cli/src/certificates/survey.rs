@@ -62,11 +62,21 @@ pub(super) fn account_key(pairs: &[KeyValue]) -> Option<&[u8]> {
 }
 
 impl Survey {
-    pub(super) async fn read(link: &Link, prefix: &str) -> Result<Self, Failure> {
+    /// Reads only what the front ends announce, which a worker may read too.
+    pub(super) async fn of_front_ends(link: &Link, prefix: &str) -> Result<Self, Failure> {
         let registry = format!("{}/", prefix.trim_end_matches('/'));
         let statuses = list(link, CONFD_PREFIX).await?;
         let front_ends = statuses.iter();
         let front_ends = front_ends.flat_map(|pair| FrontEnd::from_status(&pair.value, &registry));
+        Ok(Self {
+            facts: stored_facts(&[]),
+            front_ends: front_ends.collect(),
+        })
+    }
+
+    pub(super) async fn read(link: &Link, prefix: &str) -> Result<Self, Failure> {
+        let registry = format!("{}/", prefix.trim_end_matches('/'));
+        let front_ends = Self::of_front_ends(link, prefix).await?.front_ends;
         let stored = list(link, PREFIX).await?;
         let records = list(link, &registry).await?;
         let records = records
@@ -85,7 +95,7 @@ impl Survey {
             record,
         }));
         table.hold(&locks);
-        Ok(Self::new(front_ends.collect(), &stored, &table))
+        Ok(Self::new(front_ends, &stored, &table))
     }
 
     /// `stored` has the keys below [`PREFIX`].

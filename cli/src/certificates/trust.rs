@@ -31,7 +31,7 @@ Warning: Java ignores the CA's limit to these domains. It then accepts any name 
 pub(super) async fn announced(link: &Link, prefix: &str) -> Result<Survey, Failure> {
     let end = Instant::now() + ANNOUNCEMENT_TIMEOUT;
     loop {
-        let survey = Survey::read(link, prefix).await?;
+        let survey = Survey::of_front_ends(link, prefix).await?;
         if !survey.authorities().is_empty() || Instant::now() > end {
             return Ok(survey);
         }
@@ -79,6 +79,12 @@ pub(super) fn add(
         domains.join(", ")
     ))?;
     let status = report(&trust_stores::add(&authority), "trusted")?;
+    for file in trust_stores::others(&authority) {
+        write(&format!(
+            "note: this machine also trusts {}; if that CA is from before a join, run `muster certs untrust` and then this command\n",
+            file.display()
+        ))?;
+    }
     write(ELSEWHERE)?;
     Ok(status)
 }

@@ -99,16 +99,28 @@ pub(super) fn add(authority: &Leaf) -> Vec<Outcome> {
     outcomes
 }
 
+/// The files of muster's local CAs in a folder of the system's store.
+fn own_files(folder: &Path) -> Vec<PathBuf> {
+    let is_own = |file: &PathBuf| {
+        file.file_name()
+            .is_some_and(|name| name.to_string_lossy().starts_with(&file_stem(LOCAL_ISSUER)))
+    };
+    entries(folder).filter(is_own).collect()
+}
+
+/// The local CAs that the system trusts beside this one.
+pub(super) fn others(authority: &Leaf) -> Vec<PathBuf> {
+    let mut files = system().map_or_else(Vec::new, |(folder, _)| own_files(folder));
+    files.retain(|file| !file.ends_with(format!("{}.crt", file_stem(&authority.issuer))));
+    files
+}
+
 pub(super) fn remove() -> Vec<Outcome> {
     let (mut outcomes, user) = (Vec::new(), User::find());
     if let Some((folder, update)) = system() {
-        let is_own = |file: &PathBuf| {
-            file.file_name()
-                .is_some_and(|name| name.to_string_lossy().starts_with(&file_stem(LOCAL_ISSUER)))
-        };
         // Otherwise Debian leaves its links to the removed file.
         let flags = (update == SYSTEMS[0].1).then_some("--fresh");
-        for file in entries(folder).filter(is_own) {
+        for file in own_files(folder) {
             let removed = run(as_root("rm").arg(&file), "")
                 .and_then(|_| run(as_root(update).args(flags), ""));
             outcomes.push((file.display().to_string(), removed.map(drop)));

@@ -68,6 +68,9 @@ visit() {
 }
 "$0" certs trust >said; "$0" certs trust >said; visit trusted
 grep -q 'Warning: Java ignores' said
+test "$(grep -c 'also trusts' said)" = 0
+cp "$OTHER_CA" /usr/local/share/ca-certificates/muster-local-ca-01234567.crt
+"$0" certs trust >said; grep -q 'also trusts .*muster-local-ca-01234567.crt' said
 "$0" certs untrust >said; visit untrusted
 "#;
 
