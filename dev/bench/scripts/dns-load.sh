@@ -2,10 +2,10 @@
 # Runs dnsperf against muster, CoreDNS and dnsmasq in turn, with 1,000 names of three addresses each. The server has one
 # core; dnsperf and the store share another. Prints the median, minimum and maximum of the rounds.
 #
-#   dev/bench/scripts/dns-load.sh COREDNS     needs dnsperf, dnsmasq, dig, and target/release/muster
+#   dev/bench/scripts/dns-load.sh COREDNS [MUSTER]     needs dnsperf, dnsmasq and dig; the default is target/release/muster
 set -euo pipefail
-coredns=$(realpath "${1:?usage: dev/bench/scripts/dns-load.sh COREDNS}")
-muster=$(realpath "$(dirname "$0")/../../../target/release/muster")
+coredns=$(realpath "${1:?usage: dev/bench/scripts/dns-load.sh COREDNS [MUSTER]}")
+muster=$(realpath "${2:-$(dirname "$0")/../../../target/release/muster}")
 readonly NAMES=1000 ROUNDS=5 ROUND_SECONDS=3 PORT=25353 STORE=http://127.0.0.1:25379
 readonly SERVERS=(muster coredns coredns-cached dnsmasq)
 

@@ -75,6 +75,13 @@ pub(crate) const CASES: &[Case] = &[
         run: |run| Box::pin(requests::put_one(run)),
     },
     Case {
+        name: "put-large",
+        about: "durable puts of 256 KiB, 32 clients; CPU per put",
+        headline: &[Metric::PerSecond, Metric::CpuUs],
+        by_default: true,
+        run: |run| Box::pin(requests::put_large(run)),
+    },
+    Case {
         name: "range",
         about: "linearizable reads, 1,000 clients",
         headline: &[Metric::PerSecond],
@@ -202,6 +209,20 @@ pub(crate) const PROXY_CASES: &[ProxyCase] = &[
         headline: &[Metric::CpuUs, Metric::PerSecond],
         by_default: false,
         run: |args, proxy| Box::pin(proxies::requests(args, proxy, Scheme::Https)),
+    },
+    ProxyCase {
+        name: "proxy-post",
+        about: "the same for POSTs, without TLS",
+        headline: &[Metric::CpuUs, Metric::PerSecond],
+        by_default: false,
+        run: |args, proxy| Box::pin(proxies::of_kind(args, proxy, Kind::Post)),
+    },
+    ProxyCase {
+        name: "proxy-large",
+        about: "the same for responses of 1 MB",
+        headline: &[Metric::CpuUs, Metric::PerSecond],
+        by_default: false,
+        run: |args, proxy| Box::pin(proxies::of_kind(args, proxy, Kind::Large)),
     },
     ProxyCase {
         name: "proxy-handshake",

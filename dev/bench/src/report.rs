@@ -1,6 +1,6 @@
 //! The results: every round as JSON, and Markdown tables of medians and ratios.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Command;
 
@@ -143,11 +143,12 @@ impl Measurement {
             .lines()
             .find_map(|line| line.strip_prefix("model name\t: "));
         let cores = std::thread::available_parallelism()?;
-        let versions = subjects.map(|subject| match subject {
-            Subject::Store(Store::Etcd) => version(&args.etcd),
-            Subject::Store(Store::Muster) => version(&args.muster),
-            Subject::Proxy(proxy) => proxy.version(),
+        let others = subjects.filter_map(|subject| match subject {
+            Subject::Store(Store::Etcd) => Some(version(&args.etcd)),
+            Subject::Store(Store::Muster) => None,
+            Subject::Proxy(proxy) => Some(proxy.version()),
         });
+        let versions = std::iter::once(version(&args.muster)).chain(others);
         Ok(Self {
             date: jiff::Timestamp::now().strftime("%F").to_string(),
             machine: format!("{}, {cores} cores", model.unwrap_or(std::env::consts::ARCH)),
@@ -164,6 +165,11 @@ impl Measurement {
                 .or_default()
                 .push((value * 1e3).round() / 1e3);
         }
+    }
+
+    fn round_count(&self) -> usize {
+        let series = self.rounds.values().flat_map(BTreeMap::values);
+        series.map(Vec::len).max().unwrap_or(0)
     }
 
     /// The three cells of a table row, with one line for each metric.
@@ -281,29 +287,17 @@ impl Report {
         cases: impl Iterator<Item = &'a Case<F>>,
         cells: fn(&Measurement, &[Metric]) -> String,
     ) -> String {
+        let rows = Vec::from_iter(cases.filter_map(|case| Some((case, self.0.get(case.name)?))));
+        if rows.is_empty() {
+            return String::new();
+        }
         let mut table = head.to_owned();
-        let mut conditions = String::new();
-        for (case, measured) in cases.filter_map(|case| Some((case, self.0.get(case.name)?))) {
-            table += &format!(
-                "| `{}` | {} | {} |\n",
-                case.name,
-                case.about,
-                cells(measured, case.headline)
-            );
-            let line = format!(
-                "Measured {} on {}; {}.\n",
-                measured.date,
-                measured.machine,
-                measured.versions.join(", ")
-            );
-            if !conditions.contains(&line) {
-                conditions += &line;
-            }
+        for (case, measured) in &rows {
+            let cells = cells(measured, case.headline);
+            table += &format!("| `{}` | {} | {cells} |\n", case.name, case.about);
         }
-        if conditions.is_empty() {
-            return conditions;
-        }
-        format!("{table}\n{conditions}\n")
+        let measurements = Vec::from_iter(rows.into_iter().map(|(_, measured)| measured));
+        format!("{table}\n{}\n\n", method(&measurements))
     }
 
     /// Replaces the tables between the markers of a document.
@@ -324,6 +318,28 @@ impl Report {
             "{before}{BEGIN}{names} -->\n\n{tables}{END}{after}"
         ))
     }
+}
+
+/// One line with the conditions of a table's rows. It names every machine and version, so a mixed table shows as such.
+fn method(rows: &[&Measurement]) -> String {
+    let span = |[first, last]: [String; 2]| match first == last {
+        true => first,
+        false => format!("{first} to {last}"),
+    };
+    let rounds = || rows.iter().map(|row| row.round_count());
+    let rounds = span([rounds().min(), rounds().max()].map(|end| end.unwrap_or(0).to_string()));
+    let dates = || rows.iter().map(|row| row.date.clone());
+    let dates = span([dates().min(), dates().max()].map(Option::unwrap_or_default));
+    let machines = BTreeSet::from_iter(rows.iter().map(|row| row.machine.as_str()));
+    let machines = Vec::from_iter(machines).join(" and on ");
+    let mut versions = Vec::new();
+    for version in rows.iter().flat_map(|row| &row.versions) {
+        if !versions.contains(&version.as_str()) {
+            versions.push(version.as_str());
+        }
+    }
+    let versions = versions.join(", ");
+    format!("Measured {dates} on {machines}; rounds: {rounds}; {versions}.")
 }
 
 /// The value at `share` of the sorted `values`, interpolated between its neighbours.
@@ -383,6 +399,29 @@ mod tests {
         assert_eq!(
             measurement.proxy_cells(&[Metric::CpuUs, Metric::Held]),
             "120 µs<br>7 | <br> | 30.0 µs (0.25)<br>7 | <br>"
+        );
+    }
+
+    #[test]
+    fn a_table_has_one_line_of_method_that_hides_no_version() {
+        let row = |date: &str, muster: &str, rounds| {
+            let mut row = Measurement {
+                date: date.to_owned(),
+                machine: "EPYC, 2 cores".to_owned(),
+                versions: vec![muster.to_owned(), "etcd 3.7.1".to_owned()],
+                ..Measurement::default()
+            };
+            (0..rounds).for_each(|_| row.add(Store::Muster, [(Metric::CpuUs, 1.0)].into()));
+            row
+        };
+        let new = row("2026-12-28", "muster 0.3.0", 3);
+        assert_eq!(
+            method(&[&new, &new]),
+            "Measured 2026-12-28 on EPYC, 2 cores; rounds: 3; muster 0.3.0, etcd 3.7.1."
+        );
+        assert_eq!(
+            method(&[&new, &row("2026-12-26", "muster 0.1.0", 1)]),
+            "Measured 2026-12-26 to 2026-12-28 on EPYC, 2 cores; rounds: 1 to 3; muster 0.3.0, etcd 3.7.1, muster 0.1.0."
         );
     }
 

@@ -10,6 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use super::two_hosts::{self, Kind};
 use crate::args::Args;
 use crate::proxy::{BODY, Front, HOST, Proxy, Scheme};
 use crate::report::{Figures, Metric};
@@ -27,6 +28,12 @@ pub(super) const UPGRADE: &str = "Connection: Upgrade\r\nUpgrade: websocket\r\nS
 
 pub(super) async fn requests(args: &Args, proxy: Proxy, scheme: Scheme) -> Result<Figures> {
     measure(args, &Front::start(args, proxy, scheme, 1).await?, scheme)
+}
+
+/// The kinds of request that also cross hosts, here on one.
+pub(super) async fn of_kind(args: &Args, proxy: Proxy, kind: Kind) -> Result<Figures> {
+    let front = Front::start(args, proxy, Scheme::Http, 1).await?;
+    two_hosts::measure(args, &front, kind)
 }
 
 pub(super) async fn many_routes(args: &Args, proxy: Proxy) -> Result<Figures> {

@@ -59,6 +59,23 @@ pub(super) async fn put(run: Run<'_>) -> Result<Figures> {
     calls(run, &cluster, CLIENTS, PUT, put_request).await
 }
 
+/// A fixed amount of 256 MiB, so that the history of a fast store stays below its quota.
+pub(super) async fn put_large(run: Run<'_>) -> Result<Figures> {
+    const WRITERS: usize = 32;
+    const PUTS_EACH: usize = 32;
+    let cluster = Cluster::pinned(run).await?;
+    let value = Bytes::from(vec![b'v'; 256 << 10]);
+    let clients = Client::pool(cluster.address(), WRITERS, WRITERS).await?;
+    let clients = clients.into_iter().enumerate().map(|(number, mut client)| {
+        let request = PutRequest {
+            value: value.clone(),
+            ..put_request(number)
+        };
+        async move || client.call(PUT, &request).await
+    });
+    load::counted(PUTS_EACH, cluster.process(), clients).await
+}
+
 pub(super) async fn range(run: Run<'_>) -> Result<Figures> {
     let cluster = Cluster::pinned(run).await?;
     fill(&cluster, run.scaled(KEYS)).await?;

@@ -83,7 +83,10 @@ async fn start(args: &Args, proxy: Proxy) -> Result<Front> {
 }
 
 pub(super) async fn requests(args: &Args, proxy: Proxy, kind: Kind) -> Result<Figures> {
-    let front = start(args, proxy).await?;
+    measure(args, &start(args, proxy).await?, kind)
+}
+
+pub(super) fn measure(args: &Args, front: &Front, kind: Kind) -> Result<Figures> {
     let run = |duration| Generator::start(front.http(), kind, 32, duration, false)?.finish();
     run(Duration::from_millis(500))?;
     let before = front.cpu_seconds()?;
