@@ -20,7 +20,12 @@ PEER_TESTS := dns:: routes::acme::peer routes::auth:: routes::https::peer routes
 # These repeat a test of `make test` for longer, in `make torture`.
 SOAK_TESTS := store::bad_input::neighbours:: routes::reloads::
 # They need the program of that release.
-RELEASED_FLEET_TESTS := routes::upgrade::a_released_fleet
+RELEASED_FLEET_TESTS := routes::upgrade::a_released_fleet deploy::upgrade::
+
+QUICK_SUITES := --workspace --lib --bins --test tidy --test templates --test gotemplates
+# The tests of those suites that need root or a program from `make deps`. `make test` runs them.
+TOOL_TESTS := ::contract_tests:: redis::certificates:: mode_and_owner_are_kept counts_if_nginx_loads_it \
+	_accepts_every_case dnsmasq_answers pgbouncer_comes_up text_of_labels_becomes_no_syntax
 
 ## Everyday
 
@@ -29,8 +34,14 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^## /{printf "\n%s\n", substr($$0, 4)} /^[a-z-]+:.*## /{printf "  make %-10s %s\n", $$1, $$2}' Makefile
 
 .PHONY: demo
-demo: ## run the demo on this machine: containers, registry, nginx on a free port from 8080 (ONCE=1: run all steps and exit)
+demo: ## run the demo on this machine: registration, a rendered file, an update, a bad setting; nginx takes a free port from 8080 (ONCE=1: run all steps and exit)
 	@scripts/demo.sh $(if $(filter-out 0,$(ONCE)),--once)
+
+.PHONY: quick
+quick: ## run the unit tests, the checks of the source tree and the template cases; needs neither Docker nor root
+	@scripts/deps.sh --for build
+	@$(PHASE) "building the tests" cargo test $(QUICK_SUITES) --no-run
+	@$(PHASE) "quick tests" cargo test $(QUICK_SUITES) --no-fail-fast --quiet -- $(addprefix --skip ,$(TOOL_TESTS))
 
 .PHONY: test
 test: deps ## run the tests, including end-to-end tests (real Docker engine, nginx, etcdctl)
@@ -143,8 +154,8 @@ upgrade: deps ## upgrade three members from an earlier commit or release, then d
 	program=$$(scripts/earlier.sh $(FROM)) && MUSTER_EARLIER=$$program cargo test --test all cluster::faults::versions -- --include-ignored --nocapture
 
 .PHONY: upgrade-fleet
-upgrade-fleet: deps ## upgrade a fleet of release 7e2970a host by host, and count failed requests (MUSTER_EARLIER names its program if built)
-	program=$${MUSTER_EARLIER:-$$(scripts/earlier.sh 7e2970a)} && MUSTER_EARLIER=$$program cargo test --test all $(RELEASED_FLEET_TESTS) -- --ignored --nocapture --test-threads 1
+upgrade-fleet: deps ## upgrade a fleet of release 7e2970a host by host, also from its package, and count failed requests (MUSTER_EARLIER names its program if built)
+	program=$${MUSTER_EARLIER:-$$(scripts/earlier.sh 7e2970a)} && MUSTER_EARLIER=$$program $(WITH_DOCKER) cargo test --test all -- $(RELEASED_FLEET_TESTS) --ignored --nocapture --test-threads 1
 
 .PHONY: compatible
 compatible: deps ## run the end-to-end tests of an earlier release against the current program (FROM=521edd2; FILTER=confd:: for some)
@@ -169,13 +180,13 @@ bench: deps ## benchmark against etcd (ETCD=PROGRAM), half an hour after the bui
 .PHONY: bench-proxies
 bench-proxies: deps ## benchmark `up --proxy` against Traefik and Caddy; needs h2load, socat and the tools of `make peers`; writes docs/benchmarks.md
 	scripts/peers.sh
-	$(BENCH) --rounds 3 --seconds 2 $(addprefix --case proxy-,http https handshake hop hop-post hop-large hop-closing hop-far hop-far-large routes change certificate)
+	$(BENCH) --rounds 3 --seconds 2 $(addprefix --case proxy-,http https post large handshake hop hop-post hop-large hop-closing hop-far hop-far-large routes change certificate)
 	$(BENCH) --rounds 1 --case proxy-hop-memory --case proxy-names --case proxy-sockets-9k --case proxy-sockets-10k --document docs/benchmarks.md
 
 .PHONY: bench-fleet
 bench-fleet: deps ## measure a join beside Docker Swarm's, and 50 hosts in network namespaces (MUSTER=PROGRAM); see docs/scale.md
 	$(BENCH) --rounds 3 --case fleet-join
-	$(BENCH) --rounds 1 --case fleet-member --case fleet-3 --case fleet-50
+	$(BENCH) --rounds 1 --case fleet-member --case fleet-3
 
 .PHONY: instructions
 instructions: deps ## compare the instruction counts of the hot paths with dev/bench/instructions/counts.json (KEEP=1: record them)

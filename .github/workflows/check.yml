@@ -1,4 +1,4 @@
-# Runs `.ci/run` on each change, and before a release.
+# Runs `.ci/run` on each change, and before a release. weekly.yml runs other commands on the same kind of machine.
 name: check
 
 on:
@@ -6,6 +6,10 @@ on:
     branches: [main]
   pull_request:
   workflow_call:
+    inputs:
+      command:
+        type: string
+        default: .ci/run
 
 permissions:
   contents: read
@@ -13,7 +17,7 @@ permissions:
 jobs:
   check:
     runs-on: ubuntu-24.04
-    # .ci/run installs Debian's packages and starts a Docker engine of its own, which keeps its data on the runner's disk.
+    # The scripts install Debian's packages and start a Docker engine of their own, which keeps its data on the runner's disk.
     container:
       image: rust:1-bookworm
       options: --privileged --volume /var/lib/docker
@@ -24,4 +28,15 @@ jobs:
           # Tests build an earlier commit.
           fetch-depth: 0
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run
+      # scripts/deps.sh fetches Compose with it, and scripts/peers.sh the other proxies.
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - if: inputs.command == 'make peers'
+        uses: actions/setup-go@v5
+        with:
+          go-version: stable
+          cache: false
+      - run: bash -c "$COMMAND"
+        env:
+          COMMAND: ${{ inputs.command || '.ci/run' }}

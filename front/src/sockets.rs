@@ -75,7 +75,8 @@ mod tests {
     fn only_sockets_without_a_listener_are_removed() {
         let home = tempfile::tempdir().unwrap();
         let path = |name: &str| home.path().join(name);
-        drop(UnixListener::bind(path("0ld")).unwrap());
+        // Not a closed listener: a child that another test forks would keep that open until its exec.
+        fs::write(path("0ld"), "").unwrap();
         let _open = ["1n-use", "2nd.7.tmp"].map(|name| UnixListener::bind(path(name)).unwrap());
         fs::rename(path("2nd.7.tmp"), path("2nd")).unwrap();
         let table = fs::read("/proc/net/unix").unwrap();

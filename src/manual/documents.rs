@@ -88,14 +88,12 @@ fn words(command: &str) -> Vec<OsString> {
 }
 
 /// Returns the parse error of an invalid command.
-fn fault(command: &str) -> Option<String> {
+fn fault(tree: &mut clap::Command, command: &str) -> Option<String> {
     let args = name::expand_args(words(command));
     if args.len() < 2 {
         return None;
     }
-    let refused = command_tree(PROGRAM_NAME)?
-        .try_get_matches_from(args)
-        .err()?;
+    let refused = tree.try_get_matches_from_mut(args).err()?;
     let invalid = matches!(
         refused.kind(),
         ErrorKind::UnknownArgument
@@ -115,6 +113,7 @@ fn commands_in_documents_are_commands() {
     let files = folders
         .iter()
         .flat_map(|folder| std::fs::read_dir(root.join(folder)).unwrap());
+    let mut tree = command_tree(PROGRAM_NAME).unwrap();
     let mut seen = 0;
     let mut faults = Vec::new();
     for path in files.map(|file| file.unwrap().path()) {
@@ -124,7 +123,7 @@ fn commands_in_documents_are_commands() {
         let text = std::fs::read_to_string(&path).unwrap();
         for (line, command) in commands(&text) {
             seen += 1;
-            if let Some(fault) = fault(&command) {
+            if let Some(fault) = fault(&mut tree, &command) {
                 faults.push(format!("{}:{line}: {command}: {fault}", path.display()));
             }
         }
@@ -139,9 +138,10 @@ fn invalid_commands_are_reported() {
     let found = commands(text);
     let lines: Vec<usize> = found.iter().map(|(line, _)| *line).collect();
     assert_eq!(lines, [1, 1, 4, 5]);
+    let mut tree = command_tree(PROGRAM_NAME).unwrap();
     let faults: Vec<bool> = found
         .iter()
-        .map(|(_, text)| fault(text).is_some())
+        .map(|(_, text)| fault(&mut tree, text).is_some())
         .collect();
     assert_eq!(faults, [true, false, true, true], "{found:?}");
 }

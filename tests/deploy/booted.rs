@@ -122,12 +122,9 @@ fn the_units_run_and_a_store_that_hangs_is_started_again() {
 fn an_installed_earlier_release_upgrades_with_its_data_and_settings() {
     let work = tempfile::tempdir().unwrap();
     let program = std::env::var("MUSTER_EARLIER").unwrap_or_else(|_| MUSTER.to_owned());
-    let script = "git archive $0 | tar -x -C \"$1\"; cd \"$1\"; scripts/package.sh --binary \"$2\" --fast --out .";
-    let mut shell = Command::new("sh");
-    shell.args(["-ec", script, EARLIER]).arg(work.path());
-    let earlier = output_of(shell.arg(program).current_dir(programs::source()));
+    let earlier = package::build_earlier(EARLIER, &program, work.path());
     let machine = Machine::boot(&System::import(&Engine::of_machine()));
-    machine.install(&work.path().join(earlier));
+    machine.install(&earlier);
 
     let data = work.path().join("data");
     let kept = programs::source().join(format!("tests/cluster/faults/kept/{EARLIER}.tar.gz"));

@@ -1,6 +1,7 @@
 //! A machine for the Debian package: a container in which systemd has booted. It has a network namespace of its own, and
 //! reaches this machine's engine and its containers.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -119,6 +120,18 @@ impl Machine {
     pub(crate) fn write(&self, path: &str, text: &str) {
         let script = "mkdir -p \"${0%/*}\"; printf %s \"$1\" >\"$0\"";
         self.run(&["sh", "-c", script, path, text]);
+    }
+
+    /// Adds flags to those of `muster.service`.
+    pub(crate) fn add_flags(&self, flags: &str) {
+        let edit = format!("s/^MUSTER_FLAGS=\"/&{flags} /");
+        self.run(&["sed", "-i", &edit, "/etc/default/muster"]);
+    }
+
+    pub(crate) fn address(&self) -> IpAddr {
+        let format = "--format={{.NetworkSettings.Networks.bridge.IPAddress}}";
+        let address = self.system.engine.run(&["inspect", format, &self.id]);
+        address.unwrap().parse().unwrap()
     }
 
     pub(crate) fn property(&self, unit: &str, name: &str) -> String {

@@ -19,6 +19,7 @@ mod release;
 mod systemd;
 mod up_compose;
 mod up_unit;
+mod upgrade;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use end_to_end::programs;
 
-use crate::deploy::{MUSTER, shipped};
+use crate::deploy::{MUSTER, output_of, shipped};
 
 const UNITS: [&str; 5] = [
     "muster.service",
@@ -111,6 +111,14 @@ pub(crate) fn build(out: &Path) -> PathBuf {
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "scripts/package.sh: {stderr}");
     PathBuf::from(String::from_utf8_lossy(&output.stdout).trim())
+}
+
+/// The package that an earlier commit's own script makes from its own files and from `program`.
+pub(crate) fn build_earlier(commit: &str, program: &str, work: &Path) -> PathBuf {
+    let script = "git archive $0 | tar -x -C \"$1\"; cd \"$1\"; scripts/package.sh --binary \"$2\" --fast --out .";
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", script, commit]).arg(work).arg(program);
+    work.join(output_of(shell.current_dir(programs::source())))
 }
 
 /// The same package with changes to its files.

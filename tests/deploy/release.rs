@@ -47,18 +47,36 @@ fn a_tag_must_match_the_version_and_have_changes() {
     }
 }
 
+fn workflow(name: &str) -> serde_yaml::Value {
+    let file = programs::source().join(".github/workflows").join(name);
+    serde_yaml::from_str(&std::fs::read_to_string(file).unwrap()).unwrap()
+}
+
+#[test]
+fn the_scheduled_workflow_runs_existing_targets_and_the_tests_of_every_release() {
+    let weekly = workflow("weekly.yml");
+    assert!(weekly["on"]["schedule"][0]["cron"].is_string());
+    let commands = weekly["jobs"]["check"]["strategy"]["matrix"]["command"].clone();
+    let commands: Vec<String> = serde_yaml::from_value(commands).unwrap();
+    for command in &commands {
+        shell(programs::source(), &format!("{command} --dry-run"));
+    }
+    let releases = shell(programs::source(), "basename -s .txt tests/differences/*");
+    let compatible = |release| format!("make compatible FROM={release}");
+    let others = ["make peers", "make systems"].map(str::to_owned);
+    for command in releases.lines().map(compatible).chain(others) {
+        assert!(commands.contains(&command), "{command}");
+    }
+}
+
 #[test]
 fn the_release_workflow_builds_only_after_the_tag_check_and_the_tests() {
-    let read = |name: &str| -> serde_yaml::Value {
-        let file = programs::source().join(".github/workflows").join(name);
-        serde_yaml::from_str(&std::fs::read_to_string(file).unwrap()).unwrap()
-    };
-    let jobs = &read("release.yml")["jobs"];
+    let jobs = &workflow("release.yml")["jobs"];
     let check_tag = jobs["tag"]["steps"][1]["run"].as_str().unwrap();
     assert!(check_tag.starts_with("scripts/release-tag.sh "));
     assert_eq!(jobs["check"]["needs"], "tag");
     assert_eq!(jobs["check"]["uses"], "./.github/workflows/check.yml");
-    assert!(read("check.yml")["on"].get("workflow_call").is_some());
+    assert!(workflow("check.yml")["on"].get("workflow_call").is_some());
     assert_eq!(jobs["build"]["needs"], "check");
     assert_eq!(jobs["publish"]["needs"][1], "build");
 }

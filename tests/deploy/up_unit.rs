@@ -14,11 +14,6 @@ fn start_service(name: &str) -> Container {
     web::start_with(&Engine::of_machine(), &spec)
 }
 
-fn add_flags(machine: &Machine, flags: &str) {
-    let edit = format!("s/^MUSTER_FLAGS=\"/&{flags} /");
-    machine.run(&["sed", "-i", &edit, "/etc/default/muster"]);
-}
-
 fn serves_https(machine: &Machine, name: &str, container: &Container) {
     let page = machine.until(&format!("curl -fsS https://{name}.localhost/"));
     assert!(page.contains(container.short_id()), "{page}");
@@ -60,7 +55,7 @@ fn the_packaged_unit_serves_https_and_dns_and_keeps_its_proxy_through_restarts()
         .shell("muster ctl --endpoints unix:///var/lib/muster/grants/app/store.sock put /app/a 1");
 
     let master = machine.shell(MASTER);
-    add_flags(&machine, "--dns");
+    machine.add_flags("--dns");
     machine.shell("systemctl restart muster");
     machine.resolves(&format!("{name}.muster.internal"), &container.address());
     let crashed = machine.main_process("muster");
@@ -103,7 +98,7 @@ fn a_host_joins_with_the_token_in_its_settings_and_stays_down_once_it_is_removed
     for (machine, name) in [(&first, "first"), (&second, "second")] {
         machine.install(&package);
         // Both would take the name of the one engine.
-        add_flags(machine, &format!("--node {name}"));
+        machine.add_flags(&format!("--node {name}"));
     }
     first.shell("systemctl enable --now muster");
     first.shell("muster ctl put /greeting hello");

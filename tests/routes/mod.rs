@@ -20,7 +20,7 @@ mod login_service;
 mod minimal;
 mod moving;
 mod neighbours;
-mod node;
+pub(crate) mod node;
 mod options;
 mod outages;
 mod policies;

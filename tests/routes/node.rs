@@ -28,7 +28,7 @@ pub(super) struct Node {
 
 /// How a service is asked. A gRPC service is a store, which names its own port in the answer.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Ask {
+pub(crate) enum Ask {
     Get,
     Post,
     Grpc,
@@ -152,16 +152,16 @@ fn call(front_end: SocketAddr, head: &str) -> std::io::Result<String> {
 
 /// A request that is sent again and again, and the result that it must have.
 #[derive(Debug)]
-pub(super) struct Loop {
-    pub(super) front_end: SocketAddr,
-    pub(super) ask: Ask,
-    pub(super) service: String,
-    pub(super) expected: String,
+pub(crate) struct Loop {
+    pub(crate) front_end: SocketAddr,
+    pub(crate) ask: Ask,
+    pub(crate) service: String,
+    pub(crate) expected: String,
 }
 
 /// Runs the loops during `change`, and asserts that no request failed. Returns the number of requests.
 #[track_caller]
-pub(super) fn assert_none_lost(loops: &[Loop], change: impl FnOnce() + Send) -> usize {
+pub(crate) fn assert_none_lost(loops: &[Loop], change: impl FnOnce() + Send) -> usize {
     let is_done = AtomicBool::new(false);
     let run = |one: &Loop| {
         let (mut sent, mut lost) = (0, Vec::new());

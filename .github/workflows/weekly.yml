@@ -1,0 +1,27 @@
+# The checks that are too slow for each change: other proxies and resolvers, the tests of earlier releases, the upgrade of a
+# released fleet, and other systems. Run it by hand before a release.
+name: weekly
+
+on:
+  schedule:
+    - cron: "17 3 * * 1"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+jobs:
+  check:
+    strategy:
+      fail-fast: false
+      matrix:
+        command:
+          - make peers
+          - make compatible FROM=7e2970a
+          - make compatible FROM=3bd33fb
+          - make compatible FROM=521edd2
+          - make upgrade-fleet
+          - make systems
+    uses: ./.github/workflows/check.yml
+    with:
+      command: ${{ matrix.command }}
