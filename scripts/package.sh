@@ -99,6 +99,7 @@ END
     sed -e '1,/^Copyright /d' LICENSE-MIT | sed -e 1d -e 's/^$/./' -e 's/^/ /'
 } >"$doc/copyright"
 chmod -R u=rwX,go=rX "$tree"
+# Nearly every host edits this file. Any change to it here, even in a comment, makes dpkg stop and ask at the upgrade.
 install -D -m 600 deploy/systemd/muster.env "$tree/etc/default/muster"
 
 install -m 755 deploy/debian/{postinst,prerm,postrm} "$tree/DEBIAN/"

@@ -25,10 +25,14 @@ const KEPT: &str = "cat /var/lib/muster/sealing.key /etc/default/muster | sha256
         openssl s_client -connect 127.0.0.1:443 -servername $name </dev/null 2>/dev/null | openssl x509 -noout -fingerprint -issuer
     done";
 
-/// The machines share one engine, so each registers only the containers that are labelled for it.
+fn routes(name: &str) -> String {
+    format!("{name}.test,{name}.localhost,{name}.example.com")
+}
+
+/// The machines share one engine, so each may claim only the routes of its own container.
 fn install(machine: &Machine, package: &Path, name: &str, token: Option<&str>) {
     machine.install(package);
-    machine.add_flags(&format!("--node {name} --filter labels.upgrade_{name}"));
+    machine.add_flags(&format!("--node {name} --routes {}", routes(name)));
     if let Some(token) = token {
         machine.shell(&format!("echo MUSTER_JOIN={token} >>/etc/default/muster"));
     }
@@ -36,9 +40,7 @@ fn install(machine: &Machine, package: &Path, name: &str, token: Option<&str>) {
 }
 
 fn start_service(name: &str) -> Container {
-    let routes = format!("{name}.test,{name}.localhost,{name}.example.com");
-    let spec = Spec::web(name).label("muster.route", &routes);
-    let spec = spec.label(&format!("upgrade_{name}"), "yes");
+    let spec = Spec::web(name).label("muster.route", &routes(name));
     web::start_with(&Engine::of_machine(), &spec.env("INSTANCE", name))
 }
 
