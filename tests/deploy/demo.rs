@@ -100,11 +100,15 @@ fn shows_the_four_screens(lines: &[String]) {
     let text = lines.join("\n");
     let screens = Vec::from_iter(text.split("\n── ").skip(1));
     let expected: [&[&str]; 4] = [
-        &["\"Key\" : \"/services/demo-", "granted with TTL"],
-        &["{% for one in services(", "$ docker stop", "server 1"],
-        &["shop v1 in", "--then remove", "shop v2 in", ", 0 failed"],
         &[
-            "PORT=eighty",
+            "\"Key\" : \"/services/demo-",
+            "granted with TTL",
+            "shop v1 in",
+        ],
+        &["{% for one in services(", "$ docker stop", "server 1"],
+        &["--then remove", "shop v2 in", ", 0 failed"],
+        &[
+            "the --exec service has exited",
             "no key was changed",
             "\n8080\n",
             ", 0 failed",
