@@ -107,9 +107,11 @@ impl Pair {
     fn assert_served_and_drained(&self) {
         await_instances(&self.front, "shop.test", &["h1", "h2"]);
         await_instances(&self.front, "far.test", &["h2"]);
-        // One process answers for both of the worker's containers. Once stopped, it would keep idle connections open.
+        // One process answers for both of the worker's containers. Once stopped, it would keep idle connections open,
+        // also one that the proxy has just closed.
         wait::until("the end of idle connections", wait::LONG, || {
-            let sockets = self.worker.run("ss -Htn state established sport = :8080");
+            let line = "ss -Htn state established state close-wait sport = :8080";
+            let sockets = self.worker.run(line);
             sockets.is_empty().then_some(()).ok_or(sockets)
         });
         let server = self.worker.processes(&["demo-web"])[0];
