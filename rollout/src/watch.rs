@@ -287,11 +287,7 @@ impl Watch<'_> {
                 return BTreeSet::new();
             }
         };
-        sight.uncounted = summary
-            .silent
-            .iter()
-            .next()
-            .map(|(name, reason)| format!("{name}: {reason}"));
+        sight.uncounted = summary.first_gap();
         let containers = self.old.iter().chain(self.new);
         for (seen, container) in sight.old.iter_mut().chain(&mut sight.new).zip(containers) {
             seen.tally = summary.of_container(container.id());

@@ -1,9 +1,11 @@
 //! Changes that meet other writers, other agents, their own death and a lost store. All end with one state.
 
+use end_to_end::agents::Agent;
+use end_to_end::confdir::Confdir;
 use end_to_end::process::Signal;
-use end_to_end::wait;
+use end_to_end::{port, wait};
 
-use super::Shop;
+use super::{MUSTER, Shop};
 
 /// Stays on its first agent.
 const SLOW: &str = "config set /shop/workers=8 --watch 10m";
@@ -80,4 +82,28 @@ fn a_change_repairs_failing_agents_and_names_an_older_one() {
     );
     shop.expect(1, "config set /other/a=1", &["no agent could try", "--now"]);
     shop.ok("config set /other/a=1 --now");
+}
+
+#[test]
+fn a_change_says_once_that_it_cannot_see_the_responses_of_a_front_end() {
+    const NOTE: &str = "note: 5xx responses may go unseen: this store cannot ask the front ends";
+    let shop = Shop::new(1);
+    let notes = |flags: &str| {
+        let printed = shop.ok(&format!("config set /shop/workers={flags}"));
+        printed.matches(NOTE).count()
+    };
+    assert_eq!(notes("5 --watch 2500ms"), 0);
+
+    let (folder, listen) = (Confdir::new(), format!("127.0.0.1:{}", port::free()));
+    let mut front_end = Agent::confd(MUSTER, folder.path(), &shop.store.endpoint())
+        .with(&["--proxy", "nginx", "--proxy-listen", &listen])
+        .started();
+    wait::until("the front end's status", wait::LONG, || {
+        let found = shop.ok("ctl get --prefix /muster/status/confd/");
+        found.contains(&listen).then_some(()).ok_or(found)
+    });
+    // The last two judge no response anyway.
+    let found = ["6 --watch 2500ms", "7 --watch 1s", "8 --dry-run"].map(notes);
+    front_end.stop();
+    assert_eq!(found, [1, 0, 0]);
 }

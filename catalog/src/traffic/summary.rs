@@ -116,6 +116,13 @@ impl Summary {
         serde_json::from_slice(bytes).ok()
     }
 
+    /// Names a front end whose requests are missing, with the reason.
+    #[must_use]
+    pub fn first_gap(&self) -> Option<String> {
+        let (name, reason) = self.silent.first_key_value()?;
+        Some(format!("{name}: {reason}"))
+    }
+
     /// The requests that a container has got since the front ends started, over all its routes and ports.
     #[must_use]
     pub fn of_container(&self, container_id: &str) -> Tally {

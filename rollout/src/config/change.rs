@@ -26,6 +26,7 @@ use super::report::{Outcome, Report, UNKNOWN};
 use super::store::Store;
 use super::survey::Survey;
 use crate::decide::errors::Routed;
+use crate::decide::trial::SETTLE;
 use crate::registry::{LEASE_WAIT, POLL_INTERVAL, unreachable};
 
 /// The scope of the drains among the overrides. No Compose project has a name with a dot.
@@ -38,6 +39,7 @@ struct Change<'a> {
     order: Option<Order>,
     /// The drains in the store, by host.
     stages: BTreeMap<String, Stages>,
+    has_told_gap: bool,
 }
 
 pub(super) async fn run(
@@ -66,6 +68,7 @@ pub(super) async fn run(
         proposal,
         order: None,
         stages: BTreeMap::new(),
+        has_told_gap: false,
     };
     if manner.now {
         return change.commit().await.and_then(|written| written);
@@ -134,7 +137,10 @@ impl Change<'_> {
             Survey::start(self.store, self.proposal.entry.keys.clone(), report),
         );
         let mut survey = survey.await.map_err(|_| lost())??;
-        let mut traffic = self.routed().await.map(Traffic::new);
+        let mut traffic = None;
+        if !manner.dry_run && manner.watch > SETTLE {
+            traffic = self.routed(&survey, report).await.map(Traffic::new);
+        }
         let started = Instant::now();
         let (mut verified_at, mut counted_at) = (started, started);
         loop {
@@ -142,7 +148,7 @@ impl Change<'_> {
             if let Some((traffic, since)) = traffic.as_mut().zip(rollout.watched_since())
                 && counted_at.elapsed() >= POLL_INTERVAL
             {
-                let look = self.routed().await;
+                let look = self.routed(&survey, report).await;
                 counted_at = Instant::now();
                 if let Some(failure) =
                     look.and_then(|look| traffic.judge(started.elapsed(), since, look))
@@ -191,10 +197,18 @@ impl Change<'_> {
         }
     }
 
-    /// `None` if the store is not that of `muster up`, or the user may not read the figures.
-    async fn routed(&self) -> Option<Routed> {
+    /// `None` if the figures cannot be read. Where a front end runs, the first gap in them is told.
+    async fn routed(&mut self, survey: &Survey, report: &mut Report) -> Option<Routed> {
         let client = self.store.link.client().kv_client();
         let summary = store_client::traffic::read(&client, &Query::default()).await;
+        let gap = match &summary {
+            Ok(summary) => summary.first_gap(),
+            Err(reason) => survey.has_front_end().then(|| reason.clone()),
+        };
+        if let Some(reason) = gap.filter(|_| !self.has_told_gap) {
+            self.has_told_gap = true;
+            report.note(format!("5xx responses may go unseen: {reason}"));
+        }
         summary.ok().map(|summary| Routed::of(&summary))
     }
 

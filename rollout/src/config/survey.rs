@@ -99,6 +99,11 @@ impl Survey {
         self.sight.idle = out.keys().filter(|_| is_idle).cloned().collect();
     }
 
+    pub(super) fn has_front_end(&self) -> bool {
+        let mut statuses = self.latest.values();
+        statuses.any(|(_, status)| !FrontEnd::from_status(status, &self.registry).is_empty())
+    }
+
     /// Keeps the usual registry unless the front ends serve only another.
     fn find_registry(&mut self) {
         let statuses = || self.latest.values().map(|(_, status)| status);
