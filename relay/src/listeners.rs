@@ -122,6 +122,18 @@ impl Listeners {
         self.all.insert(address, Entry { port, task, left });
     }
 
+    /// Tries the failed addresses again at once. Their own tasks would first wait for the instance's host, and confd leaves
+    /// the instance out meanwhile.
+    pub(crate) fn retry(&mut self) {
+        let has_failed =
+            |entry: &Entry| entry.left.is_none() && entry.port.error.borrow().is_some();
+        let failed = Vec::from_iter(self.all.extract_if(.., |_, entry| has_failed(entry)));
+        for (_, entry) in failed {
+            entry.task.abort();
+            self.add(entry.port.way.entry.borrow().clone(), None);
+        }
+    }
+
     /// Closes the listeners that have lingered long enough, or all.
     pub(crate) fn expire(&mut self, all: bool) {
         let is_over = |left: Instant| left.elapsed() >= LINGER;
@@ -310,6 +322,8 @@ impl Port {
             .replace(bound.as_ref().err().map(ToString::to_string));
         match bound {
             Ok(bound) => drop(self.socket.replace(Some(bound))),
+            // After a boot, the proxy makes its folder later. confd reports the error if it stays.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => sender
                 .budget
                 .warn(format!("the relay cannot listen on {address}: {error}")),

@@ -241,6 +241,7 @@ impl Relay {
                 self.last_sync = Instant::now();
                 // The next tick tries again.
                 let _ = self.read_table();
+                self.listeners.retry();
                 self.sender.entrances.write_counts(&self.folder);
                 let json = serde_json::to_vec(&self.state()).unwrap_or_default();
                 spawn_local(timeout(COMMAND_TIMEOUT, async move {

@@ -5,10 +5,13 @@ use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use catalog::relay::{Address, Listener, Listeners, Target, listeners_file};
 use end_to_end::process::kill_by_pid;
 use end_to_end::{port, wait};
 
-use super::{Host, Session, await_refused, echo_through, pair, state, try_state};
+use super::{
+    Host, Session, await_refused, echo_through, folder, loopback, pair, record, state, try_state,
+};
 
 fn await_exit(pid: i32) {
     wait::until("the relay's end", wait::LONG, || {
@@ -148,4 +151,30 @@ fn the_relay_stops_with_a_proxy_that_is_not_kept_and_with_proxy_stop() {
             .contains("the relay has stopped")
     );
     await_exit(pids[1]);
+}
+
+/// After a boot, the table of the last run names sockets in a folder that the proxy has yet to make.
+#[test]
+fn a_socket_whose_folder_comes_late_is_open_when_confd_asks() {
+    let [host, mut silent] = pair();
+    silent.stop();
+    let sockets = host.data().with_file_name("sockets");
+    let table = Listeners {
+        listeners: vec![Listener {
+            address: Address::Unix(sockets.join("a")),
+            target: Target::of(&record("h2", loopback())),
+            group: None,
+            has_alternative: false,
+        }],
+        ..Listeners::default()
+    };
+    state(&host);
+    let file = folder(&host).join(listeners_file("test", "proxy"));
+    let json = serde_json::to_vec(&table).unwrap();
+    std::fs::write(file.with_extension("new"), json).unwrap();
+    std::fs::rename(file.with_extension("new"), file).unwrap();
+    assert_eq!(state(&host).unbound.len(), 1);
+    std::fs::create_dir(&sockets).unwrap();
+    assert_eq!(state(&host).unbound, []);
+    assert!(sockets.join("a").exists());
 }
