@@ -29,7 +29,8 @@ pub(crate) struct QuietPeriod {
     current: Duration,
     /// First and last change of the open window.
     open: Option<(Duration, Duration)>,
-    fired: Option<Duration>,
+    /// A change before this time continues the churn.
+    calm_at: Duration,
 }
 
 impl QuietPeriod {
@@ -40,7 +41,7 @@ impl QuietPeriod {
             max: max.max(min),
             current: first,
             open: None,
-            fired: None,
+            calm_at: Duration::ZERO,
         }
     }
 
@@ -49,11 +50,7 @@ impl QuietPeriod {
         match &mut self.open {
             Some((_, last)) => *last = now,
             None => {
-                let churn_window = self.max.min(CHURN_MAX);
-                let churn = self
-                    .fired
-                    .is_some_and(|fired| now.saturating_sub(fired) < churn_window);
-                self.current = if churn {
+                self.current = if now < self.calm_at {
                     (self.current * 2).clamp(self.min, self.max)
                 } else {
                     self.first
@@ -71,8 +68,13 @@ impl QuietPeriod {
 
     /// Closes the window when a pass starts.
     pub(crate) fn fire(&mut self, now: Duration) {
-        if self.open.take().is_some() {
-            self.fired = Some(now);
+        let Some((_, last)) = self.open.take() else {
+            return;
+        };
+        self.calm_at = now + self.max.min(CHURN_MAX);
+        // The wait itself counts as quiet time. Otherwise a script that awaits each change would keep it at the maximum.
+        if self.first.is_zero() {
+            self.calm_at = self.calm_at.min(last + CHURN_MAX);
         }
     }
 }
@@ -195,6 +197,19 @@ mod tests {
             firings(50, 1000, &churn)
         );
         assert_eq!(firings(50, 1000, &[0, 60, 5000]), [50, 160, 5050]);
+    }
+
+    #[test]
+    fn a_script_that_awaits_each_change_does_not_keep_the_wait_long() {
+        // After a burst, each change comes 0.6 s after the firing of the last one.
+        let mut changes = Vec::from_iter((0..30).map(|n| n * 300));
+        let last_firing = |changes: &[u64]| *eager(50, 2000, changes).last().unwrap();
+        let waits = Vec::from_iter((0..20).map(|_| {
+            let change = last_firing(&changes) + 600;
+            changes.push(change);
+            last_firing(&changes) - change
+        }));
+        assert!(waits[1..].iter().all(|wait| *wait <= 400), "{waits:?}");
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! A fleet in network namespaces. Each host runs a real `muster up --proxy` and nginx; only the engines are mocks.
-//! All hosts share this machine's cores, so the case also reports each host's CPU time for one change.
+//! All hosts share this machine's cores, so the case also reports each host's CPU time for one change, without its idle share.
 
 use std::time::{Duration, Instant};
 
@@ -105,9 +105,9 @@ pub(super) fn new_containers(args: &Args, members: usize) -> Result<Figures> {
     eprintln!("all containers are served after {:.1?}", started.elapsed());
     std::thread::sleep(5 * PAUSE);
 
-    let before = cpu_seconds(&hosts)?;
+    let (before, start) = (cpu_seconds(&hosts)?, Instant::now());
     let latencies = sample(&mut hosts[..members], &mut engines)?;
-    let changed = cpu_seconds(&hosts)?;
+    let (seconds, changed) = (start.elapsed().as_secs_f64(), cpu_seconds(&hosts)?);
     std::thread::sleep(5 * PAUSE);
     let (rested, idle_start) = (cpu_seconds(&hosts)?, Instant::now());
     std::thread::sleep(IDLE);
@@ -127,9 +127,11 @@ pub(super) fn new_containers(args: &Args, members: usize) -> Result<Figures> {
             usage::mapped_mib(&host.proxy(), "Pss:")?,
         ];
         for (program, metrics) in role.into_iter().enumerate() {
+            let idle_share = (idled[number][program] - rested[number][program]) / idle_seconds;
+            let used = changed[number][program] - before[number][program];
             let values = [
-                (changed[number][program] - before[number][program]) * 1e3 / samples,
-                (idled[number][program] - rested[number][program]) * 100.0 / idle_seconds,
+                (used - idle_share * seconds) * 1e3 / samples,
+                idle_share * 100.0,
                 memory[program],
             ];
             for (metric, value) in metrics.into_iter().zip(values) {
