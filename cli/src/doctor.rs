@@ -3,6 +3,7 @@
 //! measures the disk with an unnamed temporary file.
 
 mod addresses;
+mod agents;
 mod browsers;
 pub(crate) mod certificates;
 mod clock;
@@ -194,6 +195,7 @@ async fn check(args: &Args) -> Vec<Finding> {
         let grants = Box::pin(crate::grants::problems(globals)).await.into_iter();
         found.extend(grants.map(|one| Finding::warning("grants", one, "")));
     }
+    found.extend(agents::check(globals).await);
     found.extend(proxies::check(globals).await);
     found.extend(Box::pin(traffic::check(globals)).await);
     found.extend(exposure::published_ports(&routed, &args.docker_host).await);

@@ -4,10 +4,13 @@ use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::{Command, Output};
 
+use end_to_end::agents::Agent;
 use end_to_end::authority::{Authority, Holder};
+use end_to_end::confdir::Confdir;
 use end_to_end::fake_engine::FakeEngine;
 use end_to_end::small_disk::SmallDisk;
 use end_to_end::store::{Store, StoreKind};
+use end_to_end::wait;
 use serde_json::Value;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
@@ -394,4 +397,29 @@ fn version_and_upgrade_check_name_the_build() {
     let (_, output) = upgrade(&store.endpoint(), &["--check"]);
     let line = format!("{build}, the same as this program");
     assert!(output.contains(&line), "{output}");
+}
+
+#[test]
+fn doctor_names_a_template_that_does_not_load() {
+    let (store, folder) = (
+        Store::start(StoreKind::Muster(MUSTER.into())),
+        Confdir::new(),
+    );
+    folder.add_raw("good", "/a/", "text", "");
+    folder.add_raw("bad", "/a/", "{% unknown %}", "");
+    let _confd = Agent::confd(MUSTER, folder.path(), &store.endpoint())
+        .with(&["--status-name", "h1"])
+        .started();
+    let found = wait::until("the finding", wait::LONG, || {
+        let mut found = findings(&doctor(&store.endpoint(), &["--json"]));
+        found.retain(|one| one["what"] == "agents");
+        (!found.is_empty()).then_some(found).ok_or_else(String::new)
+    });
+    let detail = found[0]["detail"].as_str().unwrap();
+    assert!(
+        found.len() == 1
+            && detail.starts_with("note: confd on h1: bad is not current: load: ")
+            && found[0]["ok"] == true,
+        "{found:?}"
+    );
 }

@@ -101,6 +101,13 @@ pub fn status_prefix(kind: &str, host: &str, grant: &str) -> String {
     format!("{}{kind}/{host}/{grant}:", agent::PREFIX)
 }
 
+/// The grant through which the status with this key was written.
+#[must_use]
+pub fn grant_of_status(key: &str) -> Option<&str> {
+    let last = key.strip_prefix(agent::PREFIX)?.splitn(3, '/').nth(2)?;
+    Some(last.split_once(':')?.0)
+}
+
 impl Notice {
     #[must_use]
     pub fn from_json(bytes: &[u8]) -> Option<Self> {

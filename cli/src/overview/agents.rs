@@ -2,6 +2,7 @@
 //! One table lists the agents, and a second the files that confd manages.
 
 use catalog::agent::{Agent, Confd, Dns, PREFIX, Registrator, Resource};
+use catalog::grant::usage::grant_of_status;
 use serde_json::{Value, json};
 
 use super::table::{Cell, Style, Tone, age, format_seconds, render_table};
@@ -36,7 +37,20 @@ pub(crate) fn plural(count: usize, one: &str) -> String {
     }
 }
 
-fn registrator(agent: &Registrator, now: i64) -> Vec<Cell> {
+/// The kind of an agent, and its grant if it runs in a container that has one. `key` is that of its status.
+pub(crate) fn name(key: &str, agent: &Agent) -> String {
+    let kind = match agent {
+        Agent::Registrator(_) => "registrator",
+        Agent::Confd(_) => "confd",
+        Agent::Dns(_) => "dns",
+    };
+    grant_of_status(key).map_or_else(
+        || kind.to_owned(),
+        |grant| format!("{kind} (grant {grant})"),
+    )
+}
+
+fn registrator(name: Cell, agent: &Registrator, now: i64) -> Vec<Cell> {
     let mut summary = format!(
         "{}, {}, {}",
         plural(agent.containers, "container"),
@@ -48,7 +62,7 @@ fn registrator(agent: &Registrator, now: i64) -> Vec<Cell> {
     }
     vec![
         agent.node.as_str().into(),
-        "registrator".into(),
+        name,
         agent.program.as_str().into(),
         uptime(&agent.since, now),
         agent.revision.to_string().into(),
@@ -57,7 +71,7 @@ fn registrator(agent: &Registrator, now: i64) -> Vec<Cell> {
     ]
 }
 
-fn confd(agent: &Confd, now: i64) -> Vec<Cell> {
+fn confd(name: Cell, agent: &Confd, now: i64) -> Vec<Cell> {
     let all = agent.resources.len() + agent.left_out;
     let stale = agent.resources.iter();
     let stale = stale.filter(|resource| resource.failure.is_some()).count();
@@ -70,7 +84,7 @@ fn confd(agent: &Confd, now: i64) -> Vec<Cell> {
     };
     vec![
         agent.node.as_str().into(),
-        "confd".into(),
+        name,
         agent.program.as_str().into(),
         uptime(&agent.since, now),
         agent.revision.to_string().into(),
@@ -79,11 +93,11 @@ fn confd(agent: &Confd, now: i64) -> Vec<Cell> {
     ]
 }
 
-fn dns(agent: &Dns, now: i64) -> Vec<Cell> {
+fn dns(name: Cell, agent: &Dns, now: i64) -> Vec<Cell> {
     let services = plural(agent.services, "service");
     vec![
         agent.node.as_str().into(),
-        "dns".into(),
+        name,
         agent.program.as_str().into(),
         uptime(&agent.since, now),
         agent.revision.to_string().into(),
@@ -123,6 +137,15 @@ fn file(node: &str, resource: &Resource, now: i64) -> Vec<Cell> {
 }
 
 impl Row {
+    fn cells(&self, now: i64) -> Vec<Cell> {
+        let name = name(&self.key, &self.agent).into();
+        match &self.agent {
+            Agent::Registrator(agent) => registrator(name, agent, now),
+            Agent::Confd(agent) => confd(name, agent, now),
+            Agent::Dns(agent) => dns(name, agent, now),
+        }
+    }
+
     fn node(&self) -> &str {
         match &self.agent {
             Agent::Registrator(agent) => &agent.node,
@@ -158,14 +181,10 @@ impl View for Agents {
         let mut agents = Vec::new();
         let mut files = Vec::new();
         for row in sorted {
-            match &row.agent {
-                Agent::Registrator(agent) => agents.push(registrator(agent, now)),
-                Agent::Dns(agent) => agents.push(dns(agent, now)),
-                Agent::Confd(agent) => {
-                    agents.push(confd(agent, now));
-                    let resources = agent.resources.iter();
-                    files.extend(resources.map(|resource| file(&agent.node, resource, now)));
-                }
+            agents.push(row.cells(now));
+            if let Agent::Confd(agent) = &row.agent {
+                let resources = agent.resources.iter();
+                files.extend(resources.map(|resource| file(&agent.node, resource, now)));
             }
         }
         let mut text = render_table(
@@ -189,11 +208,7 @@ impl View for Agents {
     }
 
     fn line(&self, row: &Row, now: i64) -> String {
-        let cells = match &row.agent {
-            Agent::Registrator(agent) => registrator(agent, now),
-            Agent::Confd(agent) => confd(agent, now),
-            Agent::Dns(agent) => dns(agent, now),
-        };
+        let cells = row.cells(now);
         let mut texts: Vec<String> = cells.into_iter().map(|cell| cell.text).collect();
         texts.retain(|text| !text.is_empty());
         let mut line = texts.join(" ");
@@ -272,6 +287,14 @@ n1    /etc/lb.conf   retrying  12        10m  0123456789ab  check for 5m: exit 1
 n1    /etc/web.conf  current   44        5s   ba9876543210
 "
         );
+    }
+
+    #[test]
+    fn a_sidecar_is_named_with_its_grant() {
+        let agent = Agent::Confd(Confd::default());
+        let keys = ["confd/n1/etc-confd", "confd/n1/shop:6d99:etc-confd"];
+        let names = keys.map(|key| name(&format!("{PREFIX}{key}"), &agent));
+        assert_eq!(names, ["confd", "confd (grant shop)"]);
     }
 
     #[test]

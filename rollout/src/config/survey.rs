@@ -150,12 +150,7 @@ impl Survey {
         let Agent::Confd(confd) = Agent::from_json(status)? else {
             return None;
         };
-        let grant = key
-            .strip_prefix(CONFD_PREFIX)?
-            .split_once('/')?
-            .1
-            .split_once(':')
-            .map(|(name, _)| self.grants.get(name));
+        let grant = usage::grant_of_status(key).map(|name| self.grants.get(name));
         let may_read = |key: &&String| match grant {
             Some(grant) => {
                 grant.is_some_and(|grant| grant.readable().any(|prefix| key.starts_with(prefix)))

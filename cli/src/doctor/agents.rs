@@ -1,0 +1,49 @@
+//! Names what the agents report as wrong: their own errors, and the files that confd cannot keep current.
+//! These are notes, because the exit status speaks for the store and this machine, not for another team's sidecar.
+
+use catalog::agent::{Agent, PREFIX};
+use store_ctl::connect::connect;
+use store_ctl::flags::Globals;
+
+use super::finding::Finding;
+use crate::overview::agents::name;
+use crate::overview::fleet::range;
+use crate::overview::table::printable;
+
+/// Reports nothing without permission to read the statuses.
+pub(super) async fn check(globals: &Globals) -> Vec<Finding> {
+    let Ok(connection) = connect(globals).await else {
+        return Vec::new();
+    };
+    let listed = range(PREFIX, true, &connection, globals).await;
+    let pairs = listed.map(|listed| listed.kvs).unwrap_or_default();
+    let mut found = Vec::new();
+    for pair in pairs {
+        let Some(agent) = Agent::from_json(&pair.value) else {
+            continue;
+        };
+        let name = name(&String::from_utf8_lossy(&pair.key), &agent);
+        let (node, problems) = problems(agent);
+        found.extend(problems.iter().map(|text| {
+            let detail = format!("note: {name} on {node}: {text}");
+            Finding::ok("agents", printable(&detail))
+        }));
+    }
+    found
+}
+
+/// The agent's host, and its problems.
+fn problems(agent: Agent) -> (String, Vec<String>) {
+    match agent {
+        Agent::Registrator(agent) => (agent.node, Vec::from_iter(agent.error)),
+        Agent::Dns(agent) => (agent.node, Vec::from_iter(agent.error)),
+        Agent::Confd(agent) => {
+            let files = agent.resources.into_iter().filter_map(|resource| {
+                let (name, failure) = (resource.name, resource.failure?);
+                let (step, message) = (failure.step, failure.message);
+                Some(format!("{name} is not current: {step}: {message}"))
+            });
+            (agent.node, agent.error.into_iter().chain(files).collect())
+        }
+    }
+}
