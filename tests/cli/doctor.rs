@@ -418,7 +418,7 @@ fn doctor_names_a_template_that_does_not_load() {
     let detail = found[0]["detail"].as_str().unwrap();
     assert!(
         found.len() == 1
-            && detail.starts_with("note: confd on h1: bad is not current: load: ")
+            && detail.starts_with("note: confd on h1: bad fails to load: ")
             && found[0]["ok"] == true,
         "{found:?}"
     );
