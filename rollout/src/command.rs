@@ -11,6 +11,7 @@ use crate::args::Args;
 use crate::compose::Compose;
 use crate::decide::plan::{Action, Facts, Image, Plan, pulls};
 use crate::decide::project::Project;
+use crate::deputy;
 use crate::engine::Engine;
 use crate::registry::{Claim, Registry};
 use crate::terminal::{self, Interrupt, report, say};
@@ -45,6 +46,7 @@ pub async fn run(args: &Args) -> Result<ExitCode, Failure> {
             "left as it is, because the file asks for no container",
         );
     }
+    let abandoned = deputy::await_duty().await;
     let registry = match args.dry_run {
         true => None,
         false => Some(Box::pin(Registry::open(&node)).await?),
@@ -59,7 +61,10 @@ pub async fn run(args: &Args) -> Result<ExitCode, Failure> {
     };
     if let Some(registry) = registry {
         let mut claim = registry.claim(&project.name, &run.interrupt).await?;
-        let done = Box::pin(run.deploy(&names, &mut claim)).await;
+        let done = match &abandoned {
+            Some(name) => Box::pin(run.recover(&[name], &mut claim)).await,
+            None => Box::pin(run.deploy(&names, &mut claim)).await,
+        };
         claim.release().await;
         done?;
     } else {
@@ -73,7 +78,7 @@ pub async fn run(args: &Args) -> Result<ExitCode, Failure> {
 }
 
 impl<'a> Run<'a> {
-    async fn deploy(&mut self, names: &[&'a str], claim: &mut Claim) -> Result<(), Failure> {
+    async fn recover(&mut self, names: &[&str], claim: &mut Claim) -> Result<(), Failure> {
         self.node.refresh().await.map_err(Failure::new)?;
         for name in names {
             self.update(name, claim)
@@ -81,6 +86,11 @@ impl<'a> Run<'a> {
                 .await
                 .map_err(|failure| unfinished(name, failure))?;
         }
+        Ok(())
+    }
+
+    async fn deploy(&mut self, names: &[&'a str], claim: &mut Claim) -> Result<(), Failure> {
+        self.recover(names, claim).await?;
         self.prepare(names).await?;
         for name in names {
             if self.failed.contains(name) {

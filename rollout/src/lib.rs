@@ -10,6 +10,7 @@ mod command;
 mod compose;
 pub mod config;
 mod decide;
+mod deputy;
 mod engine;
 mod registry;
 mod spares;

@@ -6,6 +6,7 @@ use std::io::Write as _;
 use agent::Failure;
 use agent::shutdown::{FORCED, Shutdown};
 use registrator::node::printable;
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 /// Becomes true at the first Ctrl-C or SIGTERM.
@@ -43,6 +44,8 @@ pub(crate) fn report(service: &str, failure: &Failure) {
 
 pub(crate) fn listen() -> Result<Interrupt, Failure> {
     let mut signals = Shutdown::listen()?;
+    // The handler stays, so a lost ssh connection does not end the command before its verdict.
+    drop(signal(SignalKind::hangup())?);
     let (sender, interrupt) = watch::channel(false);
     tokio::spawn(async move {
         signals.requested().await;

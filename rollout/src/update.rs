@@ -15,7 +15,7 @@ use crate::decide::project::Project;
 use crate::decide::sight::Sight;
 use crate::decide::trial::{Exit, SETTLE, Terms, Trial, Verdict};
 use crate::engine::Engine;
-use crate::registry::{Claim, stages};
+use crate::registry::{Claim, POLL_INTERVAL, stages};
 use crate::spares::Spares;
 use crate::terminal::{Interrupt, quote, say};
 use crate::watch::Watch;
@@ -44,12 +44,40 @@ impl Update<'_> {
         }
         let all = self.containers().await?.into_iter();
         let (unproven, others): (Vec<_>, Vec<_>) = all.partition(|one| ids.contains_key(one.id()));
+        let are_stopped = !others.is_empty() && !others.iter().any(Container::is_running);
+        if are_stopped && unproven.iter().any(Container::is_running) {
+            self.revive(&others, &unproven).await?;
+        }
         if !unproven.is_empty() && self.any_serves(&others).await? {
             say(self.name, "undoing an unfinished update");
-            self.drain(&unproven).await?;
+            // A pool would go on calling a bad version.
+            self.watch(&unproven, &[]).drain(Duration::ZERO).await?;
             self.remove(&unproven).await?;
         }
         self.claim.set_unproven(self.name, &[]).await
+    }
+
+    /// Starts the old containers that a killed run has stopped. They get connections once they listen as the unproven ones do.
+    async fn revive(&mut self, old: &[Container], unproven: &[Container]) -> Result<(), Failure> {
+        say(self.name, "starting the old version again");
+        let before = self.watch(unproven, &[]).look().await?;
+        self.claim.stage(stages(&[(old, Stage::Held)])).await?;
+        Engine(self.node).start(old).await?;
+        let terms = Terms {
+            monitor: Duration::ZERO,
+            may_drop_routes: true,
+            ..self.terms()
+        };
+        let (name, interrupt, trial) = (self.name, self.interrupt, Trial::new(terms, before));
+        let verdict = self
+            .watch(&[], old)
+            .run(name, trial, old, interrupt)
+            .await?;
+        if let Err(fault) = verdict {
+            say(name, &format!("the new version stays: {}", fault.message));
+            Engine(self.node).stop(old).await?;
+        }
+        self.claim.stage(Stages::new()).await
     }
 
     /// The outer error means that the update is unfinished.
@@ -264,9 +292,11 @@ impl Update<'_> {
         let monitor = self.project.services[self.name].update_config("monitor");
         Terms {
             ready_within: self.args.timeout,
-            monitor: monitor
-                .and_then(syntax::duration::parse_setting)
-                .unwrap_or(MONITOR_DEFAULT),
+            monitor: match monitor.and_then(syntax::duration::parse_setting) {
+                // Compose drops a `0s`, so a span too short for one look stands for it.
+                Some(span) if span < POLL_INTERVAL => Duration::ZERO,
+                span => span.unwrap_or(MONITOR_DEFAULT),
+            },
             link_wait: self.args.link_wait,
             may_drop_routes: self.args.drop_routes,
             exit: Exit::Fault,

@@ -140,6 +140,9 @@ fn three_copies_with_a_grant_lose_no_request_to_a_good_a_rejected_or_a_fatal_val
         text.contains("requests with 5xx") && !text.contains("applied"),
         "{text}"
     );
+    // The copies that still have that value fail while the first one is watched.
+    let repair = "sh -c 'muster config set /shop/workers=0 --now; sleep 4; muster config set /shop/workers=8'";
+    under_requests(&hosts, repair, 8).0.unwrap();
     let plain = ["9", "bad", "ten"].map(|value| {
         under_requests(
             &hosts,

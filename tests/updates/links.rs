@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use end_to_end::process::Process;
+use end_to_end::process::{Process, Signal};
 use end_to_end::{http, wait};
 
 use super::site::{Site, ends};
@@ -40,45 +40,66 @@ fn serve(listener: &TcpListener, socket: &Path) {
     }
 }
 
-#[test]
-fn a_version_that_only_a_pooling_caller_shows_to_be_bad_is_taken_back() {
-    let site = Site::serving("nginx", "services: {web: {labels: {muster.name: $NAME}}}");
-    let host = site.host();
-    host.try_run(&["grant", "add", "app", "--connect", &site.name])
-        .unwrap();
-    let socket = host.data().join(format!("grants/app/{}.sock", site.name));
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = listener.local_addr().unwrap().port();
-    std::thread::spawn(move || serve(&listener, &socket));
-    let words = format!(
-        "ctl service register caller --address 127.0.0.1 --port {port} --route caller.test"
-    );
-    let _record = Process::spawn(
-        "register",
-        &mut host.command(&Vec::from_iter(words.split(' '))),
-    );
+/// Version `v1` of the service, and its caller under requests.
+struct Shop {
+    _record: Process,
+    /// The requests go on while this exists.
+    _running: Arc<()>,
+    site: Site,
+}
 
-    let front = site.fronts[0];
-    let answers = |version: &str| {
-        wait::until(version, wait::LONG, || {
-            let response = http::get_from(front, "caller.test", "/")?;
-            let is_wanted = response.status == 200 && response.body.starts_with(version);
+impl Shop {
+    fn start() -> Self {
+        let site = Site::serving("nginx", "services: {web: {labels: {muster.name: $NAME}}}");
+        let host = site.host();
+        host.try_run(&["grant", "add", "app", "--connect", &site.name])
+            .expect("a grant");
+        let socket = host.data().join(format!("grants/app/{}.sock", site.name));
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let port = listener.local_addr().expect("an address").port();
+        std::thread::spawn(move || serve(&listener, &socket));
+        let words = format!(
+            "ctl service register caller --address 127.0.0.1 --port {port} --route caller.test"
+        );
+        let record = Process::spawn(
+            "register",
+            &mut host.command(&Vec::from_iter(words.split(' '))),
+        );
+
+        let front = site.fronts[0];
+        let running = Arc::new(());
+        let is_running = Arc::downgrade(&running);
+        let shop = Self {
+            _record: record,
+            _running: running,
+            site,
+        };
+        shop.answers(200, "v1");
+        std::thread::spawn(move || {
+            while is_running.strong_count() > 0 {
+                let _ = http::get_from(front, "caller.test", "/");
+                std::thread::sleep(Duration::from_millis(20));
+            }
+        });
+        shop
+    }
+
+    fn answers(&self, status: u16, version: &str) {
+        wait::until(&format!("{status} {version}"), wait::LONG, || {
+            let response = http::get_from(self.site.fronts[0], "caller.test", "/")?;
+            let is_wanted = response.status == status && response.body.starts_with(version);
             is_wanted.then_some(()).ok_or(format!("{response:?}"))
         });
-    };
-    answers("v1");
-    let running = Arc::new(());
-    let is_running = Arc::downgrade(&running);
-    std::thread::spawn(move || {
-        while is_running.strong_count() > 0 {
-            let _ = http::get_from(front, "caller.test", "/");
-            std::thread::sleep(Duration::from_millis(20));
-        }
-    });
+    }
+}
 
+#[test]
+fn a_version_that_only_a_pooling_caller_shows_to_be_bad_is_taken_back() {
+    let shop = Shop::start();
+    let site = &shop.site;
     let good = site.spawn("INSTANCE=v2 --link-wait=0s");
     ends(good, 0, &["its callers on h0 connect", "up to date"]);
-    answers("v2");
+    shop.answers(200, "v2");
     let old = site.containers();
     let bad = site.spawn("INSTANCE=v3 STATUS=500 MONITOR=5s --link-wait=0s");
     let parts = [
@@ -87,7 +108,37 @@ fn a_version_that_only_a_pooling_caller_shows_to_be_bad_is_taken_back() {
         "the old version stays",
     ];
     ends(bad, 1, &parts);
-    answers("v2");
+    shop.answers(200, "v2");
     assert_eq!(site.containers(), old);
+    site.assert_tidy(1);
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn a_killed_update_is_undone_and_a_good_version_replaces_a_failing_one() {
+    let shop = Shop::start();
+    let (site, old) = (&shop.site, shop.site.containers());
+    let mut killed = site.spawn("INSTANCE=v2 STATUS=404 MONITOR=5s --link-wait=0s");
+    killed.wait_line("watching the new version for", wait::LONG);
+    killed.signal(Signal::HUP);
+    killed.wait_line("watching the new version alone", wait::LONG);
+    killed.kill();
+    shop.answers(404, "");
+    shop.answers(200, "v1");
+    wait::until("the end of the undoing", wait::LONG, || {
+        let words = ["ctl", "get", "--prefix", "/muster/overrides/"];
+        let left = site.host().try_run(&words)?;
+        left.is_empty().then_some(()).ok_or(left)
+    });
+    assert_eq!(site.containers(), old);
+
+    site.deploy(
+        "INSTANCE=v3 STATUS=500 MONITOR=1ms --link-wait=0s",
+        0,
+        &["for 0s"],
+    );
+    shop.answers(500, "");
+    site.deploy("INSTANCE=v4 MONITOR=3s --link-wait=0s", 0, &["up to date"]);
+    shop.answers(200, "v4");
     site.assert_tidy(1);
 }

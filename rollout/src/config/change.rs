@@ -139,7 +139,7 @@ impl Change<'_> {
         let mut survey = survey.await.map_err(|_| lost())??;
         let mut traffic = None;
         if !manner.dry_run && manner.watch > SETTLE {
-            traffic = self.routed(&survey, report).await.map(Traffic::new);
+            traffic = self.baseline(&survey, report).await.map(Traffic::new);
         }
         let started = Instant::now();
         let (mut verified_at, mut counted_at) = (started, started);
@@ -195,6 +195,16 @@ impl Change<'_> {
                 }
             }
         }
+    }
+
+    /// The responses before any agent has the values.
+    async fn baseline(&mut self, survey: &Survey, report: &mut Report) -> Option<Routed> {
+        let mut before = self.routed(survey, report).await?;
+        if before.has_errors() {
+            sleep(SETTLE).await;
+            before.raise_to_present(&self.routed(survey, report).await.unwrap_or_default());
+        }
+        Some(before)
     }
 
     /// `None` if the figures cannot be read. Where a front end runs, the first gap in them is told.

@@ -49,6 +49,27 @@ impl Routed {
         })
     }
 
+    pub(crate) fn has_errors(&self) -> bool {
+        self.0.values().any(|one| one.recent.errors > 0)
+    }
+
+    /// Takes an instance's share of 5xx until a `later` look as its usual one, if that is higher. The last minute understates
+    /// an outage that began within it, so the change that repairs it would get the blame.
+    pub(crate) fn raise_to_present(&mut self, later: &Self) {
+        for (name, one) in &mut self.0 {
+            let Some(later) = later.0.get(name) else {
+                continue;
+            };
+            let now = difference(later.total, one.total);
+            let product = |a: u64, b: u64| u128::from(a) * u128::from(b);
+            if product(now.errors, one.recent.requests.max(1))
+                > product(one.recent.errors, now.requests)
+            {
+                one.recent = now;
+            }
+        }
+    }
+
     /// Describes an instance whose share of 5xx since an `earlier` look is clearly above its share `before` the change.
     pub(crate) fn failing(&self, earlier: &Self, before: &Self) -> Option<String> {
         self.since(earlier).find_map(|(name, now)| {

@@ -33,8 +33,8 @@ pub(crate) const SETTLE: Duration = Duration::from_secs(2);
 pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(90);
 
 const STALL_HINT: &str =
-    "if its requests take that long, raise deploy.update_config.monitor; 0s accepts it unwatched";
-const CALLER_HINT: &str = "if that has another cause, deploy again; deploy.update_config.monitor: 0s accepts a version unwatched";
+    "if its requests take that long, raise deploy.update_config.monitor; 1ms accepts it unwatched";
+const CALLER_HINT: &str = "if that has another cause, deploy again; deploy.update_config.monitor: 1ms accepts a version unwatched";
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Terms {
@@ -283,6 +283,9 @@ impl Trial {
             return Err(fault);
         }
         if sight.old.is_empty() || now >= STEADY.min(self.terms.monitor) {
+            if !sight.old.is_empty() {
+                self.before.callers.raise_to_present(&sight.callers);
+            }
             self.enter(Phase::Joining, now, sight);
         }
         Ok(())

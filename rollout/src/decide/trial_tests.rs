@@ -229,6 +229,12 @@ fn a_service_behind_a_link_is_judged_by_its_callers() {
 }
 
 #[test]
+fn the_errors_of_a_failing_old_version_are_not_held_against_its_repair() {
+    // The pool stays with the old version until its stop.
+    check(linked(true, 0..38), &["49 passed"]);
+}
+
+#[test]
 fn after_a_gap_the_callers_have_half_of_the_watch_to_recover() {
     for (failing, expected) in [(0..5, Ok(())), (0..99, Err(()))] {
         let terms = Terms {
