@@ -38,6 +38,13 @@ fn start_etcd() -> Store {
     store
 }
 
+/// Call this before a change of members. etcd 3.5.1 drops one, and lets it time out, while its raft has not noted the one before
+/// as applied, even if that was refused. After a write, it has.
+fn settle(store: &Store) {
+    let answer = ask(store, "PUT /settled value=1");
+    assert!(matches!(answer.status, 200 | 201), "{answer:?}");
+}
+
 /// One request: `PUT /a?ttl=5 value=x&dir=true`, the form last.
 fn ask(store: &Store, line: &str) -> Response {
     let mut words = line.splitn(3, ' ');

@@ -174,6 +174,9 @@ impl Peer {
     /// Takes one step and returns its result.
     pub(crate) async fn take(&mut self, operation: Operation) -> Answer {
         let caller = self.caller(operation.user);
+        if matches!(operation.act, Act::MemberRemove(_) | Act::MemberUpdate(_)) {
+            self.settle().await;
+        }
         if (operation.over_json || matches!(operation.act, Act::Json { .. }))
             && let Some(answer) = operation::over_json(&caller, &operation.act).await
         {
@@ -195,6 +198,13 @@ impl Peer {
                 .await
                 .unwrap_or_else(|| panic!("a step without a way to take it")),
         }
+    }
+
+    /// etcd drops a change of members while its raft has not noted the one before as applied. After any other entry of its log,
+    /// it has. Listing the alarms makes such an entry and changes nothing, so the answer does not matter.
+    async fn settle(&self) {
+        let list = Act::Alarm(pb::AlarmRequest::default());
+        operation::unary(&self.caller(None), list).await;
     }
 
     async fn login(&mut self, name: &'static str, password: &str) -> Answer {

@@ -7,7 +7,7 @@ use end_to_end::programs;
 use end_to_end::store::Store;
 use end_to_end::wait;
 
-use super::{ask, start_etcd, start_muster};
+use super::{ask, settle, start_etcd, start_muster};
 
 /// By default etcdctl gives a request two seconds and a command five: less than a busy disk takes now and then.
 const PATIENT: [&str; 2] = ["--timeout=20s", "--total-timeout=60s"];
@@ -128,6 +128,7 @@ fn member_commands_print_the_same_as_etcdctl() {
         "member frob",
     ] {
         let words = |mut command: Command| {
+            settle(&store);
             command.args(line.split(' '));
             let (status, out, err) = outcome(command);
             // The programs' help texts differ.

@@ -3,7 +3,7 @@
 use end_to_end::store::{Store, StoreKind};
 use serde_json::Value;
 
-use super::{ask, send, start_etcd, start_muster};
+use super::{ask, send, settle, start_etcd, start_muster};
 
 fn json(store: &Store, path: &str) -> Value {
     let answer = send(store, "", "GET", path, "", "");
@@ -41,6 +41,7 @@ fn member_requests_are_answered_as_by_etcd() {
     ] {
         let (method, path) = line.split_once(' ').expect("two words");
         let [actual, expected] = [&muster, &etcd].map(|store| {
+            settle(store);
             let answer = send(store, "", method, path, "application/json", body);
             let mut shape = serde_json::from_str(&answer.body).unwrap_or(Value::Null);
             shape_of(&mut shape);
