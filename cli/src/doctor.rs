@@ -30,6 +30,7 @@ use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::{Member, RangeRequest};
+use store_proto::mvccpb::KeyValue;
 use tokio::task::JoinSet;
 
 pub(crate) use self::finding::bytes;
@@ -205,14 +206,17 @@ async fn check(args: &Args) -> Vec<Finding> {
     found
 }
 
-/// The registry's records; none without permission to read them.
-async fn records(globals: &Globals) -> Vec<Record> {
+/// The keys below a prefix; none without permission to read them.
+async fn readable(prefix: &str, globals: &Globals) -> Vec<KeyValue> {
     let Ok(connection) = connect(globals).await else {
         return Vec::new();
     };
-    let prefix = format!("{PREFIX_DEFAULT}/");
-    let listed = range(&prefix, true, &connection, globals).await;
-    let pairs = listed.map(|listed| listed.kvs).unwrap_or_default();
+    let listed = range(prefix, true, &connection, globals).await;
+    listed.map(|listed| listed.kvs).unwrap_or_default()
+}
+
+async fn records(globals: &Globals) -> Vec<Record> {
+    let pairs = readable(&format!("{PREFIX_DEFAULT}/"), globals).await;
     let records = pairs
         .iter()
         .filter_map(|pair| Record::from_json(&pair.value).ok());

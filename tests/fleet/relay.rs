@@ -82,12 +82,17 @@ fn listen(host: &Host, targets: &[&Target]) -> SocketAddr {
         listeners: vec![listener],
         groups: [(name.clone(), group)].into(),
     };
-    state(host);
-    let file = folder(host).join(listeners_file("test", &name));
-    std::fs::write(file.with_extension("new"), json!(table).to_string()).expect("a table");
-    std::fs::rename(file.with_extension("new"), file).expect("a table");
+    write_table(host, &name, &table);
     assert_eq!(state(host).unbound, []);
     address
+}
+
+/// Waits for the host's relay, and replaces one of its tables.
+fn write_table(host: &Host, name: &str, table: &Listeners) {
+    state(host);
+    let file = folder(host).join(listeners_file("test", name));
+    std::fs::write(file.with_extension("new"), json!(table).to_string()).expect("a table");
+    std::fs::rename(file.with_extension("new"), file).expect("a table");
 }
 
 /// Starts a server that sends its `name` and then echoes.

@@ -2,21 +2,15 @@
 //! These are notes, because the exit status speaks for the store and this machine, not for another team's sidecar.
 
 use catalog::agent::{Agent, PREFIX};
-use store_ctl::connect::connect;
 use store_ctl::flags::Globals;
 
 use super::finding::Finding;
 use crate::overview::agents::name;
-use crate::overview::fleet::range;
 use crate::overview::table::printable;
 
 /// Reports nothing without permission to read the statuses.
 pub(super) async fn check(globals: &Globals) -> Vec<Finding> {
-    let Ok(connection) = connect(globals).await else {
-        return Vec::new();
-    };
-    let listed = range(PREFIX, true, &connection, globals).await;
-    let pairs = listed.map(|listed| listed.kvs).unwrap_or_default();
+    let pairs = super::readable(PREFIX, globals).await;
     let mut found = Vec::new();
     for pair in pairs {
         let Some(agent) = Agent::from_json(&pair.value) else {

@@ -5,12 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use catalog::agent::{CONFD_PREFIX, FrontEnd};
-use store_ctl::connect::connect;
 use store_ctl::flags::Globals;
 
 use super::finding::{Finding, bytes};
 use crate::certificates::PREFIX_DEFAULT;
-use crate::overview::fleet::range;
 use crate::overview::table::printable;
 
 const CHECK: &str = "proxy";
@@ -19,11 +17,7 @@ const EARLY_HINTS: [u32; 2] = [1, 29];
 
 /// Reports nothing without permission to read the status of front ends.
 pub(super) async fn check(globals: &Globals) -> Vec<Finding> {
-    let Ok(connection) = connect(globals).await else {
-        return Vec::new();
-    };
-    let listed = range(CONFD_PREFIX, true, &connection, globals).await;
-    let pairs = listed.map(|listed| listed.kvs).unwrap_or_default();
+    let pairs = super::readable(CONFD_PREFIX, globals).await;
     let registry = format!("{PREFIX_DEFAULT}/");
     let all = pairs.iter();
     let all = Vec::from_iter(all.flat_map(|pair| FrontEnd::from_status(&pair.value, &registry)));

@@ -106,13 +106,12 @@ impl Survey {
 
     /// Keeps the usual registry unless the front ends serve only another.
     fn find_registry(&mut self) {
-        let statuses = || self.latest.values().map(|(_, status)| status);
         let other = |status| match Agent::from_json(status)? {
             Agent::Confd(confd) => confd.resources.into_iter().find_map(|one| one.proxy),
             _ => None,
         };
-        if statuses().all(|status| FrontEnd::from_status(status, RECORDS).is_empty())
-            && let Some(proxy) = statuses().find_map(other)
+        if !self.has_front_end()
+            && let Some(proxy) = self.latest.values().find_map(|(_, status)| other(status))
         {
             self.registry = proxy.registry;
         }

@@ -5,12 +5,13 @@ use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
-use catalog::relay::{Address, Listener, Listeners, Target, listeners_file};
+use catalog::relay::{Address, Listener, Listeners, Target};
 use end_to_end::process::kill_by_pid;
 use end_to_end::{port, wait};
 
 use super::{
-    Host, Session, await_refused, echo_through, folder, loopback, pair, record, state, try_state,
+    Host, Session, await_refused, echo_through, loopback, pair, record, state, try_state,
+    write_table,
 };
 
 fn await_exit(pid: i32) {
@@ -168,11 +169,7 @@ fn a_socket_whose_folder_comes_late_is_open_when_confd_asks() {
         }],
         ..Listeners::default()
     };
-    state(&host);
-    let file = folder(&host).join(listeners_file("test", "proxy"));
-    let json = serde_json::to_vec(&table).unwrap();
-    std::fs::write(file.with_extension("new"), json).unwrap();
-    std::fs::rename(file.with_extension("new"), file).unwrap();
+    write_table(&host, "proxy", &table);
     assert_eq!(state(&host).unbound.len(), 1);
     std::fs::create_dir(&sockets).unwrap();
     assert_eq!(state(&host).unbound, []);
