@@ -6,6 +6,7 @@
 //! `muster config` does the same for settings, and starts at `config.rs`.
 
 mod args;
+mod baseline;
 mod command;
 mod compose;
 pub mod config;

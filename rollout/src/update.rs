@@ -8,12 +8,14 @@ use catalog::overrides::{Stage, Stages};
 use registrator::node::Node;
 
 use crate::args::Args;
+use crate::baseline;
 use crate::compose::Compose;
 use crate::decide::container::{Container, names};
 use crate::decide::plan::{Action, Order, Plan};
 use crate::decide::project::Project;
 use crate::decide::sight::Sight;
 use crate::decide::trial::{Exit, SETTLE, Terms, Trial, Verdict};
+use crate::deputy::Deputy;
 use crate::engine::Engine;
 use crate::registry::{Claim, POLL_INTERVAL, stages};
 use crate::spares::Spares;
@@ -63,12 +65,7 @@ impl Update<'_> {
         let before = self.watch(unproven, &[]).look().await?;
         self.claim.stage(stages(&[(old, Stage::Held)])).await?;
         Engine(self.node).start(old).await?;
-        let terms = Terms {
-            monitor: Duration::ZERO,
-            may_drop_routes: true,
-            ..self.terms()
-        };
-        let (name, interrupt, trial) = (self.name, self.interrupt, Trial::new(terms, before));
+        let (name, interrupt, trial) = (self.name, self.interrupt, self.readmission(before));
         let verdict = self
             .watch(&[], old)
             .run(name, trial, old, interrupt)
@@ -109,7 +106,23 @@ impl Update<'_> {
     }
 
     async fn start_first(&mut self, plan: &Plan) -> Result<Verdict, Failure> {
-        let before = self.watch(&plan.old, &[]).look().await?;
+        let before = self.baseline(&plan.old).await?;
+        let deputy = before.is_linked().then(|| Deputy::start(self.name));
+        if let Some(Err(error)) = &deputy {
+            let text = "if this command is killed, the new version stays";
+            say(
+                self.name,
+                &format!("{text}: start a second process: {error}"),
+            );
+        }
+        // An unfinished update drops the deputy, which then undoes it.
+        let verdict = self.try_beside(plan, before).await?;
+        deputy.into_iter().flatten().for_each(Deputy::dismiss);
+        Ok(verdict)
+    }
+
+    /// Starts the new containers beside the old ones, and removes those that lose.
+    async fn try_beside(&mut self, plan: &Plan, before: Sight) -> Result<Verdict, Failure> {
         // Compose would start them again.
         self.remove(&plan.stopped).await?;
         let running = [&plan.old[..], &plan.kept].concat();
@@ -166,7 +179,8 @@ impl Update<'_> {
 
     async fn stop_first(&mut self, plan: &Plan, mut spares: Spares) -> Result<Verdict, Failure> {
         let engine = Engine(self.node);
-        let before = self.vacate(&plan.old).await?;
+        let before = self.baseline(&plan.old).await?;
+        self.vacate(&plan.old, before.has_others).await?;
         if *self.interrupt.borrow() {
             if !spares.are_needed(&self.containers().await?) {
                 spares.discard(engine).await?;
@@ -200,10 +214,9 @@ impl Update<'_> {
 
     /// If other instances serve, drains these containers and holds back the next ones of their names. Otherwise that would
     /// only widen the gap.
-    async fn vacate(&mut self, containers: &[Container]) -> Result<Sight, Failure> {
-        let before = self.watch(containers, &[]).look().await?;
+    async fn vacate(&mut self, containers: &[Container], has_others: bool) -> Result<(), Failure> {
         let mut all = Stages::new();
-        if before.has_others {
+        if has_others {
             self.drain(containers).await?;
             all = stages(&[(containers, Stage::Draining)]);
             all.extend(
@@ -212,27 +225,21 @@ impl Update<'_> {
                     .map(|one| (one.name().to_owned(), Stage::Held)),
             );
         }
-        self.claim.stage(all).await?;
-        Ok(before)
+        self.claim.stage(all).await
     }
 
     async fn go_back(&mut self, spares: &Spares) -> Result<Verdict, Failure> {
         say(self.name, "restoring the old version");
         let (engine, name, present) = (Engine(self.node), self.name, self.containers().await?);
-        let has_others = self.vacate(&present).await?.has_others;
+        let has_others = self.watch(&present, &[]).look().await?.has_others;
+        self.vacate(&present, has_others).await?;
         spares.restore(engine, present).await?;
         let restored = self.containers().await?;
         // The fault may be in the file.
         if self.compose.up(name, restored.len(), &START).await.is_err() {
             engine.start(&restored).await?;
         }
-        let trial = Trial::new(
-            Terms {
-                monitor: Duration::ZERO,
-                ..self.terms()
-            },
-            Sight::default(),
-        );
+        let trial = self.readmission(Sight::default());
         let (staged, never) = (
             if has_others { &restored[..] } else { &[] },
             tokio::sync::watch::channel(false).1,
@@ -286,6 +293,28 @@ impl Update<'_> {
             self.show_logs(&new).await;
         }
         Ok(verdict)
+    }
+
+    /// The service and its callers before the update. An unwatched update does not judge the callers.
+    async fn baseline(&mut self, old: &[Container]) -> Result<Sight, Failure> {
+        let is_watched = !self.terms().monitor.is_zero();
+        let watch = self.watch(old, &[]);
+        let mut before = watch.look().await?;
+        if is_watched {
+            let second = async { Some(watch.look().await.ok()?.callers) };
+            baseline::complete(&mut before.callers, second).await;
+        }
+        Ok(before)
+    }
+
+    /// The trial of an old version that returns. It only has to become ready.
+    fn readmission(&self, before: Sight) -> Trial {
+        let terms = Terms {
+            monitor: Duration::ZERO,
+            may_drop_routes: true,
+            ..self.terms()
+        };
+        Trial::new(terms, before)
     }
 
     fn terms(&self) -> Terms {

@@ -18,7 +18,6 @@ use crate::decide::container::Container;
 use crate::decide::errors::Routed;
 use crate::decide::sight::{Seen, Sight};
 use crate::decide::trial::{DRAIN_MAX, Trial, Verdict, busy};
-use crate::deputy::Deputy;
 use crate::engine::Engine;
 use crate::registry::{Claim, LEASE_WAIT, POLL_INTERVAL, stages};
 use crate::terminal::{Interrupt, say};
@@ -58,7 +57,6 @@ impl Watch<'_> {
         let (mut now, mut seen_at) = (Duration::ZERO, Instant::now());
         // `None` after a call that failed, and so may have reached only some containers.
         let mut is_old_stopped = Some(false);
-        let mut deputy = None;
         loop {
             let started = Instant::now();
             if *interrupt.borrow() {
@@ -91,15 +89,7 @@ impl Watch<'_> {
             match sight {
                 Ok(sight) => {
                     (now, seen_at) = (now + started.elapsed(), Instant::now());
-                    if deputy.is_none() && sight.is_linked() && !self.old.is_empty() {
-                        let started = Deputy::start(service).inspect_err(|error| {
-                            let text = "if this command is killed, the new version stays";
-                            say(service, &format!("{text}: start a second process: {error}"));
-                        });
-                        deputy = Some(started);
-                    }
                     if let Some(verdict) = trial.step(now, &sight) {
-                        deputy.into_iter().flatten().for_each(Deputy::dismiss);
                         trial.lines.iter().for_each(|line| say(service, line));
                         return Ok(verdict);
                     }

@@ -5,6 +5,7 @@ use std::net::TcpListener;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use end_to_end::process::{Process, Signal};
@@ -23,7 +24,7 @@ fn call(connection: &UnixStream) -> Option<(String, String)> {
 }
 
 /// Answers each request with the service's response. It connects again only when its connection has ended.
-fn serve(listener: &TcpListener, socket: &Path) {
+fn serve(listener: &TcpListener, socket: &Path, is_broken: &AtomicBool) {
     let mut kept = None;
     for mut client in listener.incoming().flatten() {
         let mut head = BufReader::new(&client).lines().map_while(Result::ok);
@@ -34,6 +35,7 @@ fn serve(listener: &TcpListener, socket: &Path) {
             kept = UnixStream::connect(socket).ok();
             kept.as_ref().and_then(call)
         });
+        let answer = answer.filter(|_| !is_broken.load(Relaxed));
         let (status, body) = answer.unwrap_or(("502".to_owned(), String::new()));
         let head = format!("Content-Length: {}\r\nConnection: close", body.len());
         let _ = write!(client, "HTTP/1.1 {status} X\r\n{head}\r\n\r\n{body}");
@@ -45,6 +47,8 @@ struct Shop {
     _record: Process,
     /// The requests go on while this exists.
     _running: Arc<()>,
+    /// Makes the caller fail, whatever the service answers.
+    is_broken: Arc<AtomicBool>,
     site: Site,
 }
 
@@ -57,7 +61,9 @@ impl Shop {
         let socket = host.data().join(format!("grants/app/{}.sock", site.name));
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = listener.local_addr().expect("an address").port();
-        std::thread::spawn(move || serve(&listener, &socket));
+        let is_broken = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&is_broken);
+        std::thread::spawn(move || serve(&listener, &socket, &flag));
         let words = format!(
             "ctl service register caller --address 127.0.0.1 --port {port} --route caller.test"
         );
@@ -72,6 +78,7 @@ impl Shop {
         let shop = Self {
             _record: record,
             _running: running,
+            is_broken,
             site,
         };
         shop.answers(200, "v1");
@@ -90,6 +97,22 @@ impl Shop {
             let is_wanted = response.status == status && response.body.starts_with(version);
             is_wanted.then_some(()).ok_or(format!("{response:?}"))
         });
+    }
+
+    /// Merges more settings into the service's next versions.
+    fn configure(&self, settings: &str) {
+        let file = format!("services: {{web: {{labels: {{muster.name: $NAME}}, {settings}}}}}");
+        self.site.write("compose.override.yaml", &file);
+    }
+
+    /// Waits until a killed update is undone, and only the `old` containers are left.
+    fn await_undoing(&self, old: &[String]) {
+        wait::until("the end of the undoing", wait::LONG, || {
+            let words = ["ctl", "get", "--prefix", "/muster/overrides/"];
+            let left = self.site.host().try_run(&words)?;
+            left.is_empty().then_some(()).ok_or(left)
+        });
+        assert_eq!(self.site.containers(), old);
     }
 }
 
@@ -125,12 +148,7 @@ fn a_killed_update_is_undone_and_a_good_version_replaces_a_failing_one() {
     killed.kill();
     shop.answers(404, "");
     shop.answers(200, "v1");
-    wait::until("the end of the undoing", wait::LONG, || {
-        let words = ["ctl", "get", "--prefix", "/muster/overrides/"];
-        let left = site.host().try_run(&words)?;
-        left.is_empty().then_some(()).ok_or(left)
-    });
-    assert_eq!(site.containers(), old);
+    shop.await_undoing(&old);
 
     site.deploy(
         "INSTANCE=v3 STATUS=500 MONITOR=1ms --link-wait=0s",
@@ -141,4 +159,35 @@ fn a_killed_update_is_undone_and_a_good_version_replaces_a_failing_one() {
     site.deploy("INSTANCE=v4 MONITOR=3s --link-wait=0s", 0, &["up to date"]);
     shop.answers(200, "v4");
     site.assert_tidy(1);
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn a_bad_version_goes_if_the_command_is_killed_after_its_verdict() {
+    let shop = Shop::start();
+    let old = shop.site.containers();
+    // This version is slow to stop, so the kill comes before its removal.
+    shop.configure("stop_grace_period: 3s, environment: [DRAIN_MS=60000]");
+    let mut killed = (shop.site).spawn("INSTANCE=v2 STATUS=500 MONITOR=5s --link-wait=0s");
+    killed.wait_line("removing", wait::LONG);
+    killed.kill();
+    shop.await_undoing(&old);
+    shop.answers(200, "v1");
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn an_outage_that_began_just_before_does_not_take_a_stop_first_update_back() {
+    let shop = Shop::start();
+    // These good responses keep the last minute's share of errors low.
+    for _ in 0..1000 {
+        shop.answers(200, "v1");
+    }
+    shop.configure("deploy: {update_config: {order: stop-first}}");
+    shop.is_broken.store(true, Relaxed);
+    shop.answers(502, "");
+    (shop.site).deploy("INSTANCE=v2 MONITOR=6s", 0, &["with a gap", "up to date"]);
+    shop.is_broken.store(false, Relaxed);
+    shop.answers(200, "v2");
+    shop.site.assert_tidy(1);
 }

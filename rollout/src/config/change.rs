@@ -25,6 +25,7 @@ use super::history;
 use super::report::{Outcome, Report, UNKNOWN};
 use super::store::Store;
 use super::survey::Survey;
+use crate::baseline;
 use crate::decide::errors::Routed;
 use crate::decide::trial::SETTLE;
 use crate::registry::{LEASE_WAIT, POLL_INTERVAL, unreachable};
@@ -200,10 +201,7 @@ impl Change<'_> {
     /// The responses before any agent has the values.
     async fn baseline(&mut self, survey: &Survey, report: &mut Report) -> Option<Routed> {
         let mut before = self.routed(survey, report).await?;
-        if before.has_errors() {
-            sleep(SETTLE).await;
-            before.raise_to_present(&self.routed(survey, report).await.unwrap_or_default());
-        }
+        baseline::complete(&mut before, self.routed(survey, report)).await;
         Some(before)
     }
 

@@ -283,9 +283,6 @@ impl Trial {
             return Err(fault);
         }
         if sight.old.is_empty() || now >= STEADY.min(self.terms.monitor) {
-            if !sight.old.is_empty() {
-                self.before.callers.raise_to_present(&sight.callers);
-            }
             self.enter(Phase::Joining, now, sight);
         }
         Ok(())

@@ -47,6 +47,9 @@ fn transcript(spoil: impl Fn(u64, &mut Sight)) -> String {
         ..before.clone()
     };
     spoil(0, &mut first);
+    let mut second = first.clone();
+    spoil(2, &mut second);
+    first.callers.raise_to_present(&second.callers);
     (before.old[0].ports, before.callers) = (first.old.remove(0).ports, first.callers);
     let mut trial = Trial::new(terms, before);
     let mut changes = Vec::new();
