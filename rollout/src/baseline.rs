@@ -9,6 +9,6 @@ use crate::decide::trial::SETTLE;
 pub(crate) async fn complete(first: &mut Routed, second: impl Future<Output = Option<Routed>>) {
     if first.has_errors() {
         sleep(SETTLE).await;
-        first.raise_to_present(&second.await.unwrap_or_default());
+        first.adopt_present(&second.await.unwrap_or_default());
     }
 }

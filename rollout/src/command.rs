@@ -14,6 +14,7 @@ use crate::decide::project::Project;
 use crate::deputy;
 use crate::engine::Engine;
 use crate::registry::{Claim, Registry};
+use crate::spares::Spares;
 use crate::terminal::{self, Interrupt, report, say};
 use crate::update::Update;
 
@@ -59,16 +60,15 @@ pub async fn run(args: &Args) -> Result<ExitCode, Failure> {
         interrupt: terminal::listen()?,
         failed: BTreeSet::new(),
     };
-    if let Some(registry) = registry {
-        let mut claim = registry.claim(&project.name, &run.interrupt).await?;
-        let done = match &abandoned {
-            Some(name) => Box::pin(run.recover(&[name], &mut claim)).await,
-            None => Box::pin(run.deploy(&names, &mut claim)).await,
-        };
-        claim.release().await;
-        done?;
-    } else {
-        run.prepare(&names).await?;
+    match (registry, &abandoned) {
+        (Some(registry), Some(name)) => Box::pin(run.deputise(name, registry)).await?,
+        (Some(registry), None) => {
+            let mut claim = registry.claim(&project.name, &run.interrupt).await?;
+            let done = Box::pin(run.deploy(&names, &mut claim)).await;
+            claim.release().await;
+            done?;
+        }
+        (None, _) => run.prepare(&names).await?,
     }
     Ok(if run.failed.is_empty() {
         ExitCode::SUCCESS
@@ -78,6 +78,33 @@ pub async fn run(args: &Args) -> Result<ExitCode, Failure> {
 }
 
 impl<'a> Run<'a> {
+    /// Ends the update that a dead command has left, unless the user's next run has done so.
+    async fn deputise(&mut self, name: &'a str, registry: Registry) -> Result<(), Failure> {
+        let project = &self.project.name;
+        registry.give_way(project).await?;
+        if !self.is_resumable(name).await? && registry.unproven(project, name).await?.is_empty() {
+            return Ok(());
+        }
+        let mut claim = registry.claim(project, &self.interrupt).await?;
+        let work = async {
+            self.recover(&[name], &mut claim).await?;
+            if !self.is_resumable(name).await? {
+                return Ok(());
+            }
+            let (plan, _) = self.plan(name).await?;
+            self.update(name, &mut claim).perform(&plan).await?
+        };
+        let done = Box::pin(work).await;
+        claim.release().await;
+        done
+    }
+
+    async fn is_resumable(&self, name: &str) -> Result<bool, Failure> {
+        let (engine, project) = (Engine(&self.node), &self.project.name);
+        let spares = Spares::find(engine, project, name).await?;
+        Ok(spares.are_needed(&engine.of_service(project, name).await?))
+    }
+
     async fn recover(&mut self, names: &[&str], claim: &mut Claim) -> Result<(), Failure> {
         self.node.refresh().await.map_err(Failure::new)?;
         for name in names {

@@ -1,9 +1,14 @@
-//! A second process that undoes the update of a linked service if the command dies. The store alone cannot do that: the
-//! old version may be stopped, and the callers' pools keep their connections to the new one.
+//! A second process that does the next run's work on one service if the command dies: it undoes a start-first update, and
+//! resumes a stop-first one. The store alone cannot take the traffic from a bad version if the old one is stopped or removed,
+//! or if the callers' pools keep their connections.
 
 use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
+
+use rustix::io::{FdFlags, fcntl_setfd};
+
+use crate::terminal::say;
 
 /// Tells a run that it is the deputy for this service.
 const SERVICE_VARIABLE: &str = "DEPLOY_DEPUTY_FOR";
@@ -12,15 +17,29 @@ const SERVICE_VARIABLE: &str = "DEPLOY_DEPUTY_FOR";
 pub(crate) struct Deputy(Child);
 
 impl Deputy {
-    /// Starts this program again, with the same arguments.
-    pub(crate) fn start(service: &str) -> io::Result<Self> {
+    /// Starts this program again, with the same arguments. A deputy gets none, or a lasting failure would start one after another.
+    pub(crate) fn start(service: &str) -> Option<Self> {
+        if std::env::var_os(SERVICE_VARIABLE).is_some() {
+            return None;
+        }
+        let text = "if this command is killed, the new version stays: start a second process";
+        let warn = |error: &io::Error| say(service, &format!("{text}: {error}"));
+        Self::spawn(service).inspect_err(warn).ok()
+    }
+
+    fn spawn(service: &str) -> io::Result<Self> {
         let mut words = std::env::args_os();
         let mut command = Command::new("/proc/self/exe");
         command.arg0(words.next().unwrap_or_default()).args(words);
         // A signal to the command's process group must not reach it.
         command.env(SERVICE_VARIABLE, service).process_group(0);
         command.stdout(Stdio::null()).stderr(Stdio::null());
-        command.stdin(Stdio::piped()).spawn().map(Self)
+        let child = command.stdin(Stdio::piped()).spawn()?;
+        // Compose outlives a killed command. It inherits the pipe, so that the deputy waits for it too.
+        if let Some(pipe) = &child.stdin {
+            fcntl_setfd(pipe, FdFlags::empty())?;
+        }
+        Ok(Self(child))
     }
 
     pub(crate) fn dismiss(mut self) {
@@ -29,7 +48,7 @@ impl Deputy {
     }
 }
 
-/// In a deputy, waits until the command has closed the pipe, and returns the service. Otherwise returns `None` at once.
+/// In a deputy, waits until the command and its Compose have closed the pipe, and returns the service. Otherwise returns `None` at once.
 pub(crate) async fn await_duty() -> Option<String> {
     let service = std::env::var(SERVICE_VARIABLE).ok()?;
     // A failed read also means that the command is gone.

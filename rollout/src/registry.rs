@@ -29,6 +29,8 @@ const TTL_SECONDS: i64 = 10;
 pub(crate) const LEASE_WAIT: Duration = Duration::from_secs(TTL_SECONDS.unsigned_abs() + 3);
 /// 250 ms between looks: the front ends' counts are about that old.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A run that waits for the project's key tries four times in this span.
+const HEAD_START: Duration = Duration::from_secs(1);
 
 pub(crate) struct Registry {
     link: Link,
@@ -113,6 +115,36 @@ impl Registry {
             .collect())
     }
 
+    /// Waits until no run updates the project, and one that was waiting for that has had its turn.
+    pub(crate) async fn give_way(&self, project: &str) -> Result<(), Failure> {
+        let key = Target::update(&self.node, project).key();
+        let mut held_at = Instant::now();
+        while held_at.elapsed() < HEAD_START {
+            sleep(POLL_INTERVAL).await;
+            if self.value(&key).await?.is_some() {
+                held_at = Instant::now();
+            }
+        }
+        Ok(())
+    }
+
+    /// The containers of a service that have not passed their trial.
+    pub(crate) async fn unproven(&self, project: &str, service: &str) -> Result<Stages, Failure> {
+        let key = self.service_key(project, service);
+        let Some(json) = self.value(&key).await? else {
+            return Ok(Stages::new());
+        };
+        let stored = serde_json::from_slice::<Override>(&json);
+        let invalid = |error| {
+            Failure::during(&format!("read {key}"), &error).hint("delete it with `muster ctl del`")
+        };
+        Ok(stored.map_err(invalid)?.stages)
+    }
+
+    fn service_key(&self, project: &str, service: &str) -> String {
+        format!("{}:{service}", Target::update(&self.node, project).key())
+    }
+
     pub(crate) async fn claim(
         self,
         project: &str,
@@ -175,25 +207,12 @@ impl Claim {
         Ok(())
     }
 
-    /// The containers of a service that have not passed their trial.
-    pub(crate) async fn unproven(&self, service: &str) -> Result<Stages, Failure> {
-        let key = self.service_key(service);
-        let Some(json) = self.registry.value(&key).await? else {
-            return Ok(Stages::new());
-        };
-        let stored = serde_json::from_slice::<Override>(&json);
-        let invalid = |error| {
-            Failure::during(&format!("read {key}"), &error).hint("delete it with `muster ctl del`")
-        };
-        Ok(stored.map_err(invalid)?.stages)
-    }
-
     pub(crate) async fn set_unproven(
         &self,
         service: &str,
         containers: &[Container],
     ) -> Result<(), Failure> {
-        let key = self.service_key(service);
+        let key = self.registry.service_key(&self.project, service);
         let reason = "not proven yet; `muster deploy` removes this".to_owned();
         self.write(match containers {
             [] => ops::delete(key),
@@ -231,10 +250,6 @@ impl Claim {
 
     fn key(&self) -> String {
         Target::update(&self.registry.node, &self.project).key()
-    }
-
-    fn service_key(&self, service: &str) -> String {
-        format!("{}:{service}", self.key())
     }
 }
 

@@ -1,7 +1,8 @@
 //! The way back from a stop-first update, in which Compose removes the old containers.
 //!
-//! A spare is a container that never runs. Its label describes an old container, and it keeps that one's image and volumes
-//! from being pruned. It outlasts a killed run, and the secrets in the description never leave the engine.
+//! A spare is a container that never runs. Its labels describe an old container and how the service did before the update.
+//! It keeps that container's image and volumes from being pruned. It outlasts a killed run, and the secrets in the description
+//! never leave the engine.
 //!
 //! Compose cannot do this: it keeps no container beside one with the same `container_name`, and the earlier file is
 //! gone.
@@ -14,10 +15,12 @@ use serde_json::json;
 use syntax::percent::component;
 
 use crate::decide::container::{Container, repository};
+use crate::decide::sight::Sight;
 use crate::engine::Engine;
 
 const SERVICE_LABEL: &str = "muster-deploy.spare-of";
 const ORIGINAL_LABEL: &str = "muster-deploy.original";
+const BASELINE_LABEL: &str = "muster-deploy.baseline";
 /// Ends the name of a spare, and is the tag of an old image that has lost its own.
 const SUFFIX: &str = "before-deploy";
 /// After an hour, the version that a killed run left counts as accepted: its data may no longer suit the one before.
@@ -60,6 +63,13 @@ impl Spares {
             .collect()
     }
 
+    /// The service before the update. A new look would show the unproven version, whose errors would then excuse themselves.
+    pub(crate) fn baseline(&self) -> Sight {
+        let read =
+            |spare: &Container| serde_json::from_str(spare.labels().get(BASELINE_LABEL)?).ok();
+        self.spares.iter().find_map(read).unwrap_or_default()
+    }
+
     /// Whether a recent run has replaced or stopped the originals, and has not come to a verdict.
     pub(crate) fn are_needed(&self, present: &[Container]) -> bool {
         let is_recent = |spare: &Container| {
@@ -85,11 +95,12 @@ impl Spares {
         &mut self,
         engine: Engine<'_>,
         originals: &[Container],
+        before: &Sight,
     ) -> Result<(), Failure> {
         for one in originals {
             // An image that Compose has built names its project.
             let labels = json!({SERVICE_LABEL: self.service, ORIGINAL_LABEL: one.0.to_string(), "muster.enable": "false",
-                "com.docker.compose.project": ""});
+                BASELINE_LABEL: json!(before).to_string(), "com.docker.compose.project": ""});
             let body = json!({"Image": one.text("/Image"), "Entrypoint": ["/never-runs"], "Labels": labels,
                 "HostConfig": {"NetworkMode": "none", "VolumesFrom": [one.id()]}});
             engine

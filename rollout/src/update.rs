@@ -40,7 +40,8 @@ pub(crate) struct Update<'a> {
 impl Update<'_> {
     /// Removes the unproven containers of a killed run, unless no others serve.
     pub(crate) async fn recover(&mut self) -> Result<(), Failure> {
-        let ids = self.claim.unproven(self.name).await?;
+        let registry = &self.claim.registry;
+        let ids = registry.unproven(&self.project.name, self.name).await?;
         if ids.is_empty() {
             return Ok(());
         }
@@ -89,16 +90,22 @@ impl Update<'_> {
         let verdict = match plan.action {
             _ if resumes => {
                 say(self.name, "resuming an unfinished update");
-                self.stop_first(plan, spares).await?
+                // Other instances may have come or gone meanwhile.
+                let has_others = self.watch(&plan.old, &[]).look().await?.has_others;
+                let before = Sight {
+                    has_others,
+                    ..spares.baseline()
+                };
+                self.stop_first(plan, spares, before).await?
             }
             Action::Keep => return Ok(Ok(())),
             Action::Start => self.start().await?,
             Action::Update(Order::StartFirst) => self.start_first(plan).await?,
             Action::Update(Order::StopFirst) => {
-                spares
-                    .make(engine, &[&plan.old[..], &plan.kept].concat())
-                    .await?;
-                self.stop_first(plan, spares).await?
+                let before = self.baseline(&plan.old).await?;
+                let running = [&plan.old[..], &plan.kept].concat();
+                spares.make(engine, &running, &before).await?;
+                self.stop_first(plan, spares, before).await?
             }
         };
         self.claim.stage(Stages::new()).await?;
@@ -107,17 +114,13 @@ impl Update<'_> {
 
     async fn start_first(&mut self, plan: &Plan) -> Result<Verdict, Failure> {
         let before = self.baseline(&plan.old).await?;
-        let deputy = before.is_linked().then(|| Deputy::start(self.name));
-        if let Some(Err(error)) = &deputy {
-            let text = "if this command is killed, the new version stays";
-            say(
-                self.name,
-                &format!("{text}: start a second process: {error}"),
-            );
-        }
+        let deputy = before
+            .is_linked()
+            .then(|| Deputy::start(self.name))
+            .flatten();
         // An unfinished update drops the deputy, which then undoes it.
         let verdict = self.try_beside(plan, before).await?;
-        deputy.into_iter().flatten().for_each(Deputy::dismiss);
+        deputy.into_iter().for_each(Deputy::dismiss);
         Ok(verdict)
     }
 
@@ -177,9 +180,13 @@ impl Update<'_> {
         Ok(Err(with_outcome(fault, outcome)))
     }
 
-    async fn stop_first(&mut self, plan: &Plan, mut spares: Spares) -> Result<Verdict, Failure> {
+    async fn stop_first(
+        &mut self,
+        plan: &Plan,
+        mut spares: Spares,
+        before: Sight,
+    ) -> Result<Verdict, Failure> {
         let engine = Engine(self.node);
-        let before = self.baseline(&plan.old).await?;
         self.vacate(&plan.old, before.has_others).await?;
         if *self.interrupt.borrow() {
             if !spares.are_needed(&self.containers().await?) {
@@ -192,15 +199,16 @@ impl Update<'_> {
         if !plan.old.is_empty() {
             say(self.name, &format!("replacing {}", names(&plan.old)));
         }
-        let verdict = self.up(self.terms(), before, &plan.kept).await?;
         let action = self.project.services[self.name].update_config("failure_action");
-        let verdict = match (verdict, action) {
-            (Ok(()), _) => Ok(()),
-            (Err(fault), Some("pause" | "continue")) => Err(with_outcome(
+        let goes_back = !matches!(action, Some("pause" | "continue"));
+        let deputy = goes_back.then(|| Deputy::start(self.name)).flatten();
+        let verdict = match self.up(self.terms(), before, &plan.kept).await? {
+            Ok(()) => Ok(()),
+            Err(fault) if !goes_back => Err(with_outcome(
                 fault,
                 "the new version stays, as failure_action asks",
             )),
-            (Err(fault), _) => Err(match self.go_back(&spares).await? {
+            Err(fault) => Err(match self.go_back(&mut spares).await? {
                 Ok(()) => with_outcome(fault, "the old version runs again"),
                 Err(second) => with_outcome(
                     fault,
@@ -209,6 +217,7 @@ impl Update<'_> {
             }),
         };
         spares.discard(engine).await?;
+        deputy.into_iter().for_each(Deputy::dismiss);
         Ok(verdict)
     }
 
@@ -228,7 +237,7 @@ impl Update<'_> {
         self.claim.stage(all).await
     }
 
-    async fn go_back(&mut self, spares: &Spares) -> Result<Verdict, Failure> {
+    async fn go_back(&mut self, spares: &mut Spares) -> Result<Verdict, Failure> {
         say(self.name, "restoring the old version");
         let (engine, name, present) = (Engine(self.node), self.name, self.containers().await?);
         let has_others = self.watch(&present, &[]).look().await?.has_others;
@@ -239,6 +248,8 @@ impl Update<'_> {
         if self.compose.up(name, restored.len(), &START).await.is_err() {
             engine.start(&restored).await?;
         }
+        // With spares, a later run would try the bad version again.
+        spares.discard(engine).await?;
         let trial = self.readmission(Sight::default());
         let (staged, never) = (
             if has_others { &restored[..] } else { &[] },

@@ -105,14 +105,17 @@ impl Shop {
         self.site.write("compose.override.yaml", &file);
     }
 
-    /// Waits until a killed update is undone, and only the `old` containers are left.
-    fn await_undoing(&self, old: &[String]) {
-        wait::until("the end of the undoing", wait::LONG, || {
+    /// Waits until a killed update has left one container and no override. Returns that container.
+    fn await_tidy(&self) -> Vec<String> {
+        wait::until("the end of the deputy's work", wait::LONG, || {
+            let all = self.site.containers();
             let words = ["ctl", "get", "--prefix", "/muster/overrides/"];
             let left = self.site.host().try_run(&words)?;
-            left.is_empty().then_some(()).ok_or(left)
-        });
-        assert_eq!(self.site.containers(), old);
+            let state = format!("{all:?} {left}");
+            (all.len() == 1 && left.is_empty())
+                .then_some(all)
+                .ok_or(state)
+        })
     }
 }
 
@@ -148,7 +151,7 @@ fn a_killed_update_is_undone_and_a_good_version_replaces_a_failing_one() {
     killed.kill();
     shop.answers(404, "");
     shop.answers(200, "v1");
-    shop.await_undoing(&old);
+    assert_eq!(shop.await_tidy(), old);
 
     site.deploy(
         "INSTANCE=v3 STATUS=500 MONITOR=1ms --link-wait=0s",
@@ -171,7 +174,7 @@ fn a_bad_version_goes_if_the_command_is_killed_after_its_verdict() {
     let mut killed = (shop.site).spawn("INSTANCE=v2 STATUS=500 MONITOR=5s --link-wait=0s");
     killed.wait_line("removing", wait::LONG);
     killed.kill();
-    shop.await_undoing(&old);
+    assert_eq!(shop.await_tidy(), old);
     shop.answers(200, "v1");
 }
 
@@ -190,4 +193,35 @@ fn an_outage_that_began_just_before_does_not_take_a_stop_first_update_back() {
     shop.is_broken.store(false, Relaxed);
     shop.answers(200, "v2");
     shop.site.assert_tidy(1);
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn a_killed_stop_first_update_is_resumed_and_judged_as_it_began() {
+    let shop = Shop::start();
+    let site = &shop.site;
+    shop.configure("deploy: {update_config: {order: stop-first}}");
+    let kill_at = |line: &str, progress: &str| {
+        let mut killed = site.spawn(line);
+        killed.wait_line(progress, wait::LONG);
+        killed.kill();
+    };
+    let bad = "INSTANCE=v2 STATUS=500 MONITOR=6s";
+    kill_at(bad, "watching");
+    shop.answers(500, "");
+    // The user's next run comes before the deputy.
+    let parts = ["resuming", "it may call the new", "old version runs again"];
+    site.deploy(bad, 1, &parts);
+    shop.answers(200, "v1");
+    site.assert_tidy(1);
+
+    // Most requests of the last minute have failed, which must not excuse this version.
+    kill_at(bad, "watching");
+    shop.answers(500, "");
+    shop.answers(200, "v1");
+    shop.await_tidy();
+
+    kill_at("INSTANCE=v3", "watching");
+    shop.await_tidy();
+    shop.answers(200, "v3");
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use catalog::traffic::{Summary, Tally};
+use serde::{Deserialize, Serialize};
 
 /// The share of 5xx may rise by 5 points: a new version starts with cold caches.
 const TOLERANCE: f64 = 0.05;
@@ -13,10 +14,10 @@ pub(super) const ERRORS_MIN: u64 = 5;
 const DEVIATIONS: f64 = 4.0;
 
 /// One look at the requests of the routed instances, by their names.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Routed(pub(crate) BTreeMap<String, Requests>);
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Requests {
     /// Since the front ends started.
     pub(crate) total: Tally,
@@ -53,18 +54,19 @@ impl Routed {
         self.0.values().any(|one| one.recent.errors > 0)
     }
 
-    /// Takes an instance's share of 5xx until a `later` look as its usual one, if that is higher. The last minute understates
-    /// an outage that began within it, so the change that repairs it would get the blame.
-    pub(crate) fn raise_to_present(&mut self, later: &Self) {
+    /// Takes an instance's share of 5xx until a `later` look as its usual one, if that is higher or clearly lower. The last
+    /// minute understates an outage that began within it, so its repair would get the blame. And an outage that ended within it
+    /// would excuse a bad change.
+    pub(crate) fn adopt_present(&mut self, later: &Self) {
         for (name, one) in &mut self.0 {
             let Some(later) = later.0.get(name) else {
                 continue;
             };
             let now = difference(later.total, one.total);
             let product = |a: u64, b: u64| u128::from(a) * u128::from(b);
-            if product(now.errors, one.recent.requests.max(1))
-                > product(one.recent.errors, now.requests)
-            {
+            let has_risen = product(now.errors, one.recent.requests.max(1))
+                > product(one.recent.errors, now.requests);
+            if has_risen || is_worse(&inverse(now), &inverse(one.recent), false) {
                 one.recent = now;
             }
         }
@@ -81,6 +83,14 @@ impl Routed {
                 )
             })
         })
+    }
+}
+
+/// Counts the good responses in place of the errors.
+const fn inverse(tally: Tally) -> Tally {
+    Tally {
+        errors: tally.requests.saturating_sub(tally.errors),
+        ..tally
     }
 }
 

@@ -8,10 +8,12 @@ use agent::Failure;
 use catalog::record::State;
 use catalog::route::{Route, lock};
 use catalog::traffic::Tally;
+use serde::{Deserialize, Serialize};
 
 use super::errors::{ERRORS_MIN, Routed, is_worse};
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Seen {
     pub(crate) name: String,
     /// How it ended, as in "exited with status 1".
@@ -41,7 +43,9 @@ pub(crate) struct Seen {
     pub(crate) is_called: bool,
 }
 
-#[derive(Clone, Debug, Default)]
+/// The spares store the look before an update as JSON, which a later release may have to read.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Sight {
     pub(crate) old: Vec<Seen>,
     pub(crate) new: Vec<Seen>,

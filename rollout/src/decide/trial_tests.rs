@@ -8,7 +8,7 @@ use catalog::record::State;
 use catalog::route::Route;
 use catalog::traffic::Tally;
 
-use super::errors::Requests;
+use super::errors::{Requests, Routed};
 use super::sight::{Seen, Sight, regression};
 use super::trial::{Terms, Trial};
 
@@ -49,7 +49,7 @@ fn transcript(spoil: impl Fn(u64, &mut Sight)) -> String {
     spoil(0, &mut first);
     let mut second = first.clone();
     spoil(2, &mut second);
-    first.callers.raise_to_present(&second.callers);
+    first.callers.adopt_present(&second.callers);
     (before.old[0].ports, before.callers) = (first.old.remove(0).ports, first.callers);
     let mut trial = Trial::new(terms, before);
     let mut changes = Vec::new();
@@ -235,6 +235,24 @@ fn a_service_behind_a_link_is_judged_by_its_callers() {
 fn the_errors_of_a_failing_old_version_are_not_held_against_its_repair() {
     // The pool stays with the old version until its stop.
     check(linked(true, 0..38), &["49 passed"]);
+}
+
+#[test]
+fn the_usual_share_of_errors_follows_an_outage_that_has_begun_or_ended() {
+    let tally = |(errors, requests)| Tally { requests, errors };
+    let look = |total, recent| Routed([("web".to_owned(), Requests { total, recent })].into());
+    for (minute, present, expected) in [
+        ((10, 1000), (40, 40), (40, 40)),
+        ((900, 1000), (0, 40), (0, 40)),
+        // Chance explains these.
+        ((100, 1000), (0, 20), (100, 1000)),
+        ((900, 1000), (0, 2), (900, 1000)),
+        ((900, 1000), (0, 0), (900, 1000)),
+    ] {
+        let mut first = look(Tally::default(), tally(minute));
+        first.adopt_present(&look(tally(present), Tally::default()));
+        assert_eq!(first.0["web"].recent, tally(expected));
+    }
 }
 
 #[test]
