@@ -102,7 +102,7 @@ impl<'a> Run<'a> {
     async fn is_resumable(&self, name: &str) -> Result<bool, Failure> {
         let (engine, project) = (Engine(&self.node), &self.project.name);
         let spares = Spares::find(engine, project, name).await?;
-        Ok(spares.are_needed(&engine.of_service(project, name).await?))
+        Ok(spares.are_restoring() || spares.are_needed(&engine.of_service(project, name).await?))
     }
 
     async fn recover(&mut self, names: &[&str], claim: &mut Claim) -> Result<(), Failure> {

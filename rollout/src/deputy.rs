@@ -19,7 +19,7 @@ pub(crate) struct Deputy(Child);
 impl Deputy {
     /// Starts this program again, with the same arguments. A deputy gets none, or a lasting failure would start one after another.
     pub(crate) fn start(service: &str) -> Option<Self> {
-        if std::env::var_os(SERVICE_VARIABLE).is_some() {
+        if is_on_duty() {
             return None;
         }
         let text = "if this command is killed, the new version stays: start a second process";
@@ -46,6 +46,11 @@ impl Deputy {
         // Fails only if it has ended already.
         let _ = self.0.kill().and_then(|()| self.0.wait());
     }
+}
+
+/// Whether this process is a deputy.
+pub(crate) fn is_on_duty() -> bool {
+    std::env::var_os(SERVICE_VARIABLE).is_some()
 }
 
 /// In a deputy, waits until the command and its Compose have closed the pipe, and returns the service. Otherwise returns `None` at once.

@@ -23,6 +23,10 @@ const ORIGINAL_LABEL: &str = "muster-deploy.original";
 const BASELINE_LABEL: &str = "muster-deploy.baseline";
 /// Ends the name of a spare, and is the tag of an old image that has lost its own.
 const SUFFIX: &str = "before-deploy";
+/// Is added to a spare's name once the new version has failed. Labels cannot be changed.
+const RESTORING: &str = "-restoring";
+/// On a restored container, the id of its original.
+const COPY_LABEL: &str = "muster-deploy.copy-of";
 /// After an hour, the version that a killed run left counts as accepted: its data may no longer suit the one before.
 const AGE_MAX: Duration = Duration::from_secs(3600);
 
@@ -72,6 +76,20 @@ impl Spares {
 
     /// Whether a recent run has replaced or stopped the originals, and has not come to a verdict.
     pub(crate) fn are_needed(&self, present: &[Container]) -> bool {
+        let runs = |original: &Container| {
+            present
+                .iter()
+                .any(|one| one.id() == original.id() && one.is_running())
+        };
+        !present.is_empty() && self.are_recent() && !self.originals().iter().all(runs)
+    }
+
+    /// Whether a recent run has given the new version up, and has not finished restoring the originals.
+    pub(crate) fn are_restoring(&self) -> bool {
+        self.are_recent() && self.spares.iter().any(is_restoring)
+    }
+
+    fn are_recent(&self) -> bool {
         let is_recent = |spare: &Container| {
             let created = parse_nanos(spare.text("/Created"))
                 .unwrap_or(0)
@@ -81,14 +99,7 @@ impl Spares {
                 .unwrap_or_default()
                 < AGE_MAX
         };
-        let runs = |original: &Container| {
-            present
-                .iter()
-                .any(|one| one.id() == original.id() && one.is_running())
-        };
-        !present.is_empty()
-            && self.spares.iter().all(is_recent)
-            && !self.originals().iter().all(runs)
+        self.spares.iter().all(is_recent)
     }
 
     pub(crate) async fn make(
@@ -113,6 +124,16 @@ impl Spares {
         self.read(engine).await
     }
 
+    /// Records that the new version has failed, so that no later run tries it again.
+    pub(crate) async fn mark_restoring(&self, engine: Engine<'_>) -> Result<(), Failure> {
+        for spare in self.spares.iter().filter(|one| !is_restoring(one)) {
+            let (id, name) = (spare.id(), spare.name());
+            let path = format!("/containers/{id}/rename?name={name}{RESTORING}");
+            engine.post(&path, None).await?;
+        }
+        Ok(())
+    }
+
     /// Puts the originals in the place of the present containers, without starting them.
     pub(crate) async fn restore(
         &self,
@@ -120,13 +141,14 @@ impl Spares {
         present: Vec<Container>,
     ) -> Result<(), Failure> {
         let originals = self.originals();
-        let is_in =
-            |all: &[Container], one: &Container| all.iter().any(|other| other.id() == one.id());
-        let (left, new): (Vec<_>, Vec<_>) =
-            present.into_iter().partition(|one| is_in(&originals, one));
+        let (left, new): (Vec<_>, Vec<_>) = present
+            .into_iter()
+            .partition(|one| originals.iter().any(|original| stands_for(one, original)));
         engine.remove(&new).await?;
-        for one in originals.iter().filter(|one| !is_in(&left, one)) {
-            let (body, networks) = one.copy(&image_name(engine, one).await?);
+        let is_missing = |original: &&Container| !left.iter().any(|one| stands_for(one, original));
+        for one in originals.iter().filter(is_missing) {
+            let (mut body, networks) = one.copy(&image_name(engine, one).await?);
+            body["Labels"][COPY_LABEL] = one.id().into();
             engine
                 .post(
                     &format!("/containers/create?name={}", component(one.name())),
@@ -148,6 +170,19 @@ impl Spares {
     pub(crate) async fn discard(&mut self, engine: Engine<'_>) -> Result<(), Failure> {
         engine.remove(&std::mem::take(&mut self.spares)).await
     }
+}
+
+fn is_restoring(spare: &Container) -> bool {
+    spare.name().ends_with(RESTORING)
+}
+
+/// Whether it is the original, or a copy that a killed run has started. One that never ran may lack some networks.
+fn stands_for(container: &Container, original: &Container) -> bool {
+    let is_copy = container
+        .labels()
+        .get(COPY_LABEL)
+        .is_some_and(|id| id == original.id());
+    container.id() == original.id() || (is_copy && container.is_running())
 }
 
 /// A name for the container's image, whose tag may have moved. Its id would not do: a service is named after its image.

@@ -52,7 +52,7 @@ pub(crate) fn listen() -> Result<Interrupt, Failure> {
         sender.send_replace(true);
         say(
             "interrupted",
-            "cleaning up; a second Ctrl-C leaves that to the next run",
+            "cleaning up; a second Ctrl-C ends this command at once",
         );
         signals.requested().await;
         std::process::exit(FORCED.into());

@@ -15,7 +15,7 @@ use crate::decide::plan::{Action, Order, Plan};
 use crate::decide::project::Project;
 use crate::decide::sight::Sight;
 use crate::decide::trial::{Exit, SETTLE, Terms, Trial, Verdict};
-use crate::deputy::Deputy;
+use crate::deputy::{self, Deputy};
 use crate::engine::Engine;
 use crate::registry::{Claim, POLL_INTERVAL, stages};
 use crate::spares::Spares;
@@ -38,8 +38,28 @@ pub(crate) struct Update<'a> {
 }
 
 impl Update<'_> {
-    /// Removes the unproven containers of a killed run, unless no others serve.
+    /// Cleans up after a killed run.
     pub(crate) async fn recover(&mut self) -> Result<(), Failure> {
+        self.finish_restoring().await?;
+        self.remove_unproven().await
+    }
+
+    async fn finish_restoring(&mut self) -> Result<(), Failure> {
+        let mut spares = Spares::find(Engine(self.node), &self.project.name, self.name).await?;
+        // A user who has removed the service's containers does not want the old ones back.
+        if !spares.are_restoring() || (!deputy::is_on_duty() && self.containers().await?.is_empty())
+        {
+            return Ok(());
+        }
+        // An old version that cannot return must not keep a repair out.
+        if let Err(failure) = self.go_back(&mut spares).await.flatten() {
+            say(self.name, &format!("restoring failed: {}", failure.message));
+        }
+        self.claim.stage(Stages::new()).await
+    }
+
+    /// Removes the unproven containers, unless no others serve.
+    async fn remove_unproven(&mut self) -> Result<(), Failure> {
         let registry = &self.claim.registry;
         let ids = registry.unproven(&self.project.name, self.name).await?;
         if ids.is_empty() {
@@ -238,6 +258,7 @@ impl Update<'_> {
     }
 
     async fn go_back(&mut self, spares: &mut Spares) -> Result<Verdict, Failure> {
+        spares.mark_restoring(Engine(self.node)).await?;
         say(self.name, "restoring the old version");
         let (engine, name, present) = (Engine(self.node), self.name, self.containers().await?);
         let has_others = self.watch(&present, &[]).look().await?.has_others;
@@ -248,7 +269,6 @@ impl Update<'_> {
         if self.compose.up(name, restored.len(), &START).await.is_err() {
             engine.start(&restored).await?;
         }
-        // With spares, a later run would try the bad version again.
         spares.discard(engine).await?;
         let trial = self.readmission(Sight::default());
         let (staged, never) = (

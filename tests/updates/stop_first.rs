@@ -74,3 +74,23 @@ fn the_run_after_a_killed_one_can_still_restore_the_old_version() {
     site.await_only("v1");
     assert_eq!(attachments(&site), before);
 }
+
+#[test]
+#[ignore = "run by `make long`"]
+fn a_version_that_has_failed_gets_no_second_trial_after_a_kill() {
+    let site = Site::serving("nginx", SINGLE);
+    let before = attachments(&site);
+    // This version is slow to stop, so the kill comes before its removal.
+    let slow = "  web:\n    stop_grace_period: 5s\n    environment: [DRAIN_MS=60000]\n";
+    site.write("compose.override.yaml", &SINGLE.replace("  web:\n", slow));
+    site.under(&["GET /"], || {
+        let mut run = site.spawn("INSTANCE=v2 STATUS=500 MONITOR=60s");
+        run.wait_line("restoring", wait::LONG);
+        run.kill();
+    });
+    site.write("compose.override.yaml", SINGLE);
+    let output = site.deploy("INSTANCE=v1", 0, &["restoring", "web: unchanged"]);
+    assert!(!output.contains("resuming"), "{output}");
+    site.await_only("v1");
+    assert_eq!(attachments(&site), before);
+}
