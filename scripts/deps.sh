@@ -85,7 +85,9 @@ resolved_installed() { [ -x "$RESOLVED_DIR/lib/systemd/systemd-resolved" ]; }
 etcd_installed() { [ -x "$ETCD_DIR/etcd" ] && [ -x "$ETCD_DIR/etcdctl" ] && [ -x "$ETCD_DIR/etcdutl" ]; }
 
 client_pins() { cat "$CLIENT_PINS"/*.txt "$CLIENT_PINS/package-lock.json" | sha256sum; }
-lint_installed() { cmp -s "$LINT/package-lock.json" "$LINT_PINS/package-lock.json"; }
+lint_installed() {
+    cmp -s "$LINT/package-lock.json" "$LINT_PINS/package-lock.json" && compgen -G "$LINT/node_modules/@oxlint/binding-*" >/dev/null
+}
 clients_installed() { [ "$(cat "$CLIENTS/pins" 2>/dev/null)" = "$(client_pins)" ]; }
 
 # Prints "up", "denied" (no permission for this user), "silent" (requests time out), "down" (dockerd is installed but
@@ -365,11 +367,12 @@ install_lint() {
     rm -rf "$LINT"
     mkdir -p "$LINT"
     cp "$LINT_PINS/package.json" "$LINT"
-    # package-lock.json marks a complete installation, so it gets that name last.
-    cp "$LINT_PINS/package-lock.json" "$LINT/npm-shrinkwrap.json"
+    # oxlint asks for Node 20, so npm would silently omit its native part on Debian 12. It also runs on that release's Node 18.
+    sed 's/"node": ".*"/"node": "*"/' "$LINT_PINS/package-lock.json" >"$LINT/npm-shrinkwrap.json"
     npm ci --ignore-scripts --no-audit --no-fund --prefix "$LINT" >"$log" 2>&1 </dev/null ||
         { tail -n 20 "$log" >&2; fail "npm could not fetch oxlint" "cli/lint/package-lock.json lists the required packages"; }
-    mv "$LINT/npm-shrinkwrap.json" "$LINT/package-lock.json"
+    # This file marks a complete installation.
+    cp "$LINT_PINS/package-lock.json" "$LINT"
 }
 
 wait_for_engine() {
