@@ -148,6 +148,17 @@ impl Traffic {
         self.summary("http://small.test/", &options)
     }
 
+    /// haproxy closes the connection after its refusal. curl gives up if that cuts its upload short, so this reads on.
+    fn refusal_of_chunked(&self, bytes: usize) -> String {
+        let mut stream = TcpStream::connect(self.front.plain).unwrap();
+        stream.set_read_timeout(Some(wait::LONG)).unwrap();
+        let head = "POST / HTTP/1.1\r\nHost: small.test\r\nTransfer-Encoding: chunked";
+        let body = "x".repeat(bytes);
+        let request = format!("{head}\r\n\r\n{bytes:x}\r\n{body}\r\n0\r\n\r\n");
+        let _ = stream.write_all(request.as_bytes());
+        status(&stream)
+    }
+
     fn grpc(&self) -> String {
         let client = Etcdctl::new(
             Release::V3_5,
@@ -238,7 +249,7 @@ fn table_holds_for(kind: Kind) {
         ("an upload of 70 MiB", &|| t.upload(), "200, streams"),
         ("a download that is not read", &|| t.unread_download(), "held back"),
         ("a chunked body within body-max", &|| t.chunked(900), "one POST /"),
-        ("a chunked body over body-max", &|| t.chunked(100_000), "413"),
+        ("a chunked body over body-max", &|| t.refusal_of_chunked(100_000), "413"),
         ("HTTP/2", &|| front.curl("https://secure.test/", &[]).head.split(' ').next().unwrap().to_owned(), "HTTP/2"),
         ("gRPC", &|| t.grpc(), "/services/grpc/a"),
         ("gRPC below a stripped path", &|| t.knows_method("/rpc/etcdserverpb.KV/Range").to_string(), "true"),
