@@ -53,7 +53,7 @@ impl Announcement {
         self.value.send_replace(StatusValue {
             value: json(revision),
             stable_part: json(0),
-            urgent_part: String::new(),
+            ..StatusValue::default()
         });
     }
 }

@@ -294,7 +294,9 @@ impl Keeper {
         let status = StatusValue {
             stable_part: value.clone(),
             value,
-            urgent_part: String::new(),
+            // A drain does not wait for a host that names no prefix of the instance.
+            urgent_part: format!("{:?}", usage.drains.prefixes),
+            drained: usage.drains.open.keys().cloned().collect(),
         };
         let (latest, _) = self.announced.get_or_insert_with(|| {
             let (latest, followed) = watch::channel(status.clone());

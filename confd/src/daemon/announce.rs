@@ -136,6 +136,11 @@ impl Summarizer {
         let omitted = resources.len().saturating_sub(RESOURCES_MAX);
         resources.truncate(RESOURCES_MAX);
         let error = status.source.error.as_ref().or(status.problems.first());
+        let drains = self.drains.by_resource();
+        let proxies = resources.iter().filter_map(|one| one.proxy.as_ref());
+        let addresses = proxies.flat_map(|proxy| proxy.drained.keys().map(ToString::to_string));
+        let keys = drains.values().flat_map(|one| one.open.keys().cloned());
+        let drained = addresses.chain(keys).collect();
         let agent = Agent::Confd(Confd {
             version: agent::VERSION,
             node: self.node.clone(),
@@ -146,7 +151,7 @@ impl Summarizer {
             error: error.map(|error| agent::line(error)),
             resources,
             left_out: omitted,
-            drains: self.drains.by_resource(),
+            drains,
             settings: Some(Box::new((*status.settings).clone()))
                 .filter(|reader| !reader.run.is_empty()),
         });
@@ -159,6 +164,7 @@ impl Summarizer {
                 .as_ref()
                 .map(|reply| format!("{reply:?}"))
                 .unwrap_or_default(),
+            drained,
         }
     }
 }

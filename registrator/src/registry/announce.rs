@@ -118,7 +118,7 @@ fn status_value(registrator: Registrator) -> StatusValue {
     StatusValue {
         stable_part: value.clone(),
         value,
-        urgent_part: String::new(),
+        ..StatusValue::default()
     }
 }
 

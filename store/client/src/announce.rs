@@ -2,6 +2,7 @@
 //! when to write. The registrator writes on its own lease; confd uses [`Announcer`], which has a separate connection
 //! and lease. Through a grant's socket, the status is published under the name of the container's host.
 
+use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -44,6 +45,9 @@ pub struct StatusValue {
     pub stable_part: String,
     /// A part of the value that a command waits for. A change to anything but the empty text is written at once.
     pub urgent_part: String,
+    /// The instances whose drain the value confirms. A value that takes one back is written at once, or a second drain
+    /// would trust the confirmation of the first.
+    pub drained: BTreeSet<String>,
 }
 
 /// Decides when to write a value. All times come from one monotonic clock.
@@ -71,6 +75,7 @@ impl WriteSchedule {
             {
                 Some(*at)
             }
+            Some((at, written)) if !written.drained.is_subset(&status.drained) => Some(*at),
             Some((at, written)) if written.stable_part != status.stable_part => {
                 Some(*at + CHANGE_INTERVAL)
             }
@@ -320,7 +325,7 @@ mod tests {
         StatusValue {
             value: value.into(),
             stable_part: essence.into(),
-            urgent_part: String::new(),
+            ..StatusValue::default()
         }
     }
 
@@ -341,5 +346,19 @@ mod tests {
         assert_eq!(pace.due(&first), Some(at(20) + CHANGE_INTERVAL));
         pace.invalidate(at(30));
         assert_eq!(pace.due(&status("b1", "b")), Some(at(30) + FIRST_DELAY));
+    }
+
+    #[test]
+    fn the_confirmation_of_a_drain_is_taken_back_at_once() {
+        let confirming = |names: &str| StatusValue {
+            drained: names.split_whitespace().map(str::to_owned).collect(),
+            ..status(names, names)
+        };
+        let now = Duration::from_secs(10);
+        let mut pace = WriteSchedule::new(now);
+        pace.record_write(now, confirming("a"));
+        assert_eq!(pace.due(&confirming("a b")), Some(now + CHANGE_INTERVAL));
+        assert_eq!(pace.due(&confirming("b")), Some(now));
+        assert_eq!(pace.due(&confirming("")), Some(now));
     }
 }
