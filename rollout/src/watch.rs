@@ -194,6 +194,8 @@ impl Watch<'_> {
             let mut drained = BTreeMap::new();
             for (key, record) in forecast.records {
                 self.read_service(&key, &record.name, stored).await?;
+                let mut usages = stored.usages.values();
+                seen.is_linked |= usages.any(|value| usage::has_link_to(value, &record));
                 let found = stored.records.get(&key);
                 seen.records.push(found.map(|one| one.state));
                 let listed = found.filter(|one| one.state != State::Down);
@@ -316,7 +318,8 @@ impl Watch<'_> {
             }
         }
         if has_callers {
-            sight.callers = Routed::of(&summary);
+            let own = Vec::from_iter(self.old.iter().chain(self.new).map(Container::id));
+            sight.callers = Routed::of(&summary, &own);
         }
         summary.silent.into_keys().collect()
     }

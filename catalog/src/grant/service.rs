@@ -84,7 +84,14 @@ impl Service {
         format!("{self}.sock").replace(':', "-")
     }
 
-    /// Judges the records that have this name. The registrator adds the port to the name if a container has several.
+    /// Whether the record has this name. The registrator adds the port to the name if a container has several.
+    #[must_use]
+    pub fn names(&self, record: &Record) -> bool {
+        let rest = record.name.strip_prefix(&self.name);
+        rest.is_some_and(|rest| rest.is_empty() || rest == format!("-{}", inner_port(record)))
+    }
+
+    /// Judges the records that have this name.
     /// `hosts` is empty outside a fleet, where only the host `own` counts, if that is known.
     pub fn judge<'a>(
         &self,
@@ -92,11 +99,7 @@ impl Service {
         hosts: &[Host],
         own: Option<&str>,
     ) -> Vec<Verdict<'a>> {
-        let has_name = |record: &&Record| {
-            let rest = record.name.strip_prefix(&self.name);
-            rest.is_some_and(|rest| rest.is_empty() || rest == format!("-{}", inner_port(record)))
-        };
-        let named = Vec::from_iter(records.iter().filter(has_name));
+        let named = Vec::from_iter(records.iter().filter(|record| self.names(record)));
         let verdict = |record: &&'a Record| {
             let checked = self
                 .check_port(record, &named)

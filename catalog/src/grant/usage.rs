@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use super::service::Service;
 use crate::agent::{self, Drains};
+use crate::record::Record;
 
 /// The file with the [`Notice`] in a grant's folder.
 pub const NOTICE_FILE: &str = "grant.json";
@@ -57,6 +58,14 @@ pub struct Notice {
     pub host: String,
     /// Each with [`Calls::problem`].
     pub services: BTreeMap<Service, Option<String>>,
+}
+
+/// Whether a host has a socket for the service of a record, which need not be registered yet. `value` is its [`Usage`].
+#[must_use]
+pub fn has_link_to(value: &[u8], record: &Record) -> bool {
+    let usage = serde_json::from_slice::<Usage>(value).unwrap_or_default();
+    let mut services = usage.grants.values().flat_map(|one| one.services.keys());
+    services.any(|service| service.names(record))
 }
 
 /// A host's name, and its open connections to drained instances, which are given by the keys of their records. The count is
@@ -126,5 +135,24 @@ impl Notice {
         }
         let key = status_prefix(kind, &self.host, &self.grant) + &rest.replace('/', ":");
         Some((key, status.to_string()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::tests::example;
+
+    #[test]
+    fn a_link_leads_to_a_service_that_has_no_record_or_a_drained_one() {
+        let record = example();
+        let usage = |service: &str, drains: &str| {
+            let grants = format!(r#"{{"app":{{"services":{{"{service}":{{}}}}}}}}"#);
+            format!(r#"{{"grants":{grants},"drains":{drains}}}"#).into_bytes()
+        };
+        for drains in ["{}", r#"{"prefixes":["/"],"open":{"/services/a/b":0}}"#] {
+            assert!(has_link_to(&usage(&record.name, drains), &record));
+            assert!(!has_link_to(&usage("another", drains), &record));
+        }
     }
 }

@@ -217,7 +217,7 @@ impl Change<'_> {
             self.has_told_gap = true;
             report.note(format!("5xx responses may go unseen: {reason}"));
         }
-        summary.ok().map(|summary| Routed::of(&summary))
+        summary.ok().map(|summary| Routed::of(&summary, &[]))
     }
 
     async fn direct(&mut self, rollout: &Rollout) -> Result<Result<(), Failure>, Failure> {

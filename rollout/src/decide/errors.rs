@@ -13,9 +13,14 @@ pub(super) const ERRORS_MIN: u64 = 5;
 /// Standard deviations that are put down to chance. Four, because the counts are judged at every look.
 const DEVIATIONS: f64 = 4.0;
 
-/// One look at the requests of the routed instances, by their names.
+/// One look at the requests of the routed instances.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Routed(pub(crate) BTreeMap<String, Requests>);
+pub(crate) struct Routed {
+    /// The front ends that have answered. The counts are their sum.
+    pub(crate) front_ends: Vec<String>,
+    /// By name.
+    pub(crate) instances: BTreeMap<String, Requests>,
+}
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Requests {
@@ -26,18 +31,31 @@ pub(crate) struct Requests {
 }
 
 impl Routed {
-    pub(crate) fn of(summary: &Summary) -> Self {
-        let mut all = BTreeMap::<_, Requests>::new();
+    /// Leaves out the containers with the `excluded` ids.
+    pub(crate) fn of(summary: &Summary, excluded: &[&str]) -> Self {
+        let mut instances = BTreeMap::<_, Requests>::new();
         for one in summary.routes.iter().flat_map(|route| &route.instances) {
-            if let Some(instance) = &one.instance {
+            if let Some(instance) = &one.instance
+                && !excluded.contains(&instance.container_id.as_str())
+            {
                 let name = format!("{} on {}", instance.container, instance.host);
-                let sum = all.entry(name).or_default();
+                let sum = instances.entry(name).or_default();
                 sum.total.add(one.total);
                 sum.recent.requests += one.figures.requests;
                 sum.recent.errors += one.figures.status_5xx;
             }
         }
-        Self(all)
+        Self {
+            front_ends: summary.front_ends.clone(),
+            instances,
+        }
+    }
+
+    /// Counts from a `later` look on, if other front ends have answered that one. Their sums cannot be compared.
+    pub(crate) fn skip_gap(&mut self, later: &Self) {
+        if self.front_ends != later.front_ends {
+            self.clone_from(later);
+        }
     }
 
     /// The requests of each instance since an earlier look.
@@ -45,21 +63,25 @@ impl Routed {
         &'a self,
         earlier: &'a Self,
     ) -> impl Iterator<Item = (&'a String, Tally)> {
-        self.0.iter().filter_map(|(name, one)| {
-            Some((name, difference(one.total, earlier.0.get(name)?.total)))
-        })
+        let all = self.instances.iter();
+        all.map(|(name, one)| (name, difference(one.total, earlier.of_instance(name).total)))
+    }
+
+    /// An instance that a look lacks has no requests there, so nothing excuses its errors.
+    fn of_instance(&self, name: &str) -> Requests {
+        self.instances.get(name).copied().unwrap_or_default()
     }
 
     pub(crate) fn has_errors(&self) -> bool {
-        self.0.values().any(|one| one.recent.errors > 0)
+        self.instances.values().any(|one| one.recent.errors > 0)
     }
 
     /// Takes an instance's share of 5xx until a `later` look as its usual one, if that is higher or clearly lower. The last
     /// minute understates an outage that began within it, so its repair would get the blame. And an outage that ended within it
     /// would excuse a bad change.
     pub(crate) fn adopt_present(&mut self, later: &Self) {
-        for (name, one) in &mut self.0 {
-            let Some(later) = later.0.get(name) else {
+        for (name, one) in &mut self.instances {
+            let Some(later) = later.instances.get(name) else {
                 continue;
             };
             let now = difference(later.total, one.total);
@@ -75,7 +97,7 @@ impl Routed {
     /// Describes an instance whose share of 5xx since an `earlier` look is clearly above its share `before` the change.
     pub(crate) fn failing(&self, earlier: &Self, before: &Self) -> Option<String> {
         self.since(earlier).find_map(|(name, now)| {
-            let usual = before.0.get(name)?.recent;
+            let usual = before.of_instance(name).recent;
             is_worse(&now, &usual, false).then(|| {
                 format!(
                     "{name} answered {} of {} requests with 5xx, and {} of {} before the change",

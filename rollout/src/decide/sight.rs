@@ -34,6 +34,8 @@ pub(crate) struct Seen {
     pub(crate) in_flight: Vec<(String, Option<usize>)>,
     /// The same for the connections through each host's links. A caller's pool may keep them open without a request.
     pub(crate) links: Vec<(String, Option<usize>)>,
+    /// Whether a grant names one of its services.
+    pub(crate) is_linked: bool,
     /// The label `muster.drain.delay`.
     pub(crate) drain_delay: Duration,
     pub(crate) tally: Tally,
@@ -57,7 +59,7 @@ pub(crate) struct Sight {
     pub(crate) rejected: BTreeMap<String, String>,
     /// Whether an instance outside this update is up.
     pub(crate) has_others: bool,
-    /// For a service behind a link, whose responses no proxy sees: the routed instances of the fleet, which may call it.
+    /// For a service behind a link, whose responses no proxy sees: the fleet's other routed instances, which may call it.
     pub(crate) callers: Routed,
 }
 
@@ -145,10 +147,8 @@ impl Seen {
 }
 
 impl Sight {
-    /// Whether a grant names the service. A host reports no count for such an instance while it is up.
     pub(crate) fn is_linked(&self) -> bool {
-        let mut links = self.old.iter().chain(&self.new).flat_map(|one| &one.links);
-        links.any(|(_, count)| *count != Some(0))
+        self.old.iter().chain(&self.new).any(|one| one.is_linked)
     }
 
     pub(crate) fn drain_delay(&self) -> Duration {

@@ -234,6 +234,7 @@ impl Trial {
                 self.callers.clone_from(&sight.callers);
             }
             Phase::Watching | Phase::Proving if !self.terms.monitor.is_zero() => {
+                self.callers.skip_gap(&sight.callers);
                 self.was_called |=
                     (sight.callers.since(&self.callers)).any(|(_, calls)| calls.requests > 0);
                 if let Some(text) = sight.callers.failing(&self.callers, &self.before.callers) {
@@ -317,6 +318,8 @@ impl Trial {
 
     fn conclude(&mut self, sight: &Sight) -> Result<bool, Failure> {
         self.judge(sight, true)?;
+        let gap = (sight.uncounted.as_ref())
+            .map(|reason| format!("5xx responses may have gone unseen: {reason}"));
         if sight.new.iter().flat_map(Seen::routes).next().is_none() {
             if !self.before.old.is_empty() {
                 self.lines.push(match self.was_called {
@@ -324,6 +327,7 @@ impl Trial {
                     false => "muster saw none of its responses, so only exits and health were checked",
                 }.to_owned());
             }
+            self.lines.extend(gap.filter(|_| self.was_called));
             return Ok(true);
         }
         let Tally { requests, errors } = sum(&sight.new);
@@ -332,10 +336,8 @@ impl Trial {
                 "the new version answered {requests} requests, {errors} of them with 5xx"
             ));
         }
-        match &sight.uncounted {
-            Some(reason) => self
-                .lines
-                .push(format!("5xx responses may have gone unseen: {reason}")),
+        match gap {
+            Some(line) => self.lines.push(line),
             None if requests == 0 => self.lines.push(
                 "no request came during the watch, so only exits and health were checked"
                     .to_owned(),

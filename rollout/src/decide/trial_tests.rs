@@ -197,6 +197,13 @@ fn a_long_request_only_delays_the_end_and_a_stuck_front_end_keeps_the_old_versio
     );
 }
 
+fn caller(total: Tally, recent: Tally) -> Routed {
+    Routed {
+        front_ends: vec!["h".to_owned()],
+        instances: [("web".to_owned(), Requests { total, recent })].into(),
+    }
+}
+
 /// A service without a route whose caller serves ten requests a second, and fails in the seconds of `failing`.
 fn linked(is_pooled: bool, failing: std::ops::Range<u64>) -> impl Fn(u64, &mut Sight) {
     move |second, sight| {
@@ -209,11 +216,7 @@ fn linked(is_pooled: bool, failing: std::ops::Range<u64>) -> impl Fn(u64, &mut S
             requests: 10 * second,
             errors: 10 * (second.clamp(failing.start, failing.end) - failing.start),
         };
-        let recent = Tally::default();
-        sight
-            .callers
-            .0
-            .insert("web".to_owned(), Requests { total, recent });
+        sight.callers = caller(total, Tally::default());
     }
 }
 
@@ -226,9 +229,46 @@ fn a_service_behind_a_link_is_judged_by_its_callers() {
     );
     let unseen = |second, sight: &mut Sight| {
         linked(false, 0..0)(second, sight);
-        sight.callers.0.clear();
+        sight.callers = Routed::default();
     };
     check(unseen, &["18 passed", "only exits and health"]);
+}
+
+#[test]
+fn a_look_without_counts_does_not_hide_the_callers_errors() {
+    // The baseline is taken in second 0, and the watch begins in second 6.
+    for blind in 0..=7 {
+        let spoil = |second, sight: &mut Sight| {
+            linked(false, 7..99)(second, sight);
+            if second == blind {
+                sight.callers = Routed::default();
+            }
+        };
+        check(spoil, &["failed", "it may call the new version"]);
+    }
+}
+
+#[test]
+fn the_past_of_a_front_end_that_was_silent_does_not_dilute_the_callers_errors() {
+    let spoil = |failing: std::ops::Range<u64>| {
+        move |second, sight: &mut Sight| {
+            linked(false, failing.clone())(second, sight);
+            if matches!(second, 6 | 18) {
+                sight.uncounted = Some("busy is silent".to_owned());
+            } else {
+                sight.callers.front_ends.push("busy".to_owned());
+                sight
+                    .callers
+                    .instances
+                    .get_mut("web")
+                    .unwrap()
+                    .total
+                    .requests += 1_000_000;
+            }
+        }
+    };
+    check(spoil(7..99), &["failed", "web answered 10 of 10"]);
+    check(spoil(0..0), &["18 passed", "unseen: busy is silent"]);
 }
 
 #[test]
@@ -240,7 +280,6 @@ fn the_errors_of_a_failing_old_version_are_not_held_against_its_repair() {
 #[test]
 fn the_usual_share_of_errors_follows_an_outage_that_has_begun_or_ended() {
     let tally = |(errors, requests)| Tally { requests, errors };
-    let look = |total, recent| Routed([("web".to_owned(), Requests { total, recent })].into());
     for (minute, present, expected) in [
         ((10, 1000), (40, 40), (40, 40)),
         ((900, 1000), (0, 40), (0, 40)),
@@ -249,9 +288,9 @@ fn the_usual_share_of_errors_follows_an_outage_that_has_begun_or_ended() {
         ((900, 1000), (0, 2), (900, 1000)),
         ((900, 1000), (0, 0), (900, 1000)),
     ] {
-        let mut first = look(Tally::default(), tally(minute));
-        first.adopt_present(&look(tally(present), Tally::default()));
-        assert_eq!(first.0["web"].recent, tally(expected));
+        let mut first = caller(Tally::default(), tally(minute));
+        first.adopt_present(&caller(tally(present), Tally::default()));
+        assert_eq!(first.instances["web"].recent, tally(expected));
     }
 }
 

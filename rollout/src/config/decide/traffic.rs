@@ -32,8 +32,9 @@ impl Traffic {
         since: Duration,
         look: Routed,
     ) -> Option<Failure> {
-        match &self.earlier {
+        match &mut self.earlier {
             Some((start, earlier)) if *start == since && now >= since + SETTLE => {
+                earlier.skip_gap(&look);
                 let text = look.failing(earlier, &self.before)?;
                 Some(Failure::new(text).hint(HINT))
             }
@@ -57,7 +58,10 @@ mod tests {
         let look = |requests, errors| {
             let total = Tally { requests, errors };
             let recent = total;
-            Routed([("web on h1".to_owned(), Requests { total, recent })].into())
+            Routed {
+                instances: [("web on h1".to_owned(), Requests { total, recent })].into(),
+                ..Routed::default()
+            }
         };
         // The errors of 100 requests before the change, and the total after each second of 100 more.
         for (usual, errors, failed_at) in [
