@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use agent::Failure;
 use registrator::node::Node;
@@ -13,7 +14,7 @@ use crate::decide::plan::{Action, Facts, Image, Plan, pulls};
 use crate::decide::project::Project;
 use crate::deputy;
 use crate::engine::Engine;
-use crate::registry::{Claim, Registry};
+use crate::registry::{Claim, LEASE_WAIT, Registry};
 use crate::spares::Spares;
 use crate::terminal::{self, Interrupt, report, say};
 use crate::update::Update;
@@ -63,7 +64,9 @@ pub async fn run(args: &Args) -> Result<ExitCode, Failure> {
     match (registry, &abandoned) {
         (Some(registry), Some(name)) => Box::pin(run.deputise(name, registry)).await?,
         (Some(registry), None) => {
-            let mut claim = registry.claim(&project.name, &run.interrupt).await?;
+            let mut claim = registry
+                .claim(&project.name, LEASE_WAIT, &run.interrupt)
+                .await?;
             let done = Box::pin(run.deploy(&names, &mut claim)).await;
             claim.release().await;
             done?;
@@ -85,14 +88,13 @@ impl<'a> Run<'a> {
         if !self.is_resumable(name).await? && registry.unproven(project, name).await?.is_empty() {
             return Ok(());
         }
-        let mut claim = registry.claim(project, &self.interrupt).await?;
+        // Nobody would repeat this run, so it outwaits any other.
+        let mut claim = registry
+            .claim(project, Duration::MAX, &self.interrupt)
+            .await?;
         let work = async {
             self.recover(&[name], &mut claim).await?;
-            if !self.is_resumable(name).await? {
-                return Ok(());
-            }
-            let (plan, _) = self.plan(name).await?;
-            self.update(name, &mut claim).perform(&plan).await?
+            self.update(name, &mut claim).finish_trial().await?
         };
         let done = Box::pin(work).await;
         claim.release().await;

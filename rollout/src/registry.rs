@@ -117,7 +117,7 @@ impl Registry {
 
     /// Waits until no run updates the project, and one that was waiting for that has had its turn.
     pub(crate) async fn give_way(&self, project: &str) -> Result<(), Failure> {
-        let key = Target::update(&self.node, project).key();
+        let key = self.project_key(project);
         let mut held_at = Instant::now();
         while held_at.elapsed() < HEAD_START {
             sleep(POLL_INTERVAL).await;
@@ -141,19 +141,25 @@ impl Registry {
         Ok(stored.map_err(invalid)?.stages)
     }
 
-    fn service_key(&self, project: &str, service: &str) -> String {
-        format!("{}:{service}", Target::update(&self.node, project).key())
+    fn project_key(&self, project: &str) -> String {
+        Target::update(&self.node, project).key()
     }
 
+    fn service_key(&self, project: &str, service: &str) -> String {
+        format!("{}:{service}", self.project_key(project))
+    }
+
+    /// Waits for another run for at most `limit`.
     pub(crate) async fn claim(
         self,
         project: &str,
+        limit: Duration,
         interrupt: &Interrupt,
     ) -> Result<Claim, Failure> {
         let session = Session::open(&self.link, TTL_SECONDS, Duration::ZERO)
             .await
             .map_err(unreachable)?;
-        let key = Target::update(&self.node, project).key();
+        let key = self.project_key(project);
         let put = ops::put(&key, running(Stages::new()), session.lease());
         let request = ops::txn([ops::absent(&key)], [put], []);
         let mut waits_since = None;
@@ -181,7 +187,7 @@ impl Registry {
                 say(project, "waiting for another run to end");
                 Instant::now()
             });
-            if since.elapsed() >= LEASE_WAIT || *interrupt.borrow() {
+            if since.elapsed() >= limit || *interrupt.borrow() {
                 session.close().await;
                 return Err(Failure::new(format!(
                     "another `muster deploy` is updating {project} on this host"
@@ -249,7 +255,7 @@ impl Claim {
     }
 
     fn key(&self) -> String {
-        Target::update(&self.registry.node, &self.project).key()
+        self.registry.project_key(&self.project)
     }
 }
 

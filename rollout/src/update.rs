@@ -219,12 +219,42 @@ impl Update<'_> {
         if !plan.old.is_empty() {
             say(self.name, &format!("replacing {}", names(&plan.old)));
         }
+        let deputy = self.goes_back().then(|| Deputy::start(self.name)).flatten();
+        if !self.goes_back() {
+            // The deputy of an earlier run would restore them.
+            spares.discard(engine).await?;
+        }
+        let verdict = self.up(self.terms(), before, &plan.kept).await?;
+        let verdict = self.act_on(verdict, spares).await?;
+        deputy.into_iter().for_each(Deputy::dismiss);
+        Ok(verdict)
+    }
+
+    /// Ends a killed stop-first update with the containers that are there. The deputy must not call for its own version: the
+    /// user may have started a later one meanwhile.
+    pub(crate) async fn finish_trial(&mut self) -> Result<Verdict, Failure> {
+        let spares = Spares::find(Engine(self.node), &self.project.name, self.name).await?;
+        if !spares.are_needed(&self.containers().await?) {
+            return Ok(Ok(()));
+        }
+        let before = Sight {
+            has_others: false,
+            ..spares.baseline()
+        };
+        let verdict = self.try_present(self.terms(), before, &[]).await?;
+        self.act_on(verdict, spares).await
+    }
+
+    fn goes_back(&self) -> bool {
         let action = self.project.services[self.name].update_config("failure_action");
-        let goes_back = !matches!(action, Some("pause" | "continue"));
-        let deputy = goes_back.then(|| Deputy::start(self.name)).flatten();
-        let verdict = match self.up(self.terms(), before, &plan.kept).await? {
+        !matches!(action, Some("pause" | "continue"))
+    }
+
+    /// Restores the old version if the new one has failed, and discards the spares.
+    async fn act_on(&mut self, verdict: Verdict, mut spares: Spares) -> Result<Verdict, Failure> {
+        let verdict = match verdict {
             Ok(()) => Ok(()),
-            Err(fault) if !goes_back => Err(with_outcome(
+            Err(fault) if !self.goes_back() => Err(with_outcome(
                 fault,
                 "the new version stays, as failure_action asks",
             )),
@@ -236,8 +266,7 @@ impl Update<'_> {
                 ),
             }),
         };
-        spares.discard(engine).await?;
-        deputy.into_iter().for_each(Deputy::dismiss);
+        spares.discard(Engine(self.node)).await?;
         Ok(verdict)
     }
 
@@ -305,14 +334,20 @@ impl Update<'_> {
         before: Sight,
         kept: &[Container],
     ) -> Result<Verdict, Failure> {
-        let (name, interrupt) = (self.name, self.interrupt);
-        if let Err(fault) = self
-            .compose
-            .up(name, self.project.services[name].replicas(), &["--detach"])
-            .await
-        {
-            return Ok(Err(fault));
+        let count = self.project.services[self.name].replicas();
+        match self.compose.up(self.name, count, &["--detach"]).await {
+            Ok(_) => self.try_present(terms, before, kept).await,
+            Err(fault) => Ok(Err(fault)),
         }
+    }
+
+    async fn try_present(
+        &mut self,
+        terms: Terms,
+        before: Sight,
+        kept: &[Container],
+    ) -> Result<Verdict, Failure> {
+        let (name, interrupt) = (self.name, self.interrupt);
         let new = self.containers().await?;
         let mut staged = new.clone();
         staged.retain(|one| before.has_others && kept.iter().all(|other| other.id() != one.id()));

@@ -1,8 +1,9 @@
 //! A service that allows one copy only: its volumes pass to the next version, and back to the restored one.
 
+use catalog::overrides::Target;
 use end_to_end::wait;
 
-use super::site::{Site, docker};
+use super::site::{Site, docker, ends};
 
 const SINGLE: &str = "
 services:
@@ -93,4 +94,41 @@ fn a_version_that_has_failed_gets_no_second_trial_after_a_kill() {
     assert!(!output.contains("resuming"), "{output}");
     site.await_only("v1");
     assert_eq!(attachments(&site), before);
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn the_deputy_of_a_killed_run_keeps_a_version_that_was_started_later() {
+    let site = Site::serving("nginx", SINGLE);
+    let mut run = site.spawn("INSTANCE=v2 MONITOR=5s");
+    run.wait_line("watching", wait::LONG);
+    // The deputy waits for this key to go. Without its lease, the key stays until the user has finished.
+    let key = Target::update(&site.host().name, &site.name).key();
+    run.kill();
+    site.host().put(&key, "{}");
+    site.compose("INSTANCE=v3 up -d");
+    site.await_only("v3");
+    let deleted = site.host().try_run(&["ctl", "del", &key]);
+    deleted.expect("deleted");
+    wait::until("the deputy's verdict", wait::LONG, || {
+        let all = site.containers();
+        (all.len() == 1).then_some(()).ok_or(format!("{all:?}"))
+    });
+    let format = "--format={{.Config.Env}}";
+    let settings = docker(&["inspect", format, &site.containers()[0]]);
+    assert!(settings.contains("INSTANCE=v3"), "{settings}");
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn a_paused_update_keeps_a_bad_version_and_nothing_to_restore() {
+    let paused = SINGLE.replace("stop-first", "stop-first, failure_action: pause");
+    let site = Site::serving("nginx", &paused);
+    let mut run = site.spawn("INSTANCE=v2 STATUS=500 MONITOR=10m");
+    run.wait_line("watching", wait::LONG);
+    assert_eq!(site.containers().len(), 1);
+    site.under(&["GET /"], || {
+        ends(run, 1, &["the new version stays, as failure_action asks"]);
+    });
+    site.assert_tidy(1);
 }
