@@ -17,8 +17,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
-/// 60 s for each block: a start on a machine that is busy.
-const TIMEOUT: Duration = Duration::from_secs(60);
+/// For each block.
+const TIMEOUT: Duration = end_to_end::wait::LONG;
 
 /// `PATH` with the program under test in front, and these folders.
 fn path_with(folders: &[PathBuf]) -> String {
