@@ -5,10 +5,23 @@ use tokio::time::sleep;
 use crate::decide::errors::Routed;
 use crate::decide::trial::SETTLE;
 
-/// If a first look shows errors, waits and takes a `second` one, which tells whether they still go on.
-pub(crate) async fn complete(first: &mut Routed, second: impl Future<Output = Option<Routed>>) {
-    if first.has_errors() {
-        sleep(SETTLE).await;
-        first.adopt_present(&second.await.unwrap_or_default());
+/// 10 s in all, like the default watch. An instance that fails steadily is then unlikely to show errors only in the watch.
+const LOOKS_MAX: usize = 5;
+
+/// If the `first` look shows errors, looks again until it is clear whether they still go on.
+pub(crate) async fn complete(first: &mut Routed, mut look: impl AsyncFnMut() -> Routed) {
+    if !first.has_errors() {
+        return;
     }
+    let mut later = Routed::default();
+    for _ in 0..LOOKS_MAX {
+        sleep(SETTLE).await;
+        later = look().await;
+        let had_gap = first.front_ends != later.front_ends;
+        first.skip_gap(&later);
+        if !had_gap && !first.is_unclear(&later) {
+            break;
+        }
+    }
+    first.adopt_present(&later);
 }

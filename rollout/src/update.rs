@@ -149,7 +149,7 @@ impl Update<'_> {
         // Compose would start them again.
         self.remove(&plan.stopped).await?;
         let running = [&plan.old[..], &plan.kept].concat();
-        let count = running.len() + plan.missing;
+        let (count, is_linked) = (running.len() + plan.missing, before.is_linked());
         let mut started = self
             .compose
             .up(self.name, count, &["--no-start", "--no-recreate"])
@@ -189,12 +189,17 @@ impl Update<'_> {
         self.show_logs(&created).await;
         let is_left =
             |one: &Container| one.is_running() && running.iter().any(|old| old.id() == one.id());
-        let outcome = match self.containers().await?.iter().any(is_left) {
-            true => self
-                .remove(&created)
-                .await
-                .map(|()| "the old version stays")?,
-            false => "the new version stays, because the old one has stopped",
+        let outcome = if !self.containers().await?.iter().any(is_left) {
+            "the new version stays, because the old one has stopped"
+        } else if is_linked
+            && !self.any_serves(&running).await?
+            && self.any_serves(&created).await?
+        {
+            // Only the callers' pools kept such a version in use, and they have left it.
+            "the new version stays, because the old one is not healthy"
+        } else {
+            self.remove(&created).await?;
+            "the old version stays"
         };
         self.claim.set_unproven(self.name, &[]).await?;
         Ok(Err(with_outcome(fault, outcome)))
@@ -367,8 +372,10 @@ impl Update<'_> {
         let watch = self.watch(old, &[]);
         let mut before = watch.look().await?;
         if is_watched {
-            let second = async { Some(watch.look().await.ok()?.callers) };
-            baseline::complete(&mut before.callers, second).await;
+            let mut routed = before.routed();
+            let look = async || watch.look().await.unwrap_or_default().routed();
+            baseline::complete(&mut routed, look).await;
+            before.set_baseline(routed);
         }
         Ok(before)
     }

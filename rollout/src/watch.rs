@@ -317,9 +317,10 @@ impl Watch<'_> {
                 sight.recent.errors += one.figures.status_5xx;
             }
         }
-        if has_callers {
-            let own = Vec::from_iter(self.old.iter().chain(self.new).map(Container::id));
-            sight.callers = Routed::of(&summary, &own);
+        let own = Vec::from_iter(self.old.iter().chain(self.new).map(Container::id));
+        sight.callers = Routed::of(&summary, &own);
+        if !has_callers {
+            sight.callers.instances.clear();
         }
         summary.silent.into_keys().collect()
     }

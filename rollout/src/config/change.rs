@@ -201,7 +201,8 @@ impl Change<'_> {
     /// The responses before any agent has the values.
     async fn baseline(&mut self, survey: &Survey, report: &mut Report) -> Option<Routed> {
         let mut before = self.routed(survey, report).await?;
-        baseline::complete(&mut before, self.routed(survey, report)).await;
+        let look = async || self.routed(survey, report).await.unwrap_or_default();
+        baseline::complete(&mut before, look).await;
         Some(before)
     }
 

@@ -12,6 +12,8 @@ const TOLERANCE: f64 = 0.05;
 pub(super) const ERRORS_MIN: u64 = 5;
 /// Standard deviations that are put down to chance. Four, because the counts are judged at every look.
 const DEVIATIONS: f64 = 4.0;
+/// This many requests show a share of errors to within about 10 points.
+const SAMPLE: u64 = 100;
 
 /// One look at the requests of the routed instances.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -26,7 +28,7 @@ pub(crate) struct Routed {
 pub(crate) struct Requests {
     /// Since the front ends started.
     pub(crate) total: Tally,
-    /// Within the last minute.
+    /// Within the last minute, or while the baseline was measured.
     pub(crate) recent: Tally,
 }
 
@@ -76,19 +78,21 @@ impl Routed {
         self.instances.values().any(|one| one.recent.errors > 0)
     }
 
-    /// Takes an instance's share of 5xx until a `later` look as its usual one, if that is higher or clearly lower. The last
-    /// minute understates an outage that began within it, so its repair would get the blame. And an outage that ended within it
-    /// would excuse a bad change.
+    /// Whether an instance that has been failing had some requests until a `later` look, but too few to show its share.
+    pub(crate) fn is_unclear(&self, later: &Self) -> bool {
+        later.since(self).any(|(name, now)| {
+            self.of_instance(name).recent.errors >= ERRORS_MIN
+                && (1..SAMPLE).contains(&now.requests)
+        })
+    }
+
+    /// Takes an instance's requests until a `later` look as its usual ones, if it had any. The last minute understates an
+    /// outage that began within it, so its repair would get the blame. And an outage that ended within it would excuse a bad
+    /// change.
     pub(crate) fn adopt_present(&mut self, later: &Self) {
         for (name, one) in &mut self.instances {
-            let Some(later) = later.instances.get(name) else {
-                continue;
-            };
-            let now = difference(later.total, one.total);
-            let product = |a: u64, b: u64| u128::from(a) * u128::from(b);
-            let has_risen = product(now.errors, one.recent.requests.max(1))
-                > product(one.recent.errors, now.requests);
-            if has_risen || is_worse(&inverse(now), &inverse(one.recent), false) {
+            let now = difference(later.of_instance(name).total, one.total);
+            if now.requests > 0 {
                 one.recent = now;
             }
         }
@@ -105,14 +109,6 @@ impl Routed {
                 )
             })
         })
-    }
-}
-
-/// Counts the good responses in place of the errors.
-const fn inverse(tally: Tally) -> Tally {
-    Tally {
-        errors: tally.requests.saturating_sub(tally.errors),
-        ..tally
     }
 }
 

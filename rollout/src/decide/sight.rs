@@ -10,7 +10,10 @@ use catalog::route::{Route, lock};
 use catalog::traffic::Tally;
 use serde::{Deserialize, Serialize};
 
-use super::errors::{ERRORS_MIN, Routed, is_worse};
+use super::errors::{ERRORS_MIN, Requests, Routed, is_worse};
+
+/// Stands for the service itself among the routed instances, whose names are never empty.
+const OWN: &str = "";
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -51,7 +54,7 @@ pub(crate) struct Seen {
 pub(crate) struct Sight {
     pub(crate) old: Vec<Seen>,
     pub(crate) new: Vec<Seen>,
-    /// The requests to the old containers within the last minute.
+    /// The requests to the old containers within the last minute, or while the baseline was measured.
     pub(crate) recent: Tally,
     /// Why some or all requests are not counted.
     pub(crate) uncounted: Option<String>,
@@ -149,6 +152,20 @@ impl Seen {
 impl Sight {
     pub(crate) fn is_linked(&self) -> bool {
         self.old.iter().chain(&self.new).any(|one| one.is_linked)
+    }
+
+    /// What a baseline measures: the callers, and the old containers as one more instance.
+    pub(crate) fn routed(&self) -> Routed {
+        let (mut all, total, recent) = (self.callers.clone(), sum(&self.old), self.recent);
+        all.instances
+            .insert(OWN.to_owned(), Requests { total, recent });
+        all
+    }
+
+    /// Takes the result of that measurement.
+    pub(crate) fn set_baseline(&mut self, mut routed: Routed) {
+        self.recent = routed.instances.remove(OWN).unwrap_or_default().recent;
+        self.callers = routed;
     }
 
     pub(crate) fn drain_delay(&self) -> Duration {

@@ -306,9 +306,19 @@ impl Trial {
             )),
             None => {}
         }
-        if let Some(hosts) = linking_hosts(&sight.old).filter(|_| !self.terms.monitor.is_zero()) {
+        // Links count only the connections to a drained record, and an unhealthy container has none.
+        let is_uncounted = |one: &Seen| one.is_linked && one.unregistered().is_some();
+        let callers = match linking_hosts(&sight.old) {
+            Some(hosts) => Some(format!("its callers on {hosts}")),
+            None => sight
+                .old
+                .iter()
+                .any(is_uncounted)
+                .then(|| "its callers".to_owned()),
+        };
+        if let Some(callers) = callers.filter(|_| !self.terms.monitor.is_zero()) {
             self.lines.push(format!(
-                "stopping the old version, so that its callers on {hosts} connect to the new one"
+                "stopping the old version, so that {callers} connect to the new one"
             ));
             self.enter(Phase::Stopping, now, sight);
             return Ok(false);

@@ -283,15 +283,54 @@ fn the_usual_share_of_errors_follows_an_outage_that_has_begun_or_ended() {
     for (minute, present, expected) in [
         ((10, 1000), (40, 40), (40, 40)),
         ((900, 1000), (0, 40), (0, 40)),
-        // Chance explains these.
-        ((100, 1000), (0, 20), (100, 1000)),
-        ((900, 1000), (0, 2), (900, 1000)),
+        ((180, 600), (0, 20), (0, 20)),
         ((900, 1000), (0, 0), (900, 1000)),
     ] {
         let mut first = caller(Tally::default(), tally(minute));
         first.adopt_present(&caller(tally(present), Tally::default()));
         assert_eq!(first.instances["web"].recent, tally(expected));
     }
+}
+
+#[test]
+fn a_baseline_needs_enough_requests_of_each_failing_instance_that_is_in_use() {
+    let tally = |(errors, requests)| Tally { requests, errors };
+    for (minute, present, is_unclear) in [
+        ((180, 600), (0, 20), true),
+        ((300, 600), (10, 20), true),
+        ((180, 600), (0, 100), false),
+        ((180, 600), (0, 0), false),
+        ((1, 600), (0, 20), false),
+    ] {
+        let first = caller(Tally::default(), tally(minute));
+        let later = caller(tally(present), Tally::default());
+        assert_eq!(
+            first.is_unclear(&later),
+            is_unclear,
+            "{minute:?} {present:?}"
+        );
+    }
+}
+
+#[test]
+fn an_ended_outage_of_the_old_version_does_not_excuse_the_new_one() {
+    let tally = |errors, requests| Tally { requests, errors };
+    let look = |total| {
+        let mut old = seen("old", Stage::Serving);
+        old.tally = total;
+        Sight {
+            old: vec![old],
+            recent: total,
+            callers: caller(total, total),
+            ..Sight::default()
+        }
+    };
+    let mut before = look(tally(300, 600));
+    let mut routed = before.routed();
+    routed.adopt_present(&look(tally(300, 700)).routed());
+    before.set_baseline(routed);
+    assert_eq!(before.recent, tally(0, 100));
+    assert_eq!(Vec::from_iter(before.callers.instances.keys()), ["web"]);
 }
 
 #[test]
@@ -343,6 +382,17 @@ fn pooled_connections_end_while_the_old_version_can_still_return() {
         });
     };
     check(slow, &["40 Serving/Serving, 50 Serving/Standby"]);
+}
+
+#[test]
+fn an_old_version_without_a_record_is_stopped_because_pools_may_still_call_it() {
+    let unhealthy = |second, sight: &mut Sight| {
+        let is_stopped = sight.old[0].end.is_some();
+        // Its links count no connections, and the errors begin when the pool loses it.
+        linked(false, if is_stopped { 0..99 } else { 0..0 })(second, sight);
+        (sight.old[0].is_linked, sight.old[0].records) = (true, vec![None]);
+    };
+    check(unhealthy, &["stopping the old version", "failed"]);
 }
 
 #[test]
