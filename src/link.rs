@@ -8,20 +8,23 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::os::unix::net::UnixDatagram;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use agent::Failure;
-use agent::shutdown::Shutdown;
+use agent::shutdown::{FORCED, Shutdown};
 use catalog::fleet::Role;
 use catalog::grant::service::Service;
 use catalog::grant::{FOLDER, LINK_PREFIX, MOUNT, SOCKETS_FOLDER};
 use catalog::relay::services::socket_file;
 use clap::{Args as _, FromArgMatches as _};
+use relay::LinkSocket;
 use rustix::fs::{FlockOperation, flock};
 use rustix::net::sockopt;
 use rustix::process::{Resource, getrlimit, setrlimit};
-use tokio::net::{TcpListener, TcpStream, UnixStream};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use transport::ShortPath;
 
@@ -41,6 +44,7 @@ const KEEPALIVE: Duration = Duration::from_secs(15);
 In a container, it uses the grant that is mounted at /muster. On a member, the
 user of `muster up` needs no grant. Anybody who reaches the port reaches the
 service. `muster health` passes while the service has an instance that is up.
+At SIGTERM or Ctrl-C, it closes the port and ends when its connections have.
 
 Examples:
   muster link shop-db --listen :5432            in a container
@@ -69,7 +73,7 @@ struct Way {
     data_dir: Option<PathBuf>,
 }
 
-pub(crate) fn run(args: &Args) -> Result<(), Failure> {
+pub(crate) fn run(args: &Args) -> Result<ExitCode, Failure> {
     restart_without_huge_pages();
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
@@ -79,22 +83,53 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
     let _request = way.request()?;
     crate::build_runtime(tokio::runtime::Builder::new_current_thread())?.block_on(async {
         let (mut signals, listener) = (Shutdown::listen()?, listen(&args.listen).await?);
+        let mut open = JoinSet::new();
         let accept = async {
             loop {
-                match listener.accept().await {
-                    Ok((client, _)) => drop(tokio::spawn(Arc::clone(&way).carry(client))),
-                    Err(_) => sleep(RETRY_PAUSE).await,
+                tokio::select! {
+                    // Both are safe to cancel.
+                    accepted = listener.accept() => match accepted {
+                        Ok((client, _)) => drop(open.spawn(Arc::clone(&way).carry(client))),
+                        Err(_) => sleep(RETRY_PAUSE).await,
+                    },
+                    Some(_) = open.join_next() => {}
                 }
             }
         };
         tokio::select! {
-            // Cancelling them ends the program.
+            // Safe to cancel: the connections are tasks of their own.
             () = accept => {}
             () = way.report(&args.listen) => {}
             () = signals.requested() => {}
         }
-        Ok(())
+        for client in close(listener) {
+            open.spawn(Arc::clone(&way).carry(client));
+        }
+        if !open.is_empty() {
+            tracing::info!(
+                "stopping after {} open connection(s) have ended; send the signal again to cut them",
+                open.len()
+            );
+        }
+        tokio::select! {
+            // Cancelling it resets the connections, which a second signal asks for.
+            () = async { while open.join_next().await.is_some() {} } => Ok(ExitCode::SUCCESS),
+            () = signals.requested() => Ok(ExitCode::from(FORCED)),
+        }
     })
+}
+
+/// Closes the port, and returns the connections of its backlog. Their clients may have sent a request.
+fn close(listener: TcpListener) -> Vec<TcpStream> {
+    let Ok(listener) = listener.into_std() else {
+        return Vec::new();
+    };
+    let waiting = listener.incoming().map_while(Result::ok);
+    let adopt = |client: std::net::TcpStream| {
+        client.set_nonblocking(true).ok()?;
+        TcpStream::from_std(client).ok()
+    };
+    waiting.filter_map(adopt).collect()
 }
 
 /// For `muster health`: why the link with this command line leads nowhere.
@@ -260,6 +295,8 @@ impl Way {
     }
 
     async fn carry(self: Arc<Self>, mut client: TcpStream) -> io::Result<()> {
+        // Until both directions are complete, closing the socket is a reset, also at SIGKILL.
+        sockopt::set_socket_linger(&client, Some(Duration::ZERO))?;
         client.set_nodelay(true)?;
         sockopt::set_socket_keepalive(&client, true)?;
         sockopt::set_tcp_keepidle(&client, KEEPALIVE)?;
@@ -267,7 +304,7 @@ impl Way {
         let connect = async {
             loop {
                 if let Ok(path) = ShortPath::to(&self.socket)
-                    && let Ok(socket) = UnixStream::connect(&path).await
+                    && let Ok(socket) = LinkSocket::connect(&path).await
                 {
                     return socket;
                 }
@@ -275,13 +312,18 @@ impl Way {
             }
         };
         let mut socket = timeout(SOCKET_WAIT, connect).await?;
-        tokio::io::copy_bidirectional_with_sizes(
+        let copied = tokio::io::copy_bidirectional_with_sizes(
             &mut client,
             &mut socket,
             BUFFER_BYTES,
             BUFFER_BYTES,
         )
-        .await
-        .map(drop)
+        .await;
+        if copied.is_err() {
+            drop(client);
+            socket.reset().await;
+            return Ok(());
+        }
+        Ok(sockopt::set_socket_linger(&client, None)?)
     }
 }

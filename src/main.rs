@@ -227,7 +227,7 @@ fn run(
         }
         Command::Link(args) => {
             logging.start("info");
-            link::run(&args).map(|()| ExitCode::SUCCESS)
+            link::run(&args)
         }
         Command::Pause => pause::run(),
         Command::Completions(completions) => completions.run(),

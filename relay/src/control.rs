@@ -139,7 +139,11 @@ fn blocking(stream: UnixStream) -> io::Result<UnixStream> {
     Ok(stream)
 }
 
-fn send(stream: &impl AsFd, bytes: &[u8], file: Option<BorrowedFd<'_>>) -> io::Result<()> {
+pub(crate) fn send(
+    stream: &impl AsFd,
+    bytes: &[u8],
+    file: Option<BorrowedFd<'_>>,
+) -> io::Result<()> {
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
     let mut attached = SendAncillaryBuffer::new(&mut space);
     if file.is_some() {

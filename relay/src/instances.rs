@@ -18,7 +18,7 @@ use transport::Socket;
 
 use crate::budget::Budget;
 use crate::limits::{CONNECT_TIMEOUT, INSTANCE_GRACE, LINGER, UNKNOWN_WAIT};
-use crate::pipe::set_resets;
+use crate::pipe::Resettable as _;
 
 /// A container that is removed by force takes its sockets with it and sends nothing.
 const KEEPALIVE: Duration = Duration::from_secs(15);
@@ -58,11 +58,13 @@ impl Instances {
             return Err(StatusCode::NOT_FOUND);
         };
         // The address of a container that has ended may be another's by now.
-        let has_ended = instance.process.is_some_and(|run| {
-            !run.starts_with(boot_id()) || place::is_present(&run) == Some(false)
-        });
+        let has_ended = || {
+            instance.process.as_ref().is_some_and(|run| {
+                !run.starts_with(boot_id()) || place::is_present(run) == Some(false)
+            })
+        };
         let address = instance.address;
-        if has_ended || left.is_some_and(|left| left.elapsed() >= INSTANCE_GRACE) {
+        if has_ended() || left.is_some_and(|left| left.elapsed() >= INSTANCE_GRACE) {
             tracing::debug!(%address, "the instance has left");
             return Err(StatusCode::GONE);
         }
@@ -76,12 +78,16 @@ impl Instances {
                 _ => StatusCode::BAD_GATEWAY,
             }
         })?;
+        // The next container may have answered a repeated SYN.
+        if has_ended() {
+            return Err(StatusCode::GONE);
+        }
         // Without these options, replies are only later and a vanished instance is noticed only at the next write.
         let _ = socket.set_nodelay(true);
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE);
         let _ = SockRef::from(&socket).set_tcp_keepalive(&keepalive.with_interval(KEEPALIVE / 3));
         let socket = Socket::Tcp(socket);
-        set_resets(&socket, true);
+        socket.set_resets(true);
         Ok((socket, was_reset))
     }
 

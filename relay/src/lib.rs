@@ -6,8 +6,8 @@
 //! ```
 //! The relay is a process of its own with one thread (`process`), and outlives the `muster up` that runs its `supervisor`.
 //!
-//! Each module imports only from those before it: `limits`, `budget`, `table`, `wire`, `pipe`, `link`, `peer`,
-//! `instances`, `entrances`, `receiver`, `sender`, `listeners`, `control`, `process`, `supervisor`.
+//! Each module imports only from those before it: `limits`, `budget`, `table`, `control`, `wire`, `pipe`, `link_socket`,
+//! `link`, `peer`, `instances`, `entrances`, `receiver`, `sender`, `listeners`, `process`, `supervisor`.
 
 mod budget;
 mod control;
@@ -15,6 +15,7 @@ mod entrances;
 mod instances;
 mod limits;
 mod link;
+mod link_socket;
 mod listeners;
 mod peer;
 mod pipe;
@@ -25,6 +26,7 @@ mod supervisor;
 mod table;
 mod wire;
 
+pub use self::link_socket::LinkSocket;
 pub use self::process::{Args, run};
 pub use self::supervisor::{Supervisor, counts, stop};
 pub use self::table::Folder;

@@ -21,6 +21,7 @@ use transport::Socket;
 
 use crate::budget::File;
 use crate::limits::{LINGER, TICK};
+use crate::link_socket::LinkSocket;
 use crate::sender::{Sender, Way};
 
 /// The kernel lowers it to `somaxconn`.
@@ -271,13 +272,15 @@ impl Port {
 
     fn carry(&self, socket: Socket, file: File, sender: &Rc<Sender>) {
         let (sender, way) = (Rc::clone(sender), Rc::clone(&self.way));
-        match way.is_entrance() {
-            true => drop(spawn_local(sender.enter(
-                socket,
-                way.entry.borrow().address.clone(),
-                file,
-            ))),
-            false => drop(spawn_local(sender.carry(socket, way, file))),
+        match socket {
+            Socket::Unix(stream) if way.is_entrance() => {
+                let address = way.entry.borrow().address.clone();
+                drop(match LinkSocket::accept(stream) {
+                    Ok(link) => spawn_local(sender.enter(link, address, file)),
+                    Err(stream) => spawn_local(sender.enter(Socket::Unix(stream), address, file)),
+                });
+            }
+            socket => drop(spawn_local(sender.carry(socket, way, file))),
         }
     }
 

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use bytes::{Buf as _, Bytes, BytesMut};
 use h2::{Reason, RecvStream, SendStream};
 use socket2::SockRef;
-use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::time::{sleep, timeout};
 use transport::Socket;
 
@@ -38,8 +38,8 @@ enum End {
     Remote,
 }
 
-pub(crate) struct Pipe {
-    socket: Socket,
+pub(crate) struct Pipe<S> {
+    socket: S,
     send: SendStream<Chunk>,
     /// Each unwritten [`Chunk`] holds a count.
     sender: Rc<()>,
@@ -69,18 +69,25 @@ struct Backlog {
     bytes: usize,
 }
 
-/// Makes closing a socket a reset, also when this process is killed, or makes it an ordinary end again.
-pub(crate) fn set_resets(socket: &Socket, resets: bool) {
-    if let Socket::Tcp(socket) = socket {
-        // Fails only for a socket that is closed already.
-        let _ = SockRef::from(socket).set_linger(resets.then_some(Duration::ZERO));
+/// A local end of a connection.
+pub(crate) trait Resettable: AsyncRead + AsyncWrite + Unpin {
+    /// Makes closing it a reset, also when this process is killed, or makes it an ordinary end again.
+    fn set_resets(&self, resets: bool);
+}
+
+impl Resettable for Socket {
+    fn set_resets(&self, resets: bool) {
+        if let Self::Tcp(socket) = self {
+            // Fails only for a socket that is closed already.
+            let _ = SockRef::from(socket).set_linger(resets.then_some(Duration::ZERO));
+        }
     }
 }
 
-impl Pipe {
-    /// The socket must be one that [`set_resets`]. `was_reset` says that its reset has been consumed.
+impl<S: Resettable> Pipe<S> {
+    /// Closing the socket must be a reset. `was_reset` says that its own reset has been consumed.
     pub(crate) fn new(
-        (socket, was_reset): (Socket, bool),
+        (socket, was_reset): (S, bool),
         (send, receive): (SendStream<Chunk>, RecvStream),
         share: Share,
     ) -> Self {
@@ -122,7 +129,7 @@ impl Pipe {
         if has_failed_here {
             self.send.send_reset(Reason::CONNECT_ERROR);
         } else if self.down == Some(End::Clean) {
-            set_resets(&self.socket, false);
+            self.socket.set_resets(false);
         }
     }
 
@@ -264,7 +271,11 @@ impl Backlog {
     }
 
     /// Writes until nothing is left.
-    fn poll_write(&mut self, cx: &mut Context<'_>, socket: &mut Socket) -> Poll<io::Result<()>> {
+    fn poll_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        socket: &mut impl Resettable,
+    ) -> Poll<io::Result<()>> {
         while self.bytes > 0 {
             if self.frames.is_empty() {
                 self.seal();

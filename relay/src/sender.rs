@@ -14,7 +14,7 @@ use catalog::relay::{Address, Hosts, Listener, Target};
 use certs::identity::Identity;
 use h2::{RecvStream, SendStream};
 use http::StatusCode;
-use tokio::io::copy_bidirectional;
+use tokio::io::{copy, copy_bidirectional};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use transport::Socket;
@@ -23,11 +23,12 @@ use crate::budget::{Budget, Counted, File};
 use crate::entrances::Entrances;
 use crate::instances::{BUSY, Instances};
 use crate::limits::{
-    ANSWER_TIMEOUT, LINK_SILENCE_TICKS_MAX, OFFER_TIMEOUT, OFFERS_MAX, PATIENCE_TICKS, SILENT_TICKS,
+    ANSWER_TIMEOUT, LINK_SILENCE_TICKS_MAX, OFFER_TIMEOUT, OFFERS_MAX, PATIENCE_TICKS,
+    RESET_DELAY_MAX, SILENT_TICKS,
 };
 use crate::link::Seat;
 use crate::peer::Peer;
-use crate::pipe::{Pipe, set_resets};
+use crate::pipe::{Pipe, Resettable};
 use crate::wire::Chunk;
 
 pub(crate) struct Sender {
@@ -61,7 +62,8 @@ impl Way {
 
 /// A connection to an instance.
 enum Opened {
-    Here(Socket, File),
+    /// With whether the instance has reset the connection already.
+    Here((Socket, bool), File),
     There(Seat, (SendStream<Chunk>, RecvStream)),
 }
 
@@ -138,7 +140,7 @@ impl Sender {
     pub(crate) async fn carry(self: Rc<Self>, socket: Socket, way: Rc<Way>, _file: File) {
         // Without it, replies are only later.
         let _ = socket.set_nodelay();
-        set_resets(&socket, true);
+        socket.set_resets(true);
         let Ok(Some(opened)) = Box::pin(timeout(OFFER_TIMEOUT, self.offer(&way))).await else {
             return;
         };
@@ -153,7 +155,7 @@ impl Sender {
     /// Carries a connection to any instance of an entrance's service, until it ends or the entrance leaves the table.
     pub(crate) async fn enter(
         self: Rc<Self>,
-        socket: Socket,
+        socket: impl Resettable,
         address: Address,
         _file: File,
     ) -> Option<()> {
@@ -238,13 +240,16 @@ impl Sender {
     }
 
     /// `patience` gives the ticks of silence after which a connection to another host ends.
-    async fn copy(&self, mut socket: Socket, opened: Opened, patience: impl Fn() -> u32) {
+    async fn copy(&self, mut socket: impl Resettable, opened: Opened, patience: impl Fn() -> u32) {
         match opened {
-            Opened::Here(mut instance, _file) => {
+            Opened::Here((mut instance, true), _file) => {
+                // The reset follows the data that came before it.
+                let _ = Box::pin(timeout(RESET_DELAY_MAX, copy(&mut instance, &mut socket))).await;
+            }
+            Opened::Here((mut instance, false), _file) => {
                 let copied = Box::pin(copy_bidirectional(&mut socket, &mut instance)).await;
-                for end in [&socket, &instance] {
-                    set_resets(end, copied.is_err());
-                }
+                socket.set_resets(copied.is_err());
+                instance.set_resets(copied.is_err());
             }
             Opened::There(seat, stream) => {
                 let mut pipe = Pipe::new((socket, false), stream, self.budget.share());
@@ -309,7 +314,7 @@ impl Sender {
             let file = self.budget.connection().ok_or(Some(BUSY))?;
             let socket = self.instances.connect(&target.instance).await;
             socket
-                .map(|(socket, _)| Opened::Here(socket, file))
+                .map(|socket| Opened::Here(socket, file))
                 .map_err(Some)
         } else {
             self.open_there(target).await

@@ -3,6 +3,7 @@
 mod bad_input;
 mod grants;
 mod life;
+mod link_ends;
 mod transparency;
 
 use std::io::{ErrorKind, Read as _, Write as _};

@@ -13,7 +13,7 @@ use crate::fleet::Host;
 use crate::fleet::grants::{await_text, folder, refused, run};
 
 /// A link to the service `web`; with an empty name for the grant, the operator's.
-fn link(host: &Host, grant: &str) -> (Process, SocketAddr) {
+pub(super) fn link(host: &Host, grant: &str) -> (Process, SocketAddr) {
     let (mut command, address) = (Command::new(&host.program), loopback());
     command.args(["link", "web", "--listen", &address.to_string()]);
     match grant {
@@ -23,7 +23,7 @@ fn link(host: &Host, grant: &str) -> (Process, SocketAddr) {
     (Process::spawn("link", &mut command), address)
 }
 
-fn server(member: &Host, node: &str, name: u8, priority: u32) -> Record {
+pub(super) fn server(member: &Host, node: &str, name: u8, priority: u32) -> Record {
     let record = Record {
         priority,
         ..record(node, echo_at(loopback(), name))
@@ -33,7 +33,7 @@ fn server(member: &Host, node: &str, name: u8, priority: u32) -> Record {
 }
 
 #[track_caller]
-fn await_server(address: SocketAddr, name: u8) -> Session {
+pub(super) fn await_server(address: SocketAddr, name: u8) -> Session {
     wait::until("the server", wait::LONG, || match Session::open(address) {
         Ok(session) if session.server == name => Ok(session),
         other => Err(format!("{:?}", other.map(|one| one.server))),
@@ -80,7 +80,7 @@ fn a_link_that_starts_first_works_on_one_host_and_outlasts_the_founding_of_a_fle
     browser.wait(&format!("tbody[data-key='{name}/web']"), "1 on h1");
     browser.screenshot("grants");
     run(&host, &format!("grant remove {name}")).unwrap();
-    assert_eq!(session.end(), Ok(0));
+    assert_eq!(session.end(), Err(std::io::ErrorKind::ConnectionReset));
 }
 
 #[test]

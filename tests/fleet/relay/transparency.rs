@@ -1,4 +1,4 @@
-//! Both ends of a connection see the same through two relays as they see directly.
+//! Both ends of a connection see the same through two relays, and through a link, as they see directly.
 
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -10,6 +10,7 @@ use end_to_end::wait;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
+use super::grants::link;
 use super::{listen, loopback, pair, record, register};
 
 const SEEDS: u64 = 160;
@@ -144,12 +145,31 @@ fn random_conversations_end_as_they_do_without_the_relays() {
         let target = register(&h2, &record("h2", direct));
         (server, direct, listen(&h1, &[&target]))
     }));
-    let resets = AtomicUsize::new(0);
+    compare(&lanes);
+}
+
+#[test]
+fn random_conversations_end_as_they_do_without_a_link() {
+    let _busy = end_to_end::processor::busy();
+    for node in ["h1", "h2"] {
+        let [h1, h2] = pair();
+        let direct = loopback();
+        let server = TcpListener::bind(direct).unwrap();
+        register(&h2, &record(node, direct));
+        let (mut process, linked) = link(&h1, "");
+        process.wait_line("leads to web", wait::LONG);
+        compare(&[(server, direct, linked)]);
+    }
+}
+
+/// Each lane has a server, its own address, and the address that leads to it.
+fn compare(lanes: &[(TcpListener, SocketAddr, SocketAddr)]) {
+    let (resets, count) = (AtomicUsize::new(0), lanes.len() as u64);
     thread::scope(|scope| {
-        for (lane, (server, direct, relayed)) in (0..).zip(&lanes) {
+        for (lane, (server, direct, relayed)) in (0..).zip(lanes) {
             let resets = &resets;
             scope.spawn(move || {
-                for seed in (0..SEEDS).filter(|seed| seed % LANES == lane) {
+                for seed in (0..SEEDS).filter(|seed| seed % count == lane) {
                     let parts = parts(seed);
                     let expected = converse(&parts, *direct, server);
                     assert_eq!(converse(&parts, *relayed, server), expected, "seed {seed}");
