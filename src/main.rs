@@ -102,6 +102,9 @@ enum Command {
     /// Carry connections between the hosts of a fleet; `muster up` starts it
     #[command(hide = true)]
     Relay(relay::Args),
+    /// Keep the proxy from reused addresses; `--proxy` starts it
+    #[command(hide = true)]
+    ProxyGuard(front::guard::Args),
     /// Print shell completions for muster or one of its aliases
     Completions(manual::Completions),
     /// Print a manual page, or write all of them to a folder
@@ -224,6 +227,11 @@ fn run(
         Command::Relay(args) => {
             logging.start("warn");
             relay::run(&args).map(|()| ExitCode::SUCCESS)
+        }
+        Command::ProxyGuard(args) => {
+            logging.start("warn");
+            front::guard::run(&args);
+            Ok(ExitCode::SUCCESS)
         }
         Command::Link(args) => {
             logging.start("info");

@@ -12,6 +12,7 @@ mod listeners;
 mod listing;
 mod login;
 mod output;
+mod processes;
 mod protection;
 mod proxy;
 mod registration;
@@ -23,6 +24,7 @@ mod servers;
 
 use std::collections::BTreeSet;
 
+use catalog::reach;
 use catalog::route::ServedRoute;
 
 pub use self::defaults::RouteDefaults;
@@ -57,6 +59,8 @@ pub(crate) struct Selection<'a> {
     pub(crate) defaults: &'a RouteDefaults,
     /// Whether the proxy serves all hosts of a fleet, which give out the same addresses.
     pub(crate) spans_hosts: bool,
+    /// This host, if the routes should name the processes of their servers.
+    pub(crate) guarded: Option<&'a reach::Place>,
 }
 
 #[derive(Debug)]
@@ -85,7 +89,8 @@ pub(crate) fn build(
     for (host, served, places) in claims(registry, selection) {
         let mut route = Route::claimed(host, served, places);
         selection.defaults.apply(&mut route, &served.route.host);
-        if let Some(login) = Login::find(served, registry) {
+        let login = Login::find(served, registry);
+        if let Some(login) = &login {
             route.forward_auth = Some(login.view(served, detour, output));
         }
         let direct = served.instances.iter().filter(|one| !detour.carries(one));
@@ -93,6 +98,16 @@ pub(crate) fn build(
         let (others, tuning) = detour.route(served);
         route.tuning = tuning;
         route.set_servers(registry, others, selection.spans_hosts);
+        if let Some(place) = selection.guarded {
+            let own = route
+                .instances
+                .iter()
+                .map(|at| &registry.registrations[*at]);
+            let logins = login.iter().flat_map(|login| &login.instances);
+            let mut found = processes::of(&route, own, false, place);
+            found.extend(processes::of(&route, logins, true, place));
+            route.processes = found;
+        }
         if let Some(roster) = &mut output.roster {
             roster::add(roster, &mut route, served, registry);
         }

@@ -1,12 +1,15 @@
 //! The built-in proxy: an nginx or haproxy that confd configures, and that can outlive it. muster itself forwards no request.
 //! confd knows this crate only as a [`confd::BuiltIn`].
 //!
-//! Each module imports only from those before it: `refusals`, `traffic`, `output`, `folder`, `sockets`, `owner`, `ports`, `stream`, `requests`, `proxy`, `process`, `generations`, `old_workers`, `supervisor`, `flags`, `setup`, `hook`.
+//! Each module imports only from those before it: `refusals`, `traffic`, `output`, `folder`, `sockets`, `owner`, `ports`, `stream`, `requests`, `proxy`, `process`, `generations`, `old_workers`, `marks`, `exits`, `take_out`, `guard`, `supervisor`, `flags`, `setup`, `hook`.
 
+mod exits;
 mod flags;
 mod folder;
 mod generations;
+pub mod guard;
 mod hook;
+mod marks;
 mod old_workers;
 mod output;
 mod owner;
@@ -19,6 +22,7 @@ mod setup;
 mod sockets;
 mod stream;
 mod supervisor;
+mod take_out;
 pub mod traffic;
 
 pub use flags::{FrontArgs, RequestArgs};

@@ -92,7 +92,11 @@ impl Process {
         !self.sockets.is_empty() && self.sockets.iter().all(is_free)
     }
 
-    fn has_master(&self) -> bool {
+    pub(crate) fn kind(&self) -> Proxy {
+        self.proxy
+    }
+
+    pub(crate) fn has_master(&self) -> bool {
         Stat::of(self.pid).is_some_and(|stat| stat.started == self.started && !stat.has_ended)
     }
 
@@ -136,7 +140,7 @@ impl Process {
         [workers, current]
     }
 
-    fn is_gone(&self) -> bool {
+    pub(crate) fn is_gone(&self) -> bool {
         !self.has_master() && self.members().next().is_none()
     }
 
@@ -154,6 +158,11 @@ impl Process {
             status.contains("\nState:\tS") && !has_in(status, "SigBlk:", Signal::USR1)
         };
         self.proxy == Proxy::Haproxy && self.has_master() && !is_idle(&self.status())
+    }
+
+    /// Whether the master computes, or waits for a processor or the disk.
+    pub(crate) fn is_working(&self) -> bool {
+        self.has_master() && !self.status().contains("\nState:\tS")
     }
 
     /// The master's status (proc_pid_status(5)).

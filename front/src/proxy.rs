@@ -42,6 +42,11 @@ impl Proxy {
         Self::ALL.into_iter().find(|proxy| proxy.name() == name)
     }
 
+    /// Its configuration file in the proxy's folder.
+    pub(crate) fn file_in(self, folder: &Path) -> PathBuf {
+        folder.join(format!("{}.cfg", self.name()))
+    }
+
     /// Name of the program.
     #[must_use]
     pub fn name(self) -> &'static str {
@@ -146,7 +151,7 @@ impl Front {
 
     /// The proxy's configuration file.
     pub(crate) fn file(&self) -> PathBuf {
-        self.folder.join(format!("{}.cfg", self.proxy.name()))
+        self.proxy.file_in(&self.folder)
     }
 
     /// The PID file for reloads. The proxy's own is not reliable: a predecessor deletes it when its last stream ends.

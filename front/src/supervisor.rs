@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::process::{self, Process};
 use crate::proxy::{Front, STOP_TIMEOUT};
-use crate::{output, sockets};
+use crate::{guard, output, sockets};
 
 /// The first restart is immediate. Further ones wait between these times, to avoid a busy loop.
 const RESTART: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
@@ -110,7 +110,7 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Reports the start to confd once the proxy can be reloaded. Returns how its master ended.
+    /// Reports the start to confd once the proxy can be reloaded, and keeps its guard running. Returns how its master ended.
     async fn watch(
         &self,
         process: &Process,
@@ -133,6 +133,7 @@ impl<'a> Supervisor<'a> {
                 tokio::time::sleep(RESTART.0).await;
                 recorded = self.record(process);
             }
+            guard::supervise(&self.front.folder).await;
             std::future::pending().await
         };
         tokio::select! {

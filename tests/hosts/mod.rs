@@ -16,6 +16,7 @@ mod projects;
 mod public_address;
 mod reach;
 mod readme;
+mod reused;
 mod sidecars;
 mod traffic;
 mod vanished;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 
 use super::listeners::Listener;
+use super::processes::ServerProcess;
 use super::route::Plain;
 use super::rules::{RULES, Rules};
 use super::{Addresses, PortCertificates, Route, Routing};
@@ -41,6 +42,8 @@ pub(crate) struct Proxy<'a, R> {
     /// The `log_name` of each server that has one, by its `hostport`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     log_names: BTreeMap<&'a str, &'a str>,
+    /// Empty except for the built-in proxy.
+    processes: Vec<&'a ServerProcess>,
     rules: Rules,
     /// The names of the template's variables that are switched on.
     on: Vec<String>,
@@ -111,6 +114,7 @@ impl<'a, R: Clone> Proxy<'a, R> {
             log_names: (distinct.iter().flat_map(|route| &route.servers))
                 .filter_map(|one| Some((one.hostport.as_str(), one.log_name.as_deref()?)))
                 .collect(),
+            processes: distinct.iter().flat_map(|one| &one.processes).collect(),
             rules: RULES,
             on,
         })

@@ -28,6 +28,8 @@ pub(crate) struct Route {
     #[serde(rename = "body_max")]
     pub(super) body_bytes_max: Option<u64>,
     pub(super) claimed: bool,
+    #[serde(skip)]
+    pub(super) processes: Vec<super::processes::ServerProcess>,
     pub(super) tls: Tls,
     pub(super) scheme: Scheme,
     pub(super) request_headers: Headers,

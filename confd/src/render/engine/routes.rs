@@ -101,6 +101,7 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
 
     let hosts = fleet.as_deref().map(|fleet| fleet as &dyn Hosts);
     let registry = Registry::new(&registrations, &table, hosts);
+    let guarded = request.hop_sockets.map(|_| globals.host.place());
     let selection = Selection {
         root: request.root,
         fixed: &fixed,
@@ -109,6 +110,7 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
         support: &request.support,
         defaults: &globals.route_defaults,
         spans_hosts: own.is_some(),
+        guarded: guarded.as_ref(),
     };
     // A worker's proxy serves no route itself.
     let no_routes = Table::default();

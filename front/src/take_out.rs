@@ -1,0 +1,125 @@
+//! Takes servers out of the running proxy without confd: through the runtime API of haproxy, or by an edit and a reload of
+//! nginx. `guard.rs` decides when.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Read as _, Write as _};
+use std::net::Shutdown;
+use std::os::unix::fs::FileExt as _;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
+
+use crate::marks::{Mark, haproxy_servers, nginx_edits};
+use crate::process::Process;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// A proxy that has done nothing for this long has rejected or missed its order.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
+/// For a reload of thousands of routes on a busy host.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// `text` is the content of `file`. The edits are made in place: they then need no free space, and cannot undo a newer file
+/// that confd has renamed to the same path.
+pub(crate) fn from_nginx(
+    proxy: &Process,
+    (file, text): (&File, &str),
+    ended: &[Mark<'_>],
+) -> io::Result<()> {
+    for (range, new) in nginx_edits(text, ended) {
+        file.write_all_at(new.as_bytes(), range.start as u64)?;
+    }
+    let [_, before] = proxy.workers();
+    proxy.signal(Signal::HUP);
+    let (start, mut worked_at) = (Instant::now(), Instant::now());
+    while start.elapsed() < RELOAD_TIMEOUT && worked_at.elapsed() < IDLE_TIMEOUT {
+        let [_, now] = proxy.workers();
+        let (old, new): (Vec<_>, Vec<_>) = now.into_iter().partition(|one| before.contains(one));
+        if !new.is_empty() && new.len() >= old.len() {
+            // The master would let them accept connections for another 100 ms.
+            for pid in old.iter().filter_map(|(pid, _)| Pid::from_raw(*pid)) {
+                // Fails only if it has just ended.
+                let _ = kill_process(pid, Signal::QUIT);
+            }
+            return Ok(());
+        }
+        if proxy.is_working() {
+            worked_at = Instant::now();
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    Err(io::Error::other("nginx did not load its file"))
+}
+
+/// The servers that the guard has put into maintenance, each as `BACKEND/SERVER`.
+#[derive(Default)]
+pub(crate) struct Haproxy(BTreeSet<String>);
+
+impl Haproxy {
+    pub(crate) fn take_out(
+        &mut self,
+        (proxy, folder): (&Process, &Path),
+        text: &str,
+        ended: &[Mark<'_>],
+    ) -> io::Result<()> {
+        let commands = Vec::from_iter(haproxy_servers(text, ended).into_iter().map(|server| {
+            let command = format!("set server {server} state maint");
+            self.0.insert(server);
+            command
+        }));
+        let results = Vec::from_iter(commands.iter().map(|command| order(folder, command)));
+        // An old worker repeats the connections of its remaining requests.
+        let [old, _] = proxy.workers();
+        for (pid, _) in old {
+            for command in &commands {
+                // The worker may have ended, or not know the server.
+                let _ = send(&folder.join("master.sock"), &format!("@!{pid} {command}"));
+            }
+        }
+        results.into_iter().collect()
+    }
+
+    /// Brings back the servers that a new process serves. confd may have applied that file just before they were taken out.
+    pub(crate) fn restore(
+        &mut self,
+        folder: &Path,
+        text: &str,
+        [ended, running]: [&[Mark<'_>]; 2],
+    ) {
+        if self.0.is_empty() {
+            return;
+        }
+        let (ended, running) = (haproxy_servers(text, ended), haproxy_servers(text, running));
+        for server in self.0.extract_if(.., |server| !ended.contains(server)) {
+            if running.contains(&server) {
+                // A haproxy that is reloading reads the state from its file.
+                let _ = order(folder, &format!("set server {server} state ready"));
+            }
+        }
+    }
+}
+
+/// Has the current worker execute a command that prints nothing on success. Its socket is away for a moment during a reload.
+fn order(folder: &Path, command: &str) -> io::Result<()> {
+    let start = Instant::now();
+    loop {
+        match send(&folder.join("admin.sock"), command) {
+            Ok(response) if response.trim().is_empty() => return Ok(()),
+            Ok(response) => return Err(io::Error::other(response.trim().to_owned())),
+            Err(error) if start.elapsed() >= IDLE_TIMEOUT => return Err(error),
+            Err(_) => std::thread::sleep(POLL_INTERVAL),
+        }
+    }
+}
+
+fn send(socket: &Path, command: &str) -> io::Result<String> {
+    let (mut stream, mut response) = (UnixStream::connect(socket)?, String::new());
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+    stream.write_all(format!("{command}\n").as_bytes())?;
+    stream.shutdown(Shutdown::Write)?;
+    stream.read_to_string(&mut response)?;
+    Ok(response)
+}
