@@ -19,7 +19,9 @@ use std::time::{Duration, Instant};
 
 use agent::Failure;
 use agent::shutdown::{FORCED, Shutdown};
+use agent::systemd;
 use store_server::process::fatal::Exit;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::logging::Logging;
 use crate::up::display::Display;
@@ -60,17 +62,26 @@ async fn run_parts(args: &Args, signals: &mut Shutdown) -> Result<Option<ExitCod
         // Cancel-safe: the next start finishes an interrupted join.
         settings = Box::pin(validate_and_join(args)) => settings?,
         () = signals.requested() => return Ok(Some(ExitCode::SUCCESS)),
+        () = calm_watchdog() => return Ok(None),
     };
     let mut parts = tokio::select! {
         // Cancel-safe: the process exits, and an interrupted recovery leaves the store's data intact.
         started = Parts::start(&settings) => started?,
         () = signals.requested() => return Ok(Some(ExitCode::SUCCESS)),
+        () = calm_watchdog() => return Ok(None),
     };
     let outdated = parts.outdated(&settings);
+    // Capacity 1: the watchdog waits for each answer.
+    let (check, checks) = mpsc::channel(1);
+    let is_alive = || async {
+        let (reply, replied) = oneshot::channel();
+        check.send(reply).await.is_ok() && replied.await == Ok(true)
+    };
     let outdated = tokio::select! {
         // All arms are safe to cancel: they only wait and print.
         restarts = outdated => Some(restarts),
-        () = show(&mut parts, started_at) => None,
+        () = show(&mut parts, started_at, checks) => None,
+        () = systemd::watchdog(is_alive) => None,
         () = signals.requested() => None,
     };
     let restarts = outdated == Some(true);
@@ -100,6 +111,11 @@ async fn run_parts(args: &Args, signals: &mut Shutdown) -> Result<Option<ExitCod
     }
 }
 
+/// Pings systemd's watchdog while the parts start. It is running if they start a second time. Never returns.
+async fn calm_watchdog() {
+    systemd::watchdog(|| async { true }).await;
+}
+
 /// The flags are validated first, so that a mistyped one does not leave the host half joined.
 async fn validate_and_join(args: &Args) -> Result<Settings, Failure> {
     let settings = Settings::validate(args)?;
@@ -113,7 +129,12 @@ async fn validate_and_join(args: &Args) -> Result<Settings, Failure> {
 }
 
 /// Prints the status block once all components are ready or [`READY_TIMEOUT`] has passed, then prints changes forever.
-async fn show(parts: &mut Parts, started: Instant) {
+/// It answers the watchdog's `checks` between two boards, so a store that hangs stops the answers too.
+async fn show(
+    parts: &mut Parts,
+    started: Instant,
+    mut checks: mpsc::Receiver<oneshot::Sender<bool>>,
+) {
     let mut board = loop {
         let board = parts.board().await;
         if parts.ready() || started.elapsed() > READY_TIMEOUT {
@@ -121,13 +142,17 @@ async fn show(parts: &mut Parts, started: Instant) {
         }
         parts.changed().await;
     };
-    agent::systemd::ready("running");
+    systemd::ready("running");
     let mut display = Display::new(started.elapsed());
     loop {
         display.show(board);
         tokio::select! {
-            // Both are safe to cancel.
+            // All arms are safe to cancel.
             () = parts.changed() => tokio::time::sleep(DEBOUNCE).await,
+            Some(reply) = checks.recv() => {
+                // The watchdog waits as long as this function runs.
+                let _ = reply.send(parts.are_alive().await);
+            }
             () = display.disturbed() => {}
         }
         board = parts.board().await;

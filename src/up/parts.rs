@@ -286,6 +286,19 @@ impl Parts {
         }
     }
 
+    /// Whether the loops of the registrator and of confd still respond. Does not return while one hangs.
+    pub(crate) async fn are_alive(&self) -> bool {
+        if let Some((agent, ..)) = &self.registrator
+            && !agent.is_alive().await
+        {
+            return false;
+        }
+        match &self.confd {
+            Some((agent, ..)) => agent.ping().await,
+            None => true,
+        }
+    }
+
     /// Whether every component has finished its initial work.
     pub(crate) fn ready(&self) -> bool {
         let registrator = self

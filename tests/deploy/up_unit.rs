@@ -31,7 +31,17 @@ fn has_failed_once(machine: &Machine, status: &str) {
 fn the_packaged_unit_serves_https_and_dns_and_keeps_its_proxy_through_restarts() {
     let machine = Machine::with_package();
     let name = format!("unit{}", std::process::id());
-    machine.shell("systemctl enable --now muster; muster certs trust");
+    // As shipped but for the time after which it hangs.
+    let short_timeout = "[Service]\nWatchdogSec=20s\n";
+    assert_eq!(
+        machine.shell("systemctl cat muster | grep -c ^WatchdogSec="),
+        "1"
+    );
+    machine.write(
+        "/etc/systemd/system/muster.service.d/hasty.conf",
+        short_timeout,
+    );
+    machine.shell("systemctl daemon-reload; systemctl enable --now muster; muster certs trust");
     let container = start_service(&name);
     serves_https(&machine, &name, &container);
     machine.shell(&format!("curl -fsS http://{name}.localhost/"));
@@ -63,6 +73,11 @@ fn the_packaged_unit_serves_https_and_dns_and_keeps_its_proxy_through_restarts()
     machine.until(&format!(
         "! test -e /proc/{crashed} && systemctl is-active muster"
     ));
+    let hung = machine.main_process("muster");
+    machine.shell(&format!("kill -STOP {hung}"));
+    machine.until(&format!(
+        "! test -e /proc/{hung} && systemctl is-active muster"
+    ));
     // The adopted proxy takes new routes, although it runs in the sandbox of an earlier start.
     let later = format!("{name}-later");
     serves_https(&machine, &later, &start_service(&later));
@@ -81,8 +96,10 @@ fn the_packaged_unit_serves_https_and_dns_and_keeps_its_proxy_through_restarts()
     assert!(machine.try_run(&["systemctl", "start", "muster"]).is_err());
     machine.until("journalctl --unit muster | grep 'disable one of the two'");
 
+    let left = "grep -lxE 'muster.*|proxy-guard|nginx' /proc/[0-9]*/comm";
+    machine.shell("grep -qx muster-relay /proc/[0-9]*/comm");
     machine.shell("dpkg --purge muster");
-    machine.until(&format!("! kill -0 {master}"));
+    machine.until(&format!("! kill -0 {master} && ! {left} | grep ."));
     machine.shell("test -s /var/lib/muster/sealing.key; test -s /var/lib/muster/store/identity");
 }
 

@@ -158,7 +158,7 @@ impl Agent {
     }
 
     /// Whether every engine's loop still responds. Does not return while one hangs.
-    pub(crate) async fn is_alive(&self) -> bool {
+    pub async fn is_alive(&self) -> bool {
         for explain_requests in &self.explain_requests {
             let (reply, reply_rx) = oneshot::channel();
             // No container has this name.

@@ -175,7 +175,7 @@ impl Agent {
     }
 
     /// Whether the task still handles requests. Blocks while the task is stuck.
-    pub(crate) async fn ping(&self) -> bool {
+    pub async fn ping(&self) -> bool {
         let (reply, replied) = oneshot::channel();
         self.control.send(Request::Ping(reply)).await.is_ok() && replied.await.is_ok()
     }
