@@ -54,6 +54,29 @@ fn the_log_hides_secrets_notes_other_writes_and_rolls_back() {
     assert_eq!(browser.console_errors(), [""; 0]);
 }
 
+#[test]
+fn short_names_and_urls_are_redacted_also_in_an_earlier_entry() {
+    let shop = Shop::new(0);
+    for line in include_str!("kept/log-1.txt").lines() {
+        let line = line.replace(r#""4""#, r#""a://u:hunter2@h""#);
+        shop.ok(&format!("ctl put {line}"));
+    }
+    let set = "config set /s/DB_PASS=x /s/pwd=y /s/URL=postgres://u:pw@db/x /s/bypass=on /s/proxy_pass=http://a --now";
+    let texts = [
+        "/s/DB_PASS=[redacted]",
+        "/s/pwd=[redacted]",
+        "/s/URL=postgres://u:[redacted]@db/x",
+        "/s/bypass=on",
+        "/s/proxy_pass=http://a",
+    ];
+    shop.expect(0, set, &texts);
+    shop.expect(0, "config log", &texts);
+    shop.expect(0, "config log", &["/shop/workers=a://u:[redacted]@h"]);
+    // The page prints this field.
+    let shown = r#""shown":[null,"postgres://u:[redacted]@db/x"]"#;
+    shop.expect(0, "ctl get --prefix /muster-config/log/s/", &[shown]);
+}
+
 /// The first entry is in the stored form of version 1.
 #[test]
 fn a_stored_entry_is_read_and_dropped_after_a_hundred_changes() {

@@ -1,23 +1,12 @@
-//! Pure: Redacts secrets from displayed output: the values of keys whose names suggest a secret, and the values of
-//! settings with such names in a rendered file.
+//! Pure: Redacts secrets from displayed output: the values of keys whose names suggest a secret, the values of
+//! settings with such names in a rendered file, and the passwords in URLs. `syntax::secret` has the rule.
 
 use std::collections::BTreeSet;
 
-use crate::render::engine::encoded_forms;
+pub use syntax::secret::is_secret;
+use syntax::secret::{hide_url_passwords, url_passwords};
 
-/// Substrings that mark a name as secret.
-const SECRET_WORDS: &[&str] = &[
-    "password",
-    "passwd",
-    "passphrase",
-    "secret",
-    "token",
-    "private",
-    "credential",
-    "apikey",
-    "api_key",
-    "api-key",
-];
+use crate::render::engine::encoded_forms;
 
 /// The replacement for a secret.
 pub const REDACTED: &str = "[redacted]";
@@ -32,17 +21,18 @@ pub struct Secrets {
     values: Vec<String>,
 }
 
-/// Whether the name of a key or setting suggests a secret.
-pub fn is_secret(name: &str) -> bool {
-    let name = name.to_ascii_lowercase();
-    SECRET_WORDS.iter().any(|word| name.contains(word))
-}
-
 impl Secrets {
     /// Collects the secrets from key-value pairs, including those inside JSON values.
     pub fn from_pairs<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
-        let mut values = BTreeSet::new();
+        let (mut values, mut encoded_urls) = (BTreeSet::new(), BTreeSet::new());
         for (key, value) in pairs {
+            let passwords = url_passwords(value);
+            // An encoding such as Base64 changes the password together with the URL around it.
+            if !passwords.is_empty() {
+                let is_hidden = |form: &String| url_passwords(form).is_empty();
+                encoded_urls.extend(encoded_forms(value).into_iter().filter(is_hidden));
+            }
+            values.extend(passwords.into_iter().map(|at| value[at].to_owned()));
             if is_secret(key) {
                 values.extend(value.lines().map(str::to_owned));
             }
@@ -52,7 +42,10 @@ impl Secrets {
                 secrets_in(&json, is_secret(key), &mut values);
             }
         }
-        Self::default().with_values(values)
+        let known = Self {
+            values: Vec::from_iter(encoded_urls),
+        };
+        known.with_values(values)
     }
 
     /// Adds more secret values.
@@ -99,7 +92,9 @@ impl Secrets {
                 })
             });
             match context {
-                Some((head, tail)) => out.push_str(&format!("-{head}{REDACTED}{tail}\n")),
+                Some((head, tail)) => {
+                    out.push_str(&self.redact_line(&format!("-{head}{REDACTED}{tail}\n")))
+                }
                 None => out.push_str(&self.redact_line(line)),
             }
         }
@@ -115,13 +110,13 @@ impl Secrets {
         })
     }
 
-    /// Redacts only the known values, not settings with secret names. For text that is not a configuration file.
+    /// Redacts the known values and URLs' passwords, not settings with secret names. For text that is not a configuration file.
     pub fn redact_values(&self, text: &str) -> String {
         let hide = |text: String, value: &String| match text.contains(value.as_str()) {
             true => text.replace(value.as_str(), REDACTED),
             false => text,
         };
-        self.values.iter().fold(text.to_owned(), hide)
+        hide_url_passwords(&self.values.iter().fold(text.to_owned(), hide), REDACTED)
     }
 
     fn redact_line(&self, line: &str) -> String {
@@ -196,6 +191,12 @@ mod tests {
                 "  \"auth_token\": \"abc\",\n",
                 "  \"auth_token\": \"[redacted]\",\n",
             ),
+            ("DB_PASS=x\n", "DB_PASS=[redacted]\n"),
+            ("proxy_pass http://a;", "proxy_pass http://a;"),
+            (
+                "proxy_pass http://u:x@a;",
+                "proxy_pass http://u:[redacted]@a;",
+            ),
             ("secret_file x;", "secret_file [redacted];"),
             ("user shop\nport 80\n", "user shop\nport 80\n"),
             ("# about tokens\n", "# about tokens\n"),
@@ -259,6 +260,21 @@ mod tests {
             let shown = shown.trim_matches(['"', '\'']);
             assert_eq!(shown, REDACTED, "{filter}: {text}");
         }
+    }
+
+    #[test]
+    fn the_password_of_a_url_is_hidden_where_a_template_has_moved_it() {
+        let hidden = Secrets::from_pairs([("/url", "db://u:hunter22@h")].into_iter());
+        assert_eq!(hidden.redact("login u hunter22"), "login u [redacted]");
+        assert_eq!(hidden.redact("ZGI6Ly91Omh1bnRlcjIyQGg="), REDACTED);
+    }
+
+    #[test]
+    fn a_removed_line_hides_the_secret_that_has_not_changed() {
+        assert_eq!(
+            secrets().redact_diff("-a k-123456 old-one;\n+a k-123456 hunter22;\n"),
+            "-a [redacted] [redacted];\n+a [redacted] [redacted];\n"
+        );
     }
 
     #[test]

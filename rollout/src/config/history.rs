@@ -10,7 +10,7 @@ use store_client::ops;
 
 use super::decide::input;
 use super::decide::log::{
-    ENTRIES_MAX, ENTRIES_PREFIX, Edits, Entry, RUNNING_KEY, edits_key, entry_key,
+    ENTRIES_MAX, ENTRIES_PREFIX, Edits, Entry, RUNNING_KEY, edits_key, entry_key, redact_again,
 };
 use super::decide::proposal::Proposal;
 use super::report;
@@ -88,10 +88,11 @@ async fn difference(
     later: &mut Later,
     lines: &mut Vec<String>,
 ) -> Result<Vec<Value>, Failure> {
-    let edits: Edits = store
+    let mut edits: Edits = store
         .json(&edits_key(entry.number, &entry.keys))
         .await?
         .unwrap_or_default();
+    redact_again(&mut edits);
     let mut all = Vec::new();
     for key in entry.keys.iter().filter(|key| key.starts_with(prefix)) {
         if !later.contains_key(key) {

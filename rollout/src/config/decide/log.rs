@@ -9,6 +9,8 @@ use catalog::change::VALUES_PREFIX;
 use confd::render::redact::{REDACTED, Secrets, is_secret};
 use serde::{Deserialize, Serialize};
 
+use super::proposal::KEYS_MAX;
+
 /// Followed by the number of the change.
 pub const ENTRIES_PREFIX: &str = "/muster/config/log/";
 /// The entry of the change in progress, under the command's lease. It keeps a second change out.
@@ -74,17 +76,31 @@ pub(crate) fn secrets(edits: &Edits) -> Secrets {
     }))
 }
 
-/// Fills [`Edit::shown`].
-pub(crate) fn redact(edits: &mut Edits) {
+fn hide(secrets: &Secrets, key: &str, value: &str) -> String {
+    if is_secret(key) {
+        REDACTED.to_owned()
+    } else {
+        secrets.redact(value)
+    }
+}
+
+/// Applies today's rule to [`Edit::shown`] of a stored change, which an earlier version may have written.
+pub(crate) fn redact_again(edits: &mut Edits) {
     let secrets = secrets(edits);
     for (key, edit) in edits {
-        let hide = |value: &String| {
-            if is_secret(key) {
-                REDACTED.to_owned()
-            } else {
-                secrets.redact(value)
-            }
-        };
+        for shown in edit.shown.0.iter_mut().chain(&mut edit.shown.1) {
+            *shown = hide(&secrets, key, shown);
+        }
+    }
+}
+
+/// Fills [`Edit::shown`] of the keys that change. The others only contribute their secrets.
+pub(crate) fn redact(edits: &mut Edits) {
+    let secrets = secrets(edits);
+    let changed = edits.iter_mut().filter(|(_, edit)| edit.old != edit.new);
+    // A change with more keys is refused, and each value is searched for every secret.
+    for (key, edit) in changed.take(KEYS_MAX) {
+        let hide = |value: &String| hide(&secrets, key, value);
         let (old, new) = (edit.old.as_ref().map(hide), edit.new.as_ref().map(hide));
         let pairs = old
             .iter()

@@ -9,7 +9,7 @@ use super::json;
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 
-/// Values of flags whose name contains this are redacted.
+/// Values of flags whose name contains this are redacted, like the password in a URL.
 const SECRET: &str = "password";
 
 #[derive(Serialize)]
@@ -68,7 +68,7 @@ fn without_secrets(args: impl Iterator<Item = String>) -> Vec<String> {
             follows = rest.is_empty();
             if follows { arg } else { format!("{name}=***") }
         } else {
-            arg
+            syntax::secret::hide_url_passwords(&arg, "***")
         }
     });
     redacted.collect()
@@ -85,6 +85,10 @@ mod tests {
             (
                 "etcd --discovery-password=p x",
                 "etcd --discovery-password=*** x",
+            ),
+            (
+                "etcd --discovery=http://u:p@h",
+                "etcd --discovery=http://u:***@h",
             ),
             (
                 "etcd -discovery-password p x",
