@@ -25,6 +25,9 @@ use crate::system::file_watch::{self, FileWatcher, POLL_INTERVAL};
 
 /// Maximum nesting of directories and of YAML values. Anything deeper is a loop or a mistake.
 const DEPTH_MAX: usize = 32;
+/// The keys of a file may take this much, or [`KEYS_GROWTH_MAX`] times its length. Each path repeats the names above it.
+const KEYS_BYTES_MIN: usize = 128 << 20;
+const KEYS_GROWTH_MAX: usize = 32;
 /// Editors save in several steps; events within this time count as one change.
 const DEBOUNCE: Duration = Duration::from_millis(20);
 
@@ -124,53 +127,27 @@ impl Files {
             true => found.empty.insert(path.to_owned()),
             false => found.non_empty.insert(path.to_owned()),
         };
-        flatten("", &value, 0, &mut found.keys).map_err(fault)
+        let bytes_max = KEYS_BYTES_MIN.max(text.len() * KEYS_GROWTH_MAX);
+        flatten(&value, bytes_max, &mut found.keys).map_err(fault)
     }
 }
 
-/// Flattens `value` into keys below `path`.
+/// Flattens `document` into keys. As in confd, a name without a value has no key.
 fn flatten(
-    path: &str,
-    value: &Value,
-    depth: usize,
+    document: &Value,
+    bytes_max: usize,
     keys: &mut BTreeMap<String, String>,
 ) -> Result<(), String> {
-    if depth > DEPTH_MAX {
-        return Err(format!("{path} is nested deeper than {DEPTH_MAX} levels"));
-    }
-    let mut leaf = |text: String| {
-        let path = if path.is_empty() { "/" } else { path };
-        keys.insert(path.to_owned(), text);
-    };
-    match value {
-        // As in confd: a name without a value has no key.
-        Value::Null => {}
-        Value::Bool(flag) => leaf(flag.to_string()),
-        Value::Number(number) => leaf(number.to_string()),
-        Value::String(text) => leaf(text.clone()),
-        Value::Sequence(list) => {
-            for (index, value) in list.iter().enumerate() {
-                flatten(&format!("{path}/{index}"), value, depth + 1, keys)?;
-            }
+    yaml::walk(document, bytes_max, &mut |path, depth, value| {
+        if depth > DEPTH_MAX {
+            return Err(format!("{path} is nested deeper than {DEPTH_MAX} levels"));
         }
-        Value::Mapping(map) => {
-            for (name, value) in map {
-                let Value::String(name) = name else {
-                    return Err(format!(
-                        "a key under {path:?} is not a string, number or boolean"
-                    ));
-                };
-                flatten(
-                    &format!("{path}/{}", name.trim_matches('/')),
-                    value,
-                    depth + 1,
-                    keys,
-                )?;
-            }
+        if let Value::String(text) = value {
+            let path = if path.is_empty() { "/" } else { path };
+            keys.insert(path.to_owned(), text.clone());
         }
-        Value::Tagged(tagged) => flatten(path, &tagged.value, depth, keys)?,
-    }
-    Ok(())
+        Ok(())
+    })
 }
 
 impl Backend for Files {

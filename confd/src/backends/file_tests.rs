@@ -81,7 +81,11 @@ fn content_errors_name_the_file() {
     let home = tempfile::tempdir().unwrap();
     let path = home.path().join("x.yaml");
     let nested = format!("{}1{}", "[".repeat(40), "]".repeat(40));
+    let aliases = format!("[&a {}{}]", "x".repeat(500_000), ", *a".repeat(200));
+    let long_name = format!("? {}\n: [{}]", "x".repeat(400_000), "1,".repeat(400));
     for (text, part) in [
+        (aliases.as_str(), "limit of 64 MiB"),
+        (long_name.as_str(), "limit of 128 MiB"),
         ("a: [", "x.yaml: "),
         ("? [1]\n: 2\n", "is not a string"),
         (nested.as_str(), "nested deeper"),

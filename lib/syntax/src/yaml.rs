@@ -1,16 +1,23 @@
 //! Reads YAML without changing what was written: version `1.10` does not become `1.1`, nor `0x1F` become `31`.
 //!
 //! The parser gives either a scalar's type or its text, so a document is read twice: for its shape, then for the texts.
-//! Mapping keys are always text, and `<<` merges are applied.
+//! Mapping keys are always text, and `<<` merges are applied. `yaml/limits.rs` measures each text first.
+
+mod events;
+mod limits;
+mod paths;
 
 use std::fmt;
 
 use serde::de::{
-    Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error as _, IgnoredAny, MapAccess,
-    SeqAccess, VariantAccess, Visitor,
+    Deserialize, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _,
+    IgnoredAny, MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 use serde_yaml::value::{Tag, TaggedValue};
 use serde_yaml::{Error, Mapping, Value};
+
+pub use self::limits::{Size, check};
+pub use self::paths::{Visit, walk};
 
 const MERGE: &str = "<<";
 
@@ -29,7 +36,7 @@ pub enum Scalars {
 /// Selects [`Scalars`] by the mapping keys that lead to a value. List positions and `<<` are not part of the path.
 pub type Select<'a> = &'a dyn Fn(&[&str]) -> Scalars;
 
-/// Parses one document. Fails on invalid YAML, an invalid merge or a repeated key.
+/// Parses one document. Fails on invalid YAML, an invalid merge, a repeated key, or a limit of [`check`].
 pub fn parse(text: &str, select: Select<'_>) -> Result<Value, Error> {
     read(text, select, false)
 }
@@ -39,9 +46,15 @@ pub fn parse_with_repeats(text: &str, select: Select<'_>) -> Result<Value, Error
     read(text, select, true)
 }
 
+/// Parses one document by YAML's types, within the limits of [`check`].
+pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
+    check(text, Size::ANY).map_err(Error::custom)?;
+    serde_yaml::from_str(&crate::textfile::json_as_yaml(text))
+}
+
 fn read(text: &str, select: Select<'_>, allows_repeats: bool) -> Result<Value, Error> {
+    let shape = from_str(text)?;
     let text = &crate::textfile::json_as_yaml(text);
-    let shape = serde_yaml::from_str(text)?;
     if matches!(shape, Shape::Scalar(Value::Null)) {
         return Ok(Value::Null);
     }
@@ -54,14 +67,34 @@ fn read(text: &str, select: Select<'_>, allows_repeats: bool) -> Result<Value, E
     node.deserialize(serde_yaml::Deserializer::from_str(text))
 }
 
-/// The message of a parse error, with the look-alike character in `text` that may have caused it.
+/// The message of a parse error, with what may have caused it in `text`.
 #[must_use]
 pub fn describe(error: &Error, text: &str) -> String {
     let line = error.location().map_or(usize::MAX, |at| at.line());
-    match crate::textfile::lookalike(text, line) {
+    match foreign_syntax(error, text).or_else(|| crate::textfile::lookalike(text, line)) {
         Some(hint) => format!("{error}; {hint}"),
         None => error.to_string(),
     }
+}
+
+/// Names a habit from other formats that the parser's message does not name.
+fn foreign_syntax(error: &Error, text: &str) -> Option<String> {
+    let at = error.location()?;
+    let mut lines = (1..)
+        .zip(text.lines())
+        .skip(at.line().saturating_sub(2))
+        .take(2);
+    lines.find_map(|(number, line)| {
+        let stop = line.trim_start_matches(' ');
+        let is_at_start = number == at.line() && at.column() == line.len() - stop.len() + 1;
+        let problem = match () {
+            () if is_at_start && stop.starts_with('\t') => "is indented with a tab; use spaces",
+            () if is_at_start && stop.starts_with("```") => "is a Markdown fence; remove it",
+            () if line.trim_start().starts_with("//") => "is a // comment; use #",
+            () => return None,
+        };
+        Some(format!("line {number} {problem}"))
+    })
 }
 
 /// The number that `text` stands for, if [`Scalars::Exact`] keeps it as text.
@@ -302,6 +335,14 @@ mod tests {
         let pasted = "a: 1\nb:\u{a0}2\nc: 3\n";
         let error = parse(pasted, &|_| Scalars::Text).unwrap_err();
         assert!(describe(&error, pasted).contains("no-break space"));
+        for (text, hint) in [
+            ("a:\n\tb: 1\n", "line 2 is indented with a tab"),
+            ("```yaml\na: 1\n```\n", "line 1 is a Markdown fence"),
+            ("{\n  // note\n  \"a\": 1\n}", "line 2 is a // comment"),
+        ] {
+            let error = parse(text, &|_| Scalars::Text).unwrap_err();
+            assert!(describe(&error, text).contains(hint), "{error}");
+        }
         let last = parse_with_repeats("a: 1\na: 2\n", &|_| Scalars::Typed);
         assert_eq!(last.unwrap(), typed("a: 2"));
     }

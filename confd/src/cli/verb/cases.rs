@@ -57,12 +57,11 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
     let (mut passed, mut failed) = (0, 0);
     let mut out = String::new();
     for (file, text) in files(config)? {
-        let cases: Vec<Case> = serde_yaml::from_str(&syntax::textfile::json_as_yaml(&text))
-            .map_err(|error| {
-                Fault::new(format!("tests/{file}: {error}")).with_hint(
-                    "the file must be a list of fixtures, each with resource, keys and expect",
-                )
-            })?;
+        let cases: Vec<Case> = syntax::yaml::from_str(&text).map_err(|error| {
+            Fault::new(format!("tests/{file}: {error}")).with_hint(
+                "the file must be a list of fixtures, each with resource, keys and expect",
+            )
+        })?;
         for case in cases {
             let other = config
                 .only

@@ -105,7 +105,7 @@ fn toml(name: &str, text: &str) -> Result<toml::Table, ConfigError> {
 
 fn yaml(name: &str, text: &str) -> Result<toml::Table, ConfigError> {
     // An empty document parses as `None`.
-    let table: Option<toml::Table> = serde_yaml::from_str(text).map_err(|error| {
+    let table: Option<toml::Table> = syntax::yaml::from_str(text).map_err(|error| {
         let line = error.location().map_or(usize::MAX, |at| at.line());
         let location = match error.location() {
             Some(at) => format!("{name}:{}:{}", at.line(), at.column()),

@@ -213,7 +213,7 @@ fn parse(text: &str) -> Result<File, serde_yaml::Error> {
 
 /// The first key of the file that is not an option.
 fn unknown_name(text: &str) -> Option<String> {
-    let options: serde_yaml::Mapping = serde_yaml::from_str(text).ok()?;
+    let options: serde_yaml::Mapping = yaml::from_str(text).ok()?;
     let mut names = options.keys().filter_map(serde_yaml::Value::as_str);
     names.find(|name| !NAMES.contains(name)).map(str::to_owned)
 }
