@@ -7,7 +7,6 @@ pub mod change;
 pub mod child;
 mod culprits;
 pub mod defaults;
-pub(crate) mod env_file;
 pub mod for_each;
 pub mod format;
 pub mod guard;

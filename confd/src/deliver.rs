@@ -1,6 +1,7 @@
 //! Puts files in place, runs checks, reloads services, and stores what was applied.
 
 pub mod accounts;
+pub(crate) mod background;
 pub mod command;
 pub mod disk;
 pub(crate) mod drivers;

@@ -275,3 +275,58 @@ fn a_program_starts_on_its_last_good_file() {
     runs_with(&fixture, "2", wait::LONG);
     agent.stop();
 }
+
+#[test]
+fn a_quoted_variable_may_have_several_lines() {
+    let fixture = Fixture::new(muster());
+    let template = "A=\"x\" # y\nKEY=\"{{ getv(key='/n') }}\"\nB=$z\n";
+    fixture.confdir.add("app", "/n", template, "");
+    let pem = "-----BEGIN KEY-----\nMIIB\nAQ==\n-----END KEY-----\n";
+    fixture.put("/n", pem);
+    let out = fixture.confdir.output("");
+    let out = out.display();
+    let command = format!("sh -c 'printenv A KEY B > {out}/seen; exec sleep 600'");
+    let flags = ["--exec", &command, "--exec-env", &format!("{out}/app")];
+    let mut agent = fixture.agent().with(&flags).started();
+    let expected = format!("\"x\" # y\n{pem}\n$z\n");
+    fixture.confdir.becomes("seen", &expected);
+    agent.stop();
+}
+
+/// Like a server, it fails while an earlier copy runs. That copy has its own session, and ends with the folder.
+const DAEMON: &str = "cd \"$1\"\n[ -s daemon ] && echo >> exits && exit 1\n\
+    setsid sh -c 'echo $$ > daemon; while [ -e daemon ]; do sleep 0.1; done' >/dev/null 2>&1 &\n\
+    until [ -s daemon ]; do sleep 0.02; done\n";
+
+#[test]
+fn a_program_that_goes_into_the_background_is_named_and_no_change_is_blamed() {
+    let fixture = Fixture::new(muster());
+    fixture.confdir.add("app", "/n", TEMPLATE, "");
+    fixture.confdir.write("program", DAEMON);
+    fixture.put("/n", "1");
+    let folder = fixture.confdir.path();
+    let command = format!("sh {0}/program {0}", folder.display());
+    let mut agent = fixture.agent().with(&["--exec", &command]).started();
+    exits(&fixture, 1);
+    fixture.put("/n", "2");
+    fixture.confdir.becomes("app", "N=2\n");
+    let read = |name| std::fs::read_to_string(folder.join(name)).expect("a file");
+    exits(&fixture, read("exits").len() + 2);
+    assert_eq!(fixture.confdir.rendered("app").as_deref(), Some("N=2\n"));
+    let pid = read("daemon").trim().to_owned();
+    let cause = format!("it went into the background as process {pid}; keep it in the foreground");
+    let page = agents_show(&fixture, &cause);
+    assert!(!page.contains("rolled-back"), "{page}");
+
+    fixture.confdir.write("program", "exec sleep 600");
+    std::fs::remove_file(folder.join("daemon")).expect("a file");
+    wait::until(
+        "confd to reap the daemon",
+        wait::LONG,
+        || match Path::new("/proc").join(&pid).exists() {
+            true => Err(pid.clone()),
+            false => Ok(()),
+        },
+    );
+    agent.stop();
+}

@@ -16,7 +16,7 @@ use store_client::backoff::Backoff;
 /// Restart backoff. 500 ms avoids a busy loop; 30 s bounds the delay once the service can start again.
 const RESTART: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
 /// A child that runs this long resets the backoff.
-const STABLE_AFTER: Duration = Duration::from_secs(10);
+pub(crate) const STABLE_AFTER: Duration = Duration::from_secs(10);
 /// An exit this soon after a change is attributed to the change. 30 s covers the start of a slow runtime.
 pub(crate) const TRIAL: Duration = Duration::from_secs(30);
 /// A child has recovered from one exit when it has run twice as long as before, and this much longer.
@@ -29,8 +29,11 @@ pub(crate) const SIGNAL_SURVIVAL: Duration = Duration::from_secs(1);
 pub enum Ending {
     /// With status 0.
     Success,
-    /// With status 0, leaving processes that go on in the background.
+    /// With status 0, leaving processes that go on in its process group.
     Detached,
+    /// While the program goes on in the background, where confd cannot reach it. A further start usually fails, because
+    /// that process holds the port or lock.
+    Background,
     /// By a signal that usually comes from another process.
     Interrupted,
     /// With another status, by a crash, or before it could start.
@@ -232,7 +235,7 @@ impl Machine {
                 Ending::Error => true,
                 Ending::Interrupted => self.exits > 1,
                 Ending::Success => self.exits > 1 && !self.is_short_lived,
-                Ending::Detached => false,
+                Ending::Detached | Ending::Background => false,
             };
     }
 
@@ -404,13 +407,14 @@ mod tests {
 
     #[test]
     fn only_a_failed_start_blames_the_files() {
-        use Ending::{Detached, Error, Interrupted, Success};
+        use Ending::{Background, Detached, Error, Interrupted, Success};
         // The exits that follow a change, and whether each blames the files.
         for (signal, exits) in [
             (None, &[(Error, true)][..]),
             (None, &[(Interrupted, false), (Interrupted, true)]),
             (None, &[(Success, false), (Success, true)]),
             (None, &[(Detached, false), (Detached, false)]),
+            (None, &[(Background, false), (Background, false)]),
             (Some("HUP"), &[(Error, false), (Error, true)]),
         ] {
             let mut child = machine(signal);

@@ -6,7 +6,7 @@ mod nginx;
 
 use std::fmt;
 
-use crate::decide::env_file;
+use syntax::dotenv::{self, Dialect};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
@@ -21,7 +21,7 @@ pub enum Format {
     Nginx,
     /// The section and line structure of haproxy.
     Haproxy,
-    /// `NAME=value` on each line, as for `docker run --env-file`.
+    /// `NAME=value` on each line, as for `--exec-env`.
     Env,
 }
 
@@ -78,8 +78,8 @@ impl Format {
                         .map_or(1, |span| text[..span.start].matches('\n').count() + 1);
                     fault(&format_args!("{} in line {line}", error.message()))
                 }),
-            Self::Env => env_file::variables(text)
-                .map(drop)
+            Self::Env => dotenv::entries(text, Dialect::Literal)
+                .try_for_each(|entry| entry.map(drop))
                 .map_err(|cause| fault(&cause)),
             Self::Xml | Self::Nginx | Self::Haproxy => {
                 let read = match self {

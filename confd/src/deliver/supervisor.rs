@@ -1,5 +1,5 @@
 //! Executes the effects of `decide/child.rs`: runs the service in a new process group and signals it. Once the
-//! service has ended, it stops the rest of that group. As PID 1 of a container, it also reaps orphaned processes.
+//! service has ended, it stops the rest of that group. It also reaps the orphans that confd gets as PID 1, or adopts.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -8,20 +8,23 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use agent::process::{Stat, all_pids};
+use agent::process::{Stat, all_pids, listed_children};
 use rustix::process::{
-    Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group, test_kill_process_group,
-    waitpid,
+    Pid, Signal, WaitOptions, child_subreaper, getpid, kill_process, kill_process_group,
+    test_kill_process_group, waitpid,
 };
+use syntax::dotenv::{self, Dialect, Entry};
 use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::decide::child::{Effect, Ending, Failure, Input, Machine, Settings};
-use crate::decide::env_file;
+use crate::deliver::background::{Remains, Run};
 use crate::deliver::drivers::signal_number;
 
 const SHELL: &str = "/bin/sh";
+/// The remedy for a program that goes into the background.
+const FOREGROUND: &str = "keep it in the foreground, as with nginx -g 'daemon off;' or haproxy -db";
 /// Interval between scans for orphaned zombies. They are harmless for 1 s.
 const REAP_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between looks at a group that is being stopped. Each reads all of `/proc`.
@@ -84,6 +87,8 @@ pub(crate) async fn supervise(
         guard: None,
         group: None,
         daemons: Vec::new(),
+        run: None,
+        remains: None,
         cause: String::new(),
     };
     let kill_timeout = settings.kill_timeout;
@@ -125,15 +130,22 @@ pub(crate) async fn supervise(
                 },
                 // Cancel safe: the exit status stays available.
                 ended = supervisor.wait() => {
-                    let ending = ended.as_ref().map_or(Ending::Error, |status| supervisor.ending(*status));
-                    let ended = ended.map_or_else(|error| error.to_string(), |status| status.to_string());
+                    let is_success = ended.as_ref().is_ok_and(ExitStatus::success);
+                    let mut ending = ended.as_ref().map_or(Ending::Error, |status| supervisor.ending(*status));
+                    let mut ended = ended.map_or_else(|error| error.to_string(), |status| status.to_string());
                     let kill_at = if machine.is_stopping() {
                         tracing::info!("the service ended: {ended}");
+                        supervisor.end_run();
                         Some(deadline.unwrap_or_else(Instant::now))
                     } else {
+                        if let Some(pid) = supervisor.background(is_success) {
+                            ended = format!("{ended}; it went into the background as process {pid}; {FOREGROUND}");
+                            if ending != Ending::Detached {
+                                ending = Ending::Background;
+                            }
+                        }
                         tracing::warn!("the service ended: {ended}");
                         supervisor.cause = ended;
-                        let is_success = matches!(ending, Ending::Success | Ending::Detached);
                         (!is_success).then(|| Instant::now() + kill_timeout)
                     };
                     supervisor.end_group(kill_at).await;
@@ -173,6 +185,9 @@ struct Supervisor {
     /// The groups of earlier children that exited with 0 by themselves, as a program does that goes into the background.
     /// They run until confd stops.
     daemons: Vec<Pid>,
+    run: Option<Run>,
+    /// What the last child that went into the background has left.
+    remains: Option<Remains>,
     /// How the child last ended by itself.
     cause: String,
 }
@@ -206,6 +221,7 @@ impl Supervisor {
                 self.guard = child.id().and_then(guard);
                 self.child = Some(child);
                 self.group = self.pid();
+                self.run = self.group.and_then(Run::new);
                 true
             }
             Err(error) => {
@@ -243,12 +259,16 @@ impl Supervisor {
         let text = std::fs::read(path)
             .and_then(|bytes| Ok(syntax::textfile::decode(bytes)?))
             .map_err(|error| io::Error::new(error.kind(), with_path(&error)))?;
-        let variables = env_file::variables(&text)
-            .map_err(|fault| io::Error::new(io::ErrorKind::InvalidData, with_path(&fault)))?;
-        let owned = variables.into_iter();
-        Ok(owned
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .collect())
+        let variable = |entry: Result<Entry<'_>, dotenv::Error>| match entry {
+            Ok(Entry { name, value }) => Ok((name.to_owned(), value.unwrap_or_default())),
+            Err(fault) => Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                with_path(&fault),
+            )),
+        };
+        dotenv::entries(&text, Dialect::Literal)
+            .map(variable)
+            .collect()
     }
 
     fn pid(&self) -> Option<Pid> {
@@ -284,13 +304,36 @@ impl Supervisor {
         let is_crash = |number| crashes.iter().any(|signal| signal.as_raw() == number);
         // Shells and the JVM report a signal as 128 plus its number.
         let reported = status.code().filter(|code| (129..160).contains(code));
-        let is_alive = |group| test_kill_process_group(group).is_ok();
+        // An adopted zombie stays in its group until it is reaped.
+        let is_alive = |group| {
+            test_kill_process_group(group).is_ok()
+                && processes()
+                    .any(|(_, stat)| !stat.has_ended && Pid::from_raw(stat.group) == Some(group))
+        };
         match status.signal().or(reported.map(|code| code - 128)) {
             Some(number) if !is_crash(number) => Ending::Interrupted,
             _ if !status.success() => Ending::Error,
             _ if self.group.is_some_and(is_alive) => Ending::Detached,
             _ => Ending::Success,
         }
+    }
+
+    /// Ends the run. One that has lasted shows that the program works in the foreground, whatever earlier ones have left.
+    fn end_run(&mut self) -> Option<Remains> {
+        let remains = self.run.take()?.end();
+        if remains.is_none() {
+            self.remains = None;
+        }
+        remains
+    }
+
+    /// Ends the run, and returns a process with which it or an earlier run has gone into the background.
+    fn background(&mut self, is_success: bool) -> Option<i32> {
+        let newest = self.end_run().filter(|_| is_success);
+        let mut candidates = self.remains.take().into_iter().chain(newest);
+        let (pid, remains) = candidates.find_map(|one| Some((one.survivor()?, one)))?;
+        self.remains = Some(remains);
+        Some(pid)
     }
 
     /// Stops the processes that the ended child has left, or without `kill_at` keeps them as daemons.
@@ -354,10 +397,10 @@ fn guard(group: u32) -> Option<Child> {
     command.spawn().ok()
 }
 
-/// When running as PID 1, reaps zombies that appear in two consecutive scans. Processes that confd spawned are reaped by
+/// If this process gets orphans, reaps zombies that appear in two consecutive scans. Processes that confd spawned are reaped by
 /// their own tasks long before the second scan. Never returns.
 pub(crate) async fn reap_orphans() {
-    if !getpid().is_init() {
+    if !getpid().is_init() && !matches!(child_subreaper(), Ok(Some(_))) {
         return std::future::pending().await;
     }
     let mut before = BTreeSet::new();
@@ -377,8 +420,11 @@ pub(crate) async fn reap_orphans() {
 /// The zombie children of this process.
 fn zombies() -> Vec<i32> {
     let is_own = |stat: &Stat| stat.has_ended && Pid::from_raw(stat.parent) == Some(getpid());
-    let own = processes().filter(|(_, stat)| is_own(stat));
-    own.map(|(pid, _)| pid).collect()
+    let children = listed_children(getpid().as_raw_nonzero().get());
+    let pids = children.unwrap_or_else(|| all_pids().collect());
+    let pids = pids.into_iter().map(u32::cast_signed);
+    pids.filter(|pid| Stat::of(*pid).is_some_and(|stat| is_own(&stat)))
+        .collect()
 }
 
 fn processes() -> impl Iterator<Item = (i32, Stat)> {

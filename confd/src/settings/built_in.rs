@@ -87,6 +87,9 @@ pub(crate) async fn supervise(
     inbox: Inbox,
     commands: mpsc::Receiver<SupervisorCommand>,
 ) {
+    if built_in.is_none() {
+        crate::deliver::background::adopt_orphans();
+    }
     let supervising = async {
         match &built_in {
             Some(built_in) => built_in.supervise(inbox.changes, commands).await,

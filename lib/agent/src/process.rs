@@ -33,6 +33,8 @@ pub struct Stat {
     pub has_ended: bool,
     pub parent: i32,
     pub group: i32,
+    /// 0 if its leader is outside this PID namespace.
+    pub session: i32,
     /// Start time in clock ticks since boot.
     pub started: u64,
 }
@@ -49,7 +51,8 @@ impl Stat {
             has_ended: matches!(fields.next()?, "Z" | "X"),
             parent: fields.next()?.parse().ok()?,
             group: fields.next()?.parse().ok()?,
-            started: fields.nth(16)?.parse().ok()?,
+            session: fields.next()?.parse().ok()?,
+            started: fields.nth(15)?.parse().ok()?,
         })
     }
 

@@ -1,7 +1,5 @@
 //! Reads the labels, variables and ports of a Compose file's services as Compose does. `extends` and `include` are not
-//! followed. `compose/variables.rs` expands `${NAME}`.
-
-mod variables;
+//! followed. `syntax` expands `${NAME}` and reads the environment files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -10,13 +8,14 @@ use std::path::Path;
 
 use catalog::route::Auth;
 use serde_yaml::Value;
+use syntax::dotenv::{self, Dialect};
+use syntax::interpolation::{Expander, STAND_IN};
 use syntax::yaml::{self, Scalars};
 
 use crate::cli::policy_files;
 use crate::rules::container::Port;
 use crate::rules::routes::policy::{ENTRY_POINT, Policy};
 use crate::rules::routes::static_config;
-use variables::Expander;
 
 /// Beginnings of the labels and variables that are checked.
 const CHECKED: [&str; 10] = [
@@ -67,7 +66,7 @@ impl<'a> Surroundings<'a> {
 
 /// A stand-in with which most labels are valid.
 pub(in crate::cli) fn valid_stand_in(_name: &str) -> String {
-    variables::STAND_IN.to_owned()
+    STAND_IN.to_owned()
 }
 
 /// A volume of a service.
@@ -160,10 +159,12 @@ pub(in crate::cli) fn read(
     let (file, typed) = (parse(Scalars::Text)?, parse(Scalars::Typed)?);
     let services = file.get("services").and_then(Value::as_mapping);
     let services = services.ok_or("it has no services")?;
-    let defaults = match (surroundings.file)(".env") {
-        Ok(text) => variables::read_file(&text, surroundings.variable),
+    let (defaults, errors) = match (surroundings.file)(".env") {
+        Ok(text) => dotenv::variables(&text, surroundings.variable),
         // Python's virtual environments are folders with that name.
-        Err(error) if matches!(error.kind(), NotFound | IsADirectory) => BTreeMap::new(),
+        Err(error) if matches!(error.kind(), NotFound | IsADirectory) => {
+            (BTreeMap::new(), Vec::new())
+        }
         Err(error) => return Err(format!("read .env: {error}")),
     };
     let variable =
@@ -186,6 +187,7 @@ pub(in crate::cli) fn read(
             ports: exposed.collect(),
             ..Service::default()
         };
+        service.report_lines(".env", &errors);
         for section in [Section::Labels, Section::Environment] {
             let (key, files, _) = section.words();
             service.read_files(section, &settings[files], &surroundings);
@@ -301,8 +303,14 @@ impl Service {
             };
             let expanded = Expander::new(surroundings.variable).expand(path);
             match (surroundings.file)(expanded.as_deref().unwrap_or(path)) {
+                Ok(text) if file["format"].as_str() == Some("raw") => {
+                    let entries = dotenv::entries(&text, Dialect::Literal).flatten();
+                    let entries = entries.filter_map(|one| Some((one.name.to_owned(), one.value?)));
+                    self.entries(section).extend(entries);
+                }
                 Ok(text) => {
-                    let entries = variables::read_file(&text, surroundings.variable);
+                    let (entries, errors) = dotenv::variables(&text, surroundings.variable);
+                    self.report_lines(path, &errors);
                     self.entries(section).extend(entries);
                 }
                 Err(_) if file["required"].as_str() == Some("false") => {}
@@ -311,6 +319,12 @@ impl Service {
                     .push(format!("{}: read {path}: {error}", self.name)),
             }
         }
+    }
+
+    /// Reports the first invalid line of an environment file.
+    fn report_lines(&mut self, path: &str, errors: &[dotenv::Error]) {
+        let report = |error| format!("{path}: {error}, so it is not checked");
+        self.warnings.extend(errors.first().map(report));
     }
 
     /// Reports a number that Compose would rewrite, such as `1.10` to `1.1`.

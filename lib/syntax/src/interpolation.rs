@@ -1,25 +1,30 @@
 //! Variables in Compose files and in `.env` (Compose specification, "Interpolation").
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// Replaces a variable that is not set. It is valid as a port, and as a part of a host, a path or a name.
-pub(super) const STAND_IN: &str = "1";
+pub const STAND_IN: &str = "1";
 /// 16: deeper nesting of defaults is a mistake.
 const DEPTH_MAX: usize = 16;
+/// What variables may add to one text. Linux passes no longer variable to a program, and values that repeat each other
+/// would double with each line.
+const GROWTH_BYTES_MAX: usize = 128 << 10;
+const TOO_LONG: &str = "its variables exceed the limit of 128 KiB";
 const INVALID: &str =
     "Compose rejects this use of $; write ${NAME}, ${NAME:-default}, or $$ for a plain $";
 
 /// Expands `$NAME`, `${NAME}`, `$$`, and `${NAME-…}`, `${NAME+…}` and `${NAME?…}`, each also with a colon.
-pub(super) struct Expander<'a> {
+pub struct Expander<'a> {
     variable: &'a dyn Fn(&str) -> Option<String>,
     /// Replaces a variable that is not set, given its name.
-    pub(super) stand_in: fn(&str) -> String,
+    pub stand_in: fn(&str) -> String,
     /// The variables that have been replaced in that way.
-    pub(super) unset: BTreeSet<String>,
+    pub unset: BTreeSet<String>,
 }
 
 impl<'a> Expander<'a> {
-    pub(super) fn new(variable: &'a dyn Fn(&str) -> Option<String>) -> Self {
+    /// `variable` looks up a name.
+    pub fn new(variable: &'a dyn Fn(&str) -> Option<String>) -> Self {
         Self {
             variable,
             stand_in: |_| STAND_IN.to_owned(),
@@ -27,7 +32,8 @@ impl<'a> Expander<'a> {
         }
     }
 
-    pub(super) fn expand(&mut self, text: &str) -> Result<String, &'static str> {
+    /// Fails with the reason if Compose rejects the text.
+    pub fn expand(&mut self, text: &str) -> Result<String, &'static str> {
         let mut result = String::new();
         let mut rest = text;
         while let Some((before, after)) = rest.split_once('$') {
@@ -42,6 +48,9 @@ impl<'a> Expander<'a> {
                 rest = rest.strip_prefix('$').unwrap_or(rest);
             } else {
                 result.push_str(&self.value(expression)?);
+            }
+            if result.len() > text.len() + GROWTH_BYTES_MAX {
+                return Err(TOO_LONG);
             }
         }
         Ok(result + rest)
@@ -90,36 +99,6 @@ fn until_closing_brace(text: &str) -> Option<(&str, &str)> {
     None
 }
 
-/// Reads the `NAME=value` lines of `.env`, `env_file` or `label_file`. A value that uses an unset variable is left out.
-pub(super) fn read_file(
-    text: &str,
-    variable: &dyn Fn(&str) -> Option<String>,
-) -> BTreeMap<String, String> {
-    let mut found = BTreeMap::new();
-    for line in text.lines().map(str::trim) {
-        let line = line.strip_prefix("export ").unwrap_or(line);
-        let Some((name, value)) = line
-            .split_once(['=', ':'])
-            .filter(|_| !line.starts_with('#'))
-        else {
-            continue;
-        };
-        let quoted =
-            |quote: char| Some(value.trim_start().strip_prefix(quote)?.split_once(quote)?.0);
-        let value = if let Some(literal) = quoted('\'') {
-            Some(literal.to_owned())
-        } else {
-            let plain = value.split(" #").next().unwrap_or_default().trim();
-            let known = |name: &str| variable(name).or_else(|| found.get(name).cloned());
-            let mut expander = Expander::new(&known);
-            let value = expander.expand(quoted('"').unwrap_or(plain)).ok();
-            value.filter(|_| expander.unset.is_empty())
-        };
-        found.extend(value.map(|value| (name.trim().to_owned(), value)));
-    }
-    found
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -127,7 +106,7 @@ mod tests {
     #[test]
     fn variables_are_expanded() {
         let file = "# a=b\nexport A=a # note\r\nEMPTY=\nB = \"$A #b\"\nHASH='$x'\nLOST=$NONE\n";
-        let known = read_file(file, &|_| None);
+        let known = crate::dotenv::variables(file, &|_| None).0;
         let variable = |name: &str| known.get(name).cloned();
         for (text, expected) in [
             ("$A.${A}x $B $HASH", Ok("a.ax a #b $x")),
