@@ -148,6 +148,7 @@ find_missing_for_tests() {
     have dnsmasq || need "dnsmasq" dnsmasq-base
     have musl-gcc || need "musl" musl-tools
     have dig || need "dig" bind9-dnsutils
+    [ -x /usr/bin/time ] || need "GNU time" time
     have pgbouncer || need "PgBouncer" pgbouncer
     have promtool || need "promtool" prometheus
     busybox_is_static || need "a static busybox" busybox-static

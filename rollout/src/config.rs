@@ -19,7 +19,8 @@ use agent::Failure;
 
 pub use self::args::Args;
 use self::args::{Action, Manner};
-use self::decide::input::{self, Wanted};
+use self::decide::input::{self, File};
+use self::decide::proposal::Proposal;
 use self::report::Report;
 use self::store::Store;
 
@@ -51,33 +52,32 @@ async fn perform(
     manner: &Manner,
     report: &mut Report,
 ) -> Result<report::Outcome, Failure> {
-    let wanted = match action {
-        Action::Set { pairs, unset, .. } => input::arguments(pairs, unset)?,
-        Action::Unset { keys, .. } => input::arguments(&[], keys)?,
-        Action::Apply { prefix, file, .. } => {
-            input::file(prefix, &file.to_string_lossy(), read(file)?)?
+    let mut file = File::default();
+    match action {
+        Action::Set { pairs, unset, .. } => file.wanted = input::arguments(pairs, unset)?,
+        Action::Unset { keys, .. } => file.wanted = input::arguments(&[], keys)?,
+        Action::Apply {
+            prefix, file: path, ..
+        } => {
+            file = input::file(prefix, &path.to_string_lossy(), read(path)?)?;
         }
-        Action::Rollback { .. } | Action::Log { .. } => Wanted::new(),
-    };
-    let store = Store::open(&manner.connection).await?;
-    if let Action::Apply { prefix, .. } = action {
-        let others = Vec::from_iter(
-            store
-                .names(&input::folder(prefix))
-                .await?
-                .into_iter()
-                .filter(|key| !wanted.contains_key(key)),
-        );
-        if let Some(first) = others.first() {
-            report.note(format!("the file lacks {} stored key(s), such as {first}; they stay until `muster config unset`", others.len()));
-        }
+        Action::Rollback { .. } | Action::Log { .. } => {}
     }
+    let store = Store::open(&manner.connection).await?;
     let (proposal, message) = match action {
         Action::Rollback { number, force, .. } => (
             history::reverse(&store, *number, *force).await?,
             format!("rollback of {number}"),
         ),
-        _ => (store.propose(&wanted).await?, String::new()),
+        Action::Apply {
+            prefix,
+            prune_lists,
+            ..
+        } => (
+            propose_file(&store, &input::folder(prefix), file, *prune_lists, report).await?,
+            String::new(),
+        ),
+        _ => (store.propose(&file.wanted).await?, String::new()),
     };
     change::run(
         &store,
@@ -87,6 +87,31 @@ async fn perform(
         report,
     )
     .await
+}
+
+async fn propose_file(
+    store: &Store,
+    folder: &str,
+    mut file: File,
+    prunes_lists: bool,
+    report: &mut Report,
+) -> Result<Proposal, Failure> {
+    if prunes_lists {
+        let (surplus, _) = file.lacks(store.names(folder).await?);
+        let deletions = input::collect(surplus.into_iter().map(|key| (key, None)));
+        file.wanted.extend(deletions.map_err(Failure::new)?);
+    }
+    let proposal = store.propose(&file.wanted).await?;
+    // Read after the proposal, which no longer holds if a later change lengthens a list.
+    let (surplus, others) = file.lacks(store.names(folder).await?);
+    file.refuse(&surplus)?;
+    if let Some(first) = others.first() {
+        report.note(format!(
+            "the file lacks {} stored key(s), such as {first}; they stay until `muster config unset`",
+            others.len()
+        ));
+    }
+    Ok(proposal)
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Failure> {
@@ -102,7 +127,7 @@ fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     {
         0..=FILE_BYTES_MAX => Ok(bytes),
         _ => Err(Failure::new(format!(
-            "{} is larger than {} MiB",
+            "{} is larger than {} MiB, the limit of a file",
             path.display(),
             FILE_BYTES_MAX >> 20
         ))),

@@ -3,7 +3,9 @@
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
+mod dotenv;
 mod faults;
+mod files;
 mod log;
 mod values;
 

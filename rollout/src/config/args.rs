@@ -43,12 +43,15 @@ pub(super) enum Action {
         #[command(flatten)]
         manner: Manner,
     },
-    /// Set the keys of a YAML, JSON or .env file; deletes none
+    /// Set the keys of a YAML, JSON or .env file; deletes none, except with --prune-lists
     Apply {
         /// Where the file's names go, such as /shop/
         prefix: String,
         /// The file, or - for standard input
         file: PathBuf,
+        /// Delete what the file's lists no longer contain
+        #[arg(long)]
+        prune_lists: bool,
         #[command(flatten)]
         manner: Manner,
     },

@@ -3,6 +3,7 @@
 
 mod copy;
 pub(super) mod input;
+mod lists;
 pub mod log;
 pub mod proposal;
 pub mod rollout;

@@ -1,19 +1,50 @@
 //! [pure] Reads the wanted values from the command line or from a file.
 //! Values stay as they are written, and messages quote none, since any may be a secret.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use agent::Failure;
 use catalog::change::VALUES_PREFIX;
 use catalog::grant::OWN_KEYS;
 use serde_yaml::Value;
-use syntax::yaml::{self, Scalars};
+use syntax::dotenv::{self, Dialect};
+use syntax::yaml::{self, Scalars, Size};
 
 /// Each key is read to find the difference.
 const FILE_KEYS_MAX: usize = 10_000;
+/// Ten items for each key, and twice the longest file. Reading that much takes about 70 MiB.
+const FILE_SIZE_MAX: Size = Size {
+    items: 10 * FILE_KEYS_MAX,
+    bytes: 16 << 20,
+};
 
 /// Values by key; `None` deletes the key.
 pub(crate) type Wanted = BTreeMap<String, Option<String>>;
+
+/// What a file asks for.
+#[derive(Debug, Default)]
+pub(crate) struct File {
+    pub(crate) wanted: Wanted,
+    /// The key of each list, below which its positions are.
+    pub(super) lists: BTreeSet<String>,
+}
+
+/// A file's names, each with a slash before it.
+#[derive(Default)]
+struct Names {
+    values: Vec<(String, String)>,
+    lists: Vec<String>,
+}
+
+impl Names {
+    fn add(&mut self, path: String, value: String) -> Result<(), String> {
+        if self.values.len() == FILE_KEYS_MAX {
+            return Err(format!("it exceeds the limit of {FILE_KEYS_MAX} settings"));
+        }
+        self.values.push((path, value));
+        Ok(())
+    }
+}
 
 pub(crate) fn arguments(pairs: &[String], unset: &[String]) -> Result<Wanted, Failure> {
     let mut all = Vec::from_iter(unset.iter().map(|key| (key.clone(), None)));
@@ -33,25 +64,26 @@ pub(crate) fn folder(prefix: &str) -> String {
     format!("{}/", prefix.trim_end_matches('/'))
 }
 
-pub(crate) fn file(prefix: &str, name: &str, bytes: Vec<u8>) -> Result<Wanted, Failure> {
+pub(crate) fn file(prefix: &str, name: &str, bytes: Vec<u8>) -> Result<File, Failure> {
     let read = || {
         let text = syntax::textfile::decode(bytes).map_err(|reason| reason.to_string())?;
-        let pairs = if is_env(name, &text) {
-            variables(&text)?
+        let Names { values, lists } = if is_env(name, &text) {
+            variables(text)?
         } else {
             tree(&text)?
         };
-        match pairs.len() {
-            0 => Err("it has no setting".to_owned()),
-            1..=FILE_KEYS_MAX => collect(
-                pairs
-                    .into_iter()
-                    .map(|(name, value)| (folder(prefix) + &name, Some(value))),
-            ),
-            count => Err(format!(
-                "it has {count} settings, and the limit is {FILE_KEYS_MAX}"
-            )),
+        if values.is_empty() && lists.is_empty() {
+            return Err("it has no setting".to_owned());
         }
+        let key = |path: String| format!("{}{path}", prefix.trim_end_matches('/'));
+        Ok(File {
+            wanted: collect(
+                values
+                    .into_iter()
+                    .map(|(path, value)| (key(path), Some(value))),
+            )?,
+            lists: lists.into_iter().map(key).collect(),
+        })
     };
     read().map_err(|reason| Failure::new(format!("{name}: {reason}")).hint("no key was changed"))
 }
@@ -85,111 +117,56 @@ fn is_env(name: &str, text: &str) -> bool {
     match name.to_ascii_lowercase().rsplit('.').next() {
         Some("env") => true,
         Some("json" | "yaml" | "yml") => false,
-        _ => text
-            .lines()
-            .find(|line| !is_blank(line))
-            .and_then(assignment)
-            .is_some(),
+        _ => {
+            let mut lines = text
+                .lines()
+                .flat_map(|line| line.split('\r'))
+                .map(str::trim);
+            let first = lines.find(|line| !line.is_empty() && !line.starts_with('#'));
+            // `NAME: value` alone is more likely YAML.
+            let name = first.and_then(|line| line.split_inclusive('=').next());
+            name.filter(|name| name.ends_with('=') && !name.contains(':') && !name.starts_with('['))
+                .and_then(|name| dotenv::entries(name, Dialect::Settings).next())
+                .is_some_and(|entry| entry.is_ok())
+        }
     }
 }
 
-fn is_blank(line: &str) -> bool {
-    line.trim().is_empty() || line.trim_start().starts_with('#')
-}
-
-/// Nested names become paths, as in confd's file backend.
-fn tree(text: &str) -> Result<Vec<(String, String)>, String> {
-    let value =
+/// Nested names become paths, as in confd's file backend. Unlike that, it refuses what it would have to skip or guess.
+fn tree(text: &str) -> Result<Names, String> {
+    yaml::check(text, FILE_SIZE_MAX)?;
+    let document =
         yaml::parse(text, &|_| Scalars::Text).map_err(|error| yaml::describe(&error, text))?;
-    let mut pairs = Vec::new();
-    match &value {
-        Value::Null => {}
-        Value::Mapping(_) => flatten("", &value, &mut pairs)?,
+    let mut names = Names::default();
+    match document {
+        Value::Null => return Ok(names),
+        Value::Mapping(_) => {}
         _ => return Err("expected names with values, such as `workers: 8`".to_owned()),
     }
-    Ok(pairs)
-}
-
-/// Unlike that backend, it refuses what it would have to skip or guess. `path` is empty or begins with a slash.
-fn flatten(path: &str, value: &Value, pairs: &mut Vec<(String, String)>) -> Result<(), String> {
-    let name = path.get(1..).unwrap_or_default();
-    match value {
-        Value::String(text) => pairs.push((name.to_owned(), text.clone())),
-        Value::Sequence(list) => {
-            for (index, value) in list.iter().enumerate() {
-                flatten(&format!("{path}/{index}"), value, pairs)?;
-            }
+    yaml::walk(&document, FILE_SIZE_MAX.bytes, &mut |path, _, value| {
+        let name = path.get(1..).unwrap_or_default();
+        match value {
+            Value::String(text) => names.add(path.to_owned(), text.clone())?,
+            Value::Sequence(_) => names.lists.push(path.to_owned()),
+            Value::Mapping(_) => {}
+            Value::Null => return Err(format!("{name} has no value; write \"\" for an empty one")),
+            _ => return Err(format!("{name} has a tag; write its value as plain text")),
         }
-        Value::Mapping(map) => {
-            for (inner, value) in map {
-                let inner = inner
-                    .as_str()
-                    .ok_or_else(|| format!("a name below {name:?} is not text"))?;
-                flatten(&format!("{path}/{}", inner.trim_matches('/')), value, pairs)?;
-            }
-        }
-        Value::Null => return Err(format!("{name} has no value; write \"\" for an empty one")),
-        _ => return Err(format!("{name} has a tag; write its value as plain text")),
-    }
-    Ok(())
+        Ok(())
+    })?;
+    Ok(names)
 }
 
-fn assignment(line: &str) -> Option<(&str, &str)> {
-    let (name, value) = line.split_once('=')?;
-    let name = name.trim().trim_start_matches("export ").trim_start();
-    (!name.is_empty()
-        && name
-            .chars()
-            .all(|letter| letter.is_alphanumeric() || "_-./".contains(letter)))
-    .then_some((name, value))
-}
-
-/// Reads a `.env` file as Compose does, except that `$` is an ordinary character.
-fn variables(text: &str) -> Result<Vec<(String, String)>, String> {
-    let text = text.replace("\r\n", "\n").replace('\r', "\n");
-    let (mut lines, mut pairs) = ((1..).zip(text.lines()), Vec::new());
-    while let Some((number, line)) = lines.find(|(_, line)| !is_blank(line)) {
-        let (name, value) =
-            assignment(line).ok_or_else(|| format!("line {number} is not NAME=value"))?;
-        let value = match value.trim_start().chars().next() {
-            Some(quote @ ('"' | '\'')) => {
-                let rest = std::iter::once(&value.trim_start()[1..])
-                    .chain(lines.by_ref().map(|(_, line)| line));
-                unquote(quote, rest).ok_or_else(|| {
-                    format!("the value in line {number} does not end with its quote")
-                })?
-            }
-            _ => {
-                let comment = [" #", "\t#"]
-                    .iter()
-                    .filter_map(|mark| value.find(mark))
-                    .min();
-                value[..comment.unwrap_or(value.len())].trim().to_owned()
-            }
-        };
-        pairs.push((name.to_owned(), value));
+/// A stored value does not depend on the line ends of the system that saved the file.
+fn variables(mut text: String) -> Result<Names, String> {
+    if text.contains('\r') {
+        text = text.replace("\r\n", "\n");
+        text = text.replace('\r', "\n");
     }
-    Ok(pairs)
-}
-
-/// Takes lines up to the closing quote.
-fn unquote<'a>(quote: char, lines: impl Iterator<Item = &'a str>) -> Option<String> {
-    let mut value = String::new();
-    for line in lines {
-        let mut letters = line.chars();
-        while let Some(letter) = letters.next() {
-            match letter {
-                _ if letter == quote => return is_blank(letters.as_str()).then_some(value),
-                '\\' if quote == '"' => match letters.next() {
-                    Some('n') => value.push('\n'),
-                    Some('t') => value.push('\t'),
-                    Some(plain @ ('"' | '\\')) => value.push(plain),
-                    other => value.extend(std::iter::once('\\').chain(other)),
-                },
-                _ => value.push(letter),
-            }
-        }
-        value.push('\n');
+    let mut names = Names::default();
+    for entry in dotenv::entries(&text, Dialect::Settings) {
+        let entry = entry.map_err(|error| error.to_string())?;
+        names.add(format!("/{}", entry.name), entry.value.unwrap_or_default())?;
     }
-    None
+    Ok(names)
 }

@@ -93,8 +93,8 @@ fn a_copy_that_was_failing_goes_last_and_stops_only_an_unproven_change() {
 
 fn read(name: &str, bytes: impl Into<Vec<u8>>) -> String {
     match input::file("/p", name, bytes.into()) {
-        Ok(wanted) => Vec::from_iter(
-            wanted
+        Ok(file) => Vec::from_iter(
+            file.wanted
                 .iter()
                 .map(|(key, value)| format!("{key}={}", value.as_deref().unwrap())),
         )
