@@ -104,6 +104,12 @@ impl LocalCopy {
         self.state.borrow().clone()
     }
 
+    /// The store, if it serves clients.
+    pub(crate) fn caught_up(&self) -> Option<Running> {
+        let running = self.state.borrow().running.clone();
+        running.filter(|running| running.handle.has_caught_up())
+    }
+
     pub(crate) async fn voter(&self) -> Option<Running> {
         let running = self.state().running?;
         running.is_voter().await.then_some(running)

@@ -111,7 +111,7 @@ async fn serve(node: Arc<Node>, mut socket: Socket) {
     if let Some((mut voter, _)) = Box::pin(find_voter(&node, &Request::Store { loopback })).await {
         // The client notices a broken connection, and connects again.
         let _ = pipe(&mut socket, &mut voter).await;
-    } else if let Some(copy) = node.copy.state().running {
+    } else if let Some(copy) = node.copy.caught_up() {
         let _ = timeout(COPY_TIME, copy.entrance.serve(socket.into(), loopback)).await;
     }
 }
@@ -142,7 +142,7 @@ pub(crate) async fn find_voter(node: &Node, request: &Request) -> Option<(Stream
         if let Some(host) = members.next() {
             calls.push(async move { node.call(&host, request.clone()).await });
         }
-        let has_fallback = leaderless.is_some() || node.copy.state.borrow().running.is_some();
+        let has_fallback = leaderless.is_some() || node.copy.caught_up().is_some();
         tokio::select! {
             // All arms are safe to cancel: a call stays in the set until it is returned.
             call = calls.next() => match call {

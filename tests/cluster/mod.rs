@@ -1,5 +1,6 @@
 //! A cluster of real processes: the faults it survives, the stale responses it must never give, and the settings it refuses.
 
+mod catch_up;
 mod discovery;
 mod faults;
 mod lost_disks;

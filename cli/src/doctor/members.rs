@@ -193,6 +193,8 @@ fn evaluate_member(member: &MemberProbe, highest_index: u64) -> Finding {
     if !status.errors.is_empty() {
         let advice = if status.errors.iter().any(|error| error == super::DISK_FULL) {
             super::DISK_FULL_ADVICE
+        } else if status.errors.iter().any(|error| error == "catching up") {
+            "wait until it has received the data; its log says whom it is waiting for"
         } else {
             "run `muster ctl alarm list` and see the manual for each alarm"
         };

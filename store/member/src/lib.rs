@@ -8,6 +8,7 @@ mod admission;
 mod apply;
 mod backlog;
 mod bootstrap;
+mod catch_up;
 mod changes;
 mod checks;
 pub mod config;

@@ -15,6 +15,7 @@ use store_watch::hub::Hub;
 use crate::admission::{Admission, DiskContents};
 use crate::backlog::Backlog;
 use crate::bootstrap::BootstrapEntry;
+use crate::catch_up::CatchUp;
 use crate::checks::Checks;
 use crate::config::Config;
 use crate::counts::Counts;
@@ -74,6 +75,7 @@ pub struct Member {
     pub(crate) leader_transfer: Option<LeaderTransfer>,
     pub(crate) auto_transfer: AutoTransfer,
     pub(crate) admission: Admission,
+    pub(crate) catch_up: CatchUp,
     /// The latest vote or acknowledgement received from each peer.
     pub(crate) promises: BTreeMap<u64, Promise>,
     /// Set once this member has applied its own removal.
@@ -119,6 +121,7 @@ impl Member {
     ) -> Result<Self, OpenError> {
         let mut random = Random::new(config.seed);
         let found = recovered.start();
+        let catch_up = CatchUp::new(config.id, &recovered);
         let bootstrap_members = recovered.bootstrap_members();
         let fresh = found.is_none() && !config.joining;
         let disk = DiskContents::classify(found.is_some(), config.joining, recovered.vote);
@@ -222,6 +225,7 @@ impl Member {
             leader_transfer: None,
             auto_transfer: AutoTransfer::default(),
             admission,
+            catch_up,
             promises: BTreeMap::new(),
             leaving: None,
             last_seen: BTreeMap::new(),

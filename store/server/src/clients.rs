@@ -8,6 +8,7 @@ pub(crate) mod body_reader;
 pub(crate) mod budget;
 pub(crate) mod call;
 pub(crate) mod caller;
+pub(crate) mod catch_up;
 pub(crate) mod computed;
 pub(crate) mod connection;
 pub mod decoding;

@@ -66,6 +66,38 @@ fn member_ids(world: &World, id: u64) -> Vec<u64> {
 }
 
 #[test]
+fn a_new_member_has_caught_up_only_with_all_earlier_writes_whenever_it_restarts() {
+    for crash_after in 0..60 {
+        let mut world = World::started(1);
+        world.elect();
+        assert!(change(&mut world, 1, add(2, true)).is_ok());
+        let token = world.propose(1, put("early", "1"));
+        world.pass_until(1_000, |world| world.acknowledged(token));
+        start_joining(&mut world, 2);
+        for step in 0.. {
+            if step == crash_after {
+                world.crash(2, 0);
+                world.start(2);
+            }
+            if world.member(2).has_caught_up() {
+                break;
+            }
+            assert!(step < 2_000, "{crash_after}: it does not catch up");
+            if !world.deliver() && !world.sync(1) && !world.sync(2) {
+                world.pass_alone(100);
+            }
+        }
+        assert_eq!(world.value(2, "early").as_deref(), Some("1"));
+        // Its disk does not record yet that the publication is committed.
+        world.crash(1, 0);
+        world.crash(2, 0);
+        world.start(2);
+        assert!(world.member(2).has_caught_up(), "{crash_after}");
+        assert_eq!(world.value(2, "early").as_deref(), Some("1"));
+    }
+}
+
+#[test]
 fn a_leader_with_a_full_disk_and_no_successor_refuses_writes() {
     let mut world = World::started(1);
     world.elect();

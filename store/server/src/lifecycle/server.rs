@@ -303,6 +303,8 @@ impl Server {
             };
             // Serving does not depend on publishing, so ignore a timeout.
             let _ = tokio::time::timeout(PUBLISHED_WAIT, published).await;
+            // The linearizable read has proved it, even if publishing is blocked.
+            let _ = handle.counters().caught_up.set(());
             Ok(())
         }
     }

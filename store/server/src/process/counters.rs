@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use store_member::counts::Work;
+use tokio::sync::SetOnce;
 
 use crate::process::delays::Delays;
 
@@ -81,6 +82,8 @@ pub struct Counters {
     pub learner: Number,
     /// 1 once this member's name and client URLs are replicated.
     pub published: Number,
+    /// Set once clients may read this member's state; see [`store_member::Member::has_caught_up`].
+    pub(crate) caught_up: SetOnce<()>,
     /// Leader changes seen (`etcd_server_leader_changes_seen_total`).
     pub leader_changes: Number,
     /// Highest committed index (`etcd_server_proposals_committed_total`).

@@ -72,6 +72,7 @@ impl Driver {
     ) -> Self {
         let auth_published = Arc::clone(member.machine().auth());
         auth.set(&auth_published);
+        publish_caught_up(&member, &counters);
         Self {
             member,
             inbox,
@@ -307,6 +308,7 @@ impl Driver {
         counters.watch_streams.set(watched.streams as u64);
         counters.watchers.set(watched.watchers as u64);
         counters.watchers_lagging.set(watched.lagging as u64);
+        publish_caught_up(&self.member, counters);
     }
 
     /// Logs the reason and exits the process.
@@ -355,6 +357,13 @@ impl Driver {
             let _ = reply_tx.send((header, Err(Failure::Stopped)));
         }
         self.streams.clear();
+    }
+}
+
+/// Releases the waiting clients. They read the auth state and the other counters, so those are published first.
+fn publish_caught_up(member: &Member, counters: &Counters) {
+    if !counters.caught_up.initialized() && member.has_caught_up() {
+        let _ = counters.caught_up.set(());
     }
 }
 

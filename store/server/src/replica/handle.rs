@@ -120,6 +120,12 @@ impl Handle {
         self.counters.learner.get() == 1
     }
 
+    /// Whether this member serves its clients. A handle's own serializable reads do not wait for that.
+    #[must_use]
+    pub fn has_caught_up(&self) -> bool {
+        self.counters.caught_up.initialized()
+    }
+
     /// Whether clients must log in.
     #[must_use]
     pub fn has_auth(&self) -> bool {

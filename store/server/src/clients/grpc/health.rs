@@ -14,7 +14,8 @@ use crate::clients::api::Api;
 /// Status of the named service while the server is running.
 fn serving(api: &Api, service: &str) -> ServingStatus {
     match service.is_empty() || api.health_service == Some(service) {
-        true => ServingStatus::Serving,
+        true if api.handle.has_caught_up() => ServingStatus::Serving,
+        true => ServingStatus::NotServing,
         false => ServingStatus::ServiceUnknown,
     }
 }
@@ -35,17 +36,24 @@ pub(crate) async fn check(
     }
 }
 
-/// Sends the current status, then `NOT_SERVING` at shutdown.
+/// Sends the current status, `SERVING` when the member has caught up, and `NOT_SERVING` at shutdown.
 pub(crate) async fn watch(
     api: Arc<Api>,
     request: HealthCheckRequest,
 ) -> Result<impl Stream<Item = Result<HealthCheckResponse, Status>> + Send, Status> {
-    let now = response(serving(&api, &request.service));
+    let now = serving(&api, &request.service);
     let closing = api.closing.clone().cancelled_owned();
+    let catching_up = futures::stream::iter((now == ServingStatus::NotServing).then_some(api));
+    let caught_up = catching_up.filter_map(async |api| {
+        let caught_up = api.handle.counters().caught_up.wait();
+        api.closing.run_until_cancelled(caught_up).await?;
+        Some(Ok(response(ServingStatus::Serving)))
+    });
     let end = futures::stream::once(async move {
         closing.await;
         Ok(response(ServingStatus::NotServing))
     });
     let status = futures::stream::once(async { Err(ApiError::Stopped.into()) });
-    Ok(futures::stream::iter([Ok(now)]).chain(end).chain(status))
+    let first = futures::stream::iter([Ok(response(now))]);
+    Ok(first.chain(caught_up).chain(end).chain(status))
 }

@@ -22,6 +22,9 @@ use crate::process::version;
 /// Among a status response's errors while the member's disk is full. `muster status` and `muster doctor` look for it.
 pub(crate) const DISK_FULL: &str = "disk full";
 
+/// Among a status response's errors until the member serves clients. `muster doctor` looks for it.
+pub(crate) const CATCHING_UP: &str = "catching up";
+
 pub(crate) async fn alarm(
     call: Call,
     request: pb::AlarmRequest,
@@ -114,6 +117,9 @@ pub(crate) async fn member_status(
     let mut errors = Vec::new();
     if report.leader == 0 {
         errors.push(ApiError::NoLeader.text().to_owned());
+    }
+    if !api.handle.has_caught_up() {
+        errors.push(CATCHING_UP.to_owned());
     }
     if report.disk_full {
         errors.push(DISK_FULL.to_owned());

@@ -52,7 +52,7 @@ use self::unary::{Codec, Encoded, decode, encode_body, unary, unary_with_codec};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::call::Call;
-use crate::clients::guard;
+use crate::clients::{catch_up, guard};
 
 const RANGE: Codec<pb::RangeRequest, large::RangeResult> = Codec {
     decode: |_, message| decode(message),
@@ -70,8 +70,6 @@ const TXN: Codec<pb::TxnRequest, Budgeted<pb::TxnResponse>> = Codec {
 };
 
 /// Serves one gRPC request.
-///
-/// Range, Put and Txn bypass `services::serve`, whose future is as large as that of the largest method.
 pub(crate) fn serve(
     api: Arc<Api>,
     request: Request<Incoming>,
@@ -83,6 +81,23 @@ pub(crate) fn serve(
             None => ready(status.into_http()).boxed(),
         };
     }
+    match method {
+        Some(method) if !api.handle.has_caught_up() => Box::pin(async move {
+            match catch_up::admit(&api, method, request.headers()).await {
+                Ok(()) => dispatch(api, Some(method), request).await,
+                Err(status) => refuse(&api, method, &status),
+            }
+        }),
+        method => dispatch(api, method, request),
+    }
+}
+
+/// Range, Put and Txn bypass `services::serve`, whose future is as large as that of the largest method.
+fn dispatch(
+    api: Arc<Api>,
+    method: Option<Method>,
+    request: Request<Incoming>,
+) -> BoxFuture<'static, Response<Body>> {
     match method {
         Some(method) if api.handle.is_learner() && !method.allowed_on_learner() => {
             let status = errors::ApiError::NotSupportedForLearner.into();

@@ -25,8 +25,8 @@ use crate::clients::caller::Caller;
 use crate::clients::grpc::errors::ApiError;
 use crate::clients::grpc::method::Method;
 use crate::clients::grpc::services;
-use crate::clients::guard;
 use crate::clients::upload::Upload;
+use crate::clients::{catch_up, guard};
 
 /// Answers `POST /v3/<rpc>`.
 pub(super) async fn serve(
@@ -46,17 +46,24 @@ pub(super) async fn serve(
     // A client that logs in or sends a token does not rely on its certificate's name.
     let relies_on_name =
         !matches!(method, Method::Authenticate) && !request.headers().contains_key(AUTHORIZATION);
+    head::add_metadata(request.headers_mut());
+    let deadline = match Deadline::from_headers(request.headers()) {
+        Ok(deadline) => deadline,
+        Err(malformed) => return status_response(&malformed),
+    };
+    if !api.handle.has_caught_up() {
+        // Boxed so that this rare path does not enlarge the future of every call.
+        let admitted = Box::pin(deadline.unary(catch_up::admit(&api, method, request.headers())));
+        if let Err(status) = admitted.await {
+            return status_response(&status);
+        }
+    }
     if relies_on_name && let Some(refused) = certificate(&api, &request) {
         return refused;
     }
     if api.handle.is_learner() && !method.allowed_on_learner() {
         return status_response(&ApiError::NotSupportedForLearner.into());
     }
-    head::add_metadata(request.headers_mut());
-    let deadline = match Deadline::from_headers(request.headers()) {
-        Ok(deadline) => deadline,
-        Err(malformed) => return status_response(&malformed),
-    };
     let span = api.spans.as_ref();
     let span = span.map(|spans| spans.begin(method, request.headers()));
     let transport = GatewayCall {

@@ -16,7 +16,7 @@ use super::{json, text};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
 use crate::clients::grpc::errors::ApiError;
-use crate::clients::grpc::maintenance::{DISK_FULL, alarm_name};
+use crate::clients::grpc::maintenance::{CATCHING_UP, DISK_FULL, alarm_name};
 use crate::replica::handle::{Consistency, Failure, StatusReport};
 
 #[derive(Serialize)]
@@ -56,6 +56,10 @@ async fn reason(api: &Api, excluded: &[&str], consistency: Consistency) -> Optio
     };
     match unhealthy {
         Some(reason) => Some(reason),
+        // The serializable form is a liveness probe, as in etcd.
+        None if consistency == Consistency::Linearizable && !api.handle.has_caught_up() => {
+            Some(CATCHING_UP.to_owned())
+        }
         None => read(api, consistency).await.err(),
     }
 }
@@ -114,6 +118,8 @@ pub(super) struct Probe {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Check {
     DataCorruption,
+    /// The member answers a read of its own, even while it catches up. A restart would only delay that.
+    LocalRead,
     SerializableRead,
     LinearizableRead,
     NonLearner,
@@ -123,7 +129,7 @@ impl Check {
     const fn name(self) -> &'static str {
         match self {
             Self::DataCorruption => "data_corruption",
-            Self::SerializableRead => "serializable_read",
+            Self::LocalRead | Self::SerializableRead => "serializable_read",
             Self::LinearizableRead => "linearizable_read",
             Self::NonLearner => "non_learner",
         }
@@ -135,7 +141,8 @@ impl Check {
             response.map(|response| response.body).map_err(read_failed)
         };
         match self {
-            Self::SerializableRead => read(api, Consistency::Serializable).await,
+            Self::SerializableRead if !api.handle.has_caught_up() => Err(CATCHING_UP.to_owned()),
+            Self::LocalRead | Self::SerializableRead => read(api, Consistency::Serializable).await,
             Self::LinearizableRead => read(api, Consistency::Linearizable).await,
             Self::DataCorruption => {
                 if report().await?.corrupt {
@@ -153,7 +160,7 @@ impl Check {
     }
 }
 
-const LIVEZ: &[Check] = &[Check::SerializableRead];
+const LIVEZ: &[Check] = &[Check::LocalRead];
 const READYZ: &[Check] = &[
     Check::DataCorruption,
     Check::SerializableRead,

@@ -14,6 +14,7 @@ use super::{gateway, text};
 use crate::clients::api::Api;
 use crate::clients::auth::Admission;
 use crate::clients::body::Body;
+use crate::clients::catch_up;
 use crate::clients::grpc::method::Method;
 use crate::clients::upload::Upload;
 use crate::config::{PAGE_BODY_BYTES_MAX, Page};
@@ -30,6 +31,9 @@ pub(super) async fn serve(api: &Arc<Api>, page: Page, request: Request<Upload>) 
     let (head, body) = request.into_parts();
     if head.method != Verb::POST {
         return page(&Request::from_parts(head, Bytes::new())).map(Body::from);
+    }
+    if let Err(status) = catch_up::admit(api, Method::Range, &head.headers).await {
+        return gateway::status_response(&status);
     }
     let admission = Admission::check(api, Method::Range, &head.headers, &head.extensions);
     if let Err(refused) = admission.call(api, Method::Range).await {

@@ -23,6 +23,7 @@ pub(crate) use self::stats::V2Stats;
 use super::{JSON, response, text};
 use crate::clients::api::Api;
 use crate::clients::body::Body;
+use crate::clients::catch_up;
 use crate::clients::upload::Upload;
 use crate::replica::handle::Failure;
 
@@ -51,6 +52,11 @@ pub(super) const PATHS: [&str; 13] = [
 /// Answers a request whose path is `/v2/…`.
 pub(super) async fn serve(api: Arc<Api>, request: Request<Upload>) -> Response<Body> {
     let path = request.uri().path().to_owned();
+    if !path.starts_with("/v2/stats/")
+        && let Err(failure) = catch_up::wait(&api).await
+    {
+        return error_response(&to_v2_error(failure));
+    }
     let mut response = match path.strip_prefix("/v2").unwrap_or_default() {
         "/keys" => keys::serve(&api, "/", request).await,
         rest if rest.starts_with("/keys/") => {
