@@ -5,6 +5,7 @@
 mod model;
 
 use std::fs;
+use std::io::Write as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -52,6 +53,18 @@ fn etcdctl(host: &Host, grant: &str) -> Etcdctl {
     Etcdctl::new(Release::V3_5, &endpoint(host, grant))
 }
 
+/// Sends a request for a key to the JSON gateway.
+fn post(host: &Host, grant: &str, path: &str, key: &str) -> String {
+    let mut socket = UnixStream::connect(folder(host, grant).join("store.sock")).unwrap();
+    let body = format!(r#"{{"key":"{key}"}}"#);
+    let head = format!(
+        "Host: localhost\r\nConnection: close\r\nContent-Length: {}",
+        body.len()
+    );
+    write!(socket, "POST {path} HTTP/1.1\r\n{head}\r\n\r\n{body}").unwrap();
+    std::io::read_to_string(socket).unwrap()
+}
+
 fn single() -> Host {
     let mut host = Host::new("h1");
     host.start();
@@ -95,6 +108,18 @@ fn etcdctl_has_the_same_rights_on_a_voter_a_member_and_a_worker() {
             client.try_run(&["get", "/shop-admin/a"]),
             "`muster grant add shop --read /shop-admin/`",
         );
+        for words in [&["lock", "/x/y", "/bin/true"], &["elect", "/x/y", "me"]] {
+            refused(
+                client.try_run(words),
+                "`muster grant add shop --write /x/y/`",
+            );
+        }
+        for prefix in ["v3", "v3beta"] {
+            // The keys are /shop/a and /x.
+            let read = |key| post(host, "shop", &format!("/{prefix}/kv/range"), key);
+            assert!(read("L3Nob3AvYQ==").contains(r#""count":"1""#), "{prefix}");
+            assert!(read("L3g=").contains("may not read /x"), "{prefix}");
+        }
         refused(
             client.try_run(&["member", "list"]),
             "not allowed through a grant",

@@ -138,8 +138,27 @@ fn allows(scope: Scope, method: Method) -> bool {
     }
 }
 
-/// Checks what a transaction reads, in both branches.
-pub(crate) fn check_reads(guard: &dyn Guard, txn: &mut TxnRequest) -> Result<(), Status> {
+/// Checks what a transaction reads, in both branches. If its writes are denied too, an application gets that reason:
+/// the right to write includes the right to read, so it is the only one that a lock or an election needs.
+pub(crate) async fn check_reads(
+    guard: &dyn Guard,
+    store: &Handle,
+    txn: &mut TxnRequest,
+) -> Result<(), Status> {
+    let Err(denial) = narrow_reads(guard, txn) else {
+        return Ok(());
+    };
+    let writes = Vec::from_iter(txn.success.iter().chain(&txn.failure).flat_map(writes_of));
+    if guard.scope() == Scope::Application
+        && !writes.is_empty()
+        && let Err(rejection @ Rejection::Denied(_)) = guard.write(store, &writes).await
+    {
+        return Err(rejection.into());
+    }
+    Err(denial)
+}
+
+fn narrow_reads(guard: &dyn Guard, txn: &mut TxnRequest) -> Result<(), Status> {
     for compare in &mut txn.compare {
         guard.read(&mut compare.keys)?;
     }
@@ -147,7 +166,7 @@ pub(crate) fn check_reads(guard: &dyn Guard, txn: &mut TxnRequest) -> Result<(),
         match op {
             TxnOp::Range(range) => guard.read(&mut range.keys)?,
             TxnOp::Txn(nested) if guard.scope() == Scope::Application => {
-                check_reads(guard, nested)?;
+                narrow_reads(guard, nested)?;
             }
             TxnOp::Txn(_) => return Err(unavailable(guard, "a nested transaction")),
             TxnOp::Put(_) | TxnOp::Delete(_) => {}

@@ -62,7 +62,8 @@ pub(crate) async fn txn(
     let route = txn::route(&request);
     let mut request = txn::txn_request(request, call.limits.txn_ops_max)?;
     if let Some(guard) = &call.guard {
-        guard::check_reads(&**guard, &mut request)?;
+        // Boxed so that this path does not enlarge the future of every transaction.
+        Box::pin(guard::check_reads(&**guard, call.handle(), &mut request)).await?;
     }
     let reservation = large::admit(&call, &request).await?;
     let (header, reply): (_, TxnReply) = match route {

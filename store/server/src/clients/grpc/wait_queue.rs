@@ -106,7 +106,7 @@ pub(super) fn prefix_range(prefix: &Bytes) -> KeyRange {
 
 pub(super) async fn txn(call: &Call, mut txn: TxnRequest) -> Result<(Header, TxnReply), Status> {
     if let Some(guard) = &call.guard {
-        guard::check_reads(&**guard, &mut txn)?;
+        guard::check_reads(&**guard, call.handle(), &mut txn).await?;
     }
     let response = kv::propose(call, 0, Command::Txn(txn)).await?;
     match response.body {

@@ -86,8 +86,7 @@ fn is_served(api: &Api, info: ConnectionInfo, path: &str) -> bool {
         // Monitoring endpoints are available on every port.
         Protocols::Grpc => is_monitoring || path == "/version",
         Protocols::All | Protocols::Http => {
-            let is_gateway = path.starts_with("/v3/") || path.starts_with("/v3beta/");
-            (api.access.gateway || !is_gateway)
+            (api.access.gateway || gateway_rpc(path).is_none())
                 && (api.access.v2 || !path.starts_with("/v2/"))
                 && (api.access.page.is_some() || !is_page(path))
         }
@@ -101,7 +100,13 @@ fn is_served_with_guard(scope: guard::Scope, request: &Request<Upload>) -> bool 
         ["/health", "/version"].contains(&path) || health::Probe::from_path(path).is_some();
     is_probe
         || (is_page(path) && scope == guard::Scope::Host)
-        || (path.starts_with("/v3/") && !websocket::is_upgrade(request))
+        || (gateway_rpc(path).is_some() && !websocket::is_upgrade(request))
+}
+
+/// The rest of a path of the gateway. etcd 3.2 and 3.3 served it under a beta prefix.
+fn gateway_rpc(path: &str) -> Option<&str> {
+    path.strip_prefix("/v3/")
+        .or_else(|| path.strip_prefix("/v3beta/"))
 }
 
 fn is_page(path: &str) -> bool {
@@ -110,9 +115,7 @@ fn is_page(path: &str) -> bool {
 
 async fn handle(api: Arc<Api>, request: Request<Upload>) -> Response<Body> {
     let path = request.uri().path();
-    // etcd 3.2 and 3.3 served the gateway under a beta path.
-    let prefixes = ["/v3/", "/v3beta/"];
-    if let Some(rpc) = prefixes.iter().find_map(|prefix| path.strip_prefix(prefix)) {
+    if let Some(rpc) = gateway_rpc(path) {
         let rpc = rpc.to_owned();
         if websocket::is_upgrade(&request) {
             return websocket::serve(api, &rpc, request);
