@@ -109,7 +109,11 @@ impl Budget {
     }
 
     pub(crate) fn has_waiters(&self) -> bool {
-        self.waiters.load(Relaxed) > 0
+        self.waiters() > 0
+    }
+
+    pub(crate) fn waiters(&self) -> usize {
+        self.waiters.load(Relaxed)
     }
 
     /// A larger reservation is admitted as if it had this size, and then takes all but this much. It could otherwise
@@ -206,6 +210,11 @@ impl Account {
     /// Counts bytes that are handed to the HTTP library.
     pub(crate) fn unsent(self: &Arc<Self>, bytes: u64) -> Reservation {
         self.charge(Purpose::Unsent, bytes)
+    }
+
+    /// The memory of its large responses.
+    pub(crate) fn response_bytes(&self) -> u64 {
+        self.held(Purpose::Response)
     }
 
     pub(crate) fn has_unsent(&self) -> bool {

@@ -63,23 +63,25 @@ async fn a_wait_ends_with_a_refusal_after_its_limit() {
 
 #[tokio::test]
 async fn waiting_uploads_are_bounded_and_leave_memory_for_each_other() {
-    let budget = budget(1_024);
-    let account = Account::new(&budget);
-    let all = account.in_use(1_024 * MIB);
-    let mut waiting = Vec::new();
-    loop {
-        let mut upload = Box::pin(tokio::task::unconstrained(account.request(1 << 20)));
-        match (&mut upload).now_or_never() {
-            Some(outcome) => break assert!(outcome.is_err()),
-            None => waiting.push(upload),
+    for (mib, uploads) in [(64, 256), (256, 1_024), (1_024, 1_024)] {
+        let budget = budget(mib);
+        let account = Account::new(&budget);
+        let all = account.in_use(mib * MIB);
+        let mut waiting = Vec::new();
+        loop {
+            let mut upload = Box::pin(tokio::task::unconstrained(account.request(1 << 20)));
+            match (&mut upload).now_or_never() {
+                Some(outcome) => break assert!(outcome.is_err()),
+                None => waiting.push(upload),
+            }
         }
+        assert_eq!(waiting.len(), uploads, "{mib}");
+        drop(all);
+        for upload in waiting {
+            assert!(upload.await.is_ok());
+        }
+        assert_eq!(budget.used_bytes(), 0);
     }
-    assert_eq!(waiting.len(), 1_024);
-    drop(all);
-    for upload in waiting {
-        assert!(upload.await.is_ok());
-    }
-    assert_eq!(budget.used_bytes(), 0);
 }
 
 #[tokio::test]
