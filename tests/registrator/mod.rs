@@ -504,7 +504,7 @@ fn a_second_agent_for_one_node_becomes_a_standby() {
             assert_eq!(events.len(), count, "{events:?}");
         };
         let mut second = start(&[]);
-        let mentions = "another agent is active for node here";
+        let mentions = "standing by: another agent is active for node here";
         assert!(second.wait_line(mentions, wait::LONG).contains("node-id"));
         // It writes nothing and takes nothing away, also when the first one keeps working.
         let new_container = fixture.web();
@@ -537,6 +537,8 @@ fn a_second_agent_for_one_node_becomes_a_standby() {
         second.wait_line("has taken over this node", wait::LONG);
         fixture.service.becomes(&[&container, &new_container]);
         has_events(3);
+        let log = second.lines().join("\n");
+        assert!(!log.contains("not reachable"), "{log}");
     });
 }
 

@@ -175,7 +175,7 @@ impl Transcript {
                 reason: text(),
             },
             // found a [on=b] [exposes=81] [host] [stopped|paused|restarting] [started=5] [name=x] [noport] [stop=3] [timeout=2]
-            // [health=starting|healthy|unhealthy] [label=name=value]
+            // [health=starting|healthy|unhealthy] [label=name=value] [process=7]
             "found" => {
                 let mut container = web(rest[0], 0);
                 for word in &rest[1..] {
@@ -204,6 +204,7 @@ impl Transcript {
                             container.run = Run::Restarting;
                             container.networks[0].v4 = None;
                         }
+                        ("process", name) => container.process = Some(name.to_owned()),
                         ("noport", _) => container.exposed.clear(),
                         ("name", name) => container.name = name.to_owned(),
                         ("image", image) => container.image = image.to_owned(),
@@ -607,8 +608,29 @@ fn the_standby_hint_does_not_depend_on_the_error_text() {
             wall_nanos: 0,
         };
         let reason = reason.to_owned();
-        agent.step(now, Input::StoreDown { reason, standby }, &mut Vec::new());
+        let mut effects = Vec::new();
+        agent.step(now, Input::StoreDown { reason, standby }, &mut effects);
+        let logged = effects[0].to_string();
+        assert_eq!(logged.contains("standing by"), standby, "{logged}");
+        assert_eq!(logged.contains("not reachable"), !standby, "{logged}");
         let hint = agent.status().faults.pop().unwrap().hint.unwrap();
         assert_eq!(hint.contains("--takeover"), standby, "{hint}");
     }
+}
+
+#[test]
+fn a_process_that_vanishes_before_its_exit_is_reported_causes_no_put() {
+    let mut transcript = Transcript {
+        agent: Agent::new(rules(Kind::Native), SETTINGS),
+        ..Transcript::new()
+    };
+    for line in ["engine-up", "leased granted", "listed a"] {
+        transcript.run(line);
+    }
+    assert!(transcript.run("found a process=7").contains("put "));
+    for line in ["committed", "at 100", "event a update"] {
+        transcript.run(line);
+    }
+    assert_eq!(transcript.run("found a"), "");
+    assert!(transcript.run("event a kill=9").contains("delete "));
 }

@@ -1,6 +1,6 @@
 //! Queues inspections, limits their concurrency and filters their results. A result requested before the process
-//! changed is dropped. So is one that contradicts a `die` event, unless it keeps repeating. A pause or start from
-//! before the request is already part of the result and only triggers another inspection.
+//! changed is dropped. So is one that shows an ended process as running, unless it keeps repeating. A pause or start
+//! from before the request is already part of the result and only triggers another inspection.
 
 use std::sync::Arc;
 
@@ -76,13 +76,9 @@ impl Agent {
             }
             Inspected::Found(_) if stale => self.queue_inspection(id, Change::Content),
             Inspected::Found(container) => {
-                let contradicts = container.run == Run::Running
-                    && container
-                        .started_nanos
-                        .zip(tracked.died_nanos)
-                        .is_some_and(|(started, died)| started <= died);
+                let contradicts = container.run == Run::Running && tracked.has_ended(&container);
                 if contradicts && tracked.contradictions < CONTRADICTIONS_MAX {
-                    // The result predates the `die` event.
+                    // The result predates the exit.
                     tracked.contradictions += 1;
                     tracked.inspection = Inspection::Waiting;
                     let wait = millis(tracked.backoff.delay());

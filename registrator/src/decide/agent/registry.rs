@@ -116,12 +116,11 @@ impl Agent {
         effects: &mut Vec<Effect>,
     ) {
         if self.lease.take().is_some() || self.store_down != reason {
-            note(
-                effects,
-                Level::Warn,
-                "store",
-                format!("not reachable, trying again: {reason}"),
-            );
+            let (subject, state) = match standby {
+                true => ("agent", "standing by"),
+                false => ("store", "not reachable, trying again"),
+            };
+            note(effects, Level::Warn, subject, format!("{state}: {reason}"));
         }
         self.store_down = reason;
         self.standby = standby;

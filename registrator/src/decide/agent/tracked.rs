@@ -12,7 +12,7 @@ use super::compact_container::CompactContainer;
 use super::compact_evaluation::CompactEvaluation;
 use super::damping::Damping;
 use super::input::Token;
-use crate::rules::container::{self, Run};
+use crate::rules::container::{self, Container, Run};
 use crate::rules::signal;
 
 /// 200 ms, 30 s: most failures succeed on the first retry; a lasting one is retried twice a minute.
@@ -175,6 +175,18 @@ impl Tracked {
     /// time. If the engine's clock lags ours, the error lasts only until the inspection that every event triggers.
     pub(super) fn inspected_after(&self, time_nanos: i64) -> bool {
         self.inspected.is_some() && time_nanos < self.inspected_nanos
+    }
+
+    /// Whether the run that `found` describes is over: it has died, or its process was visible and is gone. The
+    /// process vanishes before the engine reports the exit.
+    pub(super) fn has_ended(&self, found: &Container) -> bool {
+        let times = found.started_nanos.zip(self.died_nanos);
+        let was_visible = |last: &CompactContainer| {
+            last.started_nanos == found.started_nanos
+                && last.container().is_some_and(|last| last.process.is_some())
+        };
+        times.is_some_and(|(started, died)| started <= died)
+            || (found.process.is_none() && self.inspected.as_ref().is_some_and(was_visible))
     }
 
     /// Records a signal. A signal that does not stop the container never replaces an earlier one.
