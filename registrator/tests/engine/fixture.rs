@@ -49,7 +49,8 @@ impl Fixture {
         Self {
             store,
             engine,
-            service: format!("t{}-{number}", std::process::id()),
+            // A fixed width, or a watch of `…-1` would see the containers of the test with `…-12`.
+            service: format!("t{}-{number:03}", std::process::id()),
             runtime,
             client,
         }

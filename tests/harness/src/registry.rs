@@ -22,7 +22,8 @@ impl Service {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         Self {
-            name: format!("web-{}-{number}", std::process::id()),
+            // A fixed width, so that no name contains that of another test on the same engine.
+            name: format!("web-{}-{number:04}", std::process::id()),
             client,
         }
     }
