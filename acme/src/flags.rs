@@ -124,9 +124,8 @@ impl Args {
         });
         let directory = directory(given(self.acme_directory.as_deref()), ca_file.clone())?;
         let domains = domains(self.acme_domains.as_deref().unwrap_or_default())?;
-        if [LetsEncrypt::Production.url(), LetsEncrypt::Staging.url()].contains(&directory.as_str())
-        {
-            check_for_lets_encrypt(email, &domains)?;
+        if is_of_lets_encrypt(&directory) {
+            check_for_lets_encrypt(&domains)?;
         }
         Ok(Some(Options {
             email: email.to_owned(),
@@ -146,6 +145,17 @@ impl Options {
     pub(crate) fn is_lets_encrypt(&self) -> bool {
         self.directory == LetsEncrypt::Production.url()
     }
+
+    /// The contact's domain, if the CA would refuse it. An existing account does not need the contact.
+    pub(crate) fn refused_contact(&self) -> Option<String> {
+        let domain = self.email.rsplit('@').next()?.to_lowercase();
+        let is_refused = EXAMPLE_DOMAINS.contains(&domain.as_str()) || !is_public(&domain, &[]);
+        (is_refused && is_of_lets_encrypt(&self.directory)).then_some(domain)
+    }
+}
+
+fn is_of_lets_encrypt(directory: &str) -> bool {
+    [LetsEncrypt::Production.url(), LetsEncrypt::Staging.url()].contains(&directory)
 }
 
 fn given(value: Option<&str>) -> Option<&str> {
@@ -190,14 +200,7 @@ fn domains(text: &str) -> Result<Vec<String>, Failure> {
 }
 
 /// Refuses what Let's Encrypt would refuse later.
-fn check_for_lets_encrypt(email: &str, domains: &[String]) -> Result<(), Failure> {
-    let domain = email.rsplit('@').next().unwrap_or_default().to_lowercase();
-    if EXAMPLE_DOMAINS.contains(&domain.as_str()) || !is_public(&domain, &[]) {
-        return Err(Failure::usage(format!(
-            "--acme {email:?}: Let's Encrypt refuses addresses at {domain}"
-        ))
-        .hint("give your own email address"));
-    }
+fn check_for_lets_encrypt(domains: &[String]) -> Result<(), Failure> {
     match domains
         .iter()
         .find(|domain| !is_public(&format!("any.{domain}"), &[]))
@@ -249,4 +252,27 @@ fn provider(text: &str) -> Result<Provider, Failure> {
         ))
         .hint("for another provider, give the path of a command that sets its records")
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_contact_that_lets_encrypt_refuses_is_named_and_stops_no_start() {
+        for (email, directory, expected) in [
+            ("you@Example.com", "", Some("example.com")),
+            ("root@nas.lan", "staging", Some("nas.lan")),
+            ("a@mail.example.com", "", None),
+            ("a@example.com", "https://127.0.0.1:9/dir", None),
+        ] {
+            let args = Args {
+                acme: Some(email.to_owned()),
+                acme_directory: Some(directory.to_owned()),
+                ..Args::default()
+            };
+            let options = args.options().ok().flatten().expect(email);
+            assert_eq!(options.refused_contact().as_deref(), expected, "{email}");
+        }
+    }
 }

@@ -1,14 +1,16 @@
-//! Sends requests to any URL, with one pooled client for each server.
+//! Sends requests to any URL, with pooled clients for each server. A server that `HTTPS_PROXY` does not lead to, such as a
+//! CA in the local network, is reached directly.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::USER_AGENT;
 use http::{HeaderMap, HeaderValue, Request};
-use http_client::{Client, Response, TlsFiles};
+use http_client::{Client, RequestError, Response, TlsFiles};
 use transport::dial::Destination;
 
 use crate::forward_proxy::ForwardProxy;
@@ -22,7 +24,15 @@ const AGENT: &str = concat!("muster/", env!("CARGO_PKG_VERSION"));
 pub(crate) struct Https {
     files: TlsFiles,
     proxy: Option<ForwardProxy>,
-    clients: Mutex<BTreeMap<String, Arc<Client>>>,
+    clients: Mutex<BTreeMap<String, Arc<Server>>>,
+}
+
+/// The ways to one server.
+pub(crate) struct Server {
+    direct: Client,
+    proxied: Option<Client>,
+    /// Whether only the direct way worked the last time. It is then tried first.
+    prefers_direct: AtomicBool,
 }
 
 impl Https {
@@ -44,15 +54,38 @@ impl Https {
         let (mut head, body) = request.into_parts();
         head.headers
             .insert(USER_AGENT, HeaderValue::from_static(AGENT));
-        let client = self.client(&head.uri)?;
+        let server = self.client(&head.uri)?;
         let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
-        let response = client.send_timeout(head.method, path, &head.headers, body, TIMEOUT);
-        response
-            .await
-            .map_err(|error| format!("{}: {}", client.name(), agent::chain(&error)))
+        let mut ways = Vec::from_iter(server.proxied.iter().map(|client| (false, client)));
+        ways.push((true, &server.direct));
+        if server.prefers_direct.load(Ordering::Relaxed) {
+            ways.reverse();
+        }
+        let mut reasons = Vec::new();
+        for (is_direct, client) in ways {
+            let (method, body) = (head.method.clone(), body.clone());
+            let response = client.send_timeout(method, path, &head.headers, body, TIMEOUT);
+            let error = match response.await {
+                Ok(response) => {
+                    server.prefers_direct.store(is_direct, Ordering::Relaxed);
+                    return Ok(response);
+                }
+                Err(error) => error,
+            };
+            let way = match is_direct && server.proxied.is_some() {
+                true => "without the proxy: ",
+                false => "",
+            };
+            reasons.push(format!("{way}{}", agent::chain(&error)));
+            // After any other error, the server may have acted on the request.
+            if !matches!(error, RequestError::Connect(_)) && !head.method.is_safe() {
+                break;
+            }
+        }
+        Err(format!("{}: {}", server.direct.name(), reasons.join("; ")))
     }
 
-    pub(crate) fn client(&self, url: &http::Uri) -> Result<Arc<Client>, String> {
+    pub(crate) fn client(&self, url: &http::Uri) -> Result<Arc<Server>, String> {
         let authority = url
             .authority()
             .map(|authority| authority.as_str())
@@ -74,7 +107,15 @@ impl Https {
             (Some(proxy), Destination::Host(host, port)) => proxy.tunnel(host, *port),
             _ => None,
         };
-        let client = Arc::new(Client::new(target, &self.files, HeaderMap::new())?.through(tunnel));
+        let new = || Client::new(target.clone(), &self.files, HeaderMap::new());
+        let client = Arc::new(Server {
+            direct: new()?,
+            proxied: match tunnel {
+                Some(_) => Some(new()?.through(tunnel)),
+                None => None,
+            },
+            prefers_direct: AtomicBool::new(false),
+        });
         if clients.len() >= SERVERS_MAX {
             clients.clear();
         }

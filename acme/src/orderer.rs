@@ -75,6 +75,12 @@ async fn run(config: Arc<Config>, mut stopped: oneshot::Receiver<()>) {
     if let Err(error) = ForwardProxy::from_environment() {
         tracing::warn!("connecting to the CA without a proxy: {error}");
     }
+    if let Some(domain) = config.options.refused_contact() {
+        tracing::warn!(
+            hint = "give --acme your own email address",
+            "Let's Encrypt refuses addresses at {domain} for a new account"
+        );
+    }
     let mut reported = None;
     loop {
         let mut session = None;

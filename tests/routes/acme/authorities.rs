@@ -313,10 +313,12 @@ fn an_own_ca_serves_the_private_domains_that_are_named() {
 }
 
 #[test]
-fn the_ca_is_reached_through_https_proxy() {
+fn the_ca_is_reached_through_https_proxy_or_else_directly() {
+    // It leads to this host, but is not exempt from the proxy as loopback is. Only the proxy leads to its port 1.
+    const CA: &str = "0.0.0.0";
     let mut host = Host::prepare(Release::Distribution, &json!({}));
     let holder = Holder {
-        hosts: &["ca.test"],
+        hosts: &[CA],
         ..Holder::default()
     };
     let identity = Authority::new(host.folder.path(), "gate-ca").issue("gate", holder);
@@ -326,7 +328,7 @@ fn the_ca_is_reached_through_https_proxy() {
     std::thread::spawn(move || {
         for mut client in listener.incoming().flatten() {
             let head = read_request(&client).unwrap_or_default().0;
-            if !head.starts_with("CONNECT ca.test:443 ")
+            if !head.starts_with(&format!("CONNECT {CA}:1 "))
                 || !head.contains("Proxy-Authorization: Basic YTpiQGM=\r\n")
             {
                 let _ =
@@ -344,21 +346,23 @@ fn the_ca_is_reached_through_https_proxy() {
             }
         }
     });
-    let mut command = host.command();
-    command.args([
-        "--acme=ann@example.com",
-        "--acme-directory=https://ca.test/dir",
-        "--acme-ca",
-    ]);
-    command
-        .arg(host.folder.path().join("gate-ca.pem"))
-        .env("NO_PROXY", "other.test");
-    host.start(command.env("HTTPS_PROXY", format!("http://a:wrong@{proxy}")));
+    let start = |host: &mut Host, port: u16, password: &str| {
+        let mut command = host.command();
+        command.args(["--acme=ann@example.com", "--acme-ca"]);
+        command.arg(host.folder.path().join("gate-ca.pem"));
+        command.arg(format!("--acme-directory=https://{CA}:{port}/dir"));
+        command.env("NO_PROXY", "other.test");
+        host.start(command.env("HTTPS_PROXY", format!("http://a:{password}@{proxy}")));
+    };
+    start(&mut host, 1, "wrong");
     claim(&host.store, "shop", &[SHOP]);
     host.problem(
         SHOP,
         &format!("the proxy {proxy}: it answered \"HTTP/1.1 407"),
     );
-    host.start(command.env("HTTPS_PROXY", format!("http://a:b%40c@{proxy}")));
+    start(&mut host, 1, "b%40c");
     host.serves(SHOP);
+    start(&mut host, server.port(), "b%40c");
+    claim(&host.store, "blog", &["blog.example.com"]);
+    host.serves("blog.example.com");
 }

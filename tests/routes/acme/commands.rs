@@ -168,14 +168,6 @@ fn invalid_acme_flags_are_refused_at_the_start() {
         (&["--acme=ann", DIRECTORY][..], "is not an email address"),
         (&[DIRECTORY], "no effect without --acme"),
         (
-            &["--acme=you@Example.com"],
-            "refuses addresses at example.com",
-        ),
-        (
-            &["--acme=root@nas.lan", "--acme-directory=staging"],
-            "refuses addresses at nas.lan",
-        ),
-        (
             &["--acme=a@mail.example.com", "--acme-domains=corp"],
             "no certificates below corp",
         ),
