@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 use super::node::Node;
 use super::{MUSTER, echo, prints};
 
-/// Registers a container of `shop.test` that answers with this status.
-fn container(store: &Node, host: &str, name: &str, status: u16) {
+/// Registers a container of `shop.test` that answers with this status, and returns its port.
+fn container(store: &Node, host: &str, name: &str, status: u16) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
@@ -33,6 +33,7 @@ fn container(store: &Node, host: &str, name: &str, status: u16) {
     record["node"] = host.into();
     record["container"] = json!({"id": name, "name": name, "image": format!("<b>shop:{status}"), "port": 80, "started_at": ""});
     echo::put_value(&store.endpoint, &format!("/services/shop/{name}"), &record);
+    port
 }
 
 /// Sends requests one after the other, and returns how many failed.
@@ -93,10 +94,15 @@ fn with_log(name: &str, proxy: &str, folder: &tempfile::TempDir) -> Node {
     node
 }
 
-fn log_names(folder: &tempfile::TempDir, node: &Node, status: u16, name: &str) {
+fn log_names(folder: &tempfile::TempDir, node: &Node, status: u16, port: u16, name: &str) {
+    let address = format!(" shop \"127.0.0.1:{port}\" ");
     wait::until(name, wait::LONG, || {
         let log = std::fs::read_to_string(folder.path().join(&node.name)).unwrap();
-        let is_it = |line: &str| line.contains(&format!("\" {status} ")) && line.ends_with(name);
+        let is_it = |line: &str| {
+            line.contains(&format!("\" {status} "))
+                && line.contains(&address)
+                && line.ends_with(name)
+        };
         log.lines().any(is_it).then_some(()).ok_or(log)
     });
 }
@@ -239,14 +245,14 @@ fn a_fleet_sums_its_front_ends_and_names_a_silent_one() {
     ];
     Node::form(&mut nodes);
     let [first, second, worker, other] = &mut nodes;
-    container(first, "n", "good", 200);
-    container(first, "m", "bad", 500);
+    let good = container(first, "n", "good", 200);
+    let bad = container(first, "m", "bad", 500);
     let mut errors = 0;
     for node in [&*first, &*second] {
         echo::wait_until_served(&node.endpoint, node.plain);
         errors += send(node, 20);
-        log_names(&logs, node, 200, " n:good");
-        log_names(&logs, node, 500, " m:bad");
+        log_names(&logs, node, 200, good, " n:good");
+        log_names(&logs, node, 500, bad, " m:bad");
     }
     for node in [&*first, &*second, &*worker, &*other] {
         reports(

@@ -42,6 +42,9 @@ pub(crate) struct Proxy<'a, R> {
     /// The `log_name` of each server that has one, by its `hostport`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     log_names: BTreeMap<&'a str, &'a str>,
+    /// The same for `log_address`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    log_addresses: BTreeMap<&'a str, &'a str>,
     /// Empty except for the built-in proxy.
     processes: Vec<&'a ServerProcess>,
     rules: Rules,
@@ -113,6 +116,9 @@ impl<'a, R: Clone> Proxy<'a, R> {
             zone_kib: ZONE_KIB + distinct.iter().copied().map(zone_kib).sum::<usize>(),
             log_names: (distinct.iter().flat_map(|route| &route.servers))
                 .filter_map(|one| Some((one.hostport.as_str(), one.log_name.as_deref()?)))
+                .collect(),
+            log_addresses: (distinct.iter().flat_map(|route| &route.servers))
+                .filter_map(|one| Some((one.hostport.as_str(), one.log_address.as_deref()?)))
                 .collect(),
             processes: distinct.iter().flat_map(|one| &one.processes).collect(),
             rules: RULES,

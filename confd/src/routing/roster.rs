@@ -32,7 +32,7 @@ pub struct ListedServer {
     pub serves: bool,
 }
 
-/// Lists the route, and gives its servers their `log_name`.
+/// Lists the route, and gives its servers what the access log calls them.
 pub(super) fn add(
     roster: &mut Roster,
     route: &mut Route,
@@ -60,10 +60,15 @@ pub(super) fn add(
             },
         };
         let log_name = format!("{}:{}", word(&instance.host), word(&instance.container));
+        // haproxy allows no brackets in a name, and logs an IPv6 address without them.
+        let plain = format!("{}:{}", server.address.ip(), server.address.port());
+        server.log_suffix = (server.name != plain).then(|| format!("_{plain}"));
+        server.log_address = Some(server.address.to_string()).filter(|own| *own != server.hostport);
+        let suffix = server.log_suffix.as_deref().unwrap_or_default();
         let mut names = vec![
             server.hostport.clone(),
             server.name.clone(),
-            format!("{log_name}:{}", server.name),
+            format!("{log_name}:{}{suffix}", server.name),
         ];
         names.dedup();
         server.log_name = Some(log_name);

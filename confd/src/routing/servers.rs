@@ -47,8 +47,17 @@ pub(crate) struct Server {
     /// `HOST:CONTAINER`, only for the built-in proxy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) log_name: Option<String>,
+    /// The address in its record, if a local one stands for it. Only for the built-in proxy, like the next field.
+    #[serde(skip)]
+    pub(super) log_address: Option<String>,
+    /// What follows `name` in haproxy, so that the whole ends with the address in its record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) log_suffix: Option<String>,
     #[serde(skip)]
     pub(super) node: String,
+    /// See [`Endpoint::address`].
+    #[serde(skip)]
+    pub(super) address: SocketAddr,
 }
 
 /// An address at which a proxy reaches instances.
@@ -176,6 +185,9 @@ pub(super) fn servers(endpoints: Vec<Endpoint>, is_sticky: bool, spans_hosts: bo
         fallbacks: Vec::new(),
         name: one.name,
         log_name: None,
+        log_address: None,
+        log_suffix: None,
+        address: one.address,
         node: one.node,
         check: one.check,
         avoid_seconds: one.avoid_seconds,

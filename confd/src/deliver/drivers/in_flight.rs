@@ -105,9 +105,13 @@ fn streams_of(name: &str, streams: &str) -> usize {
     servers.filter(|word| is_server(word, name)).count()
 }
 
-/// With an access log, the built-in haproxy puts `HOST:CONTAINER:` before the name of each server.
+/// With an access log, the built-in haproxy puts `HOST:CONTAINER:` before the name of each server, and may add `_ADDRESS`.
 fn is_server(word: &str, name: &str) -> bool {
-    word == name || word.splitn(3, ':').nth(2) == Some(name)
+    let rest = word
+        .splitn(3, ':')
+        .nth(2)
+        .and_then(|own| own.strip_prefix(name));
+    word == name || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('_'))
 }
 
 /// The connections to the Unix socket at `path` in the kernel's table. Each has the listener's path, and the state
