@@ -119,6 +119,9 @@ pub struct Args {
     /// Maximum number of keys to read to find the largest prefixes; 0 skips this check
     #[arg(long, value_name = "KEYS", default_value_t = 1_000_000)]
     keys_max: u64,
+    /// Also warn of a host that is drained or in maintenance
+    #[arg(long)]
+    strict: bool,
     /// Print JSON: a list of objects with the fields what, ok, state, detail and advice
     #[arg(long)]
     json: bool,
@@ -190,7 +193,7 @@ async fn check(args: &Args) -> Vec<Finding> {
             hosts.is_current
         }
     };
-    found.extend(drains(globals).await);
+    found.extend(drains(globals, args.strict).await);
     if has_majority {
         found.extend(https::check(globals).await);
         let grants = Box::pin(crate::grants::problems(globals)).await.into_iter();
@@ -223,16 +226,21 @@ async fn records(globals: &Globals) -> Vec<Record> {
     records.collect()
 }
 
-async fn drains(globals: &Globals) -> Vec<Finding> {
+/// A drain is deliberate, so it is no warning unless `is_strict`.
+async fn drains(globals: &Globals, is_strict: bool) -> Vec<Finding> {
     let Ok(connection) = connect(globals).await else {
         return Vec::new();
     };
     let drained = overview::fleet::drained(&connection, globals).await;
-    Vec::from_iter(
+    let mut found = Vec::from_iter(
         drained
             .iter()
             .map(|(node, state)| fleet::drain(node, *state)),
-    )
+    );
+    for one in found.iter_mut().filter(|_| !is_strict) {
+        (one.state, one.detail) = (Severity::Ok, format!("note: {}", one.detail));
+    }
+    found
 }
 
 async fn check_fleet(hosts: &Fleet, listed: &[Member], globals: &Globals) -> Vec<Finding> {

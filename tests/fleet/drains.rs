@@ -67,10 +67,19 @@ fn a_drained_host_is_shown_and_its_overrides_are_removed_with_it() {
         &[0],
         &[r#""override":"draining""#],
     );
-    let found = prints(&h1, &["doctor"], &[1], &["WARN drain", hint]);
+    let found = prints(&h1, &["doctor", "--strict"], &[1], &["WARN drain", hint]);
     assert!(!found.contains("h22"), "{found}");
     h1.ask(&["hosts", "remove", "h2"]);
     assert_eq!(overrides(&h1), others);
+}
+
+#[test]
+fn a_drained_host_is_no_warning() {
+    let mut host = Host::new("h1");
+    host.start();
+    host.try_run(&["drain", "node/h1", "--docker-host=none"])
+        .unwrap();
+    prints(&host, &["doctor"], &[0], &["ok drain note:"]);
 }
 
 /// A single host on the machine's engine, and a service name that no other test has.
@@ -94,16 +103,19 @@ fn status(container: &Container) -> Result<String, String> {
 }
 
 #[test]
-fn waiting_for_a_service_that_does_not_exist_fails_and_changes_nothing() {
+fn a_service_without_instances_is_drained_unless_the_drain_is_strict() {
     let (host, service) = host_with_engine();
     let _container = start(&host, Spec::web(&service));
-    let drain = |name: &str| host.try_run(&["drain", &format!("service/{name}"), "--wait"]);
+    let gone = host.try_run(&["drain", "service/gone", "--wait"]).unwrap();
+    assert!(gone.contains("out of traffic"), "{gone}");
+    let drain =
+        |name: &str| host.try_run(&["drain", &format!("service/{name}"), "--wait", "--strict"]);
     let refusal = drain(&format!("{service}x")).unwrap_err();
     assert!(
         refusal.contains(&format!("did you mean service/{service}?")),
         "{refusal}"
     );
-    assert_eq!(overrides(&host), [""; 0]);
+    assert_eq!(overrides(&host), ["service/gone"]);
     for _ in 0..2 {
         assert!(drain(&service).unwrap().contains("out of traffic"));
     }

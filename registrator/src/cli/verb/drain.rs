@@ -212,8 +212,8 @@ async fn check_target(
     instances: &Instances<'_>,
     limit: Duration,
 ) -> Result<Option<Services>, String> {
-    if args.wait || args.unless_last {
-        instances.check_exists().await?;
+    if args.wait || args.unless_last || args.strict {
+        instances.check_exists(args.strict).await?;
     }
     if args.unless_last {
         return Services::await_others(instances, limit).await.map(Some);

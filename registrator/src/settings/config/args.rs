@@ -178,6 +178,9 @@ pub struct Args {
     /// for 5s; fail if none comes within --timeout
     #[arg(long)]
     pub unless_last: bool,
+    /// drain, maintenance: fail and change nothing if the service has no instance or the node is unknown
+    #[arg(long)]
+    pub strict: bool,
     /// drain, maintenance, weight: expire the override after this time, such as 10m
     #[arg(long = "for", value_name = "TIME")]
     pub expires: Option<String>,

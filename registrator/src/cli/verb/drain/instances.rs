@@ -68,18 +68,19 @@ impl Instances<'_> {
         Ok(all)
     }
 
-    /// Fails if the target is a node or a service that the registry does not know.
-    pub(super) async fn check_exists(&self) -> Result<(), String> {
+    /// Fails if the target is a node that the registry does not know. A service may be between two instances, so it gets
+    /// only a note unless `is_strict`.
+    pub(super) async fn check_exists(&self, is_strict: bool) -> Result<(), String> {
         match self.target {
             Target::Node(node) => self.check_node_exists(node).await,
-            Target::Service(name) => self.check_service_exists(name).await,
+            Target::Service(name) => self.check_service_exists(name, is_strict).await,
             Target::Container { .. } => Ok(()),
         }
     }
 
     /// A service exists if it has an instance or an override: most layouts drop drained instances. Consul lists only the
     /// services of one agent, so any name passes there.
-    async fn check_service_exists(&self, name: &str) -> Result<(), String> {
+    async fn check_service_exists(&self, name: &str, is_strict: bool) -> Result<(), String> {
         if matches!(self.config.registry, Registry::Consul(_))
             || self.store.read().await?.contains_key(&self.target.key())
         {
@@ -92,10 +93,15 @@ impl Instances<'_> {
         {
             return Ok(());
         }
-        let hint = match syntax::spelling::nearest(name, all.iter().map(|one| one.service.as_str())) {
+        let hint = match syntax::spelling::nearest(name, all.iter().map(|one| one.service.as_str()))
+        {
             Some(name) => format!("did you mean service/{}?", printable(name)),
-            None => "`muster services` lists the names; without --wait, the override applies to future instances".to_owned(),
+            None => "`muster services` lists the names".to_owned(),
         };
+        if !is_strict {
+            eprintln!("note: the service {name:?} has no instance; {hint}");
+            return Ok(());
+        }
         Err(format!(
             "the service {name:?} has no instance, so nothing was changed\nhint: {hint}"
         ))
