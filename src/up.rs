@@ -2,6 +2,7 @@
 //! print the status, print changes, stop. `parts.rs` runs the components; `display.rs` shows their status.
 
 mod board;
+mod demand;
 mod display;
 mod frame;
 pub(crate) mod grants;

@@ -5,6 +5,7 @@ pub(crate) mod api;
 mod engine_down;
 pub(crate) mod file_sd;
 pub(crate) mod journal;
+pub(crate) mod local_proxy;
 pub(crate) mod metrics;
 pub(crate) mod program;
 pub(crate) mod run;

@@ -91,13 +91,17 @@ impl Parts {
         if let Some(config) = &settings.registrator {
             let policy = config.on_stop;
             let mut config = config.clone();
+            config.rules.has_proxy = settings.front.is_some();
             // After a power cut, the embedded store still names the last boot's registrator. Its lease would delay this one.
             config.takeover |= self.store.is_some() && is_first_start_of_boot(&settings.data_dir);
             let is_worker = settings.store.as_ref().is_some_and(|one| one.is_worker());
             if let Some((fleet, _)) = &self.store {
                 config.fleet_address = fleet.own_address();
-                if let Some(grants) = grants.as_ref().filter(|_| settings.front.is_none()) {
-                    config.unpublished = grants.unpublished.subscribe();
+                if let (Some(grants), Some(relay), None) =
+                    (&grants, &settings.relay, &settings.front)
+                {
+                    config.unpublished =
+                        super::demand::follow(relay, grants.unpublished.subscribe());
                 }
                 if let Some(hosts) = fleet.hosts().filter(|_| is_worker) {
                     config.worker_of = hosts;

@@ -11,6 +11,7 @@ mod drills;
 mod firewall;
 mod grants;
 mod merged;
+mod networks;
 mod page;
 mod projects;
 mod public_address;

@@ -17,6 +17,7 @@ use crate::daemon::api::{self, ExplainRequest};
 use crate::daemon::engine_down::report_engine_down;
 use crate::daemon::file_sd;
 use crate::daemon::journal::Journal;
+use crate::daemon::local_proxy::LocalProxy;
 use crate::decide::agent::{
     Agent as Machine, Effect, Input, Level, Now, RegistryRequest, Settings,
 };
@@ -29,7 +30,7 @@ use crate::registry::zookeeper::ZooKeeper;
 use crate::registry::{
     Announcer, Backend, Epoch, Etcd, Presence, Registry, RouteOwners, SessionExpiry, UpstreamIds,
 };
-use crate::rules::desired::{Preference, Rules};
+use crate::rules::desired::{Demand, Preference, Rules};
 use crate::settings::config::{self, Config, StopPolicy};
 use crate::system::clock::{rand_seed, wall_nanos};
 use crate::system::host;
@@ -291,6 +292,7 @@ async fn run(
         interface: config.interface.clone(),
         fleet_address: config.fleet_address.clone(),
         unpublished: config.unpublished.clone(),
+        local_proxy: LocalProxy::new(&config, &node, inputs.clone()),
         worker_of: config.worker_of.clone(),
         place: place::here(&node),
         preference: config.rules.preference.clone(),
@@ -368,7 +370,7 @@ pub(crate) fn rules(config: &Config, node: &str) -> Rules {
     rules.context.definitions.lacks_policies = config.registry == config::Registry::Etcd;
     rules.place = is_origin_accepted(&config.worker_of.borrow()).then(|| place::here(node));
     rules.networks = place::networks();
-    rules.unpublished = *config.unpublished.borrow();
+    rules.unpublished.clone_from(&config.unpublished.borrow());
     let in_fleet = *config.fleet_address.borrow();
     rules.host.detected = host::addresses(config.interface.as_deref(), &rules.preference, in_fleet);
     rules
@@ -392,7 +394,8 @@ struct EventLoop {
     /// The interface whose addresses are the host's.
     interface: Option<String>,
     fleet_address: watch::Receiver<Option<std::net::IpAddr>>,
-    unpublished: watch::Receiver<bool>,
+    unpublished: watch::Receiver<Option<Demand>>,
+    local_proxy: LocalProxy,
     worker_of: watch::Receiver<std::sync::Arc<Vec<catalog::fleet::Host>>>,
     place: Place,
     preference: Preference,
@@ -434,7 +437,7 @@ impl EventLoop {
                 }
                 // Safe to cancel: a change stays pending.
                 Ok(()) = self.unpublished.changed() => {
-                    let unpublished = *self.unpublished.borrow();
+                    let unpublished = self.unpublished.borrow().clone();
                     self.handle_input(Input::Unpublished(unpublished), &mut effects);
                     next_status.get_or_insert(last_status + STATUS_INTERVAL);
                 }
@@ -466,6 +469,9 @@ impl EventLoop {
     }
 
     fn handle_input(&mut self, input: Input, effects: &mut Vec<Effect>) {
+        let Some(input) = self.local_proxy.pass(input) else {
+            return;
+        };
         // First, because a session reads the owners before it allows writes.
         if self.owners.has_changed().unwrap_or(false) {
             let owners = self.owners.borrow_and_update().clone();

@@ -215,6 +215,10 @@ impl Agent {
                 self.rules.unpublished = found;
                 self.evaluate_all(now, effects);
             }
+            Input::LocalProxy => {
+                self.rules.has_proxy = true;
+                self.evaluate_all(now, effects);
+            }
             Input::Overrides(found) => {
                 self.denied.remove(&Restricted::Overrides);
                 self.overrides_loaded = true;

@@ -398,7 +398,7 @@ impl Engine {
             let listed = all
                 .iter()
                 .find(|one| one.name.as_ref() == Some(&network.name));
-            network.driver = listed.and_then(|one| one.driver.clone());
+            network.driver = listed.and_then(|one| inspect::driver(one, network));
         }
         Ok(())
     }

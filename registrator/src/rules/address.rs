@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::rules::container::{Binding, Container, Network, NetworkMode, Port};
+use crate::rules::container::{Binding, Container, ISOLATED_BRIDGE, Network, NetworkMode, Port};
 use crate::rules::scheme::Source;
 
 /// Addresses under which others reach this host.
@@ -191,10 +191,19 @@ pub fn endpoints(
 /// The driver of a network whose containers the host itself cannot reach.
 pub(crate) fn isolating_driver(network: &Network) -> Option<&str> {
     let driver = network.driver.as_deref();
-    driver.filter(|driver| ["overlay", "macvlan", "ipvlan"].contains(driver))
+    driver.filter(|driver| ["overlay", "macvlan", "ipvlan", ISOLATED_BRIDGE].contains(driver))
 }
 
-/// The source for a container with routes. A proxy on the host reaches it only on a bridge, so a bridge replaces the
+/// Whether the host reaches a container on some of its networks only.
+pub(crate) fn has_better_bridge(container: &Container) -> bool {
+    let networks = &container.networks;
+    networks.iter().any(|one| isolating_driver(one).is_some())
+        && networks
+            .iter()
+            .any(|one| one.driver.as_deref() == Some("bridge"))
+}
+
+/// The source for a container that this host's proxy or relay serves. They reach it only on a bridge, so that replaces the
 /// engine's first network, but not one that the operator prefers. The clients of a Swarm task are on its overlay.
 pub(crate) fn source_for_routes(container: &Container, preference: &Preference) -> Source {
     let all = preference.networks(container);

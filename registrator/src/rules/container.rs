@@ -134,6 +134,9 @@ pub enum NetworkMode {
     Container(String),
 }
 
+/// The [`Network::driver`] of a bridge on which the host has no address.
+pub(crate) const ISOLATED_BRIDGE: &str = "isolated bridge";
+
 /// One network of a container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {

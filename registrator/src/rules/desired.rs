@@ -2,6 +2,7 @@
 //! gets a verdict with a reason, because "why is my container not registered?" is the most frequent question. Uses no
 //! store and no clock.
 
+mod demand;
 mod draft;
 mod entries;
 mod exclusion;
@@ -35,6 +36,7 @@ use crate::rules::routes::policy::References;
 use crate::rules::routes::{AllowedRoutes, Claims, Context, RegisteredPort};
 use crate::rules::scheme::{Scheme, Source};
 use crate::rules::template::{Filter, TemplateContext};
+pub use demand::Demand;
 use draft::Draft;
 use entries::{SelectedLayouts, layouts, write};
 use exclusion::{exclusion_reason, not_serving_reason, port_exclusion_reason};
@@ -51,8 +53,10 @@ pub struct Rules {
     pub node: String,
     /// Register container addresses and container ports instead of published ones.
     pub internal: bool,
-    /// Without `internal`: also register the ports that are not published, for the relay of a fleet.
-    pub unpublished: bool,
+    /// Present if a relay runs on this host. Without `internal`, the unpublished ports that it asks for are registered too.
+    pub unpublished: Option<Demand>,
+    /// Whether a proxy on this host serves the routes.
+    pub has_proxy: bool,
     /// The host's own addresses.
     pub host: HostAddresses,
     pub preference: Preference,
@@ -95,7 +99,8 @@ impl Rules {
         Self {
             node: node.to_owned(),
             internal: false,
-            unpublished: false,
+            unpublished: None,
+            has_proxy: false,
             host: HostAddresses::default(),
             preference: Preference::default(),
             layouts,
@@ -275,7 +280,7 @@ pub fn evaluate_with_routes(
     conditions: Conditions<'_>,
     kept: Option<BTreeMap<Port, Vec<Route>>>,
 ) -> Evaluation {
-    let again = (rules.unpublished && !rules.internal).then(|| kept.clone());
+    let again = (rules.unpublished.is_some() && !rules.internal).then(|| kept.clone());
     let mut evaluation = evaluate_ports(container, rules, conditions, kept, rules.internal);
     if let Some(kept) = again {
         let inside = evaluate_ports(container, rules, conditions, kept, true);

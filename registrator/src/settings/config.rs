@@ -76,7 +76,7 @@ pub struct Config {
     /// This host's address in its fleet, while it has one. It takes the place of the default route's.
     pub fleet_address: watch::Receiver<Option<IpAddr>>,
     /// See [`Rules::unpublished`].
-    pub unpublished: watch::Receiver<bool>,
+    pub unpublished: watch::Receiver<Option<crate::rules::desired::Demand>>,
     /// Tags of every instance, if `--tags` is a Go template.
     pub go_tags: Option<GoTags>,
     /// How long a service keeps a route after its last instance has left.
@@ -149,7 +149,7 @@ impl Config {
             listen: None,
             interface: None,
             fleet_address: watch::channel(None).1,
-            unpublished: watch::channel(false).1,
+            unpublished: watch::channel(None).1,
             go_tags: None,
             route_hold: ROUTE_HOLD_DEFAULT,
             route_fall_through: false,

@@ -77,6 +77,8 @@ struct Now {
     is_old: bool,
     /// The host name that it reports instead of `fake`.
     name: Option<String>,
+    /// The response to `GET /networks`; without it, that call fails.
+    networks: Option<Value>,
 }
 
 /// A client that reads events.
@@ -173,6 +175,11 @@ impl FakeEngine {
     /// From now on it reports this host name.
     pub fn report_name(&self, name: &str) {
         self.state.lock().name = Some(name.to_owned());
+    }
+
+    /// From now on it lists these networks.
+    pub fn report_networks(&self, list: Value) {
+        self.state.lock().networks = Some(list);
     }
 
     /// A container runs with this inspection result, without any event.
@@ -324,6 +331,7 @@ impl State {
                 Response::new(Full::new(Bytes::from_static(b"OK")).boxed())
             }
             "/info" => whole(&json!({"Name": now.name.as_deref().unwrap_or("fake")})),
+            "/networks" if now.networks.is_some() => whole(&json!(now.networks)),
             "/version" if now.is_old => {
                 whole(&json!({"Version": "17.03.2-ce", "ApiVersion": "1.27"}))
             }

@@ -11,6 +11,8 @@ use tokio::time::timeout;
 
 use super::front_ends;
 use super::inspector::{Inspector, override_store, store, values};
+use crate::daemon::local_proxy::is_proxy_on;
+use crate::rules::desired::Demand;
 use crate::settings::config::{Args, Config, Registry, apply};
 
 /// 5 s, then the verb continues and reports an unreachable engine or store itself.
@@ -118,6 +120,34 @@ async fn agent_config(args: &Args, config: &Config) -> Option<(Config, Vec<Strin
     let mut with_agent_settings = Config::resolve(&args).ok()?;
     // The agent lists its address in a fleet first. Without a fleet, this is the default route's anyway.
     with_agent_settings.fleet_address = watch::channel(stored.addresses.first().copied()).1;
-    with_agent_settings.unpublished = watch::channel(stored.unpublished).1;
+    if stored.unpublished {
+        let demand = demand(config, &stored.node).await.unwrap_or_default();
+        with_agent_settings.unpublished = watch::channel(Some(demand)).1;
+    } else if with_agent_settings.rules.internal {
+        with_agent_settings.rules.has_proxy = has_proxy(config, &stored.node).await == Some(true);
+    }
     Some((with_agent_settings, applied))
+}
+
+/// What the store asks for now, and what the agent has registered for an earlier demand.
+async fn demand(config: &Config, node: &str) -> Option<Demand> {
+    let (store, mut demand) = (override_store(config).await.ok()?, Demand::default());
+    for prefix in Demand::PREFIXES {
+        for (key, value) in store.read_prefix(prefix).await.unwrap_or_default() {
+            demand.add_key(&key, &value);
+            if let Ok(record) = Record::from_json(&value)
+                && record.node == node
+                && record.is_unpublished()
+            {
+                demand.add_name(&record.name);
+            }
+        }
+    }
+    Some(demand)
+}
+
+async fn has_proxy(config: &Config, node: &str) -> Option<bool> {
+    let store = override_store(config).await.ok()?;
+    let statuses = store.read_prefix(&agent::confd_key(node, "")).await.ok()?;
+    Some(statuses.values().any(|status| is_proxy_on(node, status)))
 }

@@ -63,7 +63,9 @@ pub enum Input {
     /// The container networks that the agent sees now.
     Networks(Vec<catalog::reach::Network>),
     /// A new value of [`crate::rules::desired::Rules::unpublished`].
-    Unpublished(bool),
+    Unpublished(Option<crate::rules::desired::Demand>),
+    /// A separate confd serves routes on this host.
+    LocalProxy,
     /// Where the agent runs; `None` while its records must have no origin.
     Place(Option<catalog::reach::Place>),
     /// The lease is held, with these keys attached. Replaces the agent's view of the store.

@@ -33,7 +33,7 @@ impl Agent {
         let mut status = Status {
             node: self.rules.node.clone(),
             addresses: self.rules.host.host_addresses().to_vec(),
-            unpublished: self.rules.unpublished,
+            unpublished: self.rules.unpublished.is_some(),
             engine: Link {
                 up: self.engine_down.is_none(),
                 detail: self

@@ -184,6 +184,25 @@ fn networks(all: impl IntoIterator<Item = (String, Endpoint)>) -> Vec<Network> {
     ranked.into_iter().map(|(_, network)| network).collect()
 }
 
+/// The value for [`Network::driver`]. The options are those of Docker's "Bridge network driver".
+pub(super) fn driver(listed: &super::wire::ListedNetwork, network: &Network) -> Option<String> {
+    let option = |name: &str| {
+        let name = format!("com.docker.network.bridge.{name}");
+        listed.options.as_ref()?.get(&name).map(String::as_str)
+    };
+    let is_isolated = match network.v4 {
+        Some(_) => {
+            option("gateway_mode_ipv4") == Some("isolated")
+                || option("inhibit_ipv4") == Some("true")
+        }
+        None => option("gateway_mode_ipv6") == Some("isolated"),
+    };
+    match listed.driver.as_deref()? {
+        "bridge" if is_isolated => Some(crate::rules::container::ISOLATED_BRIDGE.to_owned()),
+        other => Some(other.to_owned()),
+    }
+}
+
 /// Converts a list entry; `None` when the engine left out its id.
 pub(super) fn summary(entry: ListEntry) -> Option<Summary> {
     let names = entry.names.unwrap_or_default();

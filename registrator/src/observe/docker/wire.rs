@@ -149,6 +149,7 @@ pub(super) struct ImageConfig {
 pub(super) struct ListedNetwork {
     pub(super) name: Option<String>,
     pub(super) driver: Option<String>,
+    pub(super) options: Option<BTreeMap<String, String>>,
 }
 
 /// `GET /info`.

@@ -2,7 +2,7 @@
 //! of published ports stay exactly as they are, and only the native layout gets the others.
 //!
 //! A single evaluation would rename services with several ports. The added records are marked, and only readers that
-//! use the relay show them, so that an existing template does not begin to serve private containers.
+//! use the relay show them. Other clients of the store know no mark, so `demand.rs` limits the containers.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -40,6 +40,9 @@ pub(super) fn add(
         routes.extend(own.iter().map(lock::name));
     }
     let is_new = |route: &Route| !routes.contains(&lock::name(route));
+    if !is_asked_for(&inside, container, rules, is_new) {
+        return;
+    }
     let mut added = Vec::new();
     for mut verdict in inside.verdicts {
         let port = verdict.port;
@@ -96,6 +99,31 @@ pub(super) fn add(
         .retain(|old| added.iter().all(|new| new.port != old.port));
     published.verdicts.append(&mut added);
     published.verdicts.sort_by_key(|verdict| verdict.port);
+}
+
+/// Whether the container wants a route that its published ports lack, or the demand names it. The result of a check must
+/// not change this, because only a container that is asked for has its checks run.
+fn is_asked_for(
+    inside: &Evaluation,
+    container: &Container,
+    rules: &Rules,
+    is_new: impl Fn(&Route) -> bool,
+) -> bool {
+    let records = inside.verdicts.iter().filter_map(record);
+    let records = records.map(|one| (&one.name, one.port, &one.routes));
+    let withheld = inside.withheld.iter();
+    let mut all =
+        records.chain(withheld.map(|one| (&one.service, one.address.port(), &one.routes)));
+    rules.unpublished.as_ref().is_some_and(|demand| {
+        // An invalid label hides the name and the routes, and must keep the stored record.
+        let is_invalid =
+            |one: &Verdict| matches!(&one.outcome, Outcome::Skipped(why) if why.is_invalid());
+        inside.unrouted.is_some()
+            || inside.verdicts.iter().any(is_invalid)
+            || all.any(|(name, port, routes)| {
+                routes.iter().any(&is_new) || demand.covers(container, name, port)
+            })
+    })
 }
 
 fn record(verdict: &Verdict) -> Option<&Record> {

@@ -452,7 +452,7 @@ fn a_container_with_a_route_is_registered_on_a_bridge_unless_another_network_is_
         });
         container.networks = networks.into();
         let mut rules = rules(&[], &[]);
-        rules.internal = true;
+        (rules.internal, rules.has_proxy) = (true, true);
         rules
             .preference
             .networks

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Returns the added records. `labels` are separated by spaces.
-fn added(exposed: &[&str], published: &[&str], labels: &str) -> String {
+fn added(exposed: &[&str], published: &[&str], labels: &str, demand: Demand) -> String {
     let mut container = base();
     container.exposed = exposed.iter().map(|text| port(text)).collect();
     let bound = |text: &&str| (port(text), vec![binding(&format!("0.0.0.0:30{text}"))]);
@@ -15,7 +15,7 @@ fn added(exposed: &[&str], published: &[&str], labels: &str) -> String {
     let mut rules = rules(&[], &["10.0.0.1"]);
     rules.layouts.push(Layout::new(Kind::Native, "native"));
     let before = evaluate(&container, &rules, State::Up, "now");
-    rules.unpublished = true;
+    rules.unpublished = Some(demand);
     let mut after = evaluate(&container, &rules, State::Up, "now");
     for (key, value) in &before.wanted {
         assert_eq!(after.wanted.remove(key).as_ref(), Some(value), "{key}");
@@ -75,10 +75,59 @@ fn unpublished_ports_are_added_and_change_no_other_record() {
         (&["80"], &[], "muster.layout=registrator", ""),
         (&["53/udp"], &[], "", ""),
     ] {
+        let all = Demand {
+            all: true,
+            ..Demand::default()
+        };
         assert_eq!(
-            added(exposed, published, labels),
+            added(exposed, published, labels, all),
             expected,
             "{exposed:?} {published:?} {labels}"
+        );
+    }
+}
+
+#[test]
+fn only_a_route_or_a_demand_adds_a_port() {
+    let mut demand = Demand::default();
+    let usage = br#"{"grants": {"": {"services": {"db:80": {}}}}}"#;
+    demand.add_key("/muster/grants/usage/h1", usage);
+    let mut protected = base();
+    protected.exposed.insert(port("80"));
+    protected.labels.extend([
+        ("muster.route".into(), "a.test".into()),
+        ("muster.route.forward-auth".into(), "http://gate".into()),
+    ]);
+    let mut rules = rules(&[], &[]);
+    (rules.internal, rules.layouts) = (true, vec![Layout::new(Kind::Native, "services")]);
+    for (key, value) in evaluate(&protected, &rules, State::Up, "now").wanted {
+        demand.add_key(&key, value.as_bytes());
+    }
+    for (exposed, labels, expected) in [
+        (&["80"][..], "", ""),
+        (&["80"], "muster.name=cache muster.check.tcp=true", ""),
+        (&["80"], "muster.route=a.test", "nginx 172.17.0.2:80 a.test"),
+        (&["80"], "muster.name=db", "db 172.17.0.2:80"),
+        (
+            &["80"],
+            "muster.name=db muster.check.tcp=true",
+            "checks 172.17.0.2:80",
+        ),
+        (
+            &["80", "81"],
+            "muster.name=db",
+            "db-80 172.17.0.2:80, db-81 172.17.0.2:81",
+        ),
+        (
+            &["80"],
+            "muster.name=sso com.docker.compose.service=Gate",
+            "sso 172.17.0.2:80",
+        ),
+    ] {
+        assert_eq!(
+            added(exposed, &[], labels, demand.clone()),
+            expected,
+            "{labels}"
         );
     }
 }

@@ -1,0 +1,85 @@
+//! Which containers the users of the relay ask for. Only those get records for their unpublished ports, because any
+//! other client of the store would take such an address for one that it can reach.
+
+use std::collections::BTreeSet;
+
+use catalog::agent::{Agent, CONFD_PREFIX, Confd};
+use catalog::grant::usage::Usage;
+use catalog::grant::{Grant, RECORDS, RIGHTS_PREFIX, USAGE_PREFIX};
+use catalog::record::Record;
+use serde::{Deserialize, Serialize};
+
+use crate::rules::container::Container;
+
+/// With more names, all containers count.
+const NAMES_MAX: usize = 4096;
+
+/// A container with a route always counts.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Demand {
+    /// A template has `reach: fleet`, and may read any service.
+    pub all: bool,
+    /// The services of grants and links, and the login services of routes; in lower case.
+    pub names: BTreeSet<String>,
+}
+
+impl Demand {
+    /// The keys that [`Demand::add_key`] reads.
+    pub const PREFIXES: [&str; 4] = [RECORDS, RIGHTS_PREFIX, USAGE_PREFIX, CONFD_PREFIX];
+
+    /// Adds what a stored key asks for.
+    pub fn add_key(&mut self, key: &str, value: &[u8]) {
+        if let Some(name) = key.strip_prefix(RIGHTS_PREFIX) {
+            for service in Grant::from_json(name, value).unwrap_or_default().connect {
+                self.add_name(&service.name);
+            }
+        } else if key.starts_with(USAGE_PREFIX) {
+            // An operator's link has no stored grant.
+            let usage = serde_json::from_slice::<Usage>(value).unwrap_or_default();
+            for service in usage.grants.values().flat_map(|one| one.services.keys()) {
+                self.add_name(&service.name);
+            }
+        } else if key.starts_with(CONFD_PREFIX) {
+            self.all |= matches!(Agent::from_json(value), Some(Agent::Confd(confd)) if reaches_fleet(&confd));
+        } else if str::from_utf8(value).is_ok_and(|text| text.contains("\"forward_auth\""))
+            && let Ok(record) = Record::from_json(value)
+        {
+            let routes = record.routes.into_iter();
+            for login in routes.filter_map(|route| route.options.forward_auth) {
+                self.add_name(&login.host);
+            }
+        }
+    }
+
+    pub fn add_name(&mut self, name: &str) {
+        match self.names.len() < NAMES_MAX {
+            true => _ = self.names.insert(name.to_ascii_lowercase()),
+            false => self.all = true,
+        }
+    }
+
+    /// Whether it asks for the service on this port of the container. The name of a service may end with its port, and a
+    /// route may call a login service by its container's name.
+    pub(super) fn covers(&self, container: &Container, service: &str, port: u16) -> bool {
+        let compose = container.labels.get("com.docker.compose.service");
+        let names = [
+            Some(service),
+            service.strip_suffix(&format!("-{port}")),
+            Some(container.name.as_str()),
+            compose.map(String::as_str),
+        ];
+        let is_named = |name: &str| self.names.contains(&name.to_ascii_lowercase());
+        self.all || names.into_iter().flatten().any(is_named)
+    }
+}
+
+/// The built-in proxy uses the relay too, but only for routes and their login services.
+fn reaches_fleet(confd: &Confd) -> bool {
+    let is_built_in = |name: &String| {
+        let mut resources = confd.resources.iter();
+        let own = resources.find(|one| one.name == *name);
+        own.is_some_and(|one| one.proxy.as_ref().is_some_and(|proxy| proxy.http.is_some()))
+    };
+    !confd.drains.keys().all(is_built_in)
+}

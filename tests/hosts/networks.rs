@@ -1,0 +1,126 @@
+//! Which of a container's own addresses is registered, and whether one is at all.
+
+use std::collections::BTreeSet;
+
+use end_to_end::fake_engine::{self, FakeEngine};
+use end_to_end::host::Host;
+use end_to_end::net::Net;
+use end_to_end::process::Signal;
+use end_to_end::wait;
+use serde_json::{Value, json};
+
+use super::hosts_in;
+
+/// Gives the host an engine with the bridge `front`, and a network `back` that precedes it.
+fn engine(host: &mut Host, driver: &str, options: &Value) -> FakeEngine {
+    let engine = FakeEngine::start();
+    engine.report_name(&host.name);
+    engine.report_networks(json!([
+        {"Name": "back", "Driver": driver, "Options": options},
+        {"Name": "front", "Driver": "bridge", "Options": null},
+    ]));
+    host.engine = engine.address();
+    engine
+}
+
+/// The container is 10.9.0.N on `back`, and 172.17.0.N on `front`.
+fn run(engine: &FakeEngine, number: u8, name: &str, is_routed: bool) {
+    let (id, address) = (
+        format!("{number:02x}").repeat(32),
+        format!("172.17.0.{number}"),
+    );
+    let mut container = fake_engine::container(&id, name, &address, None);
+    container["NetworkSettings"]["Networks"]["back"] =
+        json!({"IPAddress": format!("10.9.0.{number}")});
+    container["Config"]["Labels"] = json!({"muster.name": name});
+    if is_routed {
+        container["Config"]["Labels"]["muster.route"] = format!("{name}.test").into();
+    }
+    engine.put(container);
+    engine.emit_action("start", &id);
+}
+
+/// Waits until any client of the store reads exactly these records, and `plan` agrees with the agent.
+#[track_caller]
+fn await_records(host: &Host, expected: &[&str]) {
+    let expected = BTreeSet::from_iter(expected.iter().map(|&one| one.to_owned()));
+    wait::until(&format!("{expected:?}"), wait::LONG, || {
+        let values = host.try_run("muster ctl get --prefix /services/ --print-value-only")?;
+        let records = values.lines().flat_map(serde_json::from_str::<Value>);
+        let line = |one: Value| format!("{} {}", one["name"], one["address"]).replace('"', "");
+        let found = BTreeSet::from_iter(records.map(line));
+        (found == expected)
+            .then_some(())
+            .ok_or(format!("{found:?}"))?;
+        host.try_run("muster registrator plan")
+    });
+}
+
+#[test]
+fn a_bridge_replaces_macvlan_only_once_a_proxy_runs_on_the_host() {
+    let net = Net::new(1);
+    let [mut host] = hosts_in(&net);
+    let engine = engine(&mut host, "macvlan", &json!({}));
+    run(&engine, 2, "shop", true);
+    host.start("muster up --without registrator");
+    let _registrator = host.spawn("muster registrator --internal");
+    await_records(&host, &["shop 10.9.0.2"]);
+    let mut confd = host.spawn("muster confd --proxy nginx --state-dir state");
+    await_records(&host, &["shop 172.17.0.2"]);
+    confd.signal(Signal::TERM);
+    confd.wait_exit(wait::LONG);
+}
+
+#[test]
+fn a_bridge_without_an_address_of_the_host_gets_no_route() {
+    let net = Net::new(1);
+    let [mut host] = hosts_in(&net);
+    let options = json!({"com.docker.network.bridge.gateway_mode_ipv4": "isolated"});
+    let engine = engine(&mut host, "bridge", &options);
+    run(&engine, 2, "shop", true);
+    run(&engine, 3, "db", false);
+    host.start("muster up --proxy");
+    await_records(&host, &["shop 172.17.0.2", "db 10.9.0.3"]);
+}
+
+#[test]
+fn a_member_registers_an_unpublished_port_only_for_a_route_a_grant_or_a_template() {
+    let net = Net::new(2);
+    let [mut front, mut member] = hosts_in(&net);
+    let engine = engine(&mut member, "bridge", &json!({}));
+    run(&engine, 2, "cache", false);
+    run(&engine, 3, "db", false);
+    front.start("muster up --proxy --without registrator");
+    front.muster().wait_line("muster is up", wait::LONG);
+    let token = front.run("muster invite --quiet");
+    member.start(&format!("muster up --join {token}"));
+    run(&engine, 4, "shop", true);
+    await_records(&member, &["shop 10.9.0.4"]);
+    front.run("muster grant add app --connect db");
+    await_records(&member, &["shop 10.9.0.4", "db 10.9.0.3"]);
+
+    member.stop(Signal::TERM);
+    member.start("muster up");
+    await_records(&member, &["shop 10.9.0.4", "db 10.9.0.3"]);
+
+    // This template cannot be rendered without the record.
+    let folder = front.folder();
+    for (name, text) in [
+        (
+            "conf.d",
+            format!(
+                "{{src: a.yaml, dest: {}/out, keys: [/services/], reach: fleet, engine: tera}}",
+                folder.display()
+            ),
+        ),
+        (
+            "templates",
+            "{% set all = services(name='cache') %}{{ all[0].hostport }}".to_owned(),
+        ),
+    ] {
+        std::fs::create_dir_all(folder.join("own").join(name)).unwrap();
+        std::fs::write(folder.join("own").join(name).join("a.yaml"), text).unwrap();
+    }
+    let _confd = front.spawn("muster confd --confdir own");
+    await_records(&member, &["shop 10.9.0.4", "db 10.9.0.3", "cache 10.9.0.2"]);
+}
