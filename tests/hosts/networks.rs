@@ -96,12 +96,18 @@ fn a_member_registers_an_unpublished_port_only_for_a_route_a_grant_or_a_template
     member.start(&format!("muster up --join {token}"));
     run(&engine, 4, "shop", true);
     await_records(&member, &["shop 10.9.0.4"]);
+    let all = ["shop 10.9.0.4", "db 10.9.0.3", "cache 10.9.0.2"];
     front.run("muster grant add app --connect db");
-    await_records(&member, &["shop 10.9.0.4", "db 10.9.0.3"]);
+    await_records(&member, &all);
 
+    front.run("muster grant remove app");
+    wait::until("the end of the grant", wait::LONG, || {
+        let keys = front.run("muster ctl get --prefix --keys-only /muster/grants/");
+        keys.is_empty().then_some(()).ok_or(keys)
+    });
     member.stop(Signal::TERM);
     member.start("muster up");
-    await_records(&member, &["shop 10.9.0.4", "db 10.9.0.3"]);
+    await_records(&member, &["shop 10.9.0.4"]);
 
     // This template cannot be rendered without the record.
     let folder = front.folder();
@@ -122,5 +128,5 @@ fn a_member_registers_an_unpublished_port_only_for_a_route_a_grant_or_a_template
         std::fs::write(folder.join("own").join(name).join("a.yaml"), text).unwrap();
     }
     let _confd = front.spawn("muster confd --confdir own");
-    await_records(&member, &["shop 10.9.0.4", "db 10.9.0.3", "cache 10.9.0.2"]);
+    await_records(&member, &all);
 }

@@ -18,9 +18,9 @@ const NAMES_MAX: usize = 4096;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Demand {
-    /// A template has `reach: fleet`, and may read any service.
+    /// A template has `reach: fleet`, or a grant or link names a service. `muster grant` checks names against all records.
     pub all: bool,
-    /// The services of grants and links, and the login services of routes; in lower case.
+    /// The login services of routes, in lower case.
     pub names: BTreeSet<String>,
 }
 
@@ -31,15 +31,11 @@ impl Demand {
     /// Adds what a stored key asks for.
     pub fn add_key(&mut self, key: &str, value: &[u8]) {
         if let Some(name) = key.strip_prefix(RIGHTS_PREFIX) {
-            for service in Grant::from_json(name, value).unwrap_or_default().connect {
-                self.add_name(&service.name);
-            }
+            self.all |= Grant::from_json(name, value).is_ok_and(|one| !one.connect.is_empty());
         } else if key.starts_with(USAGE_PREFIX) {
             // An operator's link has no stored grant.
             let usage = serde_json::from_slice::<Usage>(value).unwrap_or_default();
-            for service in usage.grants.values().flat_map(|one| one.services.keys()) {
-                self.add_name(&service.name);
-            }
+            self.all |= usage.grants.values().any(|one| !one.services.is_empty());
         } else if key.starts_with(CONFD_PREFIX) {
             self.all |= matches!(Agent::from_json(value), Some(Agent::Confd(confd)) if reaches_fleet(&confd));
         } else if str::from_utf8(value).is_ok_and(|text| text.contains("\"forward_auth\""))
@@ -59,13 +55,11 @@ impl Demand {
         }
     }
 
-    /// Whether it asks for the service on this port of the container. The name of a service may end with its port, and a
-    /// route may call a login service by its container's name.
-    pub(super) fn covers(&self, container: &Container, service: &str, port: u16) -> bool {
+    /// Whether it asks for this service of the container. A route may call a login service by its container's name.
+    pub(super) fn covers(&self, container: &Container, service: &str) -> bool {
         let compose = container.labels.get("com.docker.compose.service");
         let names = [
             Some(service),
-            service.strip_suffix(&format!("-{port}")),
             Some(container.name.as_str()),
             compose.map(String::as_str),
         ];

@@ -110,19 +110,17 @@ fn is_asked_for(
     is_new: impl Fn(&Route) -> bool,
 ) -> bool {
     let records = inside.verdicts.iter().filter_map(record);
-    let records = records.map(|one| (&one.name, one.port, &one.routes));
+    let records = records.map(|one| (&one.name, &one.routes));
     let withheld = inside.withheld.iter();
-    let mut all =
-        records.chain(withheld.map(|one| (&one.service, one.address.port(), &one.routes)));
+    let mut all = records.chain(withheld.map(|one| (&one.service, &one.routes)));
     rules.unpublished.as_ref().is_some_and(|demand| {
         // An invalid label hides the name and the routes, and must keep the stored record.
         let is_invalid =
             |one: &Verdict| matches!(&one.outcome, Outcome::Skipped(why) if why.is_invalid());
         inside.unrouted.is_some()
             || inside.verdicts.iter().any(is_invalid)
-            || all.any(|(name, port, routes)| {
-                routes.iter().any(&is_new) || demand.covers(container, name, port)
-            })
+            || all
+                .any(|(name, routes)| routes.iter().any(&is_new) || demand.covers(container, name))
     })
 }
 

@@ -90,8 +90,6 @@ fn unpublished_ports_are_added_and_change_no_other_record() {
 #[test]
 fn only_a_route_or_a_demand_adds_a_port() {
     let mut demand = Demand::default();
-    let usage = br#"{"grants": {"": {"services": {"db:80": {}}}}}"#;
-    demand.add_key("/muster/grants/usage/h1", usage);
     let mut protected = base();
     protected.exposed.insert(port("80"));
     protected.labels.extend([
@@ -103,31 +101,27 @@ fn only_a_route_or_a_demand_adds_a_port() {
     for (key, value) in evaluate(&protected, &rules, State::Up, "now").wanted {
         demand.add_key(&key, value.as_bytes());
     }
-    for (exposed, labels, expected) in [
-        (&["80"][..], "", ""),
-        (&["80"], "muster.name=cache muster.check.tcp=true", ""),
-        (&["80"], "muster.route=a.test", "nginx 172.17.0.2:80 a.test"),
-        (&["80"], "muster.name=db", "db 172.17.0.2:80"),
+    for (labels, expected) in [
+        ("", ""),
+        ("muster.name=cache muster.check.tcp=true", ""),
+        ("muster.route=a.test", "nginx 172.17.0.2:80 a.test"),
+        ("muster.name=gate", "gate 172.17.0.2:80"),
         (
-            &["80"],
-            "muster.name=db muster.check.tcp=true",
+            "muster.name=gate muster.check.tcp=true",
             "checks 172.17.0.2:80",
         ),
         (
-            &["80", "81"],
-            "muster.name=db",
-            "db-80 172.17.0.2:80, db-81 172.17.0.2:81",
-        ),
-        (
-            &["80"],
             "muster.name=sso com.docker.compose.service=Gate",
             "sso 172.17.0.2:80",
         ),
     ] {
         assert_eq!(
-            added(exposed, &[], labels, demand.clone()),
+            added(&["80"], &[], labels, demand.clone()),
             expected,
             "{labels}"
         );
     }
+    let link = br#"{"grants": {"": {"services": {"db:80": {}}}}}"#;
+    demand.add_key("/muster/grants/usage/h1", link);
+    assert_eq!(added(&["80"], &[], "", demand), "nginx 172.17.0.2:80");
 }
