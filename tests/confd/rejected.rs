@@ -200,6 +200,35 @@ fn a_container_that_a_signal_does_not_serve_is_named() {
 }
 
 #[test]
+fn a_container_that_cannot_reach_the_fleet_is_named() {
+    let fixture = Fixture::new(muster());
+    let engine = Engine::of_machine();
+    let role = format!("reach-{}", std::process::id());
+    let socket = engine.address().replace("unix://", "");
+    let more = format!(
+        "reach: fleet\nreload: {{driver: docker, label: role={role}, signal: WINCH, socket: {socket}}}"
+    );
+    fixture
+        .confdir
+        .add("site", "/name", "{{ getv(key='/name') }}", &more);
+    let spec = Spec::web(&role).label("role", &role);
+    let _container = web::start_with(&engine, &spec.label("SERVICE_IGNORE", "true"));
+    let remedy = "muster grant add NAME --connect SERVICE";
+    let mut lint = Command::new(MUSTER);
+    lint.args(["confd", "lint", "--confdir"])
+        .arg(fixture.confdir.path());
+    let output = lint.output().expect("muster runs");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        output.status.success() && printed.contains(remedy),
+        "{output:?}"
+    );
+    fixture.put("/name", "x");
+    let mut agent = fixture.agent().started();
+    agent.process().wait_line(remedy, wait::LONG / 4);
+}
+
+#[test]
 fn up_says_that_a_new_default_folder_needs_a_restart() {
     let home = Confdir::new();
     let script = "mount -t tmpfs tmpfs /etc || exit\n\

@@ -50,7 +50,7 @@ pub(crate) async fn run(request: &Request, config: &Config) -> ExitCode {
     let result = match request.verb {
         Verb::Diff => diff::run(config, request.json).await,
         Verb::Render => rendering::run(config, request.explain).await,
-        Verb::Lint => lint::run(config),
+        Verb::Lint => lint::run(config).await,
         Verb::Test => cases::run(config),
         Verb::Doctor => doctor::run(config),
         Verb::CheckMigration => migration::run(config).await,

@@ -12,12 +12,14 @@ use crate::decide::agent::Fault;
 use crate::decide::for_each;
 use crate::decide::reload::Driver;
 use crate::decide::resource::Resource;
+use crate::deliver::drivers::container_warnings;
 use crate::render::calls::Call;
 use crate::render::explain::{first_secret_call, lint_calls};
+use crate::render::relayed::Way;
 use crate::settings::config::Config;
 
 /// Prints one line per finding.
-pub(super) fn run(config: &Config) -> Result<u8, Fault> {
+pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
     let compiled_resources = super::flatten_sets(super::compiled_resources(config)?);
     let (mut faults, mut warning_count) = (0, 0);
     let mut out = String::new();
@@ -60,6 +62,12 @@ pub(super) fn run(config: &Config) -> Result<u8, Fault> {
         }
         if let Some(warning_text) = secret_warning(&calls, &compiled.resource) {
             line(name, false, &warning_text);
+        }
+        if let (Some(driver), Way::Loopback) = (&compiled.resource.reload, &compiled.resource.reach)
+        {
+            for warning in container_warnings(driver, &[], true).await {
+                line(name, false, &warning);
+            }
         }
         let driver_checks = matches!(&compiled.resource.reload, Some(Driver::Nginx(nginx)) if !nginx.command.is_empty());
         if compiled.resource.has_reload() && compiled.resource.check_cmd.is_none() && !driver_checks

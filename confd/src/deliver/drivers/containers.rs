@@ -7,29 +7,51 @@ use serde_json::Value;
 use super::http;
 use crate::decide::reload::{DockerAction, Driver};
 
-/// One line for each such setting; `dests` are the files that the driver reloads for.
-pub(crate) async fn container_warnings(driver: &Driver, dests: &[PathBuf]) -> Vec<String> {
-    // A restart mounts the files again, and is no manual stop.
+/// One line for each such setting; `dests` are the files that the driver reloads for, and `reaches_fleet` says that one of
+/// them has `reach: fleet`.
+pub(crate) async fn container_warnings(
+    driver: &Driver,
+    dests: &[PathBuf],
+    reaches_fleet: bool,
+) -> Vec<String> {
     let Driver::Docker {
         label,
-        action: DockerAction::Signal(_),
+        action,
         socket,
     } = driver
     else {
         return Vec::new();
     };
-    let containers = http::inspect(label, socket).await.unwrap_or_default();
-    containers
-        .iter()
-        .flat_map(|container| warnings(container, dests))
-        .collect()
+    // A restart mounts the files again, and is no manual stop.
+    let signals = matches!(action, DockerAction::Signal(_));
+    if !signals && !reaches_fleet {
+        return Vec::new();
+    }
+    let mut found = Vec::new();
+    for container in http::inspect(label, socket).await.unwrap_or_default() {
+        let name = container["Name"].as_str().unwrap_or_default();
+        let name = name.trim_start_matches('/');
+        if signals {
+            found.extend(signal_warnings(name, &container, dests));
+        }
+        if reaches_fleet && has_own_network(&container) {
+            found.push(format!(
+                "container {name} has a network of its own, so it cannot connect to the loopback addresses that \
+                 `reach: fleet` gives to other hosts' instances: run it with `--network host`, or call them through \
+                 `muster grant add NAME --connect SERVICE`"
+            ));
+        }
+    }
+    found
 }
 
-fn warnings(container: &Value, dests: &[PathBuf]) -> Vec<String> {
-    let name = container["Name"]
-        .as_str()
-        .unwrap_or_default()
-        .trim_start_matches('/');
+/// One that shares another container's network may share that of the relay.
+fn has_own_network(container: &Value) -> bool {
+    let mode = container["HostConfig"]["NetworkMode"].as_str();
+    mode.is_some_and(|mode| mode != "host" && !mode.starts_with("container:"))
+}
+
+fn signal_warnings(name: &str, container: &Value, dests: &[PathBuf]) -> Vec<String> {
     let mounts = container["Mounts"].as_array().into_iter().flatten();
     let sources = mounts.filter_map(|mount| mount["Source"].as_str());
     let alone = sources.filter(|source| dests.iter().any(|dest| is_same(Path::new(source), dest)));

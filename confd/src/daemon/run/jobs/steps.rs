@@ -248,13 +248,15 @@ impl Jobs {
         // Reads one small file inline. Without the copy, the driver does a full reload.
         let running = running.and_then(|hash| self.storage.generations.content(hash).ok());
         let exec = self.exec.clone();
-        let dests = self.files_of_containers(&resource);
+        let (dests, reaches_fleet) = self.files_of_containers(&resource);
         let reload = async move {
             let outcome = services::reload_or_start(&resource, running, exec).await;
             match (&outcome.0, &resource.reload) {
                 (Ok(()), Some(driver)) => (
                     Ok(()),
-                    drivers::container_warnings(driver, &dests).await.join("\n"),
+                    drivers::container_warnings(driver, &dests, reaches_fleet)
+                        .await
+                        .join("\n"),
                 ),
                 _ => outcome,
             }
@@ -262,17 +264,18 @@ impl Jobs {
         self.spawn(name, pass, Done::Reloaded, reload);
     }
 
-    /// With the driver `docker`: the files of all resources that share the reload.
-    fn files_of_containers(&self, resource: &Resource) -> Vec<PathBuf> {
+    /// With the driver `docker`: the files of all resources that share the reload, and whether one has `reach: fleet`.
+    fn files_of_containers(&self, resource: &Resource) -> (Vec<PathBuf>, bool) {
         if !matches!(resource.reload, Some(Driver::Docker { .. })) {
-            return Vec::new();
+            return (Vec::new(), false);
         }
         let all = self.versions.all().map(|compiled| &compiled.resource);
         let sharing = all.filter(|other| other.reload == resource.reload);
-        sharing
-            .flat_map(|other| other.parts())
-            .map(|part| part.dest.clone())
-            .collect()
+        let parts = Vec::from_iter(sharing.flat_map(|other| other.parts()));
+        (
+            parts.iter().map(|part| part.dest.clone()).collect(),
+            parts.iter().any(|part| part.reach == Way::Loopback),
+        )
     }
 
     pub(super) fn verify(&mut self, name: String, pass: u64) {
