@@ -301,6 +301,9 @@ pub struct Addition {
     pub content: Option<String>,
     /// Why the file is not used as it is.
     pub problem: Option<String>,
+    /// One message for each line that is left out while the rest of the file applies.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub refused: Vec<String>,
 }
 
 impl Addition {

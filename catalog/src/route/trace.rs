@@ -1,7 +1,7 @@
 //! Why an address answers or does not: the steps from a label to the response, up to the first that fails. `muster explain` and the
 //! web page collect the facts.
 
-mod additions;
+pub mod additions;
 pub mod hops;
 mod traffic;
 

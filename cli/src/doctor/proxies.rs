@@ -1,10 +1,11 @@
 //! Checks the built-in proxies: the version, the old workers and the additions of each, and whether one on this machine
 //! still runs on replaced libraries.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use catalog::agent::{CONFD_PREFIX, FrontEnd};
+use catalog::route::trace::additions::{DIFFERENCE_HINT, differences};
 use store_ctl::flags::Globals;
 
 use super::finding::{Finding, bytes};
@@ -24,10 +25,11 @@ pub(super) async fn check(globals: &Globals) -> Vec<Finding> {
     // Hosts may use the same path.
     let files = BTreeSet::from_iter(all.iter().map(|one| one.dest.as_str()));
     let versions = all.iter().filter_map(version);
+    let different = differences(&all, None).into_iter();
     versions
         .chain(all.iter().filter_map(old_workers))
         .chain(all.iter().flat_map(additions))
-        .chain(differences(&all))
+        .chain(different.map(|text| Finding::warning(CHECK, printable(&text), DIFFERENCE_HINT)))
         .chain(files.into_iter().filter_map(libraries))
         .collect()
 }
@@ -62,43 +64,19 @@ fn old_workers(front_end: &FrontEnd) -> Option<Finding> {
     })
 }
 
-fn additions(front_end: &FrontEnd) -> impl Iterator<Item = Finding> {
-    front_end.proxy.additions.iter().filter_map(|(file, one)| {
-        let detail = printable(&format!("{}: {}", front_end.name, one.message(file)?));
-        let advice = catalog::agent::Addition::HINT;
-        Some(match one.content.is_none() && !one.host.is_empty() {
-            true => Finding::error(CHECK, detail, advice),
-            false => Finding::warning(CHECK, detail, advice),
-        })
-    })
-}
-
-/// One finding for each addition that the built-in proxies do not all have alike.
-fn differences(all: &[FrontEnd]) -> Vec<Finding> {
-    let all = all.iter().filter(|one| one.proxy.http.is_some());
-    let files = BTreeSet::from_iter(all.clone().flat_map(|one| one.proxy.additions.keys()));
-    let compare = |file: &String| {
-        let mut groups = BTreeMap::<_, Vec<&str>>::new();
-        for one in all.clone() {
-            let content = one
-                .proxy
-                .additions
-                .get(file)
-                .and_then(|one| one.content.as_deref());
-            groups.entry(content).or_default().push(&one.name);
-        }
-        let group = |(content, names): (&Option<&str>, &Vec<&str>)| match content {
-            Some(content) => format!("version {content:.6} on {}", names.join(", ")),
-            None => format!("not in use on {}", names.join(", ")),
-        };
-        let detail = format!(
-            "the addition {file} differs: {}",
-            Vec::from_iter(groups.iter().map(group)).join("; ")
-        );
-        let advice = "each front end reads its own folder; copy the file to all of them";
-        (groups.len() > 1).then(|| Finding::warning(CHECK, printable(&detail), advice))
-    };
-    files.into_iter().filter_map(compare).collect()
+fn additions(front_end: &FrontEnd) -> Vec<Finding> {
+    let (mut found, advice) = (Vec::new(), catalog::agent::Addition::HINT);
+    let detail = |text: &String| printable(&format!("{}: {text}", front_end.name));
+    for (file, one) in &front_end.proxy.additions {
+        let is_closed = one.content.is_none() && !one.host.is_empty();
+        found.extend(one.message(file).map(|text| match is_closed {
+            true => Finding::error(CHECK, detail(&text), advice),
+            false => Finding::warning(CHECK, detail(&text), advice),
+        }));
+        let refused = one.refused.iter();
+        found.extend(refused.map(|text| Finding::warning(CHECK, detail(text), advice)));
+    }
+    found
 }
 
 /// Warns if the built-in proxy with this configuration file runs here, and its master maps code that was deleted.
@@ -130,37 +108,6 @@ fn replaced_code(maps: &str) -> BTreeSet<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn front_ends_whose_additions_differ_are_named() {
-        let front_end = |(name, content): (&str, Option<&str>)| {
-            let mut one = FrontEnd {
-                name: name.to_owned(),
-                ..FrontEnd::default()
-            };
-            one.proxy.http = Some(([127, 0, 0, 1], 80).into());
-            let addition = catalog::agent::Addition {
-                content: content.map(str::to_owned),
-                ..Default::default()
-            };
-            one.proxy
-                .additions
-                .extend(content.map(|_| ("nginx/http.conf".to_owned(), addition)));
-            one
-        };
-        let all = [
-            ("h1", Some("a")),
-            ("h2", Some("a")),
-            ("h3", Some("b")),
-            ("h4", None),
-        ]
-        .map(front_end);
-        assert!(differences(&all[..2]).is_empty());
-        assert_eq!(
-            differences(&all)[0].detail,
-            "the addition nginx/http.conf differs: not in use on h4; version a on h1, h2; version b on h3"
-        );
-    }
 
     #[test]
     fn only_an_old_nginx_is_said_to_lack_early_hints() {

@@ -255,6 +255,7 @@ impl<'a> Routes<'a> {
         for front_end in &self.keys.front_ends {
             Self::front_end(trace, claims, front_end);
         }
+        trace.different_additions(&self.keys.front_ends, claims.route);
         self.certificate_step(trace, claims.route)
     }
 

@@ -248,6 +248,7 @@ async fn trace_route(
         }
         statuses.extend(trace.status.map(|status| (front_end, status)));
     }
+    trace.different_additions(&front_ends, served.route);
     trace.failing_hop(fleet, served, &statuses);
     let has_error = statuses
         .iter()
