@@ -4,7 +4,7 @@
 //! and the status server share one dedicated thread: a change passes through three tasks, and waking another thread for
 //! each would cost more than their work.
 
-mod additions;
+pub(crate) mod additions;
 mod certificates;
 mod config_watcher;
 pub(crate) mod copies;

@@ -1,6 +1,7 @@
 //! Pure: Merges the operator's additions into the rendered configuration of the built-in proxy, so the templates need not
 //! know them. Each file is a suspect for `culprits.rs`. One that is left out falls back to its last good content, and
-//! without that closes its hosts, since it may have been a protection.
+//! without that closes its hosts, since it may have been a protection. A line that would only defeat the relay, the counting
+//! or a label is refused alone, and the rest of its file applies: earlier versions accepted it, and no site may close for it.
 //!
 //! With `include`, one header would drop all inherited ones, a new location would have no password, and a bad file
 //! would stop every reload.
@@ -22,6 +23,9 @@ use crate::render::directives::Fault;
 use crate::render::left_out::{Form, LeftOut};
 use crate::render::reads::RoutesRead;
 
+/// The lines that a merge has left out: file, line and reason. A reason quotes nothing from the file, since it goes into the store.
+type Refused = BTreeSet<(Arc<str>, usize, &'static str)>;
+
 /// A proxy's rendered configuration.
 trait Configuration {
     /// A parsed addition.
@@ -33,7 +37,7 @@ trait Configuration {
     fn parse(name: &str, place: Place, text: &str) -> Result<Self::Content, Fault>;
 
     /// Each line from a file ends with the comment `NAME:LINE`.
-    fn merge(self, chosen: &Chosen<Self::Content>) -> String;
+    fn merge(self, chosen: &Chosen<Self::Content>, refused: &mut Refused) -> String;
 }
 
 struct Chosen<T> {
@@ -121,11 +125,20 @@ fn merge<C: Configuration>(
             read.files.insert(name.clone(), state);
         }
     }
-    routes.additions = Arc::new(read);
     chosen
         .files
         .sort_by_key(|(_, host, _)| (host == ANY_HOST, host.starts_with('*'), Reverse(host.len())));
-    configuration.merge(&chosen)
+    let mut refused = Refused::new();
+    let text = configuration.merge(&chosen, &mut refused);
+    for (name, line, reason) in refused {
+        if let Some(state) = read.files.get_mut(&*name) {
+            state.refused.push(format!(
+                "{name}:{line}: this line is refused, and the rest of the file applies: {reason}"
+            ));
+        }
+    }
+    routes.additions = Arc::new(read);
+    text
 }
 
 /// A file's text, or `None` for its removal, and the parsed form.

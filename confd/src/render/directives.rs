@@ -55,6 +55,14 @@ impl Directive {
         self.block.as_deref().unwrap_or_default()
     }
 
+    /// For a message. One about an addition goes into the store, and its arguments may be secret.
+    fn quote(&self) -> String {
+        match self.file {
+            Some(_) => self.name().to_owned(),
+            None => self.words.join(" "),
+        }
+    }
+
     fn is_lua(&self) -> bool {
         self.name().ends_with("_by_lua_block")
     }
@@ -103,14 +111,11 @@ impl<'a> Reader<'a> {
             let (line, is_empty) = (self.line, one.words.is_empty());
             match (token, parent) {
                 ("" | "}", _) if !is_empty => {
-                    return Err((
-                        one.line,
-                        format!("{:?} does not end in ;", one.words.join(" ")),
-                    ));
+                    return Err((one.line, format!("{:?} does not end in ;", one.quote())));
                 }
                 ("", None) | ("}", Some(_)) => return Ok(all),
                 ("", Some(open)) => {
-                    return Err((open.line, format!("{} is not closed", open.words.join(" "))));
+                    return Err((open.line, format!("{} is not closed", open.quote())));
                 }
                 ("}", None) => return Err((line, "unmatched }".to_owned())),
                 (";" | "{", _) if is_empty => {

@@ -20,6 +20,7 @@ use std::sync::Arc;
 
 use jiff::ZonedDateTime;
 
+pub(crate) use self::filters::spellings_of;
 pub use self::gotmpl::GoTemplates;
 pub use self::host::{EmptyHost, Host, SrvRecord};
 pub use self::limits::Timer;

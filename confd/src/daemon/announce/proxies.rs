@@ -16,6 +16,9 @@ use crate::deliver::drivers;
 use crate::render::left_out::CERTIFICATE;
 use crate::settings::built_in::BuiltIn;
 
+/// Of one addition, so that the status stays small. The log has all.
+const REFUSED_LINES_MAX: usize = 5;
+
 #[derive(Default)]
 pub(super) struct Proxies {
     /// The built-in proxy, with the name of its resource.
@@ -86,10 +89,11 @@ impl Proxies {
             // Until then, it is not known whether the proxy takes an edit.
             if routing.is_applied {
                 let mut additions = Vec::from_iter(routing.additions.clone());
-                additions.sort_by_key(|(_, one)| one.problem.is_none());
+                additions.sort_by_key(|(_, one)| one.problem.is_none() && one.refused.is_empty());
                 additions.truncate(agent::RESOURCES_MAX);
                 for (_, one) in &mut additions {
                     one.problem = one.problem.as_deref().map(agent::line);
+                    one.refused.truncate(REFUSED_LINES_MAX);
                 }
                 proxy.additions = additions.into_iter().collect();
             }

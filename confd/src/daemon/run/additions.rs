@@ -36,6 +36,8 @@ pub(super) struct AdditionWatch {
     saved_path: Option<PathBuf>,
     /// One line for each file that is not used as it is, and whether the file is rejected.
     messages: Vec<(String, bool)>,
+    /// See [`catalog::agent::Addition::refused`].
+    refused_lines: Vec<String>,
     /// See [`Additions::round`].
     round: u64,
     retries_at: Instant,
@@ -80,14 +82,19 @@ impl AdditionWatch {
             saved: saved.unwrap_or_default(),
             saved_path,
             messages: Vec::new(),
+            refused_lines: Vec::new(),
             round: 0,
             retries_at: Instant::now() + RETRY_INTERVAL,
         })
     }
 
     pub(super) fn problems(&self) -> impl Iterator<Item = String> {
+        self.rejected().chain(&self.refused_lines).cloned()
+    }
+
+    fn rejected(&self) -> impl Iterator<Item = &String> {
         let rejected = self.messages.iter().filter(|(_, is_rejected)| *is_rejected);
-        rejected.map(|(message, _)| message.clone())
+        rejected.map(|(message, _)| message)
     }
 
     fn additions(&self) -> Additions {
@@ -127,7 +134,7 @@ impl AdditionWatch {
 /// Waits until the folder has been read again, or rejected files are due for another try. Cancel safe.
 pub(super) async fn changed(watch: &mut Option<AdditionWatch>) -> Option<()> {
     let watch = watch.as_mut()?;
-    let has_rejected = watch.problems().next().is_some();
+    let has_rejected = watch.rejected().next().is_some();
     tokio::select! {
         // Both only observe.
         changed = watch.found.changed() => changed.ok()?,
@@ -186,6 +193,15 @@ impl Runner {
                 tracing::warn!("{message}");
             }
             watch.messages = messages;
+            let all = routing.additions.values();
+            let lines = Vec::from_iter(all.flat_map(|one| one.refused.clone()));
+            for line in lines
+                .iter()
+                .filter(|one| !watch.refused_lines.contains(one))
+            {
+                tracing::warn!("{line}");
+            }
+            watch.refused_lines = lines;
         }
         if watch.saved != before {
             watch.save();
@@ -196,7 +212,7 @@ impl Runner {
 }
 
 /// The files of a proxy's subfolder, and those that are meant for it but lie one level too high.
-fn read(top: &Path, proxy: &str) -> (u64, Files) {
+pub(crate) fn read(top: &Path, proxy: &str) -> (u64, Files) {
     let folder = top.join(proxy);
     let stamp = folder_poll::stamp(top, std::slice::from_ref(&folder));
     let stray = list(top).unwrap_or_default().into_iter();

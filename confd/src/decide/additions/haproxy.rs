@@ -1,11 +1,17 @@
 //! Pure: Puts additions into haproxy's configuration, at the comments that the template leaves for them. A backend's
 //! additions follow its protections, and precede the change of the path and the settings from labels.
+//! `conflicts.rs` finds the lines that are refused alone.
+
+mod conflicts;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use catalog::hash::fnv_1a;
 use catalog::route::ANY_HOST;
 
-use super::{Chosen, Configuration};
+use self::conflicts::Proxy;
+use super::{Chosen, Configuration, Refused};
 use crate::decide::reload::haproxy::{is_section, split_words};
 use crate::render::additions::Place;
 use crate::render::directives::Fault;
@@ -28,9 +34,19 @@ pub(super) struct Haproxy<'a>(pub(super) &'a str);
 
 #[derive(Default)]
 pub(super) struct Lines {
-    own: String,
+    own: Vec<Line>,
     /// Further sections. They go to the end of the file, where `defaults` applies to them.
-    sections: String,
+    sections: Vec<Line>,
+}
+
+struct Line {
+    text: String,
+    /// Never empty.
+    words: Vec<String>,
+    file: Arc<str>,
+    number: usize,
+    /// `None` in a section of the operator's.
+    place: Option<Place>,
 }
 
 impl Configuration for Haproxy<'_> {
@@ -45,48 +61,150 @@ impl Configuration for Haproxy<'_> {
     }
 
     fn parse(name: &str, place: Place, text: &str) -> Result<Lines, Fault> {
-        let mut lines = Lines::default();
-        for (number, line) in (1..).zip(text.lines()) {
-            let words = split_words(line).map_err(|reason| (number, reason))?;
-            let words = Vec::from_iter(words.iter().map(String::as_str));
-            if let Some(reason) = refusal(&words, place) {
+        let (mut lines, file, mut current) = (Lines::default(), Arc::from(name), Some(place));
+        for (number, text) in (1..).zip(text.lines()) {
+            let words = split_words(text).map_err(|reason| (number, reason))?;
+            if let Some(reason) = refusal(&Vec::from_iter(words.iter().map(String::as_str)), place)
+            {
                 return Err((number, reason.to_owned()));
             }
-            let (part, indent) = match words.first() {
+            let part = match words.first() {
                 None => continue,
-                Some(first) if is_section(first) => (&mut lines.sections, "\n"),
-                Some(_) if lines.sections.is_empty() => (&mut lines.own, "    "),
-                Some(_) => (&mut lines.sections, "    "),
+                Some(first) if is_section(first) => {
+                    current = (first == "global").then_some(Place::Global);
+                    &mut lines.sections
+                }
+                Some(_) if lines.sections.is_empty() => &mut lines.own,
+                Some(_) => &mut lines.sections,
             };
-            part.extend([format!("{indent}{} # {name}:{number}\n", line.trim())]);
+            part.push(Line {
+                text: text.trim().to_owned(),
+                words,
+                file: Arc::clone(&file),
+                number,
+                place: current,
+            });
         }
         Ok(lines)
     }
 
-    fn merge(self, chosen: &Chosen<Lines>) -> String {
-        let mut text = String::new();
-        for line in self.0.lines() {
-            text.extend([line, "\n"]);
-            let Some((place, host)) = mark(line) else {
-                continue;
-            };
-            if place == Place::Route && chosen.is_closed(host) {
-                text.push_str("    http-request deny\n");
-            }
-            // A later setting replaces an earlier one.
-            let files = Vec::from_iter(chosen.at(place, host));
-            text.extend(files.iter().rev().map(|one| one.own.as_str()));
-            if place == Place::Frontend && !files.is_empty() {
-                text.push_str(READ_AGAIN);
-            }
-        }
-        text.extend(
-            chosen
-                .at(Place::Global, ANY_HOST)
-                .map(|one| one.sections.as_str()),
+    fn merge(self, chosen: &Chosen<Lines>, refused: &mut Refused) -> String {
+        let all = chosen.files.iter().map(|(.., one)| one);
+        let proxy = Proxy::new(
+            self.0,
+            all.flat_map(|one| one.own.iter().chain(&one.sections)),
         );
+        let lines = Vec::from_iter(self.0.lines());
+        let sections = lines.chunk_by(|_, next| !next.starts_with(char::is_alphabetic));
+        let mut text = String::new();
+        for section in sections {
+            merge_section(section, (chosen, &proxy), &mut text, refused);
+        }
+        for one in chosen.at(Place::Global, ANY_HOST) {
+            let added = Vec::from_iter(&one.sections);
+            print(&added, &[], &proxy, &mut text, refused);
+        }
         text
     }
+}
+
+fn merge_section(
+    section: &[&str],
+    (chosen, proxy): (&Chosen<Lines>, &Proxy<'_>),
+    text: &mut String,
+    refused: &mut Refused,
+) {
+    let marked = section.iter().find_map(|line| mark(line));
+    let files = Vec::from_iter(
+        marked
+            .iter()
+            .flat_map(|(place, host)| chosen.at(*place, host)),
+    );
+    // A later setting replaces an earlier one.
+    let added = Vec::from_iter(files.iter().rev().flat_map(|one| &one.own));
+    let shared = shared_acls(section, &added);
+    let has_cookies = added.iter().any(|one| conflicts::is_dynamic_cookie(one));
+    for line in section {
+        match shared.is_empty() {
+            true => text.push_str(line),
+            false => text.push_str(&rename_acls(line, &shared)),
+        }
+        // haproxy derives a dynamic cookie only from an IP address.
+        if let Some(path) =
+            conflicts::socket(line).filter(|_| has_cookies && !line.contains(" cookie "))
+        {
+            let instance = path.rsplit('/').next().unwrap_or_default();
+            text.push_str(&format!(" cookie {:016x}", fnv_1a(instance.bytes())));
+        }
+        text.push('\n');
+        let Some((place, host)) = mark(line) else {
+            continue;
+        };
+        if place == Place::Route && chosen.is_closed(host) {
+            text.push_str("    http-request deny\n");
+        }
+        print(&added, section, proxy, text, refused);
+        if place == Place::Frontend && !files.is_empty() {
+            text.push_str(READ_AGAIN);
+        }
+    }
+}
+
+/// Writes the lines that are `added` to a `section` of the template.
+fn print(
+    added: &[&Line],
+    section: &[&str],
+    proxy: &Proxy<'_>,
+    text: &mut String,
+    refused: &mut Refused,
+) {
+    for line in added {
+        let Line { file, number, .. } = line;
+        match proxy.admit(line, section, added) {
+            Ok(own) => {
+                let indent = if is_section(&line.words[0]) {
+                    "\n"
+                } else {
+                    "    "
+                };
+                text.push_str(&format!("{indent}{own} # {file}:{number}\n"));
+            }
+            Err(reason) => {
+                refused.insert((Arc::clone(file), *number, reason));
+            }
+        }
+    }
+}
+
+/// The names that the template and the operator both give to an ACL. haproxy would join the two, so that the operator's
+/// `acl trusted` let clients forge their address.
+fn shared_acls<'a>(section: &[&'a str], added: &[&Line]) -> BTreeSet<&'a str> {
+    let names = section
+        .iter()
+        .filter_map(|line| line.trim_start().strip_prefix("acl "));
+    let names = names.filter_map(|rest| rest.split(' ').next());
+    let is_added = |name: &&str| {
+        added
+            .iter()
+            .any(|one| matches!(&one.words[..], [first, own, ..] if first == "acl" && own == name))
+    };
+    names.filter(is_added).collect()
+}
+
+/// Gives those ACLs other names in a line of the template.
+fn rename_acls(line: &str, names: &BTreeSet<&str>) -> String {
+    let (mut before, mut expects_name) = ("", false);
+    let words = line.split(' ').map(|word| {
+        let name = word.trim_start_matches('!');
+        let is_acl = (expects_name || before == "acl") && names.contains(name);
+        expects_name = matches!(name, "if" | "unless" | "}") || (expects_name && name != "{");
+        before = word;
+        match is_acl {
+            true => word.replacen(name, &format!("muster_{name}"), 1),
+            false => word.to_owned(),
+        }
+    });
+    Vec::from_iter(words).join(" ")
 }
 
 fn mark(line: &str) -> Option<(Place, &str)> {

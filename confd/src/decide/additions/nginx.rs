@@ -1,16 +1,20 @@
 //! Pure: Puts additions into nginx's configuration so that their plain spelling does what it seems to say. `blocks.rs`
 //! combines directives, `locations.rs` gives a new location the protections of its route, and `logins.rs` keeps the
-//! questions to a login service out of the additions' reach.
+//! questions to a login service out of the additions' reach. `targets.rs` follows directives that send a request elsewhere,
+//! and `conflicts.rs` keeps settings from defeating the relay, the counting or a label.
 
 mod blocks;
+mod conflicts;
 mod locations;
 mod logins;
+mod targets;
 
 use std::collections::BTreeSet;
 
 use catalog::route::ANY_HOST;
 
-use super::{Chosen, Configuration};
+use self::targets::Targets;
+use super::{Chosen, Configuration, Refused};
 use crate::render::additions::Place;
 use crate::render::directives::{self, Directive, Fault, find};
 
@@ -55,14 +59,15 @@ impl Configuration for Nginx {
         check(&block, place, true)?;
         buffer_caches(&mut block);
         limit_methods(&mut block);
+        conflicts::filter_upgrades(&mut block);
         Ok(block)
     }
 
-    fn merge(mut self, chosen: &Chosen<Block>) -> String {
+    fn merge(mut self, chosen: &Chosen<Block>, refused: &mut Refused) -> String {
         for http in self.0.iter_mut().filter(|one| one.name() == "http") {
             let http = http.block.get_or_insert_default();
             let counter = http.iter().find(|one| is_counter(one)).cloned();
-            merge_http(http, chosen);
+            merge_http(http, chosen, refused);
             if let Some(counter) = counter {
                 keep_counting(http, &counter);
             }
@@ -139,12 +144,6 @@ fn is_cache(one: &Directive) -> bool {
     one.name() == "proxy_cache" && one.word(1) != "off"
 }
 
-fn has_cache(block: &[Directive]) -> bool {
-    block
-        .iter()
-        .any(|one| is_cache(one) || has_cache(one.children()))
-}
-
 /// nginx caches only what it buffers, and muster's default is to stream.
 fn buffer_caches(block: &mut Block) {
     block
@@ -169,8 +168,24 @@ fn limit_methods(block: &mut Block) {
     }
 }
 
-fn merge_http(http: &mut Block, chosen: &Chosen<Block>) {
-    let caches = chosen.files.iter().any(|(.., block)| has_cache(block));
+/// Records that a line of the operator's is left out.
+fn refuse(one: &Directive, reason: &'static str, refused: &mut Refused) {
+    refused.extend(one.file.clone().map(|file| (file, one.line, reason)));
+}
+
+/// Whether a directive at any depth passes the test.
+fn contains(block: &[Directive], test: &impl Fn(&Directive) -> bool) -> bool {
+    block
+        .iter()
+        .any(|one| test(one) || contains(one.children(), test))
+}
+
+fn merge_http(http: &mut Block, chosen: &Chosen<Block>, refused: &mut Refused) {
+    let has_new_spellings = conflicts::admits_underscores(http, chosen);
+    let caches = chosen
+        .files
+        .iter()
+        .any(|(.., block)| contains(block, &is_cache));
     let headers = http
         .iter()
         .filter(|one| one.name().ends_with("_set_header"));
@@ -180,9 +195,13 @@ fn merge_http(http: &mut Block, chosen: &Chosen<Block>) {
             continue;
         };
         let server = server.block.get_or_insert_default();
+        let targets = Targets::new(server, &host, chosen);
         for route in locations::of_routes(server) {
             // The template repeats them beside a label's headers. They come back with the operator's changes.
             route.retain(|one| !headers.contains(&one.words));
+            if has_new_spellings {
+                conflicts::remove_spellings(route);
+            }
             if locations::has_login(route) {
                 // With `satisfy any`, an `allow` would replace the password.
                 route.push(Directive::new("satisfy all"));
@@ -194,6 +213,9 @@ fn merge_http(http: &mut Block, chosen: &Chosen<Block>) {
                 .for_each(|file| blocks::complete(route, file));
         }
         merge_server(server, &host, chosen);
+        if let Some(targets) = targets {
+            targets.resolve(server, refused);
+        }
     }
     // The operator's servers come first, so that no label takes their names.
     let servers = Vec::from_iter(http.extract_if(.., |one| one.name() == "server"));
@@ -202,6 +224,7 @@ fn merge_http(http: &mut Block, chosen: &Chosen<Block>) {
         .at(Place::Global, ANY_HOST)
         .for_each(|file| blocks::replace(http, file));
     http.extend(servers);
+    conflicts::resolve(http, refused);
     blocks::inherit(http, &[]);
 }
 

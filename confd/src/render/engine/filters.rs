@@ -251,6 +251,11 @@ fn sort_by_length(list: &[Value], kwargs: Kwargs, _: &State) -> TeraResult<Vec<V
 /// five dashes, since each one doubles the number.
 fn underscore_spellings(name: &str, kwargs: Kwargs, _: &State) -> TeraResult<Vec<Value>> {
     check("underscore_spellings", &kwargs, &[])?;
+    Ok(spellings_of(name).into_iter().map(Value::from).collect())
+}
+
+/// The spellings of a header's name with `_` for some `-`; none if there would be more than 31.
+pub(crate) fn spellings_of(name: &str) -> Vec<String> {
     let dashes: Vec<usize> = name.match_indices('-').map(|(at, _)| at).collect();
     let count = if dashes.len() > 5 {
         0
@@ -266,9 +271,9 @@ fn underscore_spellings(name: &str, kwargs: Kwargs, _: &State) -> TeraResult<Vec
         {
             spelling.replace_range(*at..=*at, "_");
         }
-        Value::from(spelling)
+        spelling
     });
-    Ok(spellings.collect())
+    spellings.collect()
 }
 
 /// Appends a value to a list. Tera itself has only list literals.

@@ -11,7 +11,7 @@ use super::{Block, INTERNAL, blocks, logins};
 use crate::render::directives::{Directive, find};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+pub(super) enum Kind {
     Exact,
     Prefix,
     /// A prefix below which no pattern applies.
@@ -22,7 +22,7 @@ enum Kind {
 }
 
 /// How a location matches, and its path.
-fn matcher(location: &Directive) -> (Kind, &str) {
+pub(super) fn matcher(location: &Directive) -> (Kind, &str) {
     let (first, last) = (location.word(1), location.word(location.words.len() - 1));
     let path = last.trim_start_matches(['=', '^', '~']);
     let is_internal = path.starts_with(INTERNAL) || find(location.children(), "internal").is_some();
@@ -40,7 +40,7 @@ fn matcher(location: &Directive) -> (Kind, &str) {
 }
 
 /// The directives of a location. The template wraps some in a second one.
-fn body(location: &mut Directive) -> &mut Block {
+pub(super) fn body(location: &mut Directive) -> &mut Block {
     let is_wrapped = matches!(location.children(), [inner] if inner.name() == "location");
     let block = location.block.get_or_insert_default();
     if is_wrapped {
@@ -55,7 +55,7 @@ fn is_unrouted(one: &Directive) -> bool {
     one.file.is_none() && one.words == ["return", "404"]
 }
 
-fn public(server: &mut Block) -> impl Iterator<Item = &mut Directive> {
+pub(super) fn public(server: &mut Block) -> impl Iterator<Item = &mut Directive> {
     server
         .iter_mut()
         .filter(|one| matcher(one).0 != Kind::Internal)

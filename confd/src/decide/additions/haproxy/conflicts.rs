@@ -1,0 +1,144 @@
+//! Pure: Finds the lines that haproxy accepts, but that defeat the relay, the counting or a label, or have no effect.
+//! Each is judged against the rendered configuration, so that it stays in use wherever it does no harm.
+//! Source: haproxy's configuration manual, sections 3.1 and 4.
+
+use std::borrow::Cow;
+
+use super::Line;
+use crate::render::additions::Place;
+
+/// The action that sets the level of a request's log line. The counter takes every level, and the access log skips `debug`.
+const SET_LEVEL: &str = "set-log-level";
+
+/// What the whole configuration has.
+pub(super) struct Proxy<'a> {
+    rendered: &'a str,
+    has_sockets: bool,
+    is_counted: bool,
+    /// Whether an addition names a log, which may take the level `debug`.
+    has_own_log: bool,
+}
+
+impl<'a> Proxy<'a> {
+    pub(super) fn new<'b>(rendered: &'a str, mut added: impl Iterator<Item = &'b Line>) -> Self {
+        Self {
+            rendered,
+            has_sockets: rendered.lines().any(|line| socket(line).is_some()),
+            is_counted: rendered.contains("\n    log-format-sd "),
+            has_own_log: added.any(|one| one.words[0] == "log" && one.place.is_some()),
+        }
+    }
+
+    /// The text to write for one of the lines that are `added` to a `section` of the template, or why it is refused.
+    pub(super) fn admit<'b>(
+        &self,
+        line: &'b Line,
+        section: &[&str],
+        added: &[&Line],
+    ) -> Result<Cow<'b, str>, &'static str> {
+        let words = Vec::from_iter(line.words.iter().map(String::as_str));
+        let silences = self.is_counted
+            && line.place.is_some()
+            && words.windows(2).any(|pair| pair == [SET_LEVEL, "silent"]);
+        let reason = match line.place {
+            _ if silences && self.has_own_log => Some(
+                "these requests would not be counted; write `debug`, and end your `log` lines with the level `info`",
+            ),
+            Some(Place::Global) => self.in_global(&words),
+            Some(Place::Frontend) => self.in_frontend(&words),
+            Some(_) => in_backend(&words, section, added),
+            None => None,
+        };
+        match (reason, line.text.split_once(SET_LEVEL)) {
+            (Some(reason), _) => Err(reason),
+            (None, Some((before, rest))) if silences => {
+                Ok(format!("{before}{SET_LEVEL}{}", rest.replacen("silent", "debug", 1)).into())
+            }
+            _ => Ok(line.text.as_str().into()),
+        }
+    }
+
+    /// The template's value of a setting in `global`.
+    fn global(&self, name: &str) -> Option<&str> {
+        let mut section = self.rendered.lines().take_while(|line| *line != "defaults");
+        let value =
+            section.find_map(|line| line.trim_start().strip_prefix(name)?.strip_prefix(' '))?;
+        Some(value.trim_matches(['"', '\'']))
+    }
+
+    fn in_global(&self, words: &[&str]) -> Option<&'static str> {
+        let differs = |name, value| self.global(name).is_some_and(|own| own != value);
+        let bytes = |text: &str| text.parse::<u64>().ok();
+        Some(match *words {
+            ["chroot", folder] if self.has_sockets && folder != "/" => {
+                "haproxy could not open the Unix sockets that lead to the instances"
+            }
+            ["user" | "uid", name] if differs("user", name) => {
+                "haproxy ignores it, because muster has chosen the account"
+            }
+            ["group" | "gid", name] if differs("group", name) => {
+                "haproxy ignores it, because muster has chosen the account"
+            }
+            ["user" | "uid", name]
+                if self.has_sockets
+                    && self.global("user").is_none()
+                    && !matches!(name, "root" | "0") =>
+            {
+                "only muster's account may open the Unix sockets that lead to the instances"
+            }
+            ["tune.bufsize", size]
+                if bytes(size)? < bytes(self.global("tune.bufsize")?)?
+                    && self.rendered.contains(" wait-for-body ") =>
+            {
+                "with a smaller buffer, a body of unknown length could pass a route's size limit"
+            }
+            _ => return None,
+        })
+    }
+
+    fn in_frontend(&self, words: &[&str]) -> Option<&'static str> {
+        let changes_counts = matches!(
+            words,
+            ["no", "log"]
+                | ["option", "dontlog-normal"]
+                | ["log-format-sd" | "log-steps", ..]
+                | [_, "do-log", ..]
+                | [_, _, "do-log", ..]
+        );
+        (changes_counts && self.is_counted).then_some(
+            "muster counts requests from haproxy's log, and `deploy` and `config` rely on the counts; --proxy-no-count allows it",
+        )
+    }
+}
+
+fn in_backend(words: &[&str], section: &[&str], added: &[&Line]) -> Option<&'static str> {
+    let has_values = || {
+        let mut servers = added.iter().filter(|one| one.words[0].contains("server"));
+        section.iter().any(|line| line.starts_with("    cookie "))
+            || servers.any(|one| one.words.iter().any(|word| word == "cookie"))
+    };
+    Some(match words {
+        ["cookie", _, options @ ..] if !options.contains(&"dynamic") && !has_values() => {
+            "the route's servers have no cookie values, so no client would stick; use the label muster.route.sticky"
+        }
+        ["option", "transparent"] | ["transparent"] => {
+            "haproxy would send the requests to itself instead of the route's instances"
+        }
+        ["default-server", options @ ..]
+            if options.contains(&"socks4") && section.iter().any(|line| socket(line).is_some()) =>
+        {
+            "a SOCKS proxy cannot open the Unix sockets that lead to the instances"
+        }
+        _ => return None,
+    })
+}
+
+pub(super) fn is_dynamic_cookie(line: &Line) -> bool {
+    line.words[0] == "cookie" && line.words.iter().skip(2).any(|word| word == "dynamic")
+}
+
+/// The path in a line of the template, if that is a server at a Unix socket.
+pub(super) fn socket(line: &str) -> Option<&str> {
+    let address = line.strip_prefix("    server ")?.split(' ').nth(1)?;
+    address.strip_prefix("unix@")
+}

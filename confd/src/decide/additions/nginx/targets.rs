@@ -1,0 +1,268 @@
+//! Pure: Follows the operator's directives that choose where a request goes after nginx has chosen its location.
+//!
+//! `proxy_pass http://HOST` in the server of HOST means the instances of the location's route, as in nginx-proxy. Such a line,
+//! and a `break` after a `rewrite`, are refused if the new path may have a protection that the location lacks:
+//!
+//! ```text
+//!   location /x/ { proxy_pass http://shop.test/; }     /x/admin would reach the service without the password of /admin
+//! ```
+
+use std::collections::BTreeSet;
+
+use super::locations::{Kind, body, matcher, public};
+use super::{Block, Chosen, Refused, contains, refuse};
+use crate::render::additions::{Place, target};
+use crate::render::directives::Directive;
+
+/// The words of the directives with which a location refuses requests.
+type Guards = BTreeSet<Vec<String>>;
+
+/// The routes of one server.
+pub(super) struct Targets<'a> {
+    /// `None` if the operator has an upstream of that name.
+    host: Option<&'a str>,
+    /// Each with the directive that forwards or answers.
+    routes: Vec<(Location, Directive)>,
+    /// The last words of the operator's `error_page` directives.
+    pages: BTreeSet<String>,
+}
+
+struct Location {
+    path: String,
+    is_exact: bool,
+    guards: Guards,
+    /// The named locations at which its `try_files` end.
+    fallbacks: BTreeSet<String>,
+}
+
+/// One location of the server, while its directives are resolved.
+struct Source<'a> {
+    host: Option<&'a str>,
+    path: &'a str,
+    /// The directive with which its route forwards or answers.
+    route: &'a Directive,
+    /// Those that every request has passed.
+    guards: Guards,
+    /// Whether a request may arrive with a path that these guards are not meant for.
+    is_unguarded: bool,
+    all: &'a [Location],
+}
+
+impl<'a> Targets<'a> {
+    /// Call this before the additions are in the server. Returns `None` if they have no such directive.
+    pub(super) fn new(server: &mut Block, host: &'a str, chosen: &Chosen<Block>) -> Option<Self> {
+        let files = |place| chosen.at(place, host);
+        let is_target = |one: &Directive| one.name() == "break" || own_url(one, host).is_some();
+        let mut inner = files(Place::Host).chain(files(Place::Route));
+        inner.any(|file| contains(file, &is_target)).then_some(())?;
+        let is_upstream =
+            |one: &Directive| one.name() == "upstream" && one.word(1).eq_ignore_ascii_case(host);
+        let mut pages = BTreeSet::new();
+        for file in [Place::Global, Place::Host, Place::Route]
+            .into_iter()
+            .flat_map(files)
+        {
+            last_words(file, "error_page", &mut pages);
+        }
+        let routes = public(server).filter_map(|one| {
+            let is_end =
+                |one: &&Directive| matches!(one.name(), "proxy_pass" | "grpc_pass" | "return");
+            let end = body(one).iter().find(is_end)?.clone();
+            Some((Location::new(one), end))
+        });
+        Some(Self {
+            host: (!files(Place::Global).flatten().any(is_upstream)).then_some(host),
+            routes: routes.collect(),
+            pages,
+        })
+    }
+
+    pub(super) fn resolve(&self, server: &mut Block, refused: &mut Refused) {
+        let all = Vec::from_iter(public(server).map(Location::new));
+        let unrouted = Directive::new("return 404");
+        for one in server.iter_mut().filter(|one| one.name() == "location") {
+            let (own, is_internal) = (Location::new(one), matcher(one).0 == Kind::Internal);
+            let is_named = own.path.starts_with('@');
+            let path = if is_named { "" } else { &own.path };
+            let routes = self.routes.iter();
+            let routes = routes
+                .filter(|(route, _)| route.covers(if is_named { "/" } else { path }, own.is_exact));
+            let route = routes.max_by_key(|(route, _)| (route.is_exact, route.path.len()));
+            // `try_files` comes after the protections of its location, and an error page may come before them.
+            let callers = all.iter().filter(|one| one.fallbacks.contains(&own.path));
+            let passed = callers
+                .map(|one| one.guards.clone())
+                .reduce(|one, other| &one & &other);
+            let passed = passed.filter(|_| is_named && !self.pages.contains(&own.path));
+            let is_unguarded = match &passed {
+                Some(passed) => route.is_some_and(|(route, _)| !route.guards.is_subset(passed)),
+                None => is_internal,
+            };
+            let source = Source {
+                host: self.host,
+                path,
+                route: route.map_or(&unrouted, |(_, end)| end),
+                guards: &own.guards | &passed.unwrap_or_default(),
+                is_unguarded,
+                all: &all,
+            };
+            source.resolve(body(one), &[], refused);
+        }
+    }
+}
+
+impl Location {
+    fn new(location: &mut Directive) -> Self {
+        let mut fallbacks = BTreeSet::new();
+        last_words(location.children(), "try_files", &mut fallbacks);
+        let guards = body(location).iter().filter(|one| is_guard(one));
+        let guards = guards.map(|one| one.words.clone()).collect();
+        let (kind, path) = matcher(location);
+        Self {
+            path: path.to_owned(),
+            is_exact: kind == Kind::Exact,
+            guards,
+            fallbacks,
+        }
+    }
+
+    fn covers(&self, path: &str, is_exact: bool) -> bool {
+        match self.is_exact {
+            true => is_exact && self.path == path,
+            false => path.starts_with(&self.path),
+        }
+    }
+}
+
+impl Source<'_> {
+    /// Whether a path with this start may have a protection that the request has not passed.
+    fn skips_guard(&self, start: &str) -> bool {
+        let covering = self.all.iter().filter(|one| one.covers(start, false));
+        let covering = covering.max_by_key(|one| one.path.len());
+        let below = self.all.iter().filter(|one| one.path.starts_with(start));
+        below
+            .chain(covering)
+            .any(|one| !one.guards.is_subset(&self.guards))
+    }
+
+    /// `outer` has the rewrites of the enclosing blocks.
+    fn resolve(&self, block: &mut Block, outer: &[Directive], refused: &mut Refused) {
+        let mut rewrites = outer.to_vec();
+        own_rewrites(block, &mut rewrites);
+        let is_unsafe = |flag: &str| {
+            let mut all = rewrites.iter().filter(|one| one.word(3) == flag);
+            all.any(|one| {
+                !one.word(2).contains("://") && self.skips_guard(literal_start(one.word(2)))
+            })
+        };
+        let has_break = contains(block, &|one| one.name() == "break" && !is_of_route(one));
+        let (mut more, mut is_closed) = (Block::new(), false);
+        // In a location that the operator writes, it overrides the labels.
+        let is_refused =
+            |one: &mut Directive| one.name() == "break" && is_of_route(one) && is_unsafe("");
+        for one in block.extract_if(.., is_refused) {
+            let reason = "the rewritten path could skip another route's protection, so its route is chosen again";
+            refuse(&one, reason, refused);
+        }
+        for one in block.iter_mut() {
+            if let Some(inner) = &mut one.block {
+                self.resolve(inner, &rewrites, refused);
+            }
+            let Some((scheme, uri)) = self.host.and_then(|host| own_url(one, host)) else {
+                continue;
+            };
+            let keeps_path = uri.is_empty()
+                || uri == self.path
+                || uri.starts_with("$uri")
+                || uri.starts_with("$request_uri");
+            let skips = match keeps_path {
+                true => self.is_unguarded && self.skips_guard(self.path),
+                false => self.skips_guard(literal_start(uri)),
+            };
+            one.words = if skips || is_unsafe("break") || (has_break && is_unsafe("")) {
+                let reason = "the service could get a path whose protection this location lacks, so it answers 403; \
+                              write `rewrite … last`, or a narrower path";
+                refuse(one, reason, refused);
+                is_closed = true;
+                Directive::new("return 403").words
+            } else {
+                self.forward(one.name(), (scheme, uri), &mut more)
+            };
+        }
+        block.append(&mut more);
+        // A `break` skips every later `return`.
+        block.splice(..0, is_closed.then(|| Directive::new("return 403")));
+    }
+
+    /// The words that send a request to the route's instances. Adds to `more` what the end of the block then needs.
+    fn forward(&self, name: &str, (scheme, uri): (&str, &str), more: &mut Block) -> Vec<String> {
+        let url = self.route.word(1).split_once("://");
+        let Some((own_scheme, rest)) = url.filter(|_| self.route.name() != "return") else {
+            return self.route.words.clone();
+        };
+        let scheme = if self.route.name() == name {
+            own_scheme
+        } else {
+            scheme
+        };
+        let upstream = rest.split('/').next().unwrap_or_default();
+        // A sticky route names its upstream by a variable, after which a URI would replace the whole path.
+        let is_rewritten = upstream.starts_with('$') && !uri.is_empty() && !uri.contains('$');
+        if is_rewritten {
+            let path = self.path;
+            more.push(Directive::new(&format!(
+                "rewrite \"(?s)^\\Q{path}\\E(.*)\" \"{uri}$1\" break"
+            )));
+        }
+        let uri = if is_rewritten { "" } else { uri };
+        vec![name.to_owned(), format!("\"{scheme}://{upstream}{uri}\"")]
+    }
+}
+
+/// The scheme and the URI of a directive that forwards to `host` without a port.
+fn own_url<'a>(one: &'a Directive, host: &str) -> Option<(&'a str, &'a str)> {
+    (one.file.is_some() && matches!(one.name(), "proxy_pass" | "grpc_pass")).then_some(())?;
+    let (scheme, rest) = one.word(1).split_once("://")?;
+    let (name, uri) = rest.split_at(rest.find(['/', '$']).unwrap_or(rest.len()));
+    name.eq_ignore_ascii_case(host).then_some((scheme, uri))
+}
+
+/// A route that answers 503 may have a login service that is down.
+fn is_guard(one: &Directive) -> bool {
+    match one.name() {
+        "auth_basic_user_file" | "auth_request" | "deny" | "limit_req" => true,
+        "if" => one.word(1).contains("$muster_denied"),
+        "return" => matches!(one.word(1), "403" | "503"),
+        _ => false,
+    }
+}
+
+/// Whether it comes from a `location.conf`.
+fn is_of_route(one: &Directive) -> bool {
+    let found = one.file.as_deref().and_then(target);
+    found.is_some_and(|(place, _)| place == Place::Route)
+}
+
+/// The part of a path before its first variable or its query.
+fn literal_start(path: &str) -> &str {
+    path.split(['$', '?']).next().unwrap_or_default()
+}
+
+/// Collects the operator's rewrites in a block and its `if` blocks.
+fn own_rewrites(block: &[Directive], found: &mut Block) {
+    for one in block.iter().filter(|one| one.file.is_some()) {
+        match one.name() {
+            "rewrite" => found.push(one.clone()),
+            "if" => own_rewrites(one.children(), found),
+            _ => {}
+        }
+    }
+}
+
+/// Collects the last word of each directive with this name, at any depth.
+fn last_words(block: &[Directive], name: &str, found: &mut BTreeSet<String>) {
+    for one in block {
+        found.extend((one.name() == name).then(|| one.word(one.words.len() - 1).to_owned()));
+        last_words(one.children(), name, found);
+    }
+}
