@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use agent::Failure;
+use confd::settings::config::Verb;
 
 use crate::logging::Logging;
 
@@ -18,6 +19,9 @@ pub(crate) struct Args {
     /// [default: /var/lib/muster as root, else ~/.local/share/muster]
     #[arg(long, value_name = "FOLDER")]
     data_dir: Option<PathBuf>,
+    /// With lint: check this folder of additions for the built-in proxy instead of the resources, also with the proxy itself
+    #[arg(long, value_name = "FOLDER", conflicts_with = "subject")]
+    additions: Option<PathBuf>,
     #[command(flatten)]
     front: front::FrontArgs,
     #[command(flatten)]
@@ -44,6 +48,21 @@ pub(crate) fn run(args: &Args, logging: &Logging, notes: &[String]) -> Result<Ex
     logging.or_json(config.log_json).start(&config.log_level);
     for note in notes {
         tracing::warn!("{note}");
+    }
+    if let Some(folder) = &args.additions {
+        if config.request.as_ref().map(|request| request.verb) != Some(Verb::Lint) {
+            return Err(Failure::new("--additions belongs to `muster confd lint`")
+                .hint("a running proxy takes its additions from --proxy-include"));
+        }
+        let mut flags = args.front.clone();
+        flags.proxy = flags
+            .proxy
+            .filter(|name| !name.is_empty())
+            .or(Some("any".to_owned()));
+        if let Some(options) = flags.proxy_options(false).map_err(invalid)? {
+            let lint = Box::pin(front::lint_additions(&options, &config, folder));
+            return crate::runtime()?.block_on(lint);
+        }
     }
     if args.front.proxy_stop {
         return stop_proxy(config.state_dir.as_deref());

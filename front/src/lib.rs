@@ -1,7 +1,7 @@
 //! The built-in proxy: an nginx or haproxy that confd configures, and that can outlive it. muster itself forwards no request.
 //! confd knows this crate only as a [`confd::BuiltIn`].
 //!
-//! Each module imports only from those before it: `refusals`, `traffic`, `output`, `folder`, `sockets`, `owner`, `ports`, `stream`, `requests`, `proxy`, `process`, `generations`, `old_workers`, `marks`, `exits`, `take_out`, `guard`, `supervisor`, `flags`, `setup`, `hook`.
+//! Each module imports only from those before it: `refusals`, `traffic`, `output`, `folder`, `sockets`, `owner`, `ports`, `stream`, `requests`, `proxy`, `process`, `generations`, `old_workers`, `marks`, `exits`, `take_out`, `guard`, `supervisor`, `flags`, `setup`, `hook`, `lint`.
 
 mod exits;
 mod flags;
@@ -9,6 +9,7 @@ mod folder;
 mod generations;
 pub mod guard;
 mod hook;
+mod lint;
 mod marks;
 mod old_workers;
 mod output;
@@ -26,6 +27,7 @@ mod take_out;
 pub mod traffic;
 
 pub use flags::{FrontArgs, RequestArgs};
+pub use lint::lint_additions;
 pub use output::{error_pipe, print_through, show_errors};
 pub use ports::Wanted;
 pub use proxy::{Front, NAME, ProxyOptions};

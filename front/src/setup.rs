@@ -166,21 +166,10 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, Front
         ports.warn_of_acme();
     }
     let front = Front {
-        proxy,
-        folder: folder.path().to_owned(),
         listen,
-        has_error_flag: proxy == Proxy::Nginx && succeeds(&program, &["-e", "stderr", "-v"]),
-        has_http_client: proxy == Proxy::Haproxy
-            && succeeds(
-                &program,
-                &["-cc", "version_atleast(2.6) && feature(OPENSSL)"],
-            ),
         tls,
-        trusted_proxies: options.trusted_proxies.clone(),
-        requests,
-        user: user(proxy),
         fallback_reason: ports.reason(),
-        program,
+        ..without_ports(options, (proxy, program), folder.path(), requests)
     };
     let is_adopted = found.as_ref().is_some_and(|found| found.serves(&front));
     if let Some(found) = found.as_mut().filter(|_| is_adopted) {
@@ -199,6 +188,32 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, Front
     })
 }
 
+/// Blocks briefly to ask the program what it supports.
+pub(crate) fn without_ports(
+    options: &ProxyOptions,
+    (proxy, program): (Proxy, PathBuf),
+    folder: &Path,
+    requests: Requests,
+) -> Front {
+    Front {
+        proxy,
+        folder: folder.to_owned(),
+        listen: None,
+        has_error_flag: proxy == Proxy::Nginx && succeeds(&program, &["-e", "stderr", "-v"]),
+        has_http_client: proxy == Proxy::Haproxy
+            && succeeds(
+                &program,
+                &["-cc", "version_atleast(2.6) && feature(OPENSSL)"],
+            ),
+        tls: None,
+        trusted_proxies: options.trusted_proxies.clone(),
+        requests,
+        user: user(proxy),
+        fallback_reason: None,
+        program,
+    }
+}
+
 /// Whether the proxy that `--proxy NAME` runs can carry HTTP/2 between hosts. Blocks briefly to ask nginx.
 #[must_use]
 pub fn has_tunnels(name: &str) -> bool {
@@ -208,7 +223,7 @@ pub fn has_tunnels(name: &str) -> bool {
 }
 
 /// The wanted proxy, or the first installed one.
-fn choose_program(wanted: Option<Proxy>) -> Result<(Proxy, PathBuf), FrontError> {
+pub(crate) fn choose_program(wanted: Option<Proxy>) -> Result<(Proxy, PathBuf), FrontError> {
     let wanted = wanted
         .as_ref()
         .map_or(&Proxy::ALL[..], std::slice::from_ref);

@@ -5,14 +5,16 @@
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
+use std::process::Command;
 
+use end_to_end::process::{Process, Signal};
 use end_to_end::{port, wait};
 use serde_json::json;
 
 use super::echo::{self, HASH, LOGIN};
 use super::fronts::{Front, Kind, assert_rows};
-use super::prints;
 use super::service::Service;
+use super::{MUSTER, prints};
 
 /// In plain nginx, each line would drop an inherited header or lead past a protection.
 pub(super) const HARMLESS: &str = "
@@ -392,4 +394,265 @@ fn routes_go_on_when_a_needed_file_is_removed_or_a_port_is_taken() {
     front.serves_new("second", "200 1");
     front.restart_with(&[]);
     front.serves_new("third", "200 1");
+}
+
+/// Puts a route with these options beside those of [`start`].
+fn put_route(front: &Front, service: &Service, host: &str, options: &serde_json::Value) {
+    let name = host.split('.').next().unwrap();
+    let route = json!({"host": host, "options": options});
+    echo::put(&front.store.endpoint(), (name, "a"), service.port, &[route]);
+}
+
+#[test]
+fn the_name_of_a_route_means_its_instances_and_opens_no_protected_path() {
+    let kind = Kind::BuiltIn("nginx");
+    let (mut front, service) = start(kind);
+    put_route(
+        &front,
+        &service,
+        "sticky.test",
+        &json!({"sticky": {"cookie": "s"}}),
+    );
+    put_route(&front, &service, "localhost", &json!({"tls": "optional"}));
+    front.add(
+        "
+# nginx/localhost.server.conf
+location /x/ { proxy_pass http://localhost/y/; }
+# nginx/blog.example.com.server.conf
+location /x/ { proxy_pass http://blog.example.com; }
+location /old/ { proxy_pass http://Blog.example.com/new/; }
+location /all/ { proxy_pass http://blog.example.com/; }
+location /cut/ { rewrite ^/cut(.*) $1 break; proxy_pass http://blog.example.com; }
+location /app { try_files /none @app; }
+location @app { proxy_pass http://blog.example.com; }
+location ~ [.]php$ { proxy_pass http://blog.example.com; }
+# nginx/blog.example.com.location.conf
+if ($arg_en) { rewrite ^/en(/.*) $1; break; }
+# nginx/shop.example.com.server.conf
+location /x/ { proxy_pass http://shop.example.com/; }
+error_page 418 = @early;
+location /early { if ($uri) { return 418; } }
+location @early { proxy_pass http://shop.example.com; }
+# nginx/sticky.test.server.conf
+location /x/ { proxy_pass http://sticky.test/y/; }
+# nginx/held.test.server.conf
+location /x/ { proxy_pass http://held.test; }",
+    );
+    front.restart_with(&[]);
+    let get = |url: &str, options: &[&str]| front.curl(&format!("http://{url}"), options).summary();
+    let (blog, ann) = (
+        |path: &str| get(&format!("blog.example.com{path}"), &[]),
+        ["--header", LOGIN],
+    );
+    #[rustfmt::skip]
+    assert_rows(kind, &[
+        ("a name that resolves", &|| get("localhost/x/a", &[]), "one GET /y/a"),
+        ("the same path", &|| blog("/x/a?b"), "one GET /x/a?b"),
+        ("another path", &|| blog("/old/a?b"), "one GET /new/a?b"),
+        ("a named location", &|| blog("/app/a"), "one GET /app/a"),
+        ("a pattern", &|| blog("/a.php") + " " + &blog("/admin/a.php"), "one GET /a.php 401"),
+        ("a path that may be protected", &|| blog("/all/admin") + " " + &blog("/cut/admin"), "403 403"),
+        ("a break after a rewrite", &|| blog("/en/admin?en=1"), "401"),
+        ("the route's password", &|| get("shop.example.com/x/a", &[]) + " " + &get("shop.example.com/x/a", &ann), "401 one GET /a"),
+        ("an error page before the password", &|| get("shop.example.com/early", &[]), "403"),
+        ("a sticky route", &|| get("sticky.test/x/a?b", &[]), "one GET /y/a?b"),
+        ("no instance", &|| get("held.test/x/a", &[]), "503"),
+    ]);
+    let lines = [
+        "server.conf:3: this line is refused",
+        "location.conf:1: this line is refused",
+    ];
+    front.explains("blog.example.com", 0, &lines);
+}
+
+#[test]
+fn haproxy_runs_without_the_lines_that_defeat_the_relay_or_the_counting() {
+    let kind = Kind::Fleet("haproxy");
+    let (mut front, _service) = start(kind);
+    front.add(
+        "
+# haproxy/global.cfg
+chroot /srv/shop
+# haproxy/frontend.cfg
+http-response set-header X-Mark 1
+option dontlog-normal
+no log
+acl trusted src 127.0.0.0/8
+# haproxy/backend.cfg
+http-request set-log-level silent
+# haproxy/blog.example.com.backend.cfg
+cookie app insert indirect nocache
+# haproxy/part.test.backend.cfg
+cookie app insert dynamic
+dynamic-cookie-key key",
+    );
+    let listen = format!("--confd-listen={}", front.status);
+    front.restart_with(&["--trusted-proxies=192.0.2.9", &listen]);
+    front.marks("blog.example.com", "200 1");
+    let get = |url: &str, options: &[&str]| front.curl(&format!("http://{url}"), options);
+    #[rustfmt::skip]
+    assert_rows(kind, &[
+        ("a cookie without values", &|| get("blog.example.com/", &[]).header("set-cookie"), ""),
+        ("a dynamic cookie", &|| get("part.test/api", &[]).header("set-cookie").split(';').next().unwrap().len().to_string(), "20"),
+        ("an ACL with a name of the template", &|| get("blog.example.com/", &["--header", "X-Forwarded-For: 10.0.0.1"]).received("x-forwarded-for"), "127.0.0.1"),
+    ]);
+    wait::until("the count of part.test", wait::LONG, || {
+        let metrics = end_to_end::http::get(front.status, "/metrics")?.body;
+        let is_it = |line: &str| {
+            line.contains("part.test/api") && line.contains("2xx") && line.ends_with(" 1")
+        };
+        metrics.lines().any(is_it).then_some(()).ok_or(metrics)
+    });
+    let lines = [
+        "global.cfg:1",
+        "frontend.cfg:2",
+        "frontend.cfg:3",
+        "com.backend.cfg:1",
+    ];
+    let lines = lines.map(|line| format!("{line}: this line is refused"));
+    let mut texts = Vec::from_iter(lines.iter().map(String::as_str));
+    texts.push("muster.route.sticky");
+    front.explains("blog.example.com", 0, &texts);
+    front.process.wait_line(&lines[0], wait::LONG);
+}
+
+#[test]
+fn nginx_switches_off_the_settings_that_defeat_the_relay_or_a_label() {
+    let kind = Kind::Fleet("nginx");
+    let (mut front, service) = start(kind);
+    let limit = json!({"rate_limit": {"requests": 1, "period_seconds": 60, "burst": 1}});
+    put_route(&front, &service, "slow.test", &limit);
+    put_route(
+        &front,
+        &service,
+        "user.test",
+        &json!({"request_headers": {"x-user": "ann"}}),
+    );
+    front.add(
+        "
+# nginx/http.conf
+limit_req_dry_run on;
+log_subrequest on;
+underscores_in_headers on;
+# nginx/blog.example.com.server.conf
+proxy_bind 127.0.0.2;
+# nginx/location.conf
+proxy_set_header Upgrade $http_upgrade;",
+    );
+    front.restart_with(&["--trusted-proxies=192.0.2.9"]);
+    let get = |url: &str, options: &[&str]| front.curl(&format!("http://{url}"), options);
+    let received = |header: &str| {
+        get("user.test/", &["--header", header]).received(header.split(':').next().unwrap())
+    };
+    #[rustfmt::skip]
+    assert_rows(kind, &[
+        ("another host's instance", &|| get("blog.example.com/", &[]).summary(), "one GET /"),
+        ("a rate limit", &|| [(); 2].map(|()| get("slow.test/", &[]).status()).join(" "), "200 429"),
+        ("upgrades", &|| received("Upgrade: h2c") + &received("Upgrade: websocket"), "websocket"),
+        ("underscores", &|| received("X_User: eve") + &received("X_Other: 1"), "1"),
+    ]);
+    let lines = [
+        "http.conf:1: this",
+        "http.conf:2: this",
+        "server.conf:1: this line is refused",
+    ];
+    front.explains("blog.example.com", 0, &lines);
+}
+
+#[test]
+fn explain_names_an_addition_that_one_front_end_lacks() {
+    let (front, _service) = start(Kind::BuiltIn("nginx"));
+    front.add(
+        "
+# nginx/blog.example.com.location.conf
+auth_basic locked; auth_basic_user_file /dev/null;
+# nginx/gone.test.location.conf
+proxy_set_header Authorization hunter2",
+    );
+    front.marks("blog.example.com", "401");
+    let (folder, store) = (tempfile::tempdir().unwrap(), front.store.endpoint());
+    let mut command = Command::new(MUSTER);
+    command.args([
+        "confd",
+        "--proxy=nginx",
+        "--status-name=h2",
+        "--endpoints",
+        &store,
+    ]);
+    command.args([
+        "--state-dir=state",
+        "--proxy-include=none",
+        "--confdir=none",
+    ]);
+    command.arg(format!("--proxy-listen=127.0.0.1:{}", port::free()));
+    let mut other = Process::spawn("h2", command.current_dir(folder.path()));
+    let text = "nginx/blog.example.com.location.conf differs: not in use on h2/proxy; version";
+    front.explains("blog.example.com", 0, &[text]);
+    let status = front
+        .store
+        .client()
+        .run(&["get", "--prefix", "/muster/status/"]);
+    assert!(
+        status.contains("does not end in") && !status.contains("hunter2"),
+        "{status}"
+    );
+    other.signal(Signal::TERM);
+    other.wait_exit(wait::LONG);
+}
+
+#[test]
+fn lint_checks_a_folder_before_it_is_live() {
+    let (front, _service) = start(Kind::BuiltIn("nginx"));
+    let lint = |store: &str, files: &str, status: i32, texts: &[&str]| {
+        let folder = tempfile::tempdir().unwrap();
+        write_all(folder.path(), files);
+        let mut command = Command::new(MUSTER);
+        command.args(["confd", "lint", "--endpoints", store, "--additions"]);
+        let output = command.arg(folder.path()).output().unwrap();
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert_eq!(output.status.code(), Some(status), "{output:?}");
+        assert!(
+            texts.iter().all(|text| printed.contains(text)),
+            "{output:?}"
+        );
+    };
+    let store = front.store.endpoint();
+    lint(
+        &store,
+        HARMLESS.trim_start(),
+        0,
+        &[
+            "3 additions for nginx: 0 faults, 0 doubts",
+            "3 additions for haproxy: 0 faults, 0 doubts",
+        ],
+    );
+    let bad = "# nginx/http.conf\n\nnonsense on;
+# nginx/a.test.location.conf\nexpires never;
+# nginx/blog.example.com.server.conf\nlocation /x/ { proxy_pass http://blog.example.com/; }
+# nginx/server.conf\n}
+# nginx/other.conf\n
+# haproxy/global.cfg\nchroot /var/empty
+# haproxy/a.test.backend.cfg\noption dontlog-normal\nnonsense";
+    let texts = [
+        "fault: nginx/http.conf:2: unknown directive",
+        "fault: nginx/a.test.location.conf:1: ",
+        "fault: nginx/blog.example.com.server.conf:1: this line is refused",
+        "fault: nginx/server.conf:1: unmatched }",
+        "fault: nginx/other.conf: its name is not one of",
+        "doubt: nginx/a.test.location.conf: no route has the host a.test",
+        "fault: haproxy/global.cfg:1: this line is refused",
+        "fault: haproxy/a.test.backend.cfg:2: unknown keyword",
+        "doubt: haproxy/a.test.backend.cfg:1: 'dontlog-normal' ignored",
+    ];
+    lint(&store, bad, 1, &texts);
+    let absent = format!("127.0.0.1:{}", port::free());
+    let own = "# nginx/a.test.server.conf\nlocation /x/ { proxy_pass http://a.test/; }";
+    lint(
+        &absent,
+        own,
+        0,
+        &["1 additions for nginx: 0 faults, 0 doubts"],
+    );
+    lint(&store, "# other/http.conf\n", 1, &[]);
+    front.marks("blog.example.com", "200");
 }

@@ -1,6 +1,7 @@
 //! confd's subcommands, such as `diff`, `render`, `lint` and `history`, and their shared helpers.
 //! Only `rollback` changes a destination file.
 
+pub mod additions;
 mod cases;
 mod columns;
 mod diff;

@@ -102,7 +102,7 @@ fn summary(output: &str) -> String {
 }
 
 /// Shortens the prefix of an nginx or haproxy log line to its level, so that a repeated failure has the same text.
-fn without_time_and_pid(line: &str) -> String {
+pub(crate) fn without_time_and_pid(line: &str) -> String {
     let is_numeric = |text: &str| {
         text.chars()
             .all(|char| char.is_ascii_digit() || "/:#() ".contains(char))
