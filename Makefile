@@ -158,7 +158,7 @@ upgrade-fleet: deps ## upgrade a fleet of release 7e2970a host by host, also fro
 	program=$${MUSTER_EARLIER:-$$(scripts/earlier.sh 7e2970a)} && MUSTER_EARLIER=$$program $(WITH_DOCKER) cargo test --test all -- $(RELEASED_FLEET_TESTS) --ignored --nocapture --test-threads 1
 
 .PHONY: compatible
-compatible: deps ## run the end-to-end tests of an earlier release against the current program (FROM=521edd2; FILTER=confd:: for some)
+compatible: deps ## run the end-to-end tests of an earlier release against the current program (FROM=b24c510, 7e2970a, 3bd33fb or 521edd2; FILTER=confd:: for some)
 	$(WITH_DOCKER) scripts/compatible.sh $(FROM) $(FILTER)
 
 .PHONY: fmt

@@ -37,9 +37,9 @@ build_tests() {
     local tree=$work/tree built name
     unpack "$commit" "$tree"
     (cd "$tree" && cargo fetch --locked --quiet)
-    # The earlier program is not built, so no test can run it by mistake.
+    # The earlier program is not built, so no test can run it by mistake. The tests use two of the store's crates.
     echo 'fn main() {}' >"$tree/src/main.rs"
-    sed -i -E '/^\[dependencies\]/,/^$/{/^store-proto/b;/^(clap|confd|dns|mimalloc|registrator|store-)/d}' "$tree/Cargo.toml"
+    sed -i -E '/^\[dependencies\]/,/^$/{/^store-(client|proto)/b;/^(clap|confd|dns|mimalloc|registrator|store-)/d}' "$tree/Cargo.toml"
     grep -rlF --include='*.rs' CARGO_BIN_EXE_muster "$tree/tests" | xargs sed -i 's/CARGO_BIN_EXE_muster/MUSTER_UNDER_TEST/g'
     # The tests expect the program to have the version of their own package.
     find "$tree/tests" -name '*.rs' -exec sed -i "s/env!(\"CARGO_PKG_VERSION\")/\"$version\"/g" {} +

@@ -1,17 +1,20 @@
 #!/usr/bin/env bash
 # Archives a fleet of an earlier release as after a power cut. tests/fleet/kept/COMMIT.tar.gz contains the data folders of two
-# members with a proxy and DNS, two routes, an imported certificate and the local CA's. tests/fleet/kept.rs depends on the data
-# that this script writes. Needs nginx and openssl.
+# members with a proxy and DNS, two routes, an imported certificate and the local CA's. If the release has them, there are also a
+# grant and a log of settings. tests/fleet/kept.rs depends on the data that this script writes. Needs nginx and openssl.
 #
 #   scripts/kept-fleet.sh COMMIT      MUSTER_EARLIER names that commit's program if it is built already
 set -euo pipefail
 cd "$(dirname "$0")/.."
 [ $# = 1 ] || { echo "usage: scripts/kept-fleet.sh COMMIT" >&2; exit 2; }
 
-program=$(realpath "${MUSTER_EARLIER:-$(scripts/earlier.sh "$1")}")
+built=$(realpath "${MUSTER_EARLIER:-$(scripts/earlier.sh "$1")}")
 archive=$PWD/tests/fleet/kept/$(git rev-parse --short=7 "$1^{commit}").tar.gz
 work=$(mktemp -d)
 cd "$work"
+# The data folders may name the program's path.
+program=$work/muster
+cp "$built" "$program"
 processes=()
 stop() {
     kill -KILL "${processes[@]}" 2>/dev/null || true
@@ -40,6 +43,14 @@ openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 36500
 echo "services: [{name: kept, address: 127.38.0.1, port: 1, route: 'kept.example.com,kept.localhost'}]" >services.yaml
 "$program" registrator --docker-host none --services services.yaml --node h1 --ttl 24h >registrator.log 2>&1 &
 processes+=($!)
+if "$program" config --help >/dev/null 2>&1; then
+    SUDO_USER=ann "$program" config set /shop/workers=4 /shop/password=hunter2 -m first
+    SUDO_USER=ann "$program" config set /shop/workers=8 --unset /shop/password -m sale
+    "$program" grant add shop --read /shop/ --write /jobs/ --connect kept --register job --route job.test
+    for host in h1 h2; do
+        until [ -S "$host/grants/shop/kept.sock" ]; do sleep 0.1; done
+    done
+fi >/dev/null
 for host in h1 h2; do
     for file in "$host"/confd/proxy-keys.json "$host"/dns/copy-127-38-0-"${host#h}"-21353; do
         until grep -qs kept.localhost "$file"; do sleep 0.1; done

@@ -17,6 +17,7 @@ jobs:
       matrix:
         command:
           - make peers
+          - make compatible FROM=b24c510
           - make compatible FROM=7e2970a
           - make compatible FROM=3bd33fb
           - make compatible FROM=521edd2

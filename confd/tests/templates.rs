@@ -202,6 +202,18 @@ impl Shipped {
         }
     }
 
+    /// Adds the files in `NAME.d/`, which replace the built-in parts.
+    fn with_own_parts(mut self) -> Self {
+        for folder in files(&self.folder, ".d") {
+            for path in files(&folder, ".tera") {
+                let name = path.strip_prefix(&self.folder).unwrap();
+                let text = std::fs::read(&path).unwrap();
+                self.sources.insert(name.display().to_string(), text);
+            }
+        }
+        self
+    }
+
     fn render(&self, case: &Case) -> Rendered {
         let mut vars = self.resource.vars.clone();
         vars.extend(case.vars.clone());
@@ -832,11 +844,14 @@ fn released_templates_still_give_their_texts() {
         );
         let folders = files(&unpacked.path().join("templates"), "");
         for folder in folders.into_iter().filter(|path| path.is_dir()) {
-            let released = Shipped::read_from(folder);
+            // A main file that was copied alone gets today's parts, and so their corrections.
+            let alone = Shipped::read_from(folder.clone());
+            let released = Shipped::read_from(folder).with_own_parts();
             for path in files(&released.folder.join("cases"), ".yaml") {
                 let case = Case::read(&std::fs::read_to_string(&path).unwrap());
                 let expected = std::fs::read_to_string(path.with_extension("txt")).unwrap();
                 assert_eq!(released.text(&case), expected, "{}", path.display());
+                assert!(alone.render(&case).result.is_ok(), "{}", path.display());
                 cases += 1;
             }
         }

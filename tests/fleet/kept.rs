@@ -1,19 +1,19 @@
-//! The data folders of a released fleet, with its certificates. `scripts/kept-fleet.sh` made them, and describes their content.
+//! The data folders of released fleets, with certificates, a grant and a log of settings. `scripts/kept-fleet.sh` made them, and
+//! describes their content.
 
 use std::fs;
 use std::net::Ipv4Addr;
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use end_to_end::wait;
+use end_to_end::etcdctl::{Etcdctl, Release};
+use end_to_end::{programs, wait};
+use serde_json::{Value, json};
 
 use super::Host;
+use super::grants::{folder, refused, run};
 use crate::dns::dig;
-
-const ARCHIVE: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/tests/fleet/kept/7e2970a.tar.gz"
-);
 
 /// Ends the proxies of these data folders, which outlive a killed muster.
 struct Proxies(Vec<PathBuf>);
@@ -62,12 +62,62 @@ fn assert_certificates_are_served(host: &Host, kept: &Path) {
     }
 }
 
+fn assert_grant_holds(host: &Host) {
+    let sockets = folder(host, "shop");
+    let endpoint = format!("unix://{}/store.sock", sockets.display());
+    let client = Etcdctl::new(Release::V3_5, &endpoint);
+    let read = || client.try_run(&["get", "--print-value-only", "/shop/workers"]);
+    assert_eq!(wait::until("the grant's socket", wait::LONG, read), "8\n");
+    assert_eq!(client.run(&["put", "/jobs/a", "1"]), "OK\n");
+    refused(client.try_run(&["put", "/shop/a", "1"]), "--write /shop/");
+    refused(client.try_run(&["get", "/other/a"]), "--read /other/");
+    wait::until("the service's socket", wait::LONG, || {
+        UnixStream::connect(sockets.join("kept.sock")).map_err(|error| error.to_string())
+    });
+    let shown = run(host, "grant show shop").expect("the grant");
+    for right in [
+        "register  job\n",
+        "route     job.test\n",
+        "connect   kept\n",
+    ] {
+        assert!(shown.contains(right), "{shown}");
+    }
+}
+
+fn assert_settings_roll_back(host: &Host) {
+    let log = run(host, "config log --json").expect("the log");
+    let log: Value = serde_json::from_str(&log).expect("JSON");
+    let entries = log["changes"].as_array().expect("a list").iter();
+    let entries = entries.map(|entry| json!([entry["number"], entry["user"], entry["message"]]));
+    assert_eq!(
+        Value::from_iter(entries),
+        json!([[2, "ann", "sale"], [1, "ann", "first"]])
+    );
+    let log = run(host, "config log").expect("the log");
+    let edits = "- /shop/password=[redacted]\n    - /shop/workers=4\n    + /shop/workers=8\n";
+    assert!(log.contains(edits), "{log}");
+    run(host, "config rollback 2").expect("a rollback");
+    assert_eq!(host.get("/shop/workers"), "4");
+    assert_eq!(host.get("/shop/password"), "hunter2");
+}
+
+/// One test, because the archives have the same addresses.
 #[test]
 fn a_released_fleet_starts_with_its_routes_and_certificates() {
+    open("7e2970a", |_| {});
+    open("b24c510", |hosts| {
+        hosts.into_iter().for_each(assert_grant_holds);
+        assert_settings_roll_back(hosts[1]);
+    });
+}
+
+/// Starts the fleet of a release, and runs the checks that only this release has data for.
+fn open(release: &str, check: impl FnOnce([&Host; 2])) {
+    let archive = programs::source().join(format!("tests/fleet/kept/{release}.tar.gz"));
     let kept = tempfile::tempdir().expect("a folder");
     let mut tar = Command::new("tar");
-    tar.args(["--no-same-owner", "-xzf", ARCHIVE, "-C"])
-        .arg(kept.path());
+    tar.args(["--no-same-owner", "-xzf"]).arg(archive);
+    tar.arg("-C").arg(kept.path());
     assert!(tar.status().expect("tar runs").success());
     // Declared first, so that it is dropped after the hosts.
     let mut proxies = Proxies(Vec::new());
@@ -92,6 +142,7 @@ fn a_released_fleet_starts_with_its_routes_and_certificates() {
     h1.await_votes("h1=voter h2=copy");
     h2.put("new", "written");
     assert_eq!(h1.get("new"), "written");
+    check([&h1, &h2]);
     for host in [&mut h2, &mut h1] {
         assert_certificates_are_served(host, kept.path());
         assert!(!host.data().join("set-aside").exists());

@@ -171,7 +171,7 @@ impl Site {
     }
 
     /// Returns the version that answers.
-    fn ask(&self, front: SocketAddr, request: &str) -> Result<String, String> {
+    pub(super) fn ask(&self, front: SocketAddr, request: &str) -> Result<String, String> {
         let head = format!(
             "{request} HTTP/1.1\r\nHost: {}.test\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
             self.name

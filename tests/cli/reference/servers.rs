@@ -9,7 +9,7 @@ use std::time::Duration;
 use end_to_end::agents::Agent;
 use end_to_end::cluster::Cluster;
 use end_to_end::http::{self, Response};
-use end_to_end::process::Process;
+use end_to_end::process::{Process, Signal};
 use end_to_end::{port, wait};
 use tokio_stream::StreamExt as _;
 use tonic::Code;
@@ -27,6 +27,7 @@ struct Servers {
     addresses: BTreeMap<&'static str, SocketAddr>,
     // In the order in which they end.
     _processes: Vec<Process>,
+    front_end: Agent,
     _agents: Vec<Agent>,
     _cluster: Cluster,
     _folder: tempfile::TempDir,
@@ -51,13 +52,14 @@ impl Servers {
             Agent::registrator_of_file(MUSTER, folder.path(), &endpoint, services)
                 .with(&["--listen", &registrator.to_string()])
                 .started(),
-            Agent::confd(MUSTER, folder.path(), &endpoint)
-                .with(&["--listen", &confd.to_string()])
-                .started(),
             Agent::dns(MUSTER, &here().to_string(), &endpoint, "off")
                 .with(&["--status-listen", &dns.to_string()])
                 .started(),
         ];
+        // The metrics of requests need a proxy.
+        let front_end = Agent::confd(MUSTER, folder.path(), &endpoint)
+            .with(&["--listen", &confd.to_string(), "--proxy=nginx"])
+            .with(&["--proxy-listen", &here().to_string()]);
         let mut command = Command::new(MUSTER);
         command.args(["grpc-proxy", "start", "--endpoints", &endpoint]);
         command.args(["--listen-addr", &proxy.to_string()]);
@@ -70,6 +72,7 @@ impl Servers {
         ]);
         let servers = Self {
             _processes: vec![Process::spawn("muster grpc-proxy", &mut command)],
+            front_end: front_end.started(),
             _agents: agents,
             _cluster: cluster,
             _folder: folder,
@@ -79,6 +82,15 @@ impl Servers {
             wait::until(name, wait::LONG, || http::get(*address, "/metrics"));
         }
         servers
+    }
+}
+
+impl Drop for Servers {
+    fn drop(&mut self) {
+        // nginx would outlive a killed confd.
+        let confd = self.front_end.process();
+        confd.signal(Signal::TERM);
+        confd.wait_exit(wait::LONG);
     }
 }
 
