@@ -6,8 +6,11 @@
 #   the registrator's suite `engine`, which mostly waits; it ends before `all` starts, because both use the machine's engine
 #   the simulator, at the lowest priority
 #
-# Every lane runs to its end. The output of the last two is printed when they have ended.
+# Every lane runs to its end. The output of the last two is printed when they have ended. The run fails if it leaves a
+# process behind. Arguments go to the suite `all`.
 set -uo pipefail
+if [ "${1-}" != --marked ]; then exec "$(dirname "$0")/no-leftovers.sh" "$0" --marked "$@"; fi
+shift
 cd "$(dirname "$0")/.." || exit
 
 logs=$(mktemp -d) || exit
@@ -29,7 +32,7 @@ MUSTER_SUITES_ELSEWHERE="all engine" scripts/phase.sh "unit tests and small suit
     failed+=("unit tests and small suites")
 wait $engine || failed+=("registrator on a real engine")
 cat "$logs/engine"
-scripts/phase.sh "end-to-end tests" cargo test --workspace --test all || failed+=("end-to-end tests")
+scripts/phase.sh "end-to-end tests" cargo test --workspace --test all -- "$@" || failed+=("end-to-end tests")
 wait $simulate || failed+=("simulated worlds")
 cat "$logs/simulate"
 

@@ -9,6 +9,7 @@ mod dashboards;
 mod demo;
 mod images;
 mod kubernetes;
+mod leftovers;
 mod machine;
 mod monitoring;
 mod name_service;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::process::{Process, Signal};
+use crate::process::Process;
 use crate::{programs, wait};
 
 /// A running nginx in a folder.
@@ -104,16 +104,6 @@ impl Nginx {
     /// Whether nginx has exited on its own.
     pub fn exited(&mut self) -> bool {
         self.process.exited().is_some()
-    }
-}
-
-impl Drop for Nginx {
-    fn drop(&mut self) {
-        // The master takes its workers with it; killed outright it would leave them.
-        self.process.signal(Signal::TERM);
-        let _ = wait::try_until("nginx to end", wait::LONG, || {
-            self.process.exited().ok_or_else(String::new)
-        });
     }
 }
 

@@ -283,6 +283,15 @@ impl Drop for Process {
                 self.tail()
             );
         }
+        // A killed master of nginx would leave its worker processes running.
+        let name = std::fs::read_to_string(format!("/proc/{}/comm", self.pid()));
+        if self.exited().is_none() && name.is_ok_and(|name| name == "nginx\n") {
+            self.signal(Signal::TERM);
+            self.signal(Signal::CONT);
+            let _ = wait::try_until("nginx to end", wait::LONG, || {
+                self.exited().ok_or_else(String::new)
+            });
+        }
         self.kill();
     }
 }
