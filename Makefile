@@ -22,6 +22,13 @@ SOAK_TESTS := store::bad_input::neighbours:: routes::reloads::
 # They need the program of that release.
 RELEASED_FLEET_TESTS := routes::upgrade::a_released_fleet deploy::upgrade::
 
+# The main job on an engine: the README's examples, routes and links over several hosts, and `muster deploy`.
+ENGINE_TESTS := hosts::readme:: hosts::grants:: updates::
+# `make test long engine` runs each test once.
+ELSEWHERE := $(if $(filter engine,$(MAKECMDGOALS)),$(addprefix --skip ,$(ENGINE_TESTS)))
+# The suites in which Podman 4.3 can take the place of the machine's engine.
+PODMAN_TESTS := guides::quickstart:: registrator:: routes::held:: routes::policies:: routes::renames::
+
 QUICK_SUITES := --workspace --lib --bins --test tidy --test templates --test gotemplates
 # The tests of those suites that need root or a program from `make deps`. `make test` runs them.
 TOOL_TESTS := ::contract_tests:: redis::certificates:: mode_and_owner_are_kept counts_if_nginx_loads_it \
@@ -46,12 +53,16 @@ quick: ## run the unit tests, the checks of the source tree and the template cas
 .PHONY: test
 test: deps ## run the tests, including end-to-end tests (real Docker engine, nginx, etcdctl)
 	@$(PHASE) "building the tests" cargo test --workspace --no-run
-	@$(WITH_DOCKER) scripts/test.sh
+	@$(WITH_DOCKER) scripts/test.sh $(ELSEWHERE)
 
 # `deploy::demo::program` is no test, but a program that other tests start.
 .PHONY: long
 long: deps ## run the long end-to-end tests: faults, load, deployments, the demo, the package, Patroni
-	$(WITH_DOCKER) cargo test --test all -- --ignored $(addprefix --skip ,$(PEER_TESTS) $(SOAK_TESTS) $(RELEASED_FLEET_TESTS) deploy::demo::program)
+	$(WITH_DOCKER) cargo test --test all -- --ignored $(ELSEWHERE) $(addprefix --skip ,$(PEER_TESTS) $(SOAK_TESTS) $(RELEASED_FLEET_TESTS) deploy::demo::program)
+
+.PHONY: engine
+engine: deps ## run the README's examples, routes and links over several hosts, and `muster deploy` on Docker 28 or newer (MUSTER_TEST_ENGINE=machine: on this machine's)
+	MUSTER_TEST_ENGINE=$(or $(MUSTER_TEST_ENGINE),current) $(WITH_DOCKER) $(PHASE) "the main job on an engine" cargo test --test all -- --include-ignored $(ENGINE_TESTS)
 
 .PHONY: style
 style: deps ## check formatting, shell scripts and the web page; changes nothing, compiles nothing
@@ -148,6 +159,11 @@ torture: long ## run `make long`, 600 simulation seeds, 200 differential tests a
 peers: deps ## test with Traefik, Envoy, nginx 1.31, oauth2-proxy, Pebble 2.10, CoreDNS and Go's resolver; needs micromamba and Go
 	scripts/peers.sh
 	cargo test --test all -- --ignored $(PEER_TESTS)
+
+# With more tests at once, Podman can take longer to describe itself than muster waits.
+.PHONY: podman
+podman: deps ## test the quickstart, registration and routes on Podman
+	MUSTER_TEST_ENGINE=podman cargo test --test all -- --test-threads 3 --skip registrator::engine:: $(PODMAN_TESTS)
 
 .PHONY: upgrade
 upgrade: deps ## upgrade three members from an earlier commit or release, then downgrade them, under load (FROM=42a8863)

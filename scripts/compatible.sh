@@ -13,7 +13,7 @@ cd "$(dirname "$0")/.."
 . scripts/earlier-tree.sh
 
 # These tests build a program, image or package from their own source tree, so they say nothing about the current program.
-readonly OWN_BUILD='^(demo::|deploy::(booted|compose|dashboards|demo|images|package|release|up_compose|up_unit)::|deploy::kubernetes::the_pods)'
+readonly OWN_BUILD='^(demo::|deploy::(booted|compose|dashboards|demo|images|leftovers|package|release|up_compose|up_unit)::|deploy::kubernetes::the_pods)'
 # Tests of a default that two releases chose differently. Each runs with the variable that gives its release's behaviour.
 declare -rA SETTINGS=(
     ['3bd33fb routes::hosts::no_request_waits_on_a_connection_to_a_vanished_host']=MUSTER_PROXY_NO_REUSE=true
@@ -29,6 +29,7 @@ shift
 version=$(scripts/version.sh)
 work=$target/earlier/tests-$commit-$version
 program=$work/bin/muster
+with_engine=$PWD/scripts/engine.sh
 differences=tests/differences/${commit:0:7}.txt
 listing=$([ ! -f "$differences" ] || grep -v '^#' "$differences" || true)
 
@@ -88,7 +89,7 @@ run_tests() {
     # The tests mostly wait, as in scripts/run-built.sh.
     local threads=$(($(nproc) * 3))
     (cd "$work/tree" && env -u CARGO_TARGET_DIR ${setting:+"$setting"} RUST_TEST_THREADS="${RUST_TEST_THREADS:-$threads}" \
-        timeout --foreground $SUITE_TIMEOUT "$executable" --exact "${names[@]}") >"$log" 2>&1 </dev/null || true
+        "$with_engine" timeout --foreground $SUITE_TIMEOUT "$executable" --exact "${names[@]}") >"$log" 2>&1 </dev/null || true
     # Output of child processes can break up a test's own line, so read the summary. Without one, no test has passed.
     local failed
     failed=$(printf '%s\n' "${names[@]}")

@@ -25,6 +25,13 @@ readonly CONSUL_DIR="$CACHE/consul-1.8.7"
 # Debian 12 has only version 1 of Compose, which `muster deploy` cannot use.
 readonly COMPOSE_VERSION=5.5.1
 readonly COMPOSE_DIR="$CACHE/compose-$COMPOSE_VERSION"
+# A current Docker engine for scripts/engine.sh, unpacked beside the machine's. Debian removes old versions from its testing
+# release, so this takes whichever that release has, and the archive's signature verifies it. The name stays valid when that
+# release becomes stable.
+readonly DOCKER_SUITE=forky DOCKER_VERSION_MIN=28
+readonly DOCKER_PROGRAMS=(docker dockerd docker-proxy containerd containerd-shim-runc-v2)
+readonly DOCKER_DIR="$CACHE/docker-current"
+readonly DEBIAN_KEYS=/usr/share/keyrings/debian-archive-keyring.gpg
 # systemd-resolved is only unpacked, because its package would take over this machine's resolver.
 readonly RESOLVED_DIR="$CACHE/resolved"
 # Client libraries in other languages, for tests. `tests/store/clients` pins them and their dependencies.
@@ -81,6 +88,7 @@ pip_works() { have python3 && python3 -m pip --version >/dev/null 2>&1; }
 postgres_installed() { compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null; }
 consul_installed() { [ -x "$CONSUL_DIR/consul" ]; }
 compose_installed() { [ -x "${MUSTER_TEST_COMPOSE:-$COMPOSE_DIR/bin/docker-compose}" ]; }
+docker_installed() { [ -x "$DOCKER_DIR/dockerd" ]; }
 resolved_installed() { [ -x "$RESOLVED_DIR/lib/systemd/systemd-resolved" ]; }
 etcd_installed() { [ -x "$ETCD_DIR/etcd" ] && [ -x "$ETCD_DIR/etcdctl" ] && [ -x "$ETCD_DIR/etcdutl" ]; }
 
@@ -191,6 +199,10 @@ find_missing_for_tests() {
         missing+=("Consul 1.8.7 (Debian 11: consul)")
     }
     compose_installed || missing+=("Compose $COMPOSE_VERSION (conda-forge: docker-compose)")
+    docker_installed || {
+        missing+=("Docker $DOCKER_VERSION_MIN or newer (Debian $DOCKER_SUITE: docker.io; unpacked, not installed)")
+        [ -f $DEBIAN_KEYS ] || need "the keys of Debian's archive" debian-archive-keyring
+    }
     resolved_installed || missing+=("systemd-resolved (unpacked, not installed)")
     { have chromium && have chromedriver; } || need "headless Chromium" chromium chromium-driver
     have dpkg-deb || need "dpkg-deb" dpkg
@@ -326,6 +338,31 @@ install_compose() {
         { tail -n 20 "$log" >&2; rm -rf "$COMPOSE_DIR"; fail "micromamba could not fetch Compose" "$by_hand"; }
 }
 
+install_docker() {
+    docker_installed && return 0
+    log_info "unpacking Docker (from Debian $DOCKER_SUITE) into $DOCKER_DIR"
+    local by_hand="put these programs of Docker $DOCKER_VERSION_MIN or newer into $DOCKER_DIR by hand: ${DOCKER_PROGRAMS[*]}"
+    local new=$DOCKER_DIR.new mirror program version
+    mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)
+    [ -n "$mirror" ] || fail "this machine has no mirror of Debian" "run apt-get update, or $by_hand"
+    rm -rf "$new" "$DOCKER_DIR"
+    mkdir -p "$new"/{lists/partial,programs}
+    (
+        cd "$new"
+        echo "deb [signed-by=$DEBIAN_KEYS target=Packages] $mirror $DOCKER_SUITE main" >sources.list
+        # With lists of its own, so that the machine's apt never offers that release's packages.
+        own=(-q -o Acquire::Retries=3 -o "Dir::Etc::SourceList=$PWD/sources.list" -o Dir::Etc::SourceParts=-
+            -o "Dir::State::Lists=$PWD/lists" -o Dir::State::Status=/dev/null -o "Dir::Cache=$PWD")
+        apt-get "${own[@]}" update && apt-get "${own[@]}" download docker.io docker-cli containerd || exit
+        for package in *.deb; do dpkg-deb --extract "$package" root || exit; done
+        for program in "${DOCKER_PROGRAMS[@]}"; do mv root/usr/*bin/"$program" programs/ && "programs/$program" -v || exit; done
+    ) >"$log" 2>&1 </dev/null || { tail -n 20 "$log" >&2; fail "Docker of Debian $DOCKER_SUITE cannot be fetched, or does not run here" "$by_hand"; }
+    version=$("$new/programs/dockerd" --version | grep -oE '[0-9]+' | sed -n 1p)
+    [ "$version" -ge $DOCKER_VERSION_MIN ] || fail "Debian $DOCKER_SUITE has Docker $version" "$by_hand"
+    mv "$new/programs" "$DOCKER_DIR"
+    rm -rf "$new"
+}
+
 install_clients() {
     clients_installed && return 0
     log_info "fetching clients to test with (PyPI, npm) into $CLIENTS"
@@ -444,6 +481,7 @@ if [ "$purpose" = tests ]; then
     install_clients
     install_lint
     install_compose
+    install_docker
 fi
 if [ "$purpose" != build ]; then
     start_engine

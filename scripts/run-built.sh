@@ -9,4 +9,8 @@ done
 case ${1##*/} in
     all-* | confd-* | serve-* | store_server-*) export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$(($(nproc) * 3))}" ;;
 esac
+# These suites use an engine.
+case ${1##*/} in
+    all-* | engine-*) exec "$(dirname "$0")/engine.sh" "$@" ;;
+esac
 exec "$@"

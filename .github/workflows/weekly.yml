@@ -1,5 +1,5 @@
-# The checks that are too slow for each change: other proxies and resolvers, the tests of earlier releases, the upgrade of a
-# released fleet, and other systems. Run it by hand before a release.
+# The checks that are too slow for each change: other proxies, resolvers and engines, the tests of earlier releases, the upgrade
+# of a released fleet, and other systems. Run it by hand before a release.
 name: weekly
 
 on:
@@ -17,6 +17,11 @@ jobs:
       matrix:
         command:
           - make peers
+          # Each of these has the engine that `.ci/run` does not use for it.
+          - make test MUSTER_TEST_ENGINE=current
+          - make long MUSTER_TEST_ENGINE=current
+          - make engine MUSTER_TEST_ENGINE=machine
+          - make podman
           - make compatible FROM=b24c510
           - make compatible FROM=7e2970a
           - make compatible FROM=3bd33fb

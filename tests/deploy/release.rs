@@ -63,7 +63,13 @@ fn the_scheduled_workflow_runs_existing_targets_and_the_tests_of_every_release()
     }
     let releases = shell(programs::source(), "basename -s .txt tests/differences/*");
     let compatible = |release| format!("make compatible FROM={release}");
-    let others = ["make peers", "make systems"].map(str::to_owned);
+    let others = [
+        "make peers",
+        "make systems",
+        "make podman",
+        "make test MUSTER_TEST_ENGINE=current",
+    ];
+    let others = others.map(str::to_owned);
     for command in releases.lines().map(compatible).chain(others) {
         assert!(commands.contains(&command), "{command}");
     }

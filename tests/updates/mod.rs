@@ -1,4 +1,4 @@
-//! `muster deploy` with a current Compose, on the machine's engine and under requests.
+//! `muster deploy` with a current Compose, on a real engine and under requests.
 //! `site.rs` has the project and the clients.
 
 mod bad_input;

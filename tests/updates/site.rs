@@ -34,6 +34,8 @@ pub(super) struct Site {
     /// The last one has the containers.
     pub(super) hosts: Vec<Host>,
     pub(super) fronts: Vec<SocketAddr>,
+    /// Podman and containerd's image store give a built image a digest, so the command would ask a registry for it.
+    looks_pulled: bool,
     folder: tempfile::TempDir,
     _image: Image,
 }
@@ -51,7 +53,9 @@ impl Site {
         let image = Image::build();
         let name = image.tag.clone();
         let folder = tempfile::tempdir().expect("temporary folder");
+        let digests = docker(&["image", "inspect", "--format={{json .RepoDigests}}", &name]);
         let site = Self {
+            looks_pulled: digests.contains('@'),
             name,
             hosts: Vec::new(),
             fronts: Vec::new(),
@@ -133,11 +137,12 @@ impl Site {
     }
 
     pub(super) fn spawn(&self, line: &str) -> Process {
-        self.run(
-            self.host()
-                .command(&["deploy", "--node", &self.host().name]),
-            line,
-        )
+        let mut command = self.host().command(&["deploy"]);
+        command.args(["--node", &self.host().name]);
+        if self.looks_pulled && !line.contains("--pull") {
+            command.arg("--pull=missing");
+        }
+        self.run(command, line)
     }
 
     #[track_caller]
