@@ -1,5 +1,7 @@
 //! Ctrl-C, `kill -9`, a second run and the loss of the store, each under requests.
 
+use std::net::SocketAddr;
+
 use end_to_end::process::Signal;
 use end_to_end::wait;
 
@@ -102,12 +104,11 @@ fn the_old_version_stays_for_a_proxy_whose_muster_is_stopped() {
     let site = Site::serving("nginx", "services: {}");
     let mut other =
         crate::fleet::Host::new("other").with(&["--proxy=nginx", "--without=registrator"]);
-    other.flags.push(format!(
-        "--proxy-listen={}:{}",
-        other.address,
-        site.fronts[0].port()
-    ));
+    let front = SocketAddr::from((other.address, site.fronts[0].port()));
+    other.flags.push(format!("--proxy-listen={front}"));
     other.join(&site.host().invite(&[]));
+    // muster is up before its proxy is.
+    wait::until("the other proxy", wait::LONG, || site.ask(front, "GET /"));
     let process = other.process.as_mut().expect("it runs");
     process.signal(Signal::STOP);
     // As when its lease has expired.
