@@ -101,12 +101,11 @@ pub(crate) fn build(
         if let Some(place) = selection.guarded {
             let own = route
                 .instances
-                .iter()
-                .map(|at| &registry.registrations[*at]);
+                .clone()
+                .into_iter()
+                .map(|at| &registry.registrations[at]);
             let logins = login.iter().flat_map(|login| &login.instances);
-            let mut found = processes::of(&route, own, false, place);
-            found.extend(processes::of(&route, logins, true, place));
-            route.processes = found;
+            route.set_processes(own, logins, place);
         }
         if let Some(roster) = &mut output.roster {
             roster::add(roster, &mut route, served, registry);

@@ -2,17 +2,17 @@
 //! ended. An engine gives that address to the next container, which would get the route's requests.
 //!
 //! confd does the same, but may be stopped, hang, or fail to replace the file. The guard needs only that file (`marks.rs`).
+//! `stale.rs` covers the workers that still run on an earlier one.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
-use std::net::TcpStream;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use rustix::process::{Pid, Resource, getppid, getrlimit, setrlimit};
@@ -22,6 +22,7 @@ use crate::marks::{Mark, marks};
 use crate::output;
 use crate::process::{self, Process};
 use crate::proxy::Proxy;
+use crate::stale::{Stale, accepts};
 use crate::take_out::{self, Haproxy};
 
 /// Names the current guard. A guard ends when this file changes.
@@ -48,6 +49,7 @@ struct Guard<'a> {
     master: String,
     exits: Exits,
     haproxy: Haproxy,
+    stale: Stale,
     /// When the file first named a process that has ended, if the guard has yet to act.
     due_since: Option<Instant>,
     /// The inode of the file and the ended processes that it has acted on.
@@ -101,6 +103,7 @@ pub fn run(args: &Args) {
         proxy,
         exits: Exits::default(),
         haproxy: Haproxy::default(),
+        stale: Stale::load(&args.folder),
         due_since: None,
         handled: Default::default(),
         has_failed: false,
@@ -137,38 +140,68 @@ impl Guard<'_> {
         let mut text = String::new();
         file.read_to_string(&mut text)?;
         let all = marks(&text);
-        let runs = all.iter().map(|mark| mark.run);
+        let stat = file.metadata()?;
+        // A rename keeps the time of the last write.
+        let (seconds, nanos) = (
+            stat.ctime().unsigned_abs(),
+            stat.ctime_nsec().unsigned_abs(),
+        );
+        let changed = UNIX_EPOCH + Duration::from_secs(seconds) + Duration::from_nanos(nanos);
+        self.stale.update((kind, folder), (&text, &all), changed);
+        let runs = all.iter().map(|mark| mark.run).chain(self.stale.runs());
         self.exits.follow(runs.chain([self.master.as_str()]));
+        self.stale.note_exits(&self.exits);
         let (ended, running): (Vec<_>, Vec<_>) =
             (all.into_iter()).partition(|mark| self.exits.has_ended(mark.run));
         self.haproxy.restore(folder, &text, [&ended, &running]);
+        let stale = (self.stale).step(
+            (&self.proxy, folder),
+            &text,
+            (&self.exits, &mut self.haproxy),
+        );
+        let current = self.take_out((&file, stat.ino(), &text), &ended);
+        Ok(stale.into_iter().chain(current).min())
+    }
+
+    /// Acts on the servers of the current file whose processes have ended. Returns the same as [`Self::step`].
+    fn take_out(
+        &mut self,
+        (file, inode, text): (&File, u64, &str),
+        ended: &[Mark<'_>],
+    ) -> Option<Duration> {
+        let (folder, kind) = (&self.args.folder, self.proxy.kind());
         if ended.is_empty() {
             (self.due_since, self.has_failed) = (None, false);
             self.handled = Default::default();
-            return Ok(None);
+            return None;
         }
         let runs = ended.iter().map(|mark| mark.run.to_owned()).collect();
-        let work = (file.metadata()?.ino(), runs);
+        let work = (inode, runs);
         if work != self.handled {
             let waited = self.due_since.get_or_insert_with(Instant::now).elapsed();
             if waited < CONFD_WAIT && self.is_muster_running() {
-                return Ok(Some(CONFD_WAIT - waited));
+                return Some(CONFD_WAIT - waited);
             }
             let result = match kind {
-                Proxy::Nginx => take_out::from_nginx(&self.proxy, (&file, &text), &ended),
-                Proxy::Haproxy => (self.haproxy).take_out((&self.proxy, folder), &text, &ended),
+                Proxy::Nginx => take_out::from_nginx(&self.proxy, (file, text), ended),
+                Proxy::Haproxy => (self.haproxy).take_out((&self.proxy, folder), text, ended),
             };
-            self.report(&ended, &result);
+            self.report(ended, &result);
             (self.handled, self.due_since, self.has_failed) = (work, None, result.is_err());
+            // An edit in place causes no event.
+            return Some(Duration::ZERO);
         }
-        if self.has_failed && !self.is_muster_running() && ended.iter().any(is_reused) {
+        if self.has_failed
+            && !self.is_muster_running()
+            && ended.iter().any(|mark| accepts(mark.address))
+        {
             tracing::error!(
                 "stopping the proxy, because it would send a route's requests to another container; start muster"
             );
             self.proxy.retire(Duration::ZERO);
             self.has_failed = false;
         }
-        Ok(self.has_failed.then_some(POLL_INTERVAL))
+        self.has_failed.then_some(POLL_INTERVAL)
     }
 
     /// A running muster reports the ended containers and its proxy's faults itself.
@@ -196,10 +229,4 @@ impl Guard<'_> {
         getppid() == Pid::from_raw(self.args.parent)
             && status.is_ok_and(|status| !status.contains("\nState:\tT"))
     }
-}
-
-/// Whether a server accepts connections at the address of an ended container.
-fn is_reused(mark: &Mark<'_>) -> bool {
-    let address = mark.address.parse();
-    address.is_ok_and(|address| TcpStream::connect_timeout(&address, POLL_INTERVAL).is_ok())
 }

@@ -65,21 +65,31 @@ impl Haproxy {
         text: &str,
         ended: &[Mark<'_>],
     ) -> io::Result<()> {
-        let commands = Vec::from_iter(haproxy_servers(text, ended).into_iter().map(|server| {
+        let ([old, _], mut result) = (proxy.workers(), Ok(()));
+        for server in haproxy_servers(text, ended) {
             let command = format!("set server {server} state maint");
+            result = result.and(order(folder, &command));
+            tell_old_workers(&old, folder, &command);
             self.0.insert(server);
-            command
-        }));
-        let results = Vec::from_iter(commands.iter().map(|command| order(folder, command)));
-        // An old worker repeats the connections of its remaining requests.
-        let [old, _] = proxy.workers();
-        for (pid, _) in old {
-            for command in &commands {
-                // The worker may have ended, or not know the server.
-                let _ = send(&folder.join("master.sock"), &format!("@!{pid} {command}"));
-            }
         }
-        results.into_iter().collect()
+        result
+    }
+
+    /// Takes out a server of an earlier file. The current worker has it too if its reload is still under way.
+    pub(crate) fn take_out_stale(
+        &mut self,
+        (old, folder): (&[(i32, u64)], &Path),
+        text: &str,
+        server: &str,
+    ) {
+        let command = format!("set server {server} state maint");
+        let name = server.rsplit('/').next().unwrap_or_default();
+        if !text.contains(&format!("server {name} ")) {
+            // Usually it does not know the server any more.
+            let _ = send(&folder.join("admin.sock"), &command);
+            self.0.insert(server.to_owned());
+        }
+        tell_old_workers(old, folder, &command);
     }
 
     /// Brings back the servers that a new process serves. confd may have applied that file just before they were taken out.
@@ -99,6 +109,13 @@ impl Haproxy {
                 let _ = order(folder, &format!("set server {server} state ready"));
             }
         }
+    }
+}
+
+fn tell_old_workers(old: &[(i32, u64)], folder: &Path, command: &str) {
+    for (pid, _) in old {
+        // The worker may have ended, or not know the server.
+        let _ = send(&folder.join("master.sock"), &format!("@!{pid} {command}"));
     }
 }
 

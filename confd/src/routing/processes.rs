@@ -5,7 +5,11 @@ use catalog::reach::Place;
 use catalog::record::State;
 use serde::Serialize;
 
+use super::output::digest;
 use super::{Registration, Route};
+
+/// The guard replaces a flag with another of this length.
+const FLAG_BYTES: usize = 8;
 
 #[derive(Debug, Clone, Serialize)]
 pub(crate) struct ServerProcess {
@@ -17,10 +21,33 @@ pub(crate) struct ServerProcess {
     route: String,
     /// Whether it serves the route's login service instead of the route.
     login: bool,
+    /// See [`Route::ended_flag`].
+    flag: String,
+}
+
+impl Route {
+    pub(super) fn set_processes<'a>(
+        &mut self,
+        own: impl Iterator<Item = &'a Registration>,
+        logins: impl Iterator<Item = &'a Registration>,
+        place: &Place,
+    ) {
+        let mut found = of(self, own, false, place);
+        found.extend(of(self, logins, true, place));
+        if found.is_empty() {
+            return;
+        }
+        let runs = Vec::from_iter(found.iter().map(|one| one.run.as_str())).join(" ");
+        let flag = digest(&format!("{} {runs}", self.upstream), FLAG_BYTES);
+        for one in &mut found {
+            one.flag.clone_from(&flag);
+        }
+        (self.processes, self.ended_flag) = (found, Some(flag));
+    }
 }
 
 /// The processes of the instances that take requests at their own addresses.
-pub(super) fn of<'a>(
+fn of<'a>(
     route: &Route,
     instances: impl Iterator<Item = &'a Registration>,
     login: bool,
@@ -40,6 +67,7 @@ pub(super) fn of<'a>(
                 upstream: route.upstream.clone(),
                 route: route.id.clone(),
                 login,
+                flag: String::new(),
             })
         })
         .collect()

@@ -30,6 +30,9 @@ pub(crate) struct Route {
     pub(super) claimed: bool,
     #[serde(skip)]
     pub(super) processes: Vec<super::processes::ServerProcess>,
+    /// Names the set of `processes`. The guard creates a file of this name for the old workers once one of them has ended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) ended_flag: Option<String>,
     pub(super) tls: Tls,
     pub(super) scheme: Scheme,
     pub(super) request_headers: Headers,

@@ -1,6 +1,9 @@
 //! The proxy's guard, while muster is away. The service keeps answering on the address of a container that has ended, so a
 //! status of 200 means that a request reached the stranger.
 
+use std::io::Write as _;
+use std::net::TcpStream;
+
 use end_to_end::process::{Signal, kill_by_pid};
 use end_to_end::{http, wait};
 
@@ -56,6 +59,68 @@ fn an_ended_container_gets_no_requests_however_muster_is_away_and_returns_with_i
         site.end(Signal::TERM);
         assert!(site.stop_proxy().status.success());
         await_end(last);
+    }
+}
+
+#[test]
+fn a_connection_from_before_a_reload_does_not_reach_an_ended_container() {
+    for proxy in PROXIES {
+        let mut site = Site::new(Shape::Up, proxy);
+        site.start(&[]);
+        site.follows("gone");
+        guard(&site, 0);
+        let begin = |host: &str| {
+            let mut stream = TcpStream::connect(site.address).unwrap();
+            stream.set_read_timeout(Some(wait::LONG)).unwrap();
+            write!(stream, "GET / HTTP/1.0\r\nHost: {host}\r\n").unwrap();
+            stream
+        };
+        let finish = |mut stream: TcpStream| {
+            stream.write_all(b"\r\n").unwrap();
+            let response = std::io::read_to_string(stream).unwrap_or_default();
+            response.split(' ').nth(1).unwrap_or("closed").to_owned()
+        };
+        let (old_route, other_route) = (begin("gone.test"), begin(HOST));
+        // A further route needs a reload with both proxies.
+        site.follows("later");
+        site.end_container("gone");
+        site.answers("gone.test", 503);
+        let folder = site.folder().unwrap();
+        if proxy == "nginx" {
+            wait::until("a flag", wait::LONG, || {
+                let mut flags = std::fs::read_dir(folder.join("ended"))
+                    .into_iter()
+                    .flatten();
+                flags.next().map(drop).ok_or_else(String::new)
+            });
+        }
+        let expected = if proxy == "nginx" { "closed" } else { "503" };
+        assert_eq!([finish(old_route), finish(other_route)], [expected, "200"]);
+    }
+}
+
+#[test]
+fn the_guard_also_works_on_a_file_with_additions() {
+    for (proxy, name, text) in [
+        ("nginx", "server.conf", "add_header X-Added yes;"),
+        (
+            "haproxy",
+            "frontend.cfg",
+            "http-response set-header X-Added yes",
+        ),
+    ] {
+        let additions = tempfile::tempdir().unwrap();
+        std::fs::create_dir(additions.path().join(proxy)).unwrap();
+        std::fs::write(additions.path().join(proxy).join(name), text).unwrap();
+        let mut site = Site::new(Shape::Up, proxy);
+        site.start(&[KEEP, "--proxy-include", additions.path().to_str().unwrap()]);
+        site.follows("gone");
+        let response = http::get_from(site.address, "gone.test", "/").unwrap();
+        assert_eq!(response.header("X-Added"), Some("yes"));
+        guard(&site, 0);
+        site.end(Signal::TERM);
+        site.end_container("gone");
+        assert_taken_out(&site, "gone.test");
     }
 }
 

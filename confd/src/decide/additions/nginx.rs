@@ -35,11 +35,14 @@ const INCLUDES: [&str; 5] = [
 
 type Block = Vec<Directive>;
 
-pub(super) struct Nginx(Block);
+/// The rendered directives, and the comments at the end of the file, which the proxy's guard reads.
+pub(super) struct Nginx(Block, String);
 
 impl Nginx {
     pub(super) fn new(text: &str) -> Result<Self, Fault> {
-        directives::parse(text, None).map(Self)
+        let end = text.rfind("\n}\n").map_or("", |at| &text[at..]);
+        let comments = end.split_inclusive('\n').filter(|one| one.starts_with('#'));
+        Ok(Self(directives::parse(text, None)?, comments.collect()))
     }
 }
 
@@ -76,7 +79,7 @@ impl Configuration for Nginx {
             "# Written by confd from the registered services and the additions; edits are lost.\n"
                 .to_owned();
         directives::print(&self.0, 0, &mut text);
-        text
+        text + &self.1
     }
 }
 

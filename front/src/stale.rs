@@ -1,0 +1,208 @@
+//! The servers that only the proxy's old workers still have. Such a worker takes a request on a connection that was opened
+//! before the reload, up to a minute later. This part of the guard keeps it from a server whose container has ended.
+//!
+//! haproxy's old workers take commands. nginx's do not, so each route tests for a flag file. With the flag, the worker closes
+//! the connection, and the client opens one to a current worker.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::fs;
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
+use std::time::{Duration, Instant, SystemTime};
+
+use agent::process::Stat;
+use serde::{Deserialize, Serialize};
+
+use crate::exits::Exits;
+use crate::marks::{Mark, haproxy_marked};
+use crate::process::Process;
+use crate::proxy::Proxy;
+use crate::take_out::Haproxy;
+
+/// Holds the servers for the next guard.
+const FILE: &str = "guard.json";
+/// `nginx.d/forward.tera` names it too.
+const FLAGS_FOLDER: &str = "ended";
+/// Shorter than the time from a container's new interface to its first listening socket.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A flag costs a client a connection, so it waits for a sign of the next container, but no longer than this. A newer nginx
+/// keeps idle connections for 10 s after a reload.
+const FLAG_DELAY_MAX: Duration = Duration::from_secs(12);
+/// The clocks of files and of processes count in steps of up to 10 ms.
+const CLOCK_TOLERANCE: Duration = Duration::from_millis(30);
+/// A worker that has not been replaced by then has taken the change at run time.
+const RELOAD_TIME_MAX: Duration = Duration::from_secs(60);
+/// Longer than an old worker lives.
+const FLAG_AGE_MAX: Duration = Duration::from_secs(2 * 3600);
+const INTERFACES: &str = "/sys/class/net";
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Server {
+    run: String,
+    address: String,
+    /// nginx's flag, or haproxy's `BACKEND/SERVER`.
+    name: String,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Stale {
+    /// Those of the proxy's file.
+    current: BTreeSet<Server>,
+    /// Those of its earlier versions, each with the time at which it left the file.
+    earlier: Vec<(Server, SystemTime)>,
+    /// Taken when the first container of an unfinished step ended.
+    #[serde(skip)]
+    interfaces: Option<Interfaces>,
+}
+
+/// The host's network interfaces at one time.
+struct Interfaces {
+    taken: Instant,
+    names: BTreeSet<OsString>,
+    index_max: Option<u32>,
+}
+
+impl Stale {
+    pub(crate) fn load(folder: &Path) -> Self {
+        serde_json::from_slice(&fs::read(folder.join(FILE)).unwrap_or_default()).unwrap_or_default()
+    }
+
+    /// Takes in the proxy's file, which was last changed at `changed`.
+    pub(crate) fn update(
+        &mut self,
+        (kind, folder): (Proxy, &Path),
+        (text, marks): (&str, &[Mark<'_>]),
+        changed: SystemTime,
+    ) {
+        let server = |mark: &Mark<'_>, name: String| Server {
+            run: mark.run.to_owned(),
+            address: mark.address.to_owned(),
+            name,
+        };
+        let current: BTreeSet<Server> = match kind {
+            Proxy::Nginx => (marks.iter().map(|mark| server(mark, mark.flag.to_owned()))).collect(),
+            Proxy::Haproxy => (haproxy_marked(text, marks).into_iter())
+                .map(|(mark, name)| server(mark, name))
+                .collect(),
+        };
+        if current == self.current {
+            return;
+        }
+        self.earlier.retain(|(one, _)| !current.contains(one));
+        let left = self.current.difference(&current);
+        self.earlier.extend(left.map(|one| (one.clone(), changed)));
+        self.current = current;
+        // Without the file, only the next guard lacks them.
+        let _ = serde_json::to_vec(self).map(|json| fs::write(folder.join(FILE), json));
+    }
+
+    pub(crate) fn runs(&self) -> impl Iterator<Item = &str> {
+        self.earlier.iter().map(|(one, _)| one.run.as_str())
+    }
+
+    /// Call this as soon as a process has ended, because the next container's interface must be new to it.
+    pub(crate) fn note_exits(&mut self, exits: &Exits) {
+        let earlier = self.earlier.iter().map(|(one, _)| one);
+        match earlier
+            .chain(&self.current)
+            .any(|one| exits.has_ended(&one.run))
+        {
+            true => _ = self.interfaces.get_or_insert_with(Interfaces::now),
+            false => self.interfaces = None,
+        }
+    }
+
+    /// Acts on the earlier servers whose processes have ended. Returns when the next step is due without an event.
+    pub(crate) fn step(
+        &mut self,
+        (proxy, folder): (&Process, &Path),
+        text: &str,
+        (exits, haproxy): (&Exits, &mut Haproxy),
+    ) -> Option<Duration> {
+        if self.earlier.is_empty() {
+            return None;
+        }
+        let [old, current] = proxy.workers();
+        let started = current
+            .iter()
+            .filter_map(|(pid, _)| Stat::of(*pid)?.started_at());
+        let loaded = started.min().map(|time| time + CLOCK_TOLERANCE);
+        let is_replaced = |left: SystemTime| loaded.is_none_or(|loaded| loaded >= left);
+        let is_long_ago = |left: SystemTime| left.elapsed().is_ok_and(|age| age > RELOAD_TIME_MAX);
+        let mut is_due = None;
+        self.earlier.retain(|(server, left)| {
+            if old.is_empty() && (is_replaced(*left) || is_long_ago(*left)) {
+                return false;
+            }
+            if !exits.has_ended(&server.run) {
+                return true;
+            }
+            if proxy.kind() == Proxy::Haproxy {
+                haproxy.take_out_stale((&old, folder), text, &server.name);
+                return false;
+            }
+            // A flag would also close the connections of a current worker that has not been replaced yet.
+            let is_flagged = is_replaced(*left)
+                && (*is_due.get_or_insert_with(|| {
+                    self.interfaces.as_ref().is_none_or(Interfaces::is_outdated)
+                }) || accepts(&server.address));
+            !is_flagged || raise(folder, &server.name).is_err()
+        });
+        self.runs()
+            .any(|run| exits.has_ended(run))
+            .then_some(POLL_INTERVAL)
+    }
+}
+
+impl Interfaces {
+    fn now() -> Self {
+        let names = BTreeSet::from_iter(interface_names());
+        Self {
+            taken: Instant::now(),
+            index_max: names.iter().filter_map(interface_index).max(),
+            names,
+        }
+    }
+
+    /// Whether a container may have got an address since. A removed one returns its interface to the host for a moment, under
+    /// a new name but with its old index.
+    fn is_outdated(&self) -> bool {
+        let is_new = |name| !self.names.contains(&name) && interface_index(&name) > self.index_max;
+        self.taken.elapsed() >= FLAG_DELAY_MAX || interface_names().any(is_new)
+    }
+}
+
+fn interface_names() -> impl Iterator<Item = OsString> {
+    let entries = fs::read_dir(INTERFACES).into_iter().flatten().flatten();
+    entries.map(|entry| entry.file_name())
+}
+
+fn interface_index(name: &OsString) -> Option<u32> {
+    let text = fs::read_to_string(Path::new(INTERFACES).join(name).join("ifindex"));
+    text.ok()?.trim().parse().ok()
+}
+
+/// Whether a server accepts connections at this address.
+pub(crate) fn accepts(address: &str) -> bool {
+    let address = address.parse();
+    address.is_ok_and(|address| TcpStream::connect_timeout(&address, POLL_INTERVAL).is_ok())
+}
+
+/// Creates a flag, and removes those that no worker can know any more.
+fn raise(folder: &Path, flag: &str) -> std::io::Result<()> {
+    let folder = folder.join(FLAGS_FOLDER);
+    fs::create_dir_all(&folder)?;
+    // The workers have another account.
+    fs::set_permissions(&folder, fs::Permissions::from_mode(0o755))?;
+    fs::write(folder.join(flag), "")?;
+    for entry in fs::read_dir(&folder)?.flatten() {
+        let age = entry.metadata().and_then(|file| file.modified());
+        if age.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > FLAG_AGE_MAX)) {
+            // The next flag tries again.
+            let _ = fs::remove_file(entry.path());
+        }
+    }
+    Ok(())
+}
