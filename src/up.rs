@@ -33,6 +33,8 @@ pub(crate) use crate::up::settings::{Args, data_dir};
 /// 3 s: a component that is not ready by then is waiting for the engine or a remote store.
 /// The status block then names the cause.
 const READY_TIMEOUT: Duration = Duration::from_secs(3);
+/// 1 s: a relay without connections ends within a quarter of that.
+const RELAY_STOP_WAIT: Duration = Duration::from_secs(1);
 /// 100 ms: batches related changes without a noticeable delay.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 
@@ -41,8 +43,12 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 pub(crate) async fn run(args: &Args, logging: &Logging) -> Result<ExitCode, Failure> {
     if args.proxy_stop {
         let status = crate::confd_command::stop_proxy(Some(&args.data_dir()?.join("confd")))?;
-        if ::relay::stop(&args.data_dir()?, Duration::ZERO).await {
-            print_line("the relay has stopped");
+        match ::relay::stop(&args.data_dir()?, RELAY_STOP_WAIT).await {
+            Some(true) => print_line("the relay has stopped"),
+            Some(false) => print_line(
+                "the relay has stopped accepting connections; it ends with its last one, within 30 s",
+            ),
+            None => {}
         }
         return Ok(status);
     }

@@ -234,18 +234,14 @@ pub async fn counts(folder: &Folder) -> io::Result<(State, Counts)> {
 }
 
 /// Closes the listeners of a data folder's relay, and waits up to `wait` for its end. Its open connections get a limited
-/// time to finish. Returns whether a relay ran.
-pub async fn stop(data_dir: &Path, wait: Duration) -> bool {
+/// time to finish. Returns whether it has ended, and `None` if no relay ran.
+pub async fn stop(data_dir: &Path, wait: Duration) -> Option<bool> {
     let stop = async {
         let folder = Folder::open(data_dir)?;
         let life = control::call(&folder, WAIT, None).await?;
         closed(control::call(&folder, STOP, None).await?).await;
         Ok::<_, io::Error>(life)
     };
-    let Ok(Ok(life)) = timeout(ANSWER_TIMEOUT, stop).await else {
-        return false;
-    };
-    // It ends by itself.
-    let _ = timeout(wait, closed(life)).await;
-    true
+    let life = timeout(ANSWER_TIMEOUT, stop).await.ok()?.ok()?;
+    Some(timeout(wait, closed(life)).await.is_ok())
 }
