@@ -38,7 +38,10 @@ fn assert_is_catching_up(cluster: &Cluster, member: usize) {
         assert!(response.contains(r#""code":4"#), "{rpc}: {response}");
     }
     let read = ["get", "a", "--consistency=s", "--command-timeout=300ms"];
-    let refused = cluster.client(member).try_run(&read).unwrap_err();
+    let refused = cluster
+        .client(member)
+        .try_run(&read)
+        .expect_err("a refusal");
     assert!(refused.contains("deadline exceeded"), "{refused}");
     let status = post(address, "maintenance/status", "", "{}");
     assert!(status.contains("catching up"), "{status}");

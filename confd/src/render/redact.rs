@@ -93,7 +93,7 @@ impl Secrets {
             });
             match context {
                 Some((head, tail)) => {
-                    out.push_str(&self.redact_line(&format!("-{head}{REDACTED}{tail}\n")))
+                    out.push_str(&self.redact_line(&format!("-{head}{REDACTED}{tail}\n")));
                 }
                 None => out.push_str(&self.redact_line(line)),
             }

@@ -19,13 +19,13 @@ const RESET: Result<usize, ErrorKind> = Err(ErrorKind::ConnectionReset);
 fn host_with_grant() -> Host {
     let mut host = Host::new("h1");
     host.start();
-    run(&host, "grant add shop --connect web").unwrap();
+    run(&host, "grant add shop --connect web").expect("a grant");
     host
 }
 
 fn connect(address: SocketAddr) -> TcpStream {
-    let stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(wait::LONG)).unwrap();
+    let stream = TcpStream::connect(address).expect("a connection");
+    stream.set_read_timeout(Some(wait::LONG)).expect("a socket");
     stream
 }
 
