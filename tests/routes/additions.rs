@@ -426,6 +426,8 @@ location /cut/ { rewrite ^/cut(.*) $1 break; proxy_pass http://blog.example.com;
 location /app { try_files /none @app; }
 location @app { proxy_pass http://blog.example.com; }
 location ~ [.]php$ { proxy_pass http://blog.example.com; }
+location /flag/ { rewrite ^/flag(/.*) $1 break; }
+location /bare/ { if ($uri) { rewrite ^/bare(/.*) $1; break; } }
 # nginx/blog.example.com.location.conf
 if ($arg_en) { rewrite ^/en(/.*) $1; break; }
 # nginx/shop.example.com.server.conf
@@ -453,6 +455,7 @@ location /x/ { proxy_pass http://held.test; }",
         ("a pattern", &|| blog("/a.php") + " " + &blog("/admin/a.php"), "one GET /a.php 401"),
         ("a path that may be protected", &|| blog("/all/admin") + " " + &blog("/cut/admin"), "403 403"),
         ("a break after a rewrite", &|| blog("/en/admin?en=1"), "401"),
+        ("a break in a location that forwards", &|| ["/flag/admin", "/bare/admin", "/flag/a"].map(blog).join(" "), "401 401 one GET /a"),
         ("the route's password", &|| get("shop.example.com/x/a", &[]) + " " + &get("shop.example.com/x/a", &ann), "401 one GET /a"),
         ("an error page before the password", &|| get("shop.example.com/early", &[]), "403"),
         ("a sticky route", &|| get("sticky.test/x/a?b", &[]), "one GET /y/a?b"),

@@ -125,6 +125,7 @@ fn merge_section(
     let shared = shared_acls(section, &added);
     let has_cookies = added.iter().any(|one| conflicts::is_dynamic_cookie(one));
     for line in section {
+        let line = &conflicts::without_defaults(line, &added);
         match shared.is_empty() {
             true => text.push_str(line),
             false => text.push_str(&rename_acls(line, &shared)),

@@ -10,6 +10,9 @@ use crate::render::additions::Place;
 /// The action that sets the level of a request's log line. The counter takes every level, and the access log skips `debug`.
 const SET_LEVEL: &str = "set-log-level";
 
+/// The options with a value by which the template times its health checks.
+const CHECK_TIMES: [&str; 5] = ["inter", "fastinter", "downinter", "fall", "rise"];
+
 /// What the whole configuration has.
 pub(super) struct Proxy<'a> {
     rendered: &'a str,
@@ -133,6 +136,22 @@ fn in_backend(words: &[&str], section: &[&str], added: &[&Line]) -> Option<&'sta
     })
 }
 
+/// A line of the template without the options that the operator's `default-server` sets. A server's own would win.
+pub(super) fn without_defaults<'a>(line: &'a str, added: &[&Line]) -> Cow<'a, str> {
+    let defaults = added.iter().filter(|one| one.words[0] == "default-server");
+    let mut options = defaults.flat_map(|one| &one.words).peekable();
+    if options.peek().is_none() || !line.starts_with("    server ") {
+        return line.into();
+    }
+    let mut words = Vec::from_iter(line.split(' '));
+    for option in options.filter(|option| CHECK_TIMES.contains(&option.as_str())) {
+        if let Some(at) = words.iter().position(|word| word == option) {
+            words.drain(at..words.len().min(at + 2));
+        }
+    }
+    words.join(" ").into()
+}
+
 pub(super) fn is_dynamic_cookie(line: &Line) -> bool {
     line.words[0] == "cookie" && line.words.iter().skip(2).any(|word| word == "dynamic")
 }
@@ -141,4 +160,25 @@ pub(super) fn is_dynamic_cookie(line: &Line) -> bool {
 pub(super) fn socket(line: &str) -> Option<&str> {
     let address = line.strip_prefix("    server ")?.split(' ').nth(1)?;
     address.strip_prefix("unix@")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_check_times_of_a_default_server_replace_those_of_the_template() {
+        let text = "default-server inter 500 fall 1 maxconn 9";
+        let added = Line {
+            text: text.to_owned(),
+            words: text.split(' ').map(str::to_owned).collect(),
+            file: "haproxy/backend.cfg".into(),
+            number: 1,
+            place: Some(Place::Route),
+        };
+        let server = "    server a 10.0.0.2:80 check inter 1m fastinter 1s fall 2 rise 1";
+        let expected = "    server a 10.0.0.2:80 check fastinter 1s rise 1";
+        assert_eq!(without_defaults(server, &[&added]), expected);
+        assert_eq!(without_defaults(server, &[]), server);
+    }
 }

@@ -14,6 +14,9 @@ use super::{Block, Chosen, Refused, contains, refuse};
 use crate::render::additions::{Place, target};
 use crate::render::directives::Directive;
 
+const CHOSEN_AGAIN: &str =
+    "the rewritten path could skip another route's protection, so its route is chosen again";
+
 /// The words of the directives with which a location refuses requests.
 type Guards = BTreeSet<Vec<String>>;
 
@@ -52,7 +55,9 @@ impl<'a> Targets<'a> {
     /// Call this before the additions are in the server. Returns `None` if they have no such directive.
     pub(super) fn new(server: &mut Block, host: &'a str, chosen: &Chosen<Block>) -> Option<Self> {
         let files = |place| chosen.at(place, host);
-        let is_target = |one: &Directive| one.name() == "break" || own_url(one, host).is_some();
+        let is_target = |one: &Directive| {
+            one.name() == "break" || one.word(3) == "break" || own_url(one, host).is_some()
+        };
         let mut inner = files(Place::Host).chain(files(Place::Route));
         inner.any(|file| contains(file, &is_target)).then_some(())?;
         let is_upstream =
@@ -106,7 +111,7 @@ impl<'a> Targets<'a> {
                 is_unguarded,
                 all: &all,
             };
-            source.resolve(body(one), &[], refused);
+            source.resolve(body(one), (&[], false), refused);
         }
     }
 }
@@ -145,28 +150,38 @@ impl Source<'_> {
             .any(|one| !one.guards.is_subset(&self.guards))
     }
 
-    /// `outer` has the rewrites of the enclosing blocks.
-    fn resolve(&self, block: &mut Block, outer: &[Directive], refused: &mut Refused) {
+    /// `outer` has the rewrites of the enclosing blocks. `in_forwarding` is set for an `if` in a location that forwards to its route.
+    fn resolve(
+        &self,
+        block: &mut Block,
+        (outer, in_forwarding): (&[Directive], bool),
+        refused: &mut Refused,
+    ) {
+        let is_pass = |one: &Directive| one.file.is_none() && one.name().ends_with("_pass");
+        let forwards = in_forwarding || block.iter().any(is_pass);
         let mut rewrites = outer.to_vec();
         own_rewrites(block, &mut rewrites);
-        let is_unsafe = |flag: &str| {
-            let mut all = rewrites.iter().filter(|one| one.word(3) == flag);
-            all.any(|one| {
-                !one.word(2).contains("://") && self.skips_guard(literal_start(one.word(2)))
-            })
+        let skips = |one: &Directive| {
+            !one.word(2).contains("://") && self.skips_guard(literal_start(one.word(2)))
         };
+        let is_unsafe = |flag: &str| rewrites.iter().any(|one| one.word(3) == flag && skips(one));
         let has_break = contains(block, &|one| one.name() == "break" && !is_of_route(one));
         let (mut more, mut is_closed) = (Block::new(), false);
-        // In a location that the operator writes, it overrides the labels.
-        let is_refused =
-            |one: &mut Directive| one.name() == "break" && is_of_route(one) && is_unsafe("");
+        let is_refused = |one: &mut Directive| {
+            one.name() == "break" && (forwards || is_of_route(one)) && is_unsafe("")
+        };
         for one in block.extract_if(.., is_refused) {
-            let reason = "the rewritten path could skip another route's protection, so its route is chosen again";
-            refuse(&one, reason, refused);
+            refuse(&one, CHOSEN_AGAIN, refused);
         }
         for one in block.iter_mut() {
+            let is_own_rewrite = one.name() == "rewrite" && one.file.is_some();
+            if forwards && is_own_rewrite && one.word(3) == "break" && skips(one) {
+                refuse(one, CHOSEN_AGAIN, refused);
+                "last".clone_into(&mut one.words[3]);
+            }
+            let in_forwarding = forwards && one.name() == "if";
             if let Some(inner) = &mut one.block {
-                self.resolve(inner, &rewrites, refused);
+                self.resolve(inner, (&rewrites, in_forwarding), refused);
             }
             let Some((scheme, uri)) = self.host.and_then(|host| own_url(one, host)) else {
                 continue;
