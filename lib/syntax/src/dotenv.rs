@@ -16,7 +16,7 @@ pub enum Dialect {
     /// any space before `#` starts a comment. `'C:\'` at the end of a line keeps its backslash.
     Settings,
     /// That of `docker run --env-file`: the value is the rest of the line, with its quotes. But a value whose quote closes at
-    /// the end of a later line is read as in `Settings`.
+    /// the end of a later line is read as in `Settings`, unless those lines are variables too.
     Literal,
 }
 
@@ -124,8 +124,18 @@ fn literal_entry(text: &str, line: usize) -> Result<(Entry<'_>, &str), Error> {
     let (first, rest) = split_line(text);
     let (name, value) = first.split_once('=').ok_or(Error::NoValue(line))?;
     let written = &text[name.len() + 1..];
-    let block = quoted(written, Dialect::Literal)
-        .filter(|(_, after)| line_breaks(written, after) > 0 && ends_line(after));
+    let is_variable = |line: &str| {
+        let line = line.trim_start();
+        let name = line.split_once('=').map(|(name, _)| name);
+        line.is_empty()
+            || line.starts_with('#')
+            || name.is_some_and(|name| !name.is_empty() && !name.contains(char::is_whitespace))
+    };
+    // Lines that can be read one by one keep that meaning.
+    let block = quoted(written, Dialect::Literal).filter(|(_, after)| {
+        let mut further = written[..written.len() - after.len()].lines().skip(1);
+        ends_line(after) && !further.all(is_variable)
+    });
     let (value, rest) = match block {
         Some((value, after)) => (value.replace("\r\n", "\n"), after),
         None => (value.to_owned(), rest),

@@ -93,7 +93,34 @@ pub fn url_passwords(text: &str) -> Vec<Range<usize>> {
         }
         start += piece.len();
     }
+    if found.is_empty() {
+        found = connection_passwords(text);
+    }
     found.retain(|range| !range.is_empty());
+    found
+}
+
+/// The same for `host=h password=PASSWORD`, `Server=h;Pwd=PASSWORD;` and `user:PASSWORD@tcp(host)`.
+fn connection_passwords(text: &str) -> Vec<Range<usize>> {
+    let is_border = |char: char| char.is_whitespace() || ";\"'".contains(char);
+    let (mut found, mut start, mut follows_option) = (Vec::new(), 0, false);
+    for piece in text.split_inclusive(is_border) {
+        let word = piece.trim_end_matches(is_border);
+        let login = word
+            .split_once("@tcp(")
+            .and_then(|(login, _)| Some((login.find(':')?, login.len())));
+        match (login, word.split_once('=')) {
+            (Some((colon, end)), _) => found.push(start + colon + 1..start + end),
+            (None, Some((name, _)))
+                if follows_option && ["password", "pwd"].contains(&&*name.to_ascii_lowercase()) =>
+            {
+                found.push(start + name.len() + 1..start + word.len());
+            }
+            _ => {}
+        }
+        follows_option = (follows_option || word.contains('=')) && !piece.ends_with('\n');
+        start += piece.len();
+    }
     found
 }
 
@@ -150,6 +177,9 @@ mod tests {
             ("a://u:p/w#?@[::1]:1", "a://u:*@[::1]:1"),
             ("\"a://u:1@h,b://v:2@i\" c@d", "\"a://u:*@h,b://v:*@i\" c@d"),
             ("'a://h/x?user=u&password=p'", "'a://h/x?user=u&password=*'"),
+            ("host=h password=p user=u", "host=h password=* user=u"),
+            ("Server=h;Pwd=p;", "Server=h;Pwd=*;"),
+            ("u:p@tcp(h:3306)/db", "u:*@tcp(h:3306)/db"),
             ("a://h:1;pwd=p@q;user=u", "a://h:1;pwd=*;user=u"),
         ] {
             assert_eq!(hide_url_passwords(text, "*"), expected);

@@ -35,7 +35,7 @@ fn a_literal_value_is_the_rest_of_its_line_unless_its_quotes_span_lines() {
         ("# a\n\n  B=c?d=e # f \nG=\r\n", "B=c?d=e # f |G="),
         ("A=\"x\"\nB='$y'\nC=\"a\\n\"", "A=\"x\"|B='$y'|C=\"a\\n\""),
         ("A=\"x\nB=\"y\"\nC='z\n", "A=\"x|B=\"y\"|C='z"),
-        ("A=\"1\r\nB=2\r\n# $3\" # c\r\nD=4", "A=1\nB=2\n# $3|D=4"),
+        ("A=\"1\r\nB=2\r\n$3\" # c\r\nD=4", "A=1\nB=2\n$3|D=4"),
         ("A='1\n\\n\n'\nB", "A=1\n\\n\n|NoValue(4)"),
         ("A=\"1\n2\nB=3", "A=\"1|NoValue(2)|B=3"),
         (
@@ -45,6 +45,13 @@ fn a_literal_value_is_the_rest_of_its_line_unless_its_quotes_span_lines() {
     ] {
         assert_eq!(read(text, Dialect::Literal), expected);
     }
+}
+
+#[test]
+fn literal_lines_that_are_variables_stay_variables_between_two_quotes() {
+    let found = entries("A=\"abc\nB=2\nC=5\"\n", Dialect::Literal);
+    let values = Vec::from_iter(found.map(|entry| entry.unwrap().value.unwrap()));
+    assert_eq!(values, ["\"abc", "2", "5\""]);
 }
 
 #[test]
