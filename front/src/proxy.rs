@@ -299,6 +299,7 @@ impl Front {
                 vars["group"] = json!(self.user.unwrap_or_default());
                 vars["skip_system_ca"] = json!(self.has_http_client);
                 vars["additions"] = json!(true);
+                vars["guarded"] = json!(true);
                 vars["stats_socket"] = json!(socket);
                 resource["check_cmd"] = json!(format!("{} -c -f {{{{src}}}}", self.program()));
                 resource["reload"] =

@@ -69,7 +69,7 @@ impl Haproxy {
         for server in haproxy_servers(text, ended) {
             let command = format!("set server {server} state maint");
             result = result.and(order(folder, &command));
-            tell_old_workers(&old, folder, &command);
+            close_in_old_workers(&old, folder, &server);
             self.0.insert(server);
         }
         result
@@ -89,7 +89,7 @@ impl Haproxy {
             let _ = send(&folder.join("admin.sock"), &command);
             self.0.insert(server.to_owned());
         }
-        tell_old_workers(old, folder, &command);
+        close_in_old_workers(old, folder, server);
     }
 
     /// Brings back the servers that a new process serves. confd may have applied that file just before they were taken out.
@@ -112,10 +112,13 @@ impl Haproxy {
     }
 }
 
-fn tell_old_workers(old: &[(i32, u64)], folder: &Path, command: &str) {
+/// A worker that is stopping changes no server, but it still changes an ACL. `haproxy.d/backends.tera` tests this one.
+fn close_in_old_workers(old: &[(i32, u64)], folder: &Path, server: &str) {
+    let backend = server.split('/').next().unwrap_or_default();
     for (pid, _) in old {
-        // The worker may have ended, or not know the server.
-        let _ = send(&folder.join("master.sock"), &format!("@!{pid} {command}"));
+        let command = format!("@!{pid} add acl /dev/null {backend}");
+        // The worker may have ended.
+        let _ = send(&folder.join("master.sock"), &command);
     }
 }
 
