@@ -2,7 +2,9 @@
 //! status of 200 means that a request reached the stranger.
 
 use std::io::Write as _;
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
 
 use end_to_end::process::{Signal, kill_by_pid};
 use end_to_end::{http, wait};
@@ -23,6 +25,23 @@ fn await_end(pid: i32) {
     wait::until("the guard to end", wait::LONG, || {
         agent::process::run_name(pid).map_or(Ok(()), Err)
     });
+}
+
+/// The number of haproxy's old workers in which the route `gone.test` is closed.
+fn closed_in_old_workers(master: &Path) -> std::io::Result<usize> {
+    let ask = |command: &str| {
+        let mut stream = UnixStream::connect(master)?;
+        writeln!(stream, "{command}")?;
+        stream.shutdown(Shutdown::Write)?;
+        std::io::read_to_string(stream)
+    };
+    let processes = ask("show proc")?;
+    let old = processes.split_once("# old workers").unwrap_or_default().1;
+    let pids = old
+        .lines()
+        .filter_map(|line| line.split(' ').next()?.parse::<u32>().ok());
+    let lists = pids.filter_map(|pid| ask(&format!("@!{pid} show acl /dev/null")).ok());
+    Ok(lists.filter(|list| list.contains("gone.test")).count())
 }
 
 /// nginx answers 502 for a route whose servers are all down, and haproxy 503.
@@ -86,14 +105,14 @@ fn a_connection_from_before_a_reload_does_not_reach_an_ended_container() {
         site.end_container("gone");
         site.answers("gone.test", 503);
         let folder = site.folder().unwrap();
-        if proxy == "nginx" {
-            wait::until("a flag", wait::LONG, || {
-                let mut flags = std::fs::read_dir(folder.join("ended"))
-                    .into_iter()
-                    .flatten();
-                flags.next().map(drop).ok_or_else(String::new)
-            });
-        }
+        wait::until("the guard's notice to the old worker", wait::LONG, || {
+            let notice = match proxy {
+                "nginx" => std::fs::read_dir(folder.join("ended")).map_or(0, Iterator::count),
+                _ => closed_in_old_workers(&folder.join("master.sock"))
+                    .map_err(|error| error.to_string())?,
+            };
+            (notice > 0).then_some(()).ok_or_else(String::new)
+        });
         let expected = if proxy == "nginx" { "closed" } else { "503" };
         assert_eq!([finish(old_route), finish(other_route)], [expected, "200"]);
     }
