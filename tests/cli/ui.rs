@@ -479,7 +479,8 @@ fn an_etcd_is_shown_to_the_browser_that_has_the_key() {
 }
 
 fn shown_by_muster_ui(browser: &Browser, store_kind: StoreKind, version: &str) {
-    let mut store = Store::start(store_kind);
+    // Beside several browsers, a login at the usual cost can exceed etcd's timeout.
+    let mut store = Store::start_with_fast_logins(store_kind);
     run_commands(
         &store,
         &[

@@ -430,7 +430,10 @@ fn three_front_ends_on_etcd_share_one_order_for_each_name() {
         ));
         fronts.push(part(folder.path(), &format!("n{at}"), &endpoint, &flags));
     }
-    prints(&endpoint, &["agents"], 0, &["n0", "n1", "n2"]);
+    // The orderer waits only for the proxies that it knows, and an agent's first status may lack its proxy.
+    let announced = addresses.map(|address| format!("{address}:{}", ports[0]));
+    let announced = announced.each_ref().map(String::as_str);
+    prints(&endpoint, &["agents", "--json"], 0, &announced);
     claim(&endpoint, "shop", &names);
     for (name, address) in names
         .iter()
