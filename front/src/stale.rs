@@ -1,7 +1,7 @@
 //! The servers that only the proxy's old workers still have. Such a worker takes a request on a connection that was opened
 //! before the reload, up to a minute later. This part of the guard keeps it from a server whose container has ended.
 //!
-//! A command closes the route in haproxy's old workers. nginx's take none, so each route tests for a flag file. With the flag,
+//! A command closes the route in haproxy's old workers. nginx's take none, so each route tests for a flag file. Either way,
 //! the worker closes the connection, and the client opens one to a current worker.
 
 use std::collections::BTreeSet;

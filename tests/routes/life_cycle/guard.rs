@@ -113,8 +113,7 @@ fn a_connection_from_before_a_reload_does_not_reach_an_ended_container() {
             };
             (notice > 0).then_some(()).ok_or_else(String::new)
         });
-        let expected = if proxy == "nginx" { "closed" } else { "503" };
-        assert_eq!([finish(old_route), finish(other_route)], [expected, "200"]);
+        assert_eq!([finish(old_route), finish(other_route)], ["closed", "200"]);
     }
 }
 
