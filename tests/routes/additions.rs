@@ -427,6 +427,10 @@ location /app { try_files /none @app; }
 location @app { proxy_pass http://blog.example.com; }
 location ~ [.]php$ { proxy_pass http://blog.example.com; }
 location /flag/ { rewrite ^/flag(/.*) $1 break; }
+location /dots { proxy_pass http://blog.example.com/new/; }
+location /part { rewrite ^/part(.*) /new/$1 break; }
+location /arg/ { rewrite ^ /new/$arg_f? last; }
+location /whole/ { rewrite ^/whole/(.*) /new/$1 break; }
 location /bare/ { if ($uri) { rewrite ^/bare(/.*) $1; break; } }
 # nginx/blog.example.com.location.conf
 if ($arg_en) { rewrite ^/en(/.*) $1; break; }
@@ -455,6 +459,7 @@ location /x/ { proxy_pass http://held.test; }",
         ("a pattern", &|| blog("/a.php") + " " + &blog("/admin/a.php"), "one GET /a.php 401"),
         ("a path that may be protected", &|| blog("/all/admin") + " " + &blog("/cut/admin"), "403 403"),
         ("a break after a rewrite", &|| blog("/en/admin?en=1"), "401"),
+        ("dots in a new path", &|| ["/dots../admin", "/part../admin", "/arg/?f=../admin", "/whole/a"].map(blog).join(" "), "403 400 400 one GET /new/a"),
         ("a break in a location that forwards", &|| ["/flag/admin", "/bare/admin", "/flag/a"].map(blog).join(" "), "401 401 one GET /a"),
         ("the route's password", &|| get("shop.example.com/x/a", &[]) + " " + &get("shop.example.com/x/a", &ann), "401 one GET /a"),
         ("an error page before the password", &|| get("shop.example.com/early", &[]), "403"),

@@ -56,7 +56,7 @@ impl<'a> Targets<'a> {
     pub(super) fn new(server: &mut Block, host: &'a str, chosen: &Chosen<Block>) -> Option<Self> {
         let files = |place| chosen.at(place, host);
         let is_target = |one: &Directive| {
-            one.name() == "break" || one.word(3) == "break" || own_url(one, host).is_some()
+            matches!(one.name(), "break" | "rewrite") || own_url(one, host).is_some()
         };
         let mut inner = files(Place::Host).chain(files(Place::Route));
         inner.any(|file| contains(file, &is_target)).then_some(())?;
@@ -162,7 +162,7 @@ impl Source<'_> {
         let mut rewrites = outer.to_vec();
         own_rewrites(block, &mut rewrites);
         let skips = |one: &Directive| {
-            !one.word(2).contains("://") && self.skips_guard(literal_start(one.word(2)))
+            !one.word(2).contains("://") && self.skips_guard(rewritten_start(one))
         };
         let is_unsafe = |flag: &str| rewrites.iter().any(|one| one.word(3) == flag && skips(one));
         let has_break = contains(block, &|one| one.name() == "break" && !is_of_route(one));
@@ -192,6 +192,10 @@ impl Source<'_> {
                 || uri.starts_with("$request_uri");
             let skips = match keeps_path {
                 true => self.is_unguarded && self.skips_guard(self.path),
+                // `/y../admin` would become `/new/../admin`.
+                false if uri.contains('$') || (uri.ends_with('/') && !self.path.ends_with('/')) => {
+                    self.skips_guard("/")
+                }
                 false => self.skips_guard(literal_start(uri)),
             };
             one.words = if skips || is_unsafe("break") || (has_break && is_unsafe("")) {
@@ -205,6 +209,11 @@ impl Source<'_> {
             };
         }
         block.append(&mut more);
+        if forwards && !in_forwarding && self.skips_guard("/") {
+            // nginx does not resolve the dots in a rewritten path, but the service may.
+            let check = Directive::new(r#"if ($uri ~ "/[.][.](/|$)")"#);
+            block.insert(0, check.with_block(vec![Directive::new("return 400")]));
+        }
         // A `break` skips every later `return`.
         block.splice(..0, is_closed.then(|| Directive::new("return 403")));
     }
@@ -256,6 +265,27 @@ fn is_guard(one: &Directive) -> bool {
 fn is_of_route(one: &Directive) -> bool {
     let found = one.file.as_deref().and_then(target);
     found.is_some_and(|(place, _)| place == Place::Route)
+}
+
+/// What each result of a `rewrite` begins with once its dots are resolved. A capture that begins at a slash has no segment
+/// `..`, because nginx has resolved those of the request. Any other variable may have one.
+fn rewritten_start(rewrite: &Directive) -> &str {
+    let (pattern, path) = (
+        rewrite.word(1),
+        rewrite.word(2).split('?').next().unwrap_or_default(),
+    );
+    let is_at_slash = |(at, _): (usize, &str)| {
+        pattern[..at].ends_with(['/', '^']) || pattern[at + 1..].starts_with('/')
+    };
+    let are_captures_whole = pattern.match_indices('(').all(is_at_slash);
+    let is_whole = |variable: &str| {
+        variable.starts_with("uri")
+            || (are_captures_whole && variable.starts_with(|char: char| char.is_ascii_digit()))
+    };
+    match path.split('$').skip(1).all(is_whole) {
+        true => literal_start(path),
+        false => "/",
+    }
 }
 
 /// The part of a path before its first variable or its query.
