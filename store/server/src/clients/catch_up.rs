@@ -30,7 +30,7 @@ pub(crate) async fn wait(api: &Api) -> Result<(), Failure> {
     }
 }
 
-/// Waits until the member can serve the method. A call that requires a leader fails at once if there is none.
+/// Waits until the member can serve the method. A call that requires a leader fails at once without one.
 pub(crate) async fn admit(
     api: &Arc<Api>,
     method: Method,
