@@ -26,6 +26,12 @@ impl Command {
         }
         Ok(command)
     }
+
+    /// Whether these bytes encode a [`Command::MemberPublish`]. Reads only the first byte.
+    #[must_use]
+    pub fn is_member_publish(bytes: &[u8]) -> bool {
+        bytes.first() == Some(&tag::MEMBER_PUBLISH)
+    }
 }
 
 struct Decoder {
