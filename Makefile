@@ -6,12 +6,12 @@ SHELL := /bin/bash
 export PATH := $(HOME)/.cargo/bin:$(PATH):/usr/local/sbin:/usr/sbin:/sbin
 
 # Applies a new membership in the group `docker` without a new login.
-WITH_DOCKER := scripts/with-docker.sh
+WITH_DOCKER := dev/scripts/with-docker.sh
 
 # Prints how long a step took.
-PHASE := scripts/phase.sh
+PHASE := dev/scripts/phase.sh
 
-# Where scripts/deps.sh installs programs that the distribution lacks.
+# Where dev/scripts/deps.sh installs programs that the distribution lacks.
 CACHE := $(or $(MUSTER_CACHE),$(or $(XDG_CACHE_HOME),$(HOME)/.cache)/muster)
 
 # The ignored tests below these paths need the programs of `make peers`.
@@ -42,18 +42,18 @@ help: ## list the targets
 
 .PHONY: demo
 demo: ## run the demo on this machine: registration, a rendered file, an update, a bad setting; nginx takes a free port from 8080 (ONCE=1: run all steps and exit)
-	@scripts/demo.sh $(if $(filter-out 0,$(ONCE)),--once)
+	@dev/scripts/demo.sh $(if $(filter-out 0,$(ONCE)),--once)
 
 .PHONY: quick
 quick: ## run the unit tests, the checks of the source tree and the template cases; needs neither Docker nor root
-	@scripts/deps.sh --for build
+	@dev/scripts/deps.sh --for build
 	@$(PHASE) "building the tests" cargo test $(QUICK_SUITES) --no-run
 	@$(PHASE) "quick tests" cargo test $(QUICK_SUITES) --no-fail-fast --quiet -- $(addprefix --skip ,$(TOOL_TESTS))
 
 .PHONY: test
 test: deps ## run the tests, including end-to-end tests (real Docker engine, nginx, etcdctl)
 	@$(PHASE) "building the tests" cargo test --workspace --no-run
-	@$(WITH_DOCKER) scripts/test.sh $(ELSEWHERE)
+	@$(WITH_DOCKER) dev/scripts/test.sh $(ELSEWHERE)
 
 # `deploy::demo::program` is no test, but a program that other tests start.
 .PHONY: long
@@ -67,7 +67,7 @@ engine: deps ## run the README's examples, routes and links over several hosts, 
 .PHONY: style
 style: deps ## check formatting, shell scripts and the web page; changes nothing, compiles nothing
 	@$(PHASE) formatting cargo fmt --all --check
-	@$(PHASE) "scripts and web page" scripts/lint.sh
+	@$(PHASE) "scripts and web page" dev/scripts/lint.sh
 
 .PHONY: lint
 lint: style ## run `make style`, then clippy with warnings denied
@@ -85,41 +85,41 @@ fix: deps ## apply clippy's fixes, then format
 
 .PHONY: image
 image: ## build the image muster:latest, from scratch, with an SBOM; under 36 MiB
-	@scripts/deps.sh --for demo
-	$(WITH_DOCKER) scripts/image.sh
+	@dev/scripts/deps.sh --for demo
+	$(WITH_DOCKER) dev/scripts/image.sh
 
 .PHONY: image-nginx
 image-nginx: ## build the image muster:nginx, for `up --proxy`, on a base with nginx and CA roots (BASE=nginx:stable)
-	@scripts/deps.sh --for demo
-	$(WITH_DOCKER) scripts/image.sh --base $(or $(BASE),nginx:stable)
+	@dev/scripts/deps.sh --for demo
+	$(WITH_DOCKER) dev/scripts/image.sh --base $(or $(BASE),nginx:stable)
 
 .PHONY: package
 package: ## build a Debian package with units, templates, guides and manual pages: target/package/
-	@scripts/deps.sh --for build
-	scripts/package.sh
+	@dev/scripts/deps.sh --for build
+	dev/scripts/package.sh
 
 .PHONY: release
 release: ## build archives, package, SBOM and checksums of this version: target/release-<version>/
-	@scripts/deps.sh --for build
-	scripts/release.sh
+	@dev/scripts/deps.sh --for build
+	dev/scripts/release.sh
 
 .PHONY: systems
 systems: deps ## run the packaged program on Debian 11 and 13, with their nginx, haproxy and name service modules (MUSTER=PROGRAM, SUITES=sid)
-	@scripts/systems.sh $(SUITES)
+	@dev/scripts/systems.sh $(SUITES)
 
 .PHONY: reproduce
 reproduce: ## rebuild the release in a separate clone and compare the checksums; takes half an hour
-	scripts/reproduce.sh
+	dev/scripts/reproduce.sh
 
 ## Parts
 
 .PHONY: deps
 deps: ## install missing dependencies on Debian or Ubuntu (protoc, Docker engine, nginx, haproxy, etcd to test with, …)
-	@scripts/deps.sh
+	@dev/scripts/deps.sh
 
 .PHONY: build
 build: ## build the optimised binary: target/release/muster
-	@scripts/deps.sh --for build
+	@dev/scripts/deps.sh --for build
 	cargo build --release -p muster
 
 .PHONY: book
@@ -129,7 +129,7 @@ book: deps ## build the guides as a book: target/book/index.html
 .PHONY: screenshots
 screenshots: deps ## take the manual's pictures of the web page from a running muster: docs/images/
 	cargo build -p muster -p demo-web
-	$(WITH_DOCKER) scripts/screenshots.sh target/debug/muster target/debug/demo-web
+	$(WITH_DOCKER) dev/scripts/screenshots.sh target/debug/muster target/debug/demo-web
 
 # Selects muster's features too, so that the build of the tests is reused.
 .PHONY: simulate
@@ -140,11 +140,11 @@ simulate: ## run the fault simulation with 100 seeds, for stores and for fleets 
 
 .PHONY: fuzz
 fuzz: deps ## fuzz the parsers of external input (MINUTES=60 for each target, in parallel)
-	scripts/fuzz.sh run $(or $(MINUTES),60)
+	dev/scripts/fuzz.sh run $(or $(MINUTES),60)
 
 .PHONY: fuzz-keep
 fuzz-keep: ## merge the fuzzer's new inputs into dev/fuzz/corpus
-	scripts/fuzz.sh keep
+	dev/scripts/fuzz.sh keep
 
 .PHONY: torture
 torture: long ## run `make long`, 600 simulation seeds, 200 differential tests against etcd, minutes of bad clients and long outages of a fleet; then test three real members with kills, pauses, partitions and full disks for MINUTES=10 per scenario, two at a time
@@ -157,7 +157,7 @@ torture: long ## run `make long`, 600 simulation seeds, 200 differential tests a
 
 .PHONY: peers
 peers: deps ## test with Traefik, Envoy, nginx 1.31, oauth2-proxy, Pebble 2.10, CoreDNS and Go's resolver; needs micromamba and Go
-	scripts/peers.sh
+	dev/scripts/peers.sh
 	cargo test --test all -- --ignored $(PEER_TESTS)
 
 # With more tests at once, Podman can take longer to describe itself than muster waits.
@@ -167,22 +167,22 @@ podman: deps ## test the quickstart, registration and routes on Podman
 
 .PHONY: upgrade
 upgrade: deps ## upgrade three members from an earlier commit or release, then downgrade them, under load (FROM=42a8863)
-	program=$$(scripts/earlier.sh $(FROM)) && MUSTER_EARLIER=$$program cargo test --test all cluster::faults::versions -- --include-ignored --nocapture
+	program=$$(dev/scripts/earlier.sh $(FROM)) && MUSTER_EARLIER=$$program cargo test --test all cluster::faults::versions -- --include-ignored --nocapture
 
 .PHONY: upgrade-fleet
 upgrade-fleet: deps ## upgrade a fleet of release 7e2970a host by host, also from its package, and count failed requests (MUSTER_EARLIER names its program if built)
-	program=$${MUSTER_EARLIER:-$$(scripts/earlier.sh 7e2970a)} && MUSTER_EARLIER=$$program $(WITH_DOCKER) cargo test --test all -- $(RELEASED_FLEET_TESTS) --ignored --nocapture --test-threads 1
+	program=$${MUSTER_EARLIER:-$$(dev/scripts/earlier.sh 7e2970a)} && MUSTER_EARLIER=$$program $(WITH_DOCKER) cargo test --test all -- $(RELEASED_FLEET_TESTS) --ignored --nocapture --test-threads 1
 
 .PHONY: compatible
 compatible: deps ## run the end-to-end tests of an earlier release against the current program (FROM=b24c510, 7e2970a, 3bd33fb or 521edd2; FILTER=confd:: for some)
-	$(WITH_DOCKER) scripts/compatible.sh $(FROM) $(FILTER)
+	$(WITH_DOCKER) dev/scripts/compatible.sh $(FROM) $(FILTER)
 
 .PHONY: fmt
 fmt: ## format the code
 	cargo fmt --all
 
 # Measures the program as it is published, unless MUSTER names another.
-BENCH := program=$(or $(MUSTER),$$(scripts/dist.sh)) && cargo run --release -p bench -- --muster "$$program" \
+BENCH := program=$(or $(MUSTER),$$(dev/scripts/dist.sh)) && cargo run --release -p bench -- --muster "$$program" \
 	--etcd $(or $(ETCD),$(CACHE)/etcd-3.5.1/etcd) --json dev/bench/benchmarks.json
 
 .PHONY: failover
@@ -195,7 +195,7 @@ bench: deps ## benchmark against etcd (ETCD=PROGRAM), half an hour after the bui
 
 .PHONY: bench-proxies
 bench-proxies: deps ## benchmark `up --proxy` against Traefik and Caddy; needs h2load, socat and the tools of `make peers`; writes docs/benchmarks.md
-	scripts/peers.sh
+	dev/scripts/peers.sh
 	$(BENCH) --rounds 3 --seconds 2 $(addprefix --case proxy-,http https post large handshake hop hop-post hop-large hop-closing hop-far hop-far-large routes change certificate)
 	$(BENCH) --rounds 1 --case proxy-hop-memory --case proxy-names --case proxy-sockets-9k --case proxy-sockets-10k --document docs/benchmarks.md
 

@@ -17,7 +17,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - id: tag
-        run: scripts/release-tag.sh "$GITHUB_REF_NAME" >>"$GITHUB_OUTPUT"
+        run: dev/scripts/release-tag.sh "$GITHUB_REF_NAME" >>"$GITHUB_OUTPUT"
 
   check:
     needs: tag
@@ -76,7 +76,7 @@ jobs:
           mkdir release
           find built -type f ! -name SHA256SUMS -exec cp {} release/ \;
           (cd release && sha256sum -- * >SHA256SUMS)
-          scripts/release-tag.sh "$GITHUB_REF_NAME" --notes >notes.md
+          dev/scripts/release-tag.sh "$GITHUB_REF_NAME" --notes >notes.md
           gh release create "$GITHUB_REF_NAME" --verify-tag --title "$GITHUB_REF_NAME" --notes-file notes.md \
             --prerelease="$PRERELEASE" release/*
       - name: publish one name per image for both architectures

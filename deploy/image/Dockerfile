@@ -1,4 +1,4 @@
-# The image with all parts; no base image is pulled. scripts/image.sh builds rootfs.tar reproducibly, so the layer is
+# The image with all parts; no base image is pulled. dev/scripts/image.sh builds rootfs.tar reproducibly, so the layer is
 # reproducible too.
 FROM scratch
 ADD rootfs.tar /

@@ -1,4 +1,4 @@
-# The image for `muster up --proxy`: the program on a base that has nginx, a shell and CA roots. scripts/image.sh builds
+# The image for `muster up --proxy`: the program on a base that has nginx, a shell and CA roots. dev/scripts/image.sh builds
 # rootfs.tar.
 ARG BASE=nginx:stable
 FROM ${BASE}

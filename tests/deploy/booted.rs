@@ -116,7 +116,7 @@ fn the_units_run_and_a_store_that_hangs_is_started_again() {
 }
 
 /// The earlier package is made by its own script from its own files, and the data was written by its program. That program
-/// takes minutes to build, so the package holds the current one unless `MUSTER_EARLIER` names it (`scripts/earlier.sh`).
+/// takes minutes to build, so the package holds the current one unless `MUSTER_EARLIER` names it (`dev/scripts/earlier.sh`).
 #[test]
 #[ignore = "run by `make long`"]
 fn an_installed_earlier_release_upgrades_with_its_data_and_settings() {

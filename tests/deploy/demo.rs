@@ -241,7 +241,7 @@ fn missing_prerequisites_are_reported_before_the_build() {
         ),
     ];
     for (environment, error) in table {
-        let mut script = Command::new(programs::source().join("scripts/demo.sh"));
+        let mut script = Command::new(programs::source().join("dev/scripts/demo.sh"));
         let output = script.envs(environment).output().expect("run the script");
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success(), "{error}: it went on");

@@ -95,12 +95,12 @@ impl Drop for Images {
 
 /// The image of muster, by the script that ships, with the program under test.
 fn of_muster(tag: &str) {
-    let output = Command::new(shipped("../scripts/image.sh"))
+    let output = Command::new(shipped("../dev/scripts/image.sh"))
         .args(["--binary", MUSTER, "--tag", tag])
         .output()
-        .unwrap_or_else(|error| panic!("scripts/image.sh: {error}"));
+        .unwrap_or_else(|error| panic!("dev/scripts/image.sh: {error}"));
     let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "scripts/image.sh: {stderr}");
+    assert!(output.status.success(), "dev/scripts/image.sh: {stderr}");
 }
 
 /// Removes the leftovers of runs whose process has exited.

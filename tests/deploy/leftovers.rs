@@ -27,7 +27,7 @@ fn a_left_worker_process_fails_the_run_and_those_of_others_do_not() {
     let other = Process::spawn("nginx", &mut Nginx::command(folders[0].path()));
     let other_worker = Path::new("/proc").join(await_child(other.pid()));
     let run = |line: &str| {
-        let mut script = Command::new(programs::source().join("scripts/no-leftovers.sh"));
+        let mut script = Command::new(programs::source().join("dev/scripts/no-leftovers.sh"));
         script.env("MUSTER_LEFTOVER_SECONDS", "0");
         script.args(["sh", "-c", line]).output().unwrap()
     };

@@ -102,14 +102,14 @@ impl Root {
 
 /// The package as the script makes it for distribution.
 pub(crate) fn build(out: &Path) -> PathBuf {
-    let output = Command::new(shipped("../scripts/package.sh"))
+    let output = Command::new(shipped("../dev/scripts/package.sh"))
         .args(["--binary", MUSTER, "--fast", "--out"])
         .arg(out)
         .env_remove("DEBEMAIL")
         .output()
         .unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "scripts/package.sh: {stderr}");
+    assert!(output.status.success(), "dev/scripts/package.sh: {stderr}");
     PathBuf::from(String::from_utf8_lossy(&output.stdout).trim())
 }
 
@@ -279,7 +279,7 @@ fn the_archive_is_whole_and_always_the_same() {
     std::fs::set_permissions(&program, PermissionsExt::from_mode(0o755)).unwrap();
     let made = ["first", "second"].map(|name| {
         let out = work.path().join(name);
-        let output = Command::new(shipped("../scripts/release.sh"))
+        let output = Command::new(shipped("../dev/scripts/release.sh"))
             .arg("--binary")
             .arg(&program)
             .arg("--out")
@@ -287,7 +287,7 @@ fn the_archive_is_whole_and_always_the_same() {
             .output()
             .unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "scripts/release.sh: {stderr}");
+        assert!(output.status.success(), "dev/scripts/release.sh: {stderr}");
         out
     });
     let sums = made

@@ -23,7 +23,7 @@ fn shell(folder: &Path, line: &str) -> String {
 
 #[test]
 fn a_tag_must_match_the_version_and_have_changes() {
-    let tree = tree_with(&["scripts/release-tag.sh", "scripts/version.sh"]);
+    let tree = tree_with(&["dev/scripts/release-tag.sh", "dev/scripts/version.sh"]);
     let changes = "# Changes\n## 1.2.0\nnew\n### Upgrading\nstep\n## 1.1.10\nold\n";
     std::fs::write(tree.path().join("CHANGELOG.md"), changes).unwrap();
     for (version, words, expected) in [
@@ -37,7 +37,7 @@ fn a_tag_must_match_the_version_and_have_changes() {
     ] {
         let manifest = format!("[workspace.package]\nversion = \"{version}\"\n");
         std::fs::write(tree.path().join("Cargo.toml"), manifest).unwrap();
-        let mut script = Command::new(tree.path().join("scripts/release-tag.sh"));
+        let mut script = Command::new(tree.path().join("dev/scripts/release-tag.sh"));
         let output = script.args(words.split(' ')).output().unwrap();
         let stdout = String::from_utf8_lossy(&output.stdout);
         let stderr = String::from_utf8_lossy(&output.stderr);
@@ -79,7 +79,7 @@ fn the_scheduled_workflow_runs_existing_targets_and_the_tests_of_every_release()
 fn the_release_workflow_builds_only_after_the_tag_check_and_the_tests() {
     let jobs = &workflow("release.yml")["jobs"];
     let check_tag = jobs["tag"]["steps"][1]["run"].as_str().unwrap();
-    assert!(check_tag.starts_with("scripts/release-tag.sh "));
+    assert!(check_tag.starts_with("dev/scripts/release-tag.sh "));
     assert_eq!(jobs["check"]["needs"], "tag");
     assert_eq!(jobs["check"]["uses"], "./.github/workflows/check.yml");
     assert!(workflow("check.yml")["on"].get("workflow_call").is_some());
@@ -100,7 +100,7 @@ fn the_files_of_a_release_name_the_images_that_the_workflow_publishes() {
         assert!(workflow.contains(text), "{text}");
     }
     let work = tempfile::tempdir().unwrap();
-    let script = programs::source().join("scripts/release.sh");
+    let script = programs::source().join("dev/scripts/release.sh");
     // A stub with the program's output, which is quick to pack.
     let line = format!(
         r#"printf '#!/bin/sh\nexec {MUSTER} "$@"\n' >program; chmod +x program
@@ -199,7 +199,7 @@ fn the_version_ends_with_the_commit() {
 
 #[test]
 fn the_notices_have_a_text_for_each_linked_crate_and_name_no_other() {
-    let notices = shell(programs::source(), "scripts/notices.sh");
+    let notices = shell(programs::source(), "dev/scripts/notices.sh");
     let crates = notices.split("\n\n").nth(2).unwrap();
     let names = Vec::from_iter(crates.lines().map(|line| line.split(':').next().unwrap()));
     for name in &names {

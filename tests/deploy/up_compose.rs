@@ -35,7 +35,7 @@ impl Host {
         let engine = OwnEngine::start(&[]);
         let docker = engine.engine();
         let base = System::import(&docker);
-        let mut script = Command::new(shipped("../scripts/image.sh"));
+        let mut script = Command::new(shipped("../dev/scripts/image.sh"));
         script.args(["--binary", MUSTER, "--tag", "muster:nginx", "--base"]);
         output_of(script.arg(&base.tag).env("DOCKER_HOST", docker.address()));
         docker.build_web_image().unwrap();

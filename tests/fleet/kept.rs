@@ -1,4 +1,4 @@
-//! The data folders of released fleets, with certificates, a grant and a log of settings. `scripts/kept-fleet.sh` made them, and
+//! The data folders of released fleets, with certificates, a grant and a log of settings. `dev/scripts/kept-fleet.sh` made them, and
 //! describes their content.
 
 use std::fs;

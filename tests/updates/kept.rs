@@ -1,4 +1,4 @@
-//! Updates that a release left unfinished are undone or finished. `scripts/kept-update.sh` kept what that release wrote into the
+//! Updates that a release left unfinished are undone or finished. `dev/scripts/kept-update.sh` kept what that release wrote into the
 //! store and the engine.
 
 use end_to_end::wait;

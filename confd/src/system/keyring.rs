@@ -115,7 +115,7 @@ mod tests {
             .env("GNUPGHOME", folder.path())
             .status()
             .unwrap();
-        assert!(made.success(), "gpg is needed: scripts/deps.sh");
+        assert!(made.success(), "gpg is needed: dev/scripts/deps.sh");
         let keyring = folder.path().join("keys.asc");
         let sealed = std::fs::read_to_string(folder.path().join("sealed")).unwrap();
         assert_eq!(open(&keyring, &sealed).as_deref(), Ok("word\n"));

@@ -1,6 +1,6 @@
 //! Data that earlier commits and releases left on disk, as after a power cut. Every later version must work with it. An archive has
 //! the data folder of a store, and since 521edd2 also registrations in every layout and the folders of a confd.
-//! Since 3bd33fb it has routes and their locks too, and later a policy. `scripts/kept.sh` made them, and describes their content.
+//! Since 3bd33fb it has routes and their locks too, and later a policy. `dev/scripts/kept.sh` made them, and describes their content.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,5 +1,5 @@
 //! Limits which tests may load the processor. The end-to-end tests are one process, and most of them wait most of the time, so
-//! there are more test threads than cores (`scripts/run-built.sh`). A test that works all the time takes a [`Busy`] place, of which
+//! there are more test threads than cores (`dev/scripts/run-built.sh`). A test that works all the time takes a [`Busy`] place, of which
 //! there are few. A test that asserts how long something takes is [`quiet`]: no busy test runs beside it.
 //!
 //! A test takes one of the two, once, before it starts anything: two tests that each held a place and wanted another would

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-/// etcd's series used as peer; `scripts/deps.sh` fetches exactly this one.
+/// etcd's series used as peer; `dev/scripts/deps.sh` fetches exactly this one.
 const ETCD_VERSION: &str = "3.5.1";
 
 /// Names a folder with the `etcd`, `etcdctl` and `etcdutl` of another release, to compare with that one.
@@ -33,7 +33,7 @@ pub fn given_etcd(program: &str) -> Option<PathBuf> {
     Some(present(PathBuf::from(folder).join(program)))
 }
 
-/// A program that `scripts/peers.sh` has fetched.
+/// A program that `dev/scripts/peers.sh` has fetched.
 ///
 /// # Panics
 /// When it is not there.
@@ -48,7 +48,7 @@ pub fn peer(path: &str) -> PathBuf {
     program
 }
 
-/// systemd-resolved, which `scripts/deps.sh` unpacks without installing it.
+/// systemd-resolved, which `dev/scripts/deps.sh` unpacks without installing it.
 ///
 /// # Panics
 /// When it is not there.
@@ -63,7 +63,7 @@ pub fn systemd_resolved() -> PathBuf {
     program
 }
 
-/// Packages that `scripts/deps.sh` has fetched for a client of another language.
+/// Packages that `dev/scripts/deps.sh` has fetched for a client of another language.
 ///
 /// # Panics
 /// When they are not there.
@@ -78,7 +78,7 @@ pub fn client_packages(name: &str) -> PathBuf {
     folder
 }
 
-/// Where `scripts/deps.sh` puts programs that the distribution does not package.
+/// Where `dev/scripts/deps.sh` puts programs that the distribution does not package.
 fn cache() -> PathBuf {
     std::env::var_os("MUSTER_CACHE")
         .map(PathBuf::from)
@@ -89,7 +89,7 @@ fn cache() -> PathBuf {
         .unwrap_or_default()
 }
 
-/// The Consul that Debian 11 carried, which `scripts/deps.sh` fetches: the last one with a free licence in a
+/// The Consul that Debian 11 carried, which `dev/scripts/deps.sh` fetches: the last one with a free licence in a
 /// distribution.
 ///
 /// # Panics
@@ -99,7 +99,7 @@ pub fn consul() -> PathBuf {
     present(cache().join("consul-1.8.7/consul"))
 }
 
-/// A current Compose, which `scripts/deps.sh` fetches, or the `docker-compose` that `MUSTER_TEST_COMPOSE` names.
+/// A current Compose, which `dev/scripts/deps.sh` fetches, or the `docker-compose` that `MUSTER_TEST_COMPOSE` names.
 ///
 /// # Panics
 /// When it is not there.

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs a command, and fails if it leaves a process behind. Such processes are named, and then killed.
 #
-#   scripts/no-leftovers.sh COMMAND…
+#   dev/scripts/no-leftovers.sh COMMAND…
 #
 # The command's processes inherit a mark: a soft limit on file locks, which Linux does not enforce. A variable would not do,
 # because tests clear the environment and nginx overwrites its own. sudo may reset the limit, so only a run as root sees all.

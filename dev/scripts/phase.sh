@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a command and prints how long it took: scripts/phase.sh <name> <command>...
+# Runs a command and prints how long it took: dev/scripts/phase.sh <name> <command>...
 set -euo pipefail
 name=$1
 shift

@@ -3,12 +3,12 @@
 # members with a proxy and DNS, two routes, an imported certificate and the local CA's. If the release has them, there are also a
 # grant and a log of settings. tests/fleet/kept.rs depends on the data that this script writes. Needs nginx and openssl.
 #
-#   scripts/kept-fleet.sh COMMIT      MUSTER_EARLIER names that commit's program if it is built already
+#   dev/scripts/kept-fleet.sh COMMIT      MUSTER_EARLIER names that commit's program if it is built already
 set -euo pipefail
-cd "$(dirname "$0")/.."
-[ $# = 1 ] || { echo "usage: scripts/kept-fleet.sh COMMIT" >&2; exit 2; }
+cd "$(dirname "$0")/../.."
+[ $# = 1 ] || { echo "usage: dev/scripts/kept-fleet.sh COMMIT" >&2; exit 2; }
 
-built=$(realpath "${MUSTER_EARLIER:-$(scripts/earlier.sh "$1")}")
+built=$(realpath "${MUSTER_EARLIER:-$(dev/scripts/earlier.sh "$1")}")
 archive=$PWD/tests/fleet/kept/$(git rev-parse --short=7 "$1^{commit}").tar.gz
 work=$(mktemp -d)
 cd "$work"

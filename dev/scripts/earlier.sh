@@ -2,12 +2,12 @@
 # Builds muster at an earlier commit or release for cross-version tests, and prints the binary's path. Dependencies with
 # unchanged versions are shared with the current build.
 #
-#   scripts/earlier.sh COMMIT
+#   dev/scripts/earlier.sh COMMIT
 set -euo pipefail
-cd "$(dirname "$0")/.."
-[ $# = 1 ] || { echo "usage: scripts/earlier.sh COMMIT" >&2; exit 2; }
-# shellcheck source=scripts/earlier-tree.sh
-. scripts/earlier-tree.sh
+cd "$(dirname "$0")/../.."
+[ $# = 1 ] || { echo "usage: dev/scripts/earlier.sh COMMIT" >&2; exit 2; }
+# shellcheck source=dev/scripts/earlier-tree.sh
+. dev/scripts/earlier-tree.sh
 
 commit=$(resolve "$1")
 program=$target/earlier/muster-$commit

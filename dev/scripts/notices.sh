@@ -2,9 +2,9 @@
 # Prints the licence notices of the third-party code in the program: the crates that are linked for a target, Rust's
 # standard library and glibc. The texts are the licence files of those sources; equal ones are printed once.
 #
-#   scripts/notices.sh [TARGET]    default: this machine's
+#   dev/scripts/notices.sh [TARGET]    default: this machine's
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 export PATH="${HOME:-/root}/.cargo/bin:$PATH" LC_ALL=C
 
 target=${1:-$(rustc -vV | sed -n 's/^host: //p')}
@@ -27,7 +27,7 @@ standard_text() { # standard_text <crate> <licence> <folder>
             sed -n '/^authors = /,/\]/p' "$3/Cargo.toml" | { grep -o '"[^"]*"' || true; } | tr -d '"'
             sed '1,/^Copyright /d' LICENSE-MIT
             ;;
-        *) fail "the crate $1 has the licence '$2' and no licence file" "add its text to scripts/notices.sh" ;;
+        *) fail "the crate $1 has the licence '$2' and no licence file" "add its text to dev/scripts/notices.sh" ;;
     esac
 }
 
@@ -74,7 +74,7 @@ awk '
 heading 'The GNU C Library'
 cat <<END
 The published program is linked statically with glibc, which is licensed under the GNU Lesser General Public License 2.1
-or later. Its source is at https://www.gnu.org/software/libc/. To link muster with another glibc, run scripts/dist.sh in
+or later. Its source is at https://www.gnu.org/software/libc/. To link muster with another glibc, run dev/scripts/dist.sh in
 muster's source.
 
 END

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Runs the published program on other releases of Debian, and prints a table of the results. It installs the package in
-# root folders with each release's name service modules, nginx and haproxy (scripts/debian-root.sh). Two such hosts, each
+# root folders with each release's name service modules, nginx and haproxy (dev/scripts/debian-root.sh). Two such hosts, each
 # with a network namespace and a Docker engine of its own, then look up names, serve routes and order from Pebble.
 #
-#   scripts/systems.sh [SUITE...]    default: bullseye trixie. Needs root or sudo
+#   dev/scripts/systems.sh [SUITE...]    default: bullseye trixie. Needs root or sudo
 #
-# MUSTER names a static program to test; the default is that of scripts/dist.sh. The hosts reach only each other and the
+# MUSTER names a static program to test; the default is that of dev/scripts/dist.sh. The hosts reach only each other and the
 # test's own CA and DNS server. The logs stay in target/systems/.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 export PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"
 
 readonly SUITES=(bullseye trixie) PROXIES=(nginx haproxy) HOSTS=(h1 h2)
@@ -232,14 +232,14 @@ fi
 [ $# -gt 0 ] || set -- "${SUITES[@]}"
 roots=()
 for suite; do
-    roots+=("$(as_root env "MUSTER_CACHE=${MUSTER_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/muster}" scripts/debian-root.sh "$suite")")
+    roots+=("$(as_root env "MUSTER_CACHE=${MUSTER_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/muster}" dev/scripts/debian-root.sh "$suite")")
 done
-program=${MUSTER:-$(scripts/dist.sh)}
+program=${MUSTER:-$(dev/scripts/dist.sh)}
 work=$(mktemp -d)
 trap 'as_root rm -rf --one-file-system "$work"' EXIT
-package=$(scripts/package.sh --binary "$program" --out "$work" --fast)
+package=$(dev/scripts/package.sh --binary "$program" --out "$work" --fast)
 rm -rf "$LOGS"
 mkdir -p "$LOGS"
 # All processes, mounts and links of the test end with these namespaces. No setting of a proxy or an engine gets in.
 as_root env -i "PATH=$PATH" unshare --mount --net --pid --mount-proc --kill-child \
-    scripts/systems.sh --inside "$work" "$package" "${roots[@]}"
+    dev/scripts/systems.sh --inside "$work" "$package" "${roots[@]}"

@@ -2,7 +2,7 @@
 # Starts a program for `cargo test` and `cargo run` (.cargo/config.toml). The tests named here mostly wait, for leases, engines
 # and reloads, so they get three threads for each core. All others keep cargo's one.
 set -euo pipefail
-# cargo cannot leave out a suite, so scripts/test.sh names those that it runs in another lane.
+# cargo cannot leave out a suite, so dev/scripts/test.sh names those that it runs in another lane.
 for suite in ${MUSTER_SUITES_ELSEWHERE-}; do
     [[ ${1##*/} != "$suite"-* ]] || exit 0
 done

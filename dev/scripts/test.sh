@@ -11,14 +11,14 @@
 set -uo pipefail
 if [ "${1-}" != --marked ]; then exec "$(dirname "$0")/no-leftovers.sh" "$0" --marked "$@"; fi
 shift
-cd "$(dirname "$0")/.." || exit
+cd "$(dirname "$0")/../.." || exit
 
 logs=$(mktemp -d) || exit
 # With job control, each background lane is a process group that can be ended as a whole.
 set -m
-nice -n 19 scripts/phase.sh "simulated worlds" make --no-print-directory simulate >"$logs/simulate" 2>&1 </dev/null &
+nice -n 19 dev/scripts/phase.sh "simulated worlds" make --no-print-directory simulate >"$logs/simulate" 2>&1 </dev/null &
 simulate=$!
-scripts/phase.sh "registrator on a real engine" cargo test --workspace --test engine >"$logs/engine" 2>&1 </dev/null &
+dev/scripts/phase.sh "registrator on a real engine" cargo test --workspace --test engine >"$logs/engine" 2>&1 </dev/null &
 engine=$!
 set +m
 clean_up() {
@@ -28,11 +28,11 @@ clean_up() {
 trap clean_up EXIT
 
 failed=()
-MUSTER_SUITES_ELSEWHERE="all engine" scripts/phase.sh "unit tests and small suites" cargo test --workspace --no-fail-fast ||
+MUSTER_SUITES_ELSEWHERE="all engine" dev/scripts/phase.sh "unit tests and small suites" cargo test --workspace --no-fail-fast ||
     failed+=("unit tests and small suites")
 wait $engine || failed+=("registrator on a real engine")
 cat "$logs/engine"
-scripts/phase.sh "end-to-end tests" cargo test --workspace --test all -- "$@" || failed+=("end-to-end tests")
+dev/scripts/phase.sh "end-to-end tests" cargo test --workspace --test all -- "$@" || failed+=("end-to-end tests")
 wait $simulate || failed+=("simulated worlds")
 cat "$logs/simulate"
 

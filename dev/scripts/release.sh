@@ -2,23 +2,23 @@
 # Builds a reproducible release in target/release-<version>/: an archive (program, manual pages, completions, units,
 # templates, Compose files, licence notices), the Debian package, the SBOM and their checksums.
 #
-#   scripts/release.sh             builds the program first, see scripts/dist.sh; everything must be committed
-#   scripts/release.sh --binary FILE --out FOLDER    builds only the archive, from an existing binary
+#   dev/scripts/release.sh             builds the program first, see dev/scripts/dist.sh; everything must be committed
+#   dev/scripts/release.sh --binary FILE --out FOLDER    builds only the archive, from an existing binary
 #
-# With MUSTER_REPOSITORY, the Compose files name the published images; see scripts/name-images.sh.
+# With MUSTER_REPOSITORY, the Compose files name the published images; see dev/scripts/name-images.sh.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 binary='' out=''
 while [ $# -gt 0 ]; do
     case $1 in
         --binary) binary=$2; shift 2 ;;
         --out) out=$2; shift 2 ;;
-        *) echo "usage: scripts/release.sh [--binary FILE --out FOLDER]" >&2; exit 2 ;;
+        *) echo "usage: dev/scripts/release.sh [--binary FILE --out FOLDER]" >&2; exit 2 ;;
     esac
 done
-version=$(scripts/version.sh)
-scripts/release-tag.sh "v$version" >/dev/null
+version=$(dev/scripts/version.sh)
+dev/scripts/release-tag.sh "v$version" >/dev/null
 # A release must match a commit, both before and after the build.
 is_committed() {
     [ -z "$(git status --porcelain)" ] && return
@@ -33,7 +33,7 @@ whole=false
 if [ -z "$binary" ]; then
     is_committed
     commit=$(git rev-parse HEAD)
-    binary=$(scripts/dist.sh)
+    binary=$(dev/scripts/dist.sh)
     whole=true
 fi
 out=${out:-target/release-$version}
@@ -53,16 +53,16 @@ for program in muster etcd etcdctl etcdutl registrator confd; do
     done
 done
 cp -R ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md LICENSE-APACHE LICENSE-MIT README.md UPGRADING.md docs templates "$folder/"
-scripts/notices.sh >"$folder/THIRD-PARTY-NOTICES"
+dev/scripts/notices.sh >"$folder/THIRD-PARTY-NOTICES"
 cp -R deploy/README.md deploy/compose deploy/image deploy/kubernetes deploy/monitoring deploy/systemd "$folder/deploy/"
-scripts/name-images.sh "$folder"
+dev/scripts/name-images.sh "$folder"
 chmod -R u=rwX,go=rX "$folder"
 chmod 755 "$folder/muster"
 tar --directory "$work" --create --format=gnu --sort=name --mtime="@$SOURCE_DATE_EPOCH" \
     --owner=0 --group=0 --numeric-owner "$name" | gzip --no-name --best >"$out/$name.tar.gz"
 if $whole; then
-    scripts/package.sh --binary "$binary" --out "$out" >/dev/null
-    scripts/sbom.sh >"$out/muster-$version.cdx.json"
+    dev/scripts/package.sh --binary "$binary" --out "$out" >/dev/null
+    dev/scripts/sbom.sh >"$out/muster-$version.cdx.json"
     is_committed
     if [ "$(git rev-parse HEAD)" != "$commit" ]; then
         echo "error: HEAD changed during the build, which started at $commit" >&2

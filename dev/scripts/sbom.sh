@@ -2,7 +2,7 @@
 # Prints muster's SBOM (CycloneDX JSON): every crate with version, licence and checksum. Installs OWASP's
 # cargo-cyclonedx into the cache if it is missing.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 export PATH="${HOME:-/root}/.cargo/bin:$PATH"
 : "${HOME:=$(getent passwd "$(id -u)" | cut -d: -f6)}"
 

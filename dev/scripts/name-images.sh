@@ -2,7 +2,7 @@
 # Writes the names of the published images into a release's copy of deploy/ and docs/, in place of those of a local
 # build. MUSTER_REPOSITORY is the images' name without a tag, such as ghcr.io/OWNER/muster. Without it, nothing changes.
 #
-#   scripts/name-images.sh FOLDER
+#   dev/scripts/name-images.sh FOLDER
 set -euo pipefail
 [ -n "${MUSTER_REPOSITORY-}" ] || exit 0
 # The tags are those of .github/workflows/release.yml. Registries take only lower case.

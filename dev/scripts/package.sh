@@ -2,12 +2,12 @@
 # Makes the Debian package with dpkg-deb: the program, units, settings, manual pages, completions, templates and guides.
 # Prints its path. The same program and commit give the same bytes.
 #
-#   scripts/package.sh                                        builds the program first, see scripts/dist.sh
-#   scripts/package.sh --binary FILE --out FOLDER [--fast]    packs an existing program; --fast does not compress
+#   dev/scripts/package.sh                                        builds the program first, see dev/scripts/dist.sh
+#   dev/scripts/package.sh --binary FILE --out FOLDER [--fast]    packs an existing program; --fast does not compress
 #
 # DEBEMAIL and DEBFULLNAME name the maintainer, as for Debian's own tools. The default address is that of the commit's author.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 umask 022
 
 binary='' out=target/package compression=(-Zxz)
@@ -16,18 +16,18 @@ while [ $# -gt 0 ]; do
         --binary) binary=$2; shift 2 ;;
         --fast) compression=(-Znone); shift ;;
         --out) out=$2; shift 2 ;;
-        *) echo "usage: scripts/package.sh [--binary FILE] [--out FOLDER] [--fast]" >&2; exit 2 ;;
+        *) echo "usage: dev/scripts/package.sh [--binary FILE] [--out FOLDER] [--fast]" >&2; exit 2 ;;
     esac
 done
 command -v dpkg-deb >/dev/null || {
     echo "error: dpkg-deb not found" >&2
-    echo "hint: make the package on Debian or Ubuntu; scripts/release.sh makes an archive for other systems" >&2
+    echo "hint: make the package on Debian or Ubuntu; dev/scripts/release.sh makes an archive for other systems" >&2
     exit 1
 }
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || echo 0)}
-[ -n "$binary" ] || binary=$(scripts/dist.sh)
+[ -n "$binary" ] || binary=$(dev/scripts/dist.sh)
 
-release=$(scripts/version.sh)
+release=$(dev/scripts/version.sh)
 # Debian sorts 1.2.0~rc.1 before 1.2.0.
 version=${release/-/\~}-1
 architecture=$(dpkg --print-architecture)
@@ -68,9 +68,9 @@ cp -R templates "$tree/usr/share/muster/"
 ln -s ../../muster/templates "$doc/templates"
 mkdir "$doc/deploy"
 cp -R README.md ARCHITECTURE.md CONTRIBUTING.md UPGRADING.md docs "$doc/"
-scripts/notices.sh >"$doc/THIRD-PARTY-NOTICES"
+dev/scripts/notices.sh >"$doc/THIRD-PARTY-NOTICES"
 cp -R deploy/README.md deploy/compose deploy/image deploy/kubernetes deploy/monitoring deploy/systemd "$doc/deploy/"
-scripts/name-images.sh "$doc"
+dev/scripts/name-images.sh "$doc"
 
 gzip --no-name --best --stdout CHANGELOG.md >"$doc/changelog.gz"
 gzip --no-name --best >"$doc/changelog.Debian.gz" <<END

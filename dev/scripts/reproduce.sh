@@ -2,11 +2,11 @@
 # Rebuilds this commit's release from a separate clone with freshly downloaded crates, and compares the checksums. Takes
 # as long as a clean build and needs about 5 GB in TMPDIR.
 #
-#   make release && scripts/reproduce.sh
+#   make release && dev/scripts/reproduce.sh
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
-version=$(scripts/version.sh)
+version=$(dev/scripts/version.sh)
 first=$PWD/target/release-$version/SHA256SUMS
 if [ ! -f "$first" ]; then
     echo "error: there is no ${first#"$PWD/"} to compare with" >&2
@@ -24,7 +24,7 @@ for settings in "${CARGO_HOME:-$HOME/.cargo}"/{config.toml,credentials.toml}; do
     if [ -f "$settings" ]; then cp "$settings" "$work/cargo/"; fi
 done
 export PATH="$HOME/.cargo/bin:$PATH"
-second=$(cd "$work/a/clone" && unset MUSTER_DIST_DIR && CARGO_HOME=$work/cargo scripts/release.sh)
+second=$(cd "$work/a/clone" && unset MUSTER_DIST_DIR && CARGO_HOME=$work/cargo dev/scripts/release.sh)
 if ! diff --unified "$first" "$work/a/clone/$second/SHA256SUMS"; then
     echo "error: two builds of the same commit differ (- first, + second)" >&2
     echo "hint: if target/release-$version is from another commit, run 'make release' again" >&2

@@ -3,12 +3,12 @@
 # tests/cluster/faults/kept/COMMIT.tar.gz contains a store's data folder, with registrations in every layout, routes and their
 # locks, and confd's folders. tests/cluster/faults/kept.rs depends on the data that this script writes. Needs Docker.
 #
-#   scripts/kept.sh COMMIT      MUSTER_EARLIER names that commit's program if it is built already
+#   dev/scripts/kept.sh COMMIT      MUSTER_EARLIER names that commit's program if it is built already
 set -euo pipefail
-cd "$(dirname "$0")/.."
-[ $# = 1 ] || { echo "usage: scripts/kept.sh COMMIT" >&2; exit 2; }
+cd "$(dirname "$0")/../.."
+[ $# = 1 ] || { echo "usage: dev/scripts/kept.sh COMMIT" >&2; exit 2; }
 
-program=${MUSTER_EARLIER:-$(scripts/earlier.sh "$1")}
+program=${MUSTER_EARLIER:-$(dev/scripts/earlier.sh "$1")}
 commit=$(git rev-parse --short=7 "$1^{commit}")
 work=$(mktemp -d)
 # Below the ephemeral port range.

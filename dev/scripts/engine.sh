@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
-# Runs a command with the engine that MUSTER_TEST_ENGINE names. scripts/run-built.sh starts the tests through it.
+# Runs a command with the engine that MUSTER_TEST_ENGINE names. dev/scripts/run-built.sh starts the tests through it.
 #
 #   machine   the engine that runs on this machine; the default
 #   current   the Docker that `make deps` has unpacked, with containerd's image store and no API before 1.44, like a new
 #             Docker 29. The engines that tests start themselves are of that kind too, and `docker-compose` is a current one
 #   podman    the machine's Podman, as root. The engines that tests start themselves remain the machine's Docker
 #
-#   MUSTER_TEST_ENGINE=current scripts/engine.sh COMMAND…
+#   MUSTER_TEST_ENGINE=current dev/scripts/engine.sh COMMAND…
 #
 # The last two need root or sudo. They start empty, in namespaces of their own (mounts, network, processes), in which they have
 # the usual socket and program names. So a test needs no setting, the machine's engine is left alone, and everything ends with
@@ -110,7 +110,7 @@ if [ "${1-}" = --inside ]; then
     exit
 fi
 
-[ $# -gt 0 ] || { echo "usage: MUSTER_TEST_ENGINE=current scripts/engine.sh COMMAND…" >&2; exit 2; }
+[ $# -gt 0 ] || { echo "usage: MUSTER_TEST_ENGINE=current dev/scripts/engine.sh COMMAND…" >&2; exit 2; }
 engine=${MUSTER_TEST_ENGINE:-machine}
 case $engine in
     machine) exec "$@" ;;

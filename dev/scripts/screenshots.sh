@@ -3,7 +3,7 @@
 # loopback, and writes docs/images/. Usage: screenshots.sh MUSTER DEMO_WEB
 set -euo pipefail
 muster=$(realpath "$1") web=$(realpath "$2")
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 # Marks this run's image and containers.
 readonly RUN="screenshots-$$"

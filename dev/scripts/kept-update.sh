@@ -8,12 +8,12 @@
 # PROJECT, IMAGE_ID, UNPROVEN_ID, VOLUME_NAME and /FOLDER stand for values of this run, and the test replaces them. Needs Docker
 # and nginx.
 #
-#   scripts/kept-update.sh COMMIT      MUSTER_EARLIER names that commit's program if it is built already
+#   dev/scripts/kept-update.sh COMMIT      MUSTER_EARLIER names that commit's program if it is built already
 set -euo pipefail
-cd "$(dirname "$0")/.."
-[ $# = 1 ] || { echo "usage: scripts/kept-update.sh COMMIT" >&2; exit 2; }
+cd "$(dirname "$0")/../.."
+[ $# = 1 ] || { echo "usage: dev/scripts/kept-update.sh COMMIT" >&2; exit 2; }
 
-program=$(realpath "${MUSTER_EARLIER:-$(scripts/earlier.sh "$1")}")
+program=$(realpath "${MUSTER_EARLIER:-$(dev/scripts/earlier.sh "$1")}")
 kept=$PWD/tests/updates/kept/$(git rev-parse --short=7 "$1^{commit}").json
 web=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/debug/demo-web")
 [ -x "$web" ] || cargo build --quiet -p muster -p demo-web --bin demo-web

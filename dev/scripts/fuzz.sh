@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Runs all fuzz targets in parallel at the lowest priority, and fails if any target finds a bug.
-#   scripts/fuzz.sh run MINUTES    fuzz; new inputs go to dev/fuzz/libfuzzer/learnt/
+#   dev/scripts/fuzz.sh run MINUTES    fuzz; new inputs go to dev/fuzz/libfuzzer/learnt/
 # FUZZ_TARGETS="gateway request" runs only these targets.
-#   scripts/fuzz.sh keep           merge new inputs into dev/fuzz/corpus/, minimized for the same coverage
+#   dev/scripts/fuzz.sh keep           merge new inputs into dev/fuzz/corpus/, minimized for the same coverage
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 read -ra targets <<<"${FUZZ_TARGETS:-command etcd_file form gateway log peer_message question request snapshot snapshot_file}"
 # Maximum input size. The smallest etcd file has several 4 KiB pages, the smallest log segment one.
@@ -57,7 +57,7 @@ case "${1:-}" in
 run) run "${2:?minutes}" ;;
 keep) keep ;;
 *)
-    echo "usage: scripts/fuzz.sh run MINUTES | keep" >&2
+    echo "usage: dev/scripts/fuzz.sh run MINUTES | keep" >&2
     exit 2
     ;;
 esac

@@ -2,10 +2,10 @@
 # Builds the release binary and prints its path. It is static, small (profile `dist`) and reproducible: it contains no
 # build paths, build times or host names.
 #
-#   scripts/dist.sh [TARGET]   for another architecture: rustup target add aarch64-unknown-linux-gnu, and its linker
+#   dev/scripts/dist.sh [TARGET]   for another architecture: rustup target add aarch64-unknown-linux-gnu, and its linker
 #                              (Debian: gcc-aarch64-linux-gnu libc6-dev-arm64-cross)
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 export PATH="${HOME:-/root}/.cargo/bin:$PATH"
 root=$PWD
 

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 # Unpacks and builds an earlier commit without touching the current build's results. Sourced from the repository's root by
-# scripts/earlier.sh and scripts/compatible.sh.
+# dev/scripts/earlier.sh and dev/scripts/compatible.sh.
 
 export PATH="${HOME:-/root}/.cargo/bin:$PATH"
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
 # Lists and installs missing dependencies of the build, the demo and the tests.
 #
-#   scripts/deps.sh               install all missing dependencies (apt-get, with sudo unless root)
-#   scripts/deps.sh --for build   only build dependencies: a C compiler, protoc
-#   scripts/deps.sh --for demo    also those of `make demo`: a Docker engine, nginx
-#   scripts/deps.sh --check       only list missing dependencies; exit 1 if there are any
+#   dev/scripts/deps.sh               install all missing dependencies (apt-get, with sudo unless root)
+#   dev/scripts/deps.sh --for build   only build dependencies: a C compiler, protoc
+#   dev/scripts/deps.sh --for demo    also those of `make demo`: a Docker engine, nginx
+#   dev/scripts/deps.sh --check       only list missing dependencies; exit 1 if there are any
 #
 # Takes under a second if nothing is missing. Packaged services (nginx, haproxy, PostgreSQL, Redis, ssh) are not left
 # running, because the tests and the demo start their own. Without apt-get or root, the script lists what is missing and
@@ -25,7 +25,7 @@ readonly CONSUL_DIR="$CACHE/consul-1.8.7"
 # Debian 12 has only version 1 of Compose, which `muster deploy` cannot use.
 readonly COMPOSE_VERSION=5.5.1
 readonly COMPOSE_DIR="$CACHE/compose-$COMPOSE_VERSION"
-# A current Docker engine for scripts/engine.sh, unpacked beside the machine's. Debian removes old versions from its testing
+# A current Docker engine for dev/scripts/engine.sh, unpacked beside the machine's. Debian removes old versions from its testing
 # release, so this takes whichever that release has, and the archive's signature verifies it. The name stays valid when that
 # release becomes stable.
 readonly DOCKER_SUITE=forky DOCKER_VERSION_MIN=28
@@ -36,7 +36,7 @@ readonly DEBIAN_KEYS=/usr/share/keyrings/debian-archive-keyring.gpg
 readonly RESOLVED_DIR="$CACHE/resolved"
 # Client libraries in other languages, for tests. `tests/store/clients` pins them and their dependencies.
 readonly CLIENTS="$CACHE/clients"
-SOURCE=$(dirname "$0")/..
+SOURCE=$(dirname "$0")/../..
 readonly SOURCE CLIENT_PINS="$SOURCE/tests/store/clients"
 # The linter for the web page.
 readonly LINT="$CACHE/lint" LINT_PINS="$SOURCE/cli/lint"
@@ -49,7 +49,7 @@ readonly ENGINE_RESPONSE_SECONDS=10
 export PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"
 
 check_only=false purpose=tests
-usage() { echo "usage: scripts/deps.sh [--check] [--for build|demo|tests]" >&2; exit 2; }
+usage() { echo "usage: dev/scripts/deps.sh [--check] [--for build|demo|tests]" >&2; exit 2; }
 while [ $# -gt 0 ]; do
     case $1 in
         --check) check_only=true; shift ;;
@@ -452,7 +452,7 @@ start_engine() {
 join_docker_group() {
     [ "$(engine_state)" = denied ] || return 0
     if id -nG "$USER" 2>/dev/null | tr ' ' '\n' | grep -qx docker || getent group docker | grep -qw "$USER"; then
-        return 0 # scripts/with-docker.sh picks the membership up without a new login
+        return 0 # dev/scripts/with-docker.sh picks the membership up without a new login
     fi
     log_info "adding $USER to the group docker (access to the engine is equivalent to root)"
     as_root usermod -aG docker "$USER"

@@ -4,7 +4,7 @@
 # Uses cargo's dev profile, which builds fastest and is shared with `cargo build` and the tests. On a terminal cargo
 # shows its progress; otherwise a line is printed every 25 packages.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 # 3 GiB: the size of a clean build, with a margin.
 readonly BUILD_KIB=$((3 * 1024 * 1024))
@@ -15,7 +15,7 @@ fail() { printf 'error: %s\n' "$1" >&2; shift; for hint; do printf 'hint: %s\n' 
 free_kib() { df --output=avail -k "$1" | tail -n 1 | tr -d ' '; }
 in_gib() { awk -v kib="$1" 'BEGIN { printf "%.1f GiB", kib / 1024 / 1024 }'; }
 
-scripts/deps.sh --for demo
+dev/scripts/deps.sh --for demo
 
 target=${CARGO_TARGET_DIR:-target}
 mkdir -p "$target" || fail "cannot write to $target" "check the free space and the folder's permissions"
@@ -51,4 +51,4 @@ if ! build; then
         "an interrupted build may have left a truncated file: run \`cargo clean\`, then run the same command again"
 fi
 
-exec scripts/with-docker.sh "$target/debug/demo" --muster "$target/debug/muster" --web "$target/debug/demo-web" "$@"
+exec dev/scripts/with-docker.sh "$target/debug/demo" --muster "$target/debug/muster" --web "$target/debug/demo-web" "$@"

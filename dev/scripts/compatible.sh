@@ -3,14 +3,14 @@
 # tests/differences/COMMIT.txt does not list. A line there has a test's name and the reason; a reason that begins with
 # "Not run:" leaves out a test that would hang.
 #
-#   scripts/compatible.sh COMMIT [FILTER…]   runs the tests whose names (SUITE::TEST) contain a filter; default: all
-#   scripts/compatible.sh --no-run COMMIT    only builds
+#   dev/scripts/compatible.sh COMMIT [FILTER…]   runs the tests whose names (SUITE::TEST) contain a filter; default: all
+#   dev/scripts/compatible.sh --no-run COMMIT    only builds
 #
 # MUSTER_CURRENT names a program to test instead of this tree's. Tests and logs stay in target/earlier/tests-COMMIT-VERSION/.
 set -euo pipefail
-cd "$(dirname "$0")/.."
-# shellcheck source=scripts/earlier-tree.sh
-. scripts/earlier-tree.sh
+cd "$(dirname "$0")/../.."
+# shellcheck source=dev/scripts/earlier-tree.sh
+. dev/scripts/earlier-tree.sh
 
 # These tests build a program, image or package from their own source tree, so they say nothing about the current program.
 readonly OWN_BUILD='^(demo::|deploy::(booted|compose|dashboards|demo|images|leftovers|package|release|up_compose|up_unit)::|deploy::kubernetes::the_pods)'
@@ -23,13 +23,13 @@ readonly SUITE_TIMEOUT=45m
 
 run=true
 if [ "${1-}" = --no-run ]; then run=false && shift; fi
-[ $# -ge 1 ] || { echo "usage: scripts/compatible.sh [--no-run] COMMIT [FILTER…]" >&2; exit 2; }
+[ $# -ge 1 ] || { echo "usage: dev/scripts/compatible.sh [--no-run] COMMIT [FILTER…]" >&2; exit 2; }
 commit=$(resolve "$1")
 shift
-version=$(scripts/version.sh)
+version=$(dev/scripts/version.sh)
 work=$target/earlier/tests-$commit-$version
 program=$work/bin/muster
-with_engine=$PWD/scripts/engine.sh
+with_engine=$PWD/dev/scripts/engine.sh
 differences=tests/differences/${commit:0:7}.txt
 listing=$([ ! -f "$differences" ] || grep -v '^#' "$differences" || true)
 
@@ -86,7 +86,7 @@ run_suite() {
 run_tests() {
     local log=$logs/$1.log setting=$2 names=("${@:3}") name
     echo "$1: ${#names[@]} tests" >&2
-    # The tests mostly wait, as in scripts/run-built.sh.
+    # The tests mostly wait, as in dev/scripts/run-built.sh.
     local threads=$(($(nproc) * 3))
     (cd "$work/tree" && env -u CARGO_TARGET_DIR ${setting:+"$setting"} RUST_TEST_THREADS="${RUST_TEST_THREADS:-$threads}" \
         "$with_engine" timeout --foreground $SUITE_TIMEOUT "$executable" --exact "${names[@]}") >"$log" 2>&1 </dev/null || true

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Builds the muster image, from scratch or on a base with nginx. A CycloneDX SBOM goes into the image and into target/dist.
 #
-#   scripts/image.sh                             builds the program first, see scripts/dist.sh; tags muster:<version>, :latest
-#   scripts/image.sh --base IMAGE                the variant with nginx; tags muster:<version>-nginx, :nginx
-#   scripts/image.sh --target aarch64-unknown-linux-gnu    the same for another architecture
-#   scripts/image.sh --binary FILE --tag NAME    packs an existing binary without an SBOM, and prints the image's id. Its
+#   dev/scripts/image.sh                             builds the program first, see dev/scripts/dist.sh; tags muster:<version>, :latest
+#   dev/scripts/image.sh --base IMAGE                the variant with nginx; tags muster:<version>-nginx, :nginx
+#   dev/scripts/image.sh --target aarch64-unknown-linux-gnu    the same for another architecture
+#   dev/scripts/image.sh --binary FILE --tag NAME    packs an existing binary without an SBOM, and prints the image's id. Its
 #                                                shared libraries are packed too, or must be in the base
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 # 36 MiB: every host has to pull the image before it can start.
 readonly BYTES_MAX=$((36 << 20))
@@ -20,23 +20,23 @@ while [ $# -gt 0 ]; do
         --binary) binary=$2; shift 2 ;;
         --tag) tags+=("$2"); shift 2 ;;
         --target) target=$2; shift 2 ;;
-        *) echo "usage: scripts/image.sh [--base IMAGE] [--target TARGET | --binary FILE --tag NAME]" >&2; exit 2 ;;
+        *) echo "usage: dev/scripts/image.sh [--base IMAGE] [--target TARGET | --binary FILE --tag NAME]" >&2; exit 2 ;;
     esac
 done
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 root=$work/root
-version=$(scripts/version.sh)
+version=$(dev/scripts/version.sh)
 revision=$(git rev-parse HEAD 2>/dev/null || echo unknown)
 epoch=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || echo 0)}
 
 mkdir -p "$root"/{etc/confd/conf.d,etc/confd/templates,etc/muster,usr/bin,usr/share/doc/muster,usr/share/muster,var/lib/muster}
 sbom=''
 if [ -z "$binary" ]; then
-    binary=$(scripts/dist.sh ${target:+"$target"})
+    binary=$(dev/scripts/dist.sh ${target:+"$target"})
     sbom=target/dist/muster-$version.cdx.json
-    scripts/sbom.sh >"$sbom"
+    dev/scripts/sbom.sh >"$sbom"
     install -m 644 "$sbom" "$root/usr/share/doc/muster/sbom.cdx.json"
 fi
 [ ${#tags[@]} -gt 0 ] || tags=("muster:$version${base:+-nginx}" "muster:$([ -n "$base" ] && echo nginx || echo latest)")
@@ -50,7 +50,7 @@ esac
 for name in etcd etcdctl etcdutl registrator confd; do ln -s muster "$root/usr/bin/$name"; done
 install -m 644 LICENSE-APACHE LICENSE-MIT "$root/usr/share/doc/muster/"
 tar -c --exclude=cases templates | tar -x -C "$root/usr/share/muster" --no-same-owner
-scripts/notices.sh "$target" >"$root/usr/share/doc/muster/THIRD-PARTY-NOTICES"
+dev/scripts/notices.sh "$target" >"$root/usr/share/doc/muster/THIRD-PARTY-NOTICES"
 
 # The files that a base would bring.
 add_system() {
