@@ -4,7 +4,7 @@
 import { h } from "./dom.js";
 import { duration, milliseconds, number, rounded } from "./format.js";
 
-// As in catalog/src/traffic.rs.
+// As in lib/catalog/src/traffic.rs.
 const STEP_SECONDS = 5;
 const STEPS = 180;
 const HEIGHT = 100;
