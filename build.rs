@@ -14,16 +14,13 @@ const SOURCES: &[&str] = &[
     "cli",
     "confd",
     "dns",
-    "fleet",
-    "front",
-    "acme",
     "lib",
     "registrator",
-    "relay",
     "rollout",
     "src",
     "store",
     "templates",
+    "up",
 ];
 
 /// Folders that only tests use.

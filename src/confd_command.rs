@@ -23,7 +23,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FOLDER", conflicts_with = "subject")]
     additions: Option<PathBuf>,
     #[command(flatten)]
-    front: front::FrontArgs,
+    front: proxy::FrontArgs,
     #[command(flatten)]
     acme: acme::Args,
 }
@@ -60,7 +60,7 @@ pub(crate) fn run(args: &Args, logging: &Logging, notes: &[String]) -> Result<Ex
             .filter(|name| !name.is_empty())
             .or(Some("any".to_owned()));
         if let Some(options) = flags.proxy_options(false).map_err(invalid)? {
-            let lint = Box::pin(front::lint_additions(&options, &config, folder));
+            let lint = Box::pin(proxy::lint_additions(&options, &config, folder));
             return crate::runtime()?.block_on(lint);
         }
     }
@@ -70,7 +70,7 @@ pub(crate) fn run(args: &Args, logging: &Logging, notes: &[String]) -> Result<Ex
     let mut orderer = None;
     let prepare = |mut config: confd::Config| {
         if let Some(options) = &proxy {
-            let front = front::resolve(options, &config)
+            let front = proxy::resolve(options, &config)
                 .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
             tracing::info!("{}", front.front().summary());
             config = config.with_own_sealing_key().with_built_in(Arc::new(front));
@@ -88,7 +88,7 @@ pub(crate) fn run(args: &Args, logging: &Logging, notes: &[String]) -> Result<Ex
 
 /// Performs `--proxy-stop`. It succeeds if no proxy runs.
 pub(crate) fn stop_proxy(state_dir: Option<&Path>) -> Result<ExitCode, Failure> {
-    let was_running = front::stop(state_dir)
+    let was_running = proxy::stop(state_dir)
         .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
     let folder = state_dir.unwrap_or(Path::new("")).display();
     crate::up::print_line(&match was_running {

@@ -104,7 +104,7 @@ enum Command {
     Relay(relay::Args),
     /// Keep the proxy from reused addresses; `--proxy` starts it
     #[command(hide = true)]
-    ProxyGuard(front::guard::Args),
+    ProxyGuard(proxy::guard::Args),
     /// Print shell completions for muster or one of its aliases
     Completions(manual::Completions),
     /// Print a manual page, or write all of them to a folder
@@ -230,7 +230,7 @@ fn run(
         }
         Command::ProxyGuard(args) => {
             logging.start("warn");
-            front::guard::run(&args);
+            proxy::guard::run(&args);
             Ok(ExitCode::SUCCESS)
         }
         Command::Link(args) => {

@@ -115,7 +115,7 @@ fn entries() -> Vec<(&'static str, String)> {
     all.extend(store_proxy::entries());
     all.extend(registrator::cli::reference::entries());
     all.extend(confd::cli::reference::entries());
-    all.extend(front::traffic::METRICS.map(|name| ("metric", format!("confd {name}"))));
+    all.extend(proxy::traffic::METRICS.map(|name| ("metric", format!("confd {name}"))));
     all.extend(dns::reference::entries());
     for (status, _) in STATUSES {
         all.push(("status", format!("muster {status}")));

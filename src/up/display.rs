@@ -21,7 +21,7 @@ pub(crate) struct Display {
 
 impl Display {
     pub(crate) fn new(start_time: Duration) -> Self {
-        front::print_through(terminal::write_above);
+        proxy::print_through(terminal::write_above);
         terminal::erase_on_panic();
         let resized = signal(SignalKind::window_change()).ok();
         let continued = signal(SignalKind::from_raw(Number::CONT.as_raw())).ok();

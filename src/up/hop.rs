@@ -13,7 +13,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Runs until confd stops.
 pub(crate) async fn report(
     hop: Arc<fleet::Hop>,
-    proxy: Arc<front::Service>,
+    proxy: Arc<proxy::Service>,
     mut status: watch::Receiver<confd::Status>,
 ) {
     // The workers that may have a file with the hop; `None` until one without it is live.
@@ -21,7 +21,7 @@ pub(crate) async fn report(
     loop {
         let file = {
             let status = status.borrow_and_update();
-            let own = status.resources.iter().find(|one| one.name == front::NAME);
+            let own = status.resources.iter().find(|one| one.name == proxy::NAME);
             let routing = own.and_then(|one| one.routing.as_ref());
             routing.map(|one| (one.read.has_earlier_host, one.is_applied))
         };

@@ -99,9 +99,9 @@ impl Membership {
                 .collect(),
             hop: Arc::new(fleet::Hop::new(
                 runs(Kind::Confd) && args.proxy.is_some(),
-                args.proxy.as_deref().is_some_and(front::has_tunnels),
+                args.proxy.as_deref().is_some_and(proxy::has_tunnels),
             )),
-            sampler: (runs(Kind::Confd) && args.proxy.is_some()).then_some(front::traffic::sample),
+            sampler: (runs(Kind::Confd) && args.proxy.is_some()).then_some(proxy::traffic::sample),
             sealing_key: args.certificates.key_file().map(Path::to_owned),
         };
         let membership = Self {

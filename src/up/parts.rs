@@ -320,7 +320,7 @@ impl Parts {
     /// What the built-in proxy serves over HTTPS.
     fn https(&self) -> Option<Arc<HttpsRead>> {
         let status = self.confd.as_ref()?.1.borrow();
-        let proxy = status.resources.iter().find(|one| one.name == front::NAME);
+        let proxy = status.resources.iter().find(|one| one.name == proxy::NAME);
         proxy?.routing.as_ref()?.read.https.clone()
     }
 

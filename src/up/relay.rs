@@ -95,7 +95,7 @@ impl Relay {
         self.task.abort();
         // It was cancelled.
         let _ = self.task.await;
-        let ends_container = front::ends_container();
+        let ends_container = proxy::ends_container();
         // Connections through grants outlast a restart.
         let is_kept = self.settings.keep || self.need.borrow().is_some();
         if is_removed || ends_container || !is_kept {
@@ -224,12 +224,12 @@ async fn supervisor(
         command.args(LOG_FLAGS.get().into_iter().flatten());
         // The allocator would take 6 MiB of huge pages before the relay can refuse them.
         command.env("MIMALLOC_ALLOW_THP", "0");
-        command.stderr(front::error_pipe(&pipes)?);
+        command.stderr(proxy::error_pipe(&pipes)?);
         Ok(command)
     };
     let supervisor = Supervisor::new(folder, build, command).await;
     supervisor.set_hosts(hosts)?;
-    front::show_errors(&output);
+    proxy::show_errors(&output);
     Ok(supervisor)
 }
 

@@ -279,7 +279,7 @@ pub(crate) fn add_confd(board: &mut StatusBoard, status: &confd::Status, locatio
     let state = match (&status.source.endpoint, status.resources.len()) {
         (None, _) => "waiting for the store".to_owned(),
         (Some(_), 0) => "no resources in conf.d".to_owned(),
-        (Some(_), 1) if status.resources[0].name == front::NAME => match current {
+        (Some(_), 1) if status.resources[0].name == proxy::NAME => match current {
             0 => "configuring the proxy".to_owned(),
             _ => "the proxy's configuration is current".to_owned(),
         },
@@ -300,7 +300,7 @@ pub(crate) fn add_confd(board: &mut StatusBoard, status: &confd::Status, locatio
             None => one.state.as_str().to_owned(),
         };
         board.resources.push(Resource {
-            is_built_in: one.name == front::NAME,
+            is_built_in: one.name == proxy::NAME,
             name: one.name.clone(),
             file: one.dest.clone(),
             state,

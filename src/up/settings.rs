@@ -147,7 +147,7 @@ pub(crate) struct Args {
     pub(crate) trusted_proxies: Option<String>,
 
     #[command(flatten)]
-    pub(crate) requests: front::RequestArgs,
+    pub(crate) requests: proxy::RequestArgs,
 
     /// Serve DNS on all addresses of this host, or on these (comma-separated, with :port unless it is 53); the
     /// MUSTER_DNS_… variables of `muster dns` apply
@@ -224,7 +224,7 @@ pub(crate) struct Settings {
     /// The default folder, if confd does not run because it is missing.
     pub(crate) missing_confdir: Option<PathBuf>,
     /// The proxy that confd runs.
-    pub(crate) front: Option<Arc<front::Service>>,
+    pub(crate) front: Option<Arc<proxy::Service>>,
     pub(crate) acme: Option<Arc<acme::Config>>,
     pub(crate) dns: Option<dns::Config>,
     /// Informational messages for the status block.
@@ -423,8 +423,8 @@ fn front(
     config: &confd::Config,
     wants_https: bool,
     hop_only: bool,
-) -> Result<Option<Arc<front::Service>>, Failure> {
-    let flags = front::FrontArgs {
+) -> Result<Option<Arc<proxy::Service>>, Failure> {
+    let flags = proxy::FrontArgs {
         proxy: args.proxy.clone(),
         proxy_listen: args.proxy_listen.clone(),
         proxy_certs: args.proxy_certs.clone(),
@@ -440,7 +440,7 @@ fn front(
         options.wants_https = wants_https;
         options.hop_only = hop_only;
     }
-    let front = options.map(|options| front::resolve(&options, config).map(Arc::new));
+    let front = options.map(|options| proxy::resolve(&options, config).map(Arc::new));
     front
         .transpose()
         .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))

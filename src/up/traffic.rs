@@ -10,7 +10,7 @@ pub(super) fn problems() -> Vec<Problem> {
     let query = Query::of_errors();
     let summary = Summary::new(
         &query,
-        [(String::new(), Ok(front::traffic::sample(&query)))].into(),
+        [(String::new(), Ok(proxy::traffic::sample(&query)))].into(),
     );
     let mut problems = Vec::new();
     for route in &summary.routes {

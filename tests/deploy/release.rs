@@ -180,7 +180,7 @@ fn the_commit_is_named_truthfully_in_a_clone_an_archive_and_a_copy() {
     for change in [
         "echo >>src/main.rs",
         "rm src/main.rs",
-        "mkdir -p fleet/src; touch fleet/src/new.rs",
+        "mkdir -p up/fleet/src; touch up/fleet/src/new.rs",
     ] {
         shell(tree, &format!("git checkout -q .; {change}"));
         let expected = format!("{head} (with uncommitted changes)");

@@ -1,5 +1,5 @@
 //! A worker's agents and commands work through the store's restrictions, and every other call is refused. The rules
-//! themselves have tables in `fleet/src/worker/tests.rs`.
+//! themselves have tables in `up/fleet/src/worker/tests.rs`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

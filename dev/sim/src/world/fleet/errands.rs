@@ -1,5 +1,5 @@
 //! Requests that change the table: a voter reads it, decides, and writes on the condition that its reasons still hold.
-//! An errand may end at any step, and its sender then tries again. Joins follow `fleet/src/welcome.rs`.
+//! An errand may end at any step, and its sender then tries again. Joins follow `up/fleet/src/welcome.rs`.
 
 use std::net::{Ipv4Addr, SocketAddr};
 

@@ -1,5 +1,5 @@
 //! A leader's round: read the table and the members, ping the hosts, and propose the change that `fleet::voters` decides.
-//! It follows `fleet/src/leader.rs`. Any step may be lost or late, and the leader may be deposed meanwhile.
+//! It follows `up/fleet/src/leader.rs`. Any step may be lost or late, and the leader may be deposed meanwhile.
 
 use std::collections::BTreeMap;
 

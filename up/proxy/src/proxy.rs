@@ -237,14 +237,14 @@ impl Front {
     pub(crate) fn resource(&self, slots: Option<u64>) -> (String, Sources) {
         let (shipped, name, template) = match self.proxy {
             Proxy::Nginx => (
-                include_str!("../../templates/nginx/nginx.yaml"),
+                include_str!("../../../templates/nginx/nginx.yaml"),
                 "nginx.conf.tera",
-                include_str!("../../templates/nginx/nginx.conf.tera"),
+                include_str!("../../../templates/nginx/nginx.conf.tera"),
             ),
             Proxy::Haproxy => (
-                include_str!("../../templates/haproxy/haproxy.yaml"),
+                include_str!("../../../templates/haproxy/haproxy.yaml"),
                 "haproxy.cfg.tera",
-                include_str!("../../templates/haproxy/haproxy.cfg.tera"),
+                include_str!("../../../templates/haproxy/haproxy.cfg.tera"),
             ),
         };
         // Cannot fail: a test parses both shipped resources.
