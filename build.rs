@@ -16,7 +16,6 @@ const SOURCES: &[&str] = &[
     "dns",
     "lib",
     "registrator",
-    "rollout",
     "src",
     "store",
     "templates",

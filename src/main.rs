@@ -76,9 +76,9 @@ enum Command {
     /// Show why an address, a container or a DNS name works or fails
     Explain(Box<explain::Args>),
     /// Update a Compose project, and take a bad version back
-    Deploy(Box<rollout::Args>),
+    Deploy(Box<changes::deploy::Args>),
     /// Change settings one copy at a time; list and undo changes
-    Config(Box<rollout::config::Args>),
+    Config(Box<changes::config::Args>),
     /// Store, list, show or delete named policies for routes
     Policy(Box<policy::Args>),
     /// Pass the connections of a port to a service on any host
@@ -207,9 +207,9 @@ fn run(
         }
         Command::Deploy(args) => {
             logging.start("error");
-            runtime()?.block_on(Box::pin(rollout::run(&args)))
+            runtime()?.block_on(Box::pin(changes::deploy::run(&args)))
         }
-        Command::Config(args) => runtime()?.block_on(Box::pin(rollout::config::run(&args))),
+        Command::Config(args) => runtime()?.block_on(Box::pin(changes::config::run(&args))),
         Command::Policy(args) => {
             let result = runtime()?.block_on(Box::pin(policy::run(*args)));
             Ok(result.unwrap_or_else(|failure| failure.report()))

@@ -39,7 +39,7 @@ readonly CLIENTS="$CACHE/clients"
 SOURCE=$(dirname "$0")/../..
 readonly SOURCE CLIENT_PINS="$SOURCE/tests/store/clients"
 # The linter for the web page.
-readonly LINT="$CACHE/lint" LINT_PINS="$SOURCE/cli/lint"
+readonly LINT="$CACHE/lint" LINT_PINS="$SOURCE/cli/commands/lint"
 # 60 s: a cold start of dockerd with containerd takes 2 to 10 s on a small machine.
 readonly ENGINE_WAIT_SECONDS=60
 # 10 s: a running engine responds within a second, even on a busy machine.
@@ -408,7 +408,7 @@ install_lint() {
     # oxlint asks for Node 20, so npm would silently omit its native part on Debian 12. It also runs on that release's Node 18.
     sed 's/"node": ".*"/"node": "*"/' "$LINT_PINS/package-lock.json" >"$LINT/npm-shrinkwrap.json"
     npm ci --ignore-scripts --no-audit --no-fund --prefix "$LINT" >"$log" 2>&1 </dev/null ||
-        { tail -n 20 "$log" >&2; fail "npm could not fetch oxlint" "cli/lint/package-lock.json lists the required packages"; }
+        { tail -n 20 "$log" >&2; fail "npm could not fetch oxlint" "cli/commands/lint/package-lock.json lists the required packages"; }
     # This file marks a complete installation.
     cp "$LINT_PINS/package-lock.json" "$LINT"
 }

@@ -5,4 +5,4 @@ cd "$(dirname "$0")/../.."
 cache="${MUSTER_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/muster}"
 
 git ls-files -z -- '*.sh' .ci/run | xargs -0 shellcheck --severity=warning
-"$cache/lint/node_modules/.bin/oxlint" --config cli/lint/oxlint.json --deny-warnings cli/page
+"$cache/lint/node_modules/.bin/oxlint" --config cli/commands/lint/oxlint.json --deny-warnings cli/commands/page

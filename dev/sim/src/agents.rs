@@ -390,7 +390,7 @@ impl Agents {
             event
                 .kv
                 .key
-                .starts_with(rollout::config::decide::log::ENTRIES_PREFIX.as_bytes())
+                .starts_with(changes::config::decide::log::ENTRIES_PREFIX.as_bytes())
         };
         self.settings += u64::from(events.iter().any(is_logged));
         let ordered = self.asks[ask].asked;

@@ -1,4 +1,4 @@
-//! The shell around the machines of `muster config`, as in `rollout/src/config/change.rs`: one command after another, each
+//! The shell around the machines of `muster config`, as in `cli/changes/src/config/change.rs`: one command after another, each
 //! with a good, a rejected or a fatal value. Commands are killed and interrupted, and their requests are lost and repeated.
 
 mod wire;
@@ -8,10 +8,10 @@ use std::time::Duration;
 use agent::Failure;
 use catalog::agent::CONFD_PREFIX;
 use catalog::change::{ORDER_KEY, Order, Reader};
-use rollout::config::decide::log::{ENTRIES_PREFIX, Edit};
-use rollout::config::decide::proposal::{Proposal, Standing};
-use rollout::config::decide::rollout::{Pace, Rollout};
-use rollout::config::decide::sight::{Seen, Sight};
+use changes::config::decide::log::{ENTRIES_PREFIX, Edit};
+use changes::config::decide::proposal::{Proposal, Standing};
+use changes::config::decide::rollout::{Pace, Rollout};
+use changes::config::decide::sight::{Seen, Sight};
 use store_client::ops;
 use store_machine::reply::{KeyValue, Reply};
 use store_machine::revision::LeaseId;

@@ -18,7 +18,7 @@ use store_proto::mvccpb::KeyValue;
 use super::decide::input::Wanted;
 use super::decide::log::{ENTRIES_PREFIX, Edit, Edits};
 use super::decide::proposal::{KEYS_MAX, Proposal};
-use crate::registry::unreachable;
+use crate::store::unreachable;
 
 pub(super) struct Store {
     pub(super) link: Link,

@@ -2,14 +2,10 @@
 //!
 //! `decide` chooses the way for each service and judges the new containers. `update` performs that with the user's Compose,
 //! the engine and the store. Start reading at `command.rs` and `decide/trial.rs`.
-//!
-//! `muster config` does the same for settings, and starts at `config.rs`.
 
 mod args;
-mod baseline;
 mod command;
 mod compose;
-pub mod config;
 mod decide;
 mod deputy;
 mod engine;
@@ -19,5 +15,5 @@ mod terminal;
 mod update;
 mod watch;
 
-pub use args::Args;
-pub use command::run;
+pub use self::args::Args;
+pub use self::command::run;

@@ -8,9 +8,9 @@ use catalog::record::State;
 use catalog::route::Route;
 use catalog::traffic::Tally;
 
-use super::errors::{Requests, Routed};
 use super::sight::{Seen, Sight, regression};
 use super::trial::{Terms, Trial};
+use crate::errors::{Requests, Routed};
 
 fn seen(name: &str, stage: Stage) -> Seen {
     let (record, in_flight) = match stage {

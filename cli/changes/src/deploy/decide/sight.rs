@@ -10,7 +10,7 @@ use catalog::route::{Route, lock};
 use catalog::traffic::Tally;
 use serde::{Deserialize, Serialize};
 
-use super::errors::{ERRORS_MIN, Requests, Routed, is_worse};
+use crate::errors::{ERRORS_MIN, Requests, Routed, is_worse};
 
 /// Stands for the service itself among the routed instances, whose names are never empty.
 const OWN: &str = "";

@@ -2,14 +2,17 @@
 //! latter judges a change whose own responses no proxy sees, such as a setting or a service behind a link.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use catalog::traffic::{Summary, Tally};
 use serde::{Deserialize, Serialize};
 
+/// 2 s: enough for a change to reach the front ends, and for their counts to come back.
+pub(crate) const SETTLE: Duration = Duration::from_secs(2);
 /// The share of 5xx may rise by 5 points: a new version starts with cold caches.
 const TOLERANCE: f64 = 0.05;
 /// Fewer errors count only at the end, and only if they are most of the requests.
-pub(super) const ERRORS_MIN: u64 = 5;
+pub(crate) const ERRORS_MIN: u64 = 5;
 /// Standard deviations that are put down to chance. Four, because the counts are judged at every look.
 const DEVIATIONS: f64 = 4.0;
 /// This many requests show a share of errors to within about 10 points.
@@ -112,14 +115,14 @@ impl Routed {
     }
 }
 
-pub(super) const fn difference(later: Tally, earlier: Tally) -> Tally {
+pub(crate) const fn difference(later: Tally, earlier: Tally) -> Tally {
     Tally {
         requests: later.requests.saturating_sub(earlier.requests),
         errors: later.errors.saturating_sub(earlier.errors),
     }
 }
 
-pub(super) fn is_worse(new: &Tally, old: &Tally, is_last_look: bool) -> bool {
+pub(crate) fn is_worse(new: &Tally, old: &Tally, is_last_look: bool) -> bool {
     let number = |count: u64| f64::from(u32::try_from(count).unwrap_or(u32::MAX));
     let (requests, earlier) = (number(new.requests), number(old.requests.max(1)));
     let share = number(old.errors) / earlier;

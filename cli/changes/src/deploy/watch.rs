@@ -14,13 +14,14 @@ use registrator::node::{Node, in_flight};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::decide::container::Container;
-use crate::decide::errors::Routed;
-use crate::decide::sight::{Seen, Sight};
-use crate::decide::trial::{DRAIN_MAX, Trial, Verdict, busy};
-use crate::engine::Engine;
-use crate::registry::{Claim, LEASE_WAIT, POLL_INTERVAL, stages};
-use crate::terminal::{Interrupt, say};
+use crate::deploy::decide::container::Container;
+use crate::deploy::decide::sight::{Seen, Sight};
+use crate::deploy::decide::trial::{DRAIN_MAX, Trial, Verdict, busy};
+use crate::deploy::engine::Engine;
+use crate::deploy::registry::{Claim, stages};
+use crate::deploy::terminal::{Interrupt, say};
+use crate::errors::Routed;
+use crate::store::{LEASE_WAIT, POLL_INTERVAL};
 
 /// A host that is switched off costs this much at each look.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);

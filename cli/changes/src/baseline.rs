@@ -2,8 +2,7 @@
 
 use tokio::time::sleep;
 
-use crate::decide::errors::Routed;
-use crate::decide::trial::SETTLE;
+use crate::errors::{Routed, SETTLE};
 
 /// 10 s in all, like the default watch. An instance that fails steadily is then unlikely to show errors only in the watch.
 const LOOKS_MAX: usize = 5;

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use agent::Failure;
 
-use crate::decide::errors::Routed;
-use crate::decide::trial::SETTLE;
+use crate::errors::{Routed, SETTLE};
 
 const HINT: &str = "no key was changed; if those errors have another cause, run the command again, and if you intend them, add --now";
 
@@ -51,7 +50,7 @@ mod tests {
     use catalog::traffic::Tally;
 
     use super::*;
-    use crate::decide::errors::Requests;
+    use crate::errors::Requests;
 
     #[test]
     fn only_errors_after_the_restart_and_above_the_usual_share_fail_a_change() {

@@ -22,13 +22,11 @@ use catalog::record::State;
 use catalog::traffic::Tally;
 use syntax::duration::format;
 
-use super::errors::{Routed, difference};
 use super::sight::{Seen, Sight, regression, sum};
+use crate::errors::{Routed, SETTLE, difference};
 
 /// 5 s without requests, as for `drain --unless-last`: many programs listen first and then fail to reach their database.
 const STEADY: Duration = Duration::from_secs(5);
-/// 2 s: enough for a change to reach the front ends, and for their counts to come back.
-pub(crate) const SETTLE: Duration = Duration::from_secs(2);
 /// 90 s for requests in flight, as for `drain`. The status of a dead front end expires before that.
 pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(90);
 

@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use syntax::percent::component;
 use tokio::time::timeout;
 
-use crate::decide::container::Container;
-use crate::decide::plan::Image;
+use crate::deploy::decide::container::Container;
+use crate::deploy::decide::plan::Image;
 
 /// 2 minutes: removing a container that has written many files is slow. A stop also gets the container's own timeout.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);

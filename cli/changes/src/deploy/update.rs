@@ -7,20 +7,22 @@ use agent::Failure;
 use catalog::overrides::{Stage, Stages};
 use registrator::node::Node;
 
-use crate::args::Args;
 use crate::baseline;
-use crate::compose::Compose;
-use crate::decide::container::{Container, names};
-use crate::decide::plan::{Action, Order, Plan};
-use crate::decide::project::Project;
-use crate::decide::sight::Sight;
-use crate::decide::trial::{Exit, SETTLE, Terms, Trial, Verdict};
-use crate::deputy::{self, Deputy};
-use crate::engine::Engine;
-use crate::registry::{Claim, POLL_INTERVAL, stages};
-use crate::spares::Spares;
-use crate::terminal::{Interrupt, quote, say};
-use crate::watch::Watch;
+use crate::deploy::args::Args;
+use crate::deploy::compose::Compose;
+use crate::deploy::decide::container::{Container, names};
+use crate::deploy::decide::plan::{Action, Order, Plan};
+use crate::deploy::decide::project::Project;
+use crate::deploy::decide::sight::Sight;
+use crate::deploy::decide::trial::{Exit, Terms, Trial, Verdict};
+use crate::deploy::deputy::{self, Deputy};
+use crate::deploy::engine::Engine;
+use crate::deploy::registry::{Claim, stages};
+use crate::deploy::spares::Spares;
+use crate::deploy::terminal::{Interrupt, quote, say};
+use crate::deploy::watch::Watch;
+use crate::errors::SETTLE;
+use crate::store::POLL_INTERVAL;
 
 /// 10 s: long enough for a few requests on a quiet site, and short enough to wait for.
 const MONITOR_DEFAULT: Duration = Duration::from_secs(10);

@@ -2,7 +2,6 @@
 //! They know neither Compose's command line, nor the engine, nor the store.
 
 pub(crate) mod container;
-pub(crate) mod errors;
 pub(crate) mod plan;
 pub(crate) mod project;
 pub(crate) mod sight;

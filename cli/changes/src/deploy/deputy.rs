@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::io::{FdFlags, fcntl_setfd};
 
-use crate::terminal::say;
+use crate::deploy::terminal::say;
 
 /// Tells a run that it is the deputy for this service.
 const SERVICE_VARIABLE: &str = "DEPLOY_DEPUTY_FOR";

@@ -13,22 +13,17 @@ use catalog::overrides::{Override, Stage, Stages, Target};
 use catalog::traffic::{Query, Summary};
 use registrator::node::Node;
 use store_client::channel::Connection;
-use store_client::error::{DEADLINE_EXCEEDED, Error};
+use store_client::error::Error;
 use store_client::link::{Link, Retry};
 use store_client::mirror::KeyRange;
 use store_client::ops::{self, Operation};
 use store_client::session::Session;
 use tokio::time::{Instant, sleep};
 
-use crate::decide::container::Container;
-use crate::terminal::{Interrupt, say};
+use crate::deploy::decide::container::Container;
+use crate::deploy::terminal::{Interrupt, say};
+use crate::store::{LEASE_WAIT, POLL_INTERVAL, TTL_SECONDS, unreachable};
 
-/// 10 s: outlasts an election, and bounds the time for which a killed run leaves the traffic with an unproven version.
-const TTL_SECONDS: i64 = 10;
-/// The lease of a killed run has expired by then.
-pub(crate) const LEASE_WAIT: Duration = Duration::from_secs(TTL_SECONDS.unsigned_abs() + 3);
-/// 250 ms between looks: the front ends' counts are about that old.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A run that waits for the project's key tries four times in this span.
 const HEAD_START: Duration = Duration::from_secs(1);
 
@@ -279,18 +274,4 @@ fn value(reason: String, stages: Stages) -> String {
         ..Override::default()
     }
     .to_json()
-}
-
-pub(crate) fn unreachable(error: Error) -> Failure {
-    let failure = |cause: &str| Failure::new(format!("ask muster's store: {cause}"));
-    match error.hint {
-        // This message names no cause, and the hint does.
-        Some(cause) if error.message == DEADLINE_EXCEEDED => failure(&cause).hint(
-            "check that `muster up` runs on this host; `muster status` shows the store's state",
-        ),
-        hint => failure(&error.message).hint(
-            hint.as_deref()
-                .unwrap_or("`muster status` shows the store's state"),
-        ),
-    }
 }

@@ -8,16 +8,17 @@ use std::time::Duration;
 use agent::Failure;
 use registrator::node::Node;
 
-use crate::args::Args;
-use crate::compose::Compose;
-use crate::decide::plan::{Action, Facts, Image, Plan, pulls};
-use crate::decide::project::Project;
-use crate::deputy;
-use crate::engine::Engine;
-use crate::registry::{Claim, LEASE_WAIT, Registry};
-use crate::spares::Spares;
-use crate::terminal::{self, Interrupt, report, say};
-use crate::update::Update;
+use crate::deploy::args::Args;
+use crate::deploy::compose::Compose;
+use crate::deploy::decide::plan::{Action, Facts, Image, Plan, pulls};
+use crate::deploy::decide::project::Project;
+use crate::deploy::deputy;
+use crate::deploy::engine::Engine;
+use crate::deploy::registry::{Claim, Registry};
+use crate::deploy::spares::Spares;
+use crate::deploy::terminal::{self, Interrupt, report, say};
+use crate::deploy::update::Update;
+use crate::store::LEASE_WAIT;
 
 struct Run<'a> {
     args: &'a Args,

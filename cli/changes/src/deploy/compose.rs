@@ -11,9 +11,9 @@ use registrator::node::printable;
 use rustix::fs::{MemfdFlags, memfd_create};
 use tokio::process::Command;
 
-use crate::args::Args;
-use crate::decide::project::Project;
-use crate::terminal::{Interrupt, quote};
+use crate::deploy::args::Args;
+use crate::deploy::decide::project::Project;
+use crate::deploy::terminal::{Interrupt, quote};
 
 const PROGRAMS: [&[&str]; 2] = [&["docker", "compose"], &["docker-compose"]];
 /// Flags that version 1 and early releases of version 2 reject.

@@ -14,9 +14,9 @@ use catalog::timestamp::parse_nanos;
 use serde_json::json;
 use syntax::percent::component;
 
-use crate::decide::container::{Container, repository};
-use crate::decide::sight::Sight;
-use crate::engine::Engine;
+use crate::deploy::decide::container::{Container, repository};
+use crate::deploy::decide::sight::Sight;
+use crate::deploy::engine::Engine;
 
 const SERVICE_LABEL: &str = "muster-deploy.spare-of";
 const ORIGINAL_LABEL: &str = "muster-deploy.original";

@@ -26,9 +26,8 @@ use super::report::{Outcome, Report, UNKNOWN};
 use super::store::Store;
 use super::survey::Survey;
 use crate::baseline;
-use crate::decide::errors::Routed;
-use crate::decide::trial::SETTLE;
-use crate::registry::{LEASE_WAIT, POLL_INTERVAL, unreachable};
+use crate::errors::{Routed, SETTLE};
+use crate::store::{LEASE_WAIT, POLL_INTERVAL, unreachable};
 
 /// The scope of the drains among the overrides. No Compose project has a name with a dot.
 const DRAIN_SCOPE: &str = ".config";

@@ -1,0 +1,10 @@
+//! Changes that undo themselves: `muster deploy` for containers, and `muster config` for settings.
+//! Both ask the store in the same way, and judge traffic with `errors` against a `baseline`.
+//!
+//! Each module imports only from those before it: `errors`, `baseline`, `store`, `config`, `deploy`.
+
+mod baseline;
+pub mod config;
+pub mod deploy;
+mod errors;
+mod store;

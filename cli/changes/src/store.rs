@@ -1,0 +1,27 @@
+//! What both commands share in their use of the store: the life of their lease, their pace, and the message for a failure.
+
+use std::time::Duration;
+
+use agent::Failure;
+use store_client::error::{DEADLINE_EXCEEDED, Error};
+
+/// 10 s: outlasts an election, and bounds the time for which a killed run leaves the traffic with an unproven version.
+pub(crate) const TTL_SECONDS: i64 = 10;
+/// The lease of a killed run has expired by then.
+pub(crate) const LEASE_WAIT: Duration = Duration::from_secs(TTL_SECONDS.unsigned_abs() + 3);
+/// 250 ms between looks: the front ends' counts are about that old.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+pub(crate) fn unreachable(error: Error) -> Failure {
+    let failure = |cause: &str| Failure::new(format!("ask muster's store: {cause}"));
+    match error.hint {
+        // This message names no cause, and the hint does.
+        Some(cause) if error.message == DEADLINE_EXCEEDED => failure(&cause).hint(
+            "check that `muster up` runs on this host; `muster status` shows the store's state",
+        ),
+        hint => failure(&error.message).hint(
+            hint.as_deref()
+                .unwrap_or("`muster status` shows the store's state"),
+        ),
+    }
+}
