@@ -120,7 +120,7 @@ fn running_components() -> Vec<Component> {
         let environment = list(&std::fs::read(folder.join("environ")).unwrap_or_default());
         identify(args.clone(), &environment).map(|found| Component {
             failure: match found.part.as_str() {
-                "link" => crate::link::failure(args),
+                "link" => grants::link::failure(args),
                 _ => confd::daemon::mark::service_failure(&folder),
             },
             ..found

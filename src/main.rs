@@ -1,35 +1,24 @@
 //! The `muster` executable: selects the command, sets up logging and dispatches.
-//! Each component is a separate crate; `up.rs` runs them together.
+//! Each part is a crate of its own, and the crate `up` runs them together.
 
 mod broken_pipe;
-mod confd_command;
-mod explain;
 mod failure;
-mod fleet_commands;
 mod health;
 mod help;
-mod link;
-mod logging;
 mod manual;
 mod name;
 #[cfg(target_env = "gnu")]
 mod name_service;
-mod orderer;
-mod pause;
-mod policy;
 mod reference;
-mod terminal;
-mod up;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use agent::Failure;
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use logging::Logging;
 use store_server::lifecycle::program::InvokedAs;
 use tokio::runtime::{Builder, Runtime};
-
-use crate::logging::Logging;
 
 /// mimalloc suits the store's load: many threads that allocate and free small objects.
 #[global_allocator]
@@ -61,28 +50,28 @@ enum Command {
     /// Register this host's containers in a store
     Registrator(Box<registrator::Args>),
     /// Render configuration files from a store's keys
-    Confd(Box<confd_command::Args>),
+    Confd(Box<up::confd_command::Args>),
     /// Resolve service names such as shop.muster.internal
     Dns(Box<dns::Args>),
     /// Print the command that adds a host; list or revoke invitations
-    Invite(Box<fleet_commands::InviteArgs>),
+    Invite(Box<up::invite::InviteArgs>),
     /// List the hosts, remove one, or set the number of voters
-    Hosts(Box<fleet_commands::HostsArgs>),
+    Hosts(Box<up::hosts::HostsArgs>),
     /// Continue after most voters are lost, or restore from a backup
-    Recover(fleet_commands::RecoverArgs),
+    Recover(up::recover::RecoverArgs),
     /// Commands of the crate `cli`
     #[command(flatten)]
     Own(cli::Command),
     /// Show why an address, a container or a DNS name works or fails
-    Explain(Box<explain::Args>),
+    Explain(Box<cli::explain::Args>),
     /// Update a Compose project, and take a bad version back
     Deploy(Box<changes::deploy::Args>),
     /// Change settings one copy at a time; list and undo changes
     Config(Box<changes::config::Args>),
-    /// Store, list, show or delete named policies for routes
-    Policy(Box<policy::Args>),
+    /// Give containers access to keys and services, through a mount
+    Grant(Box<grants::command::Args>),
     /// Pass the connections of a port to a service on any host
-    Link(link::Args),
+    Link(grants::link::Args),
     /// Read, write and administer a store, like etcdctl
     #[command(disable_help_flag = true)]
     Ctl(RawArgs),
@@ -168,7 +157,7 @@ fn run(
         Command::Up(args) => {
             // The status block shows the state, so the log needs only warnings and errors.
             logging.start("warn");
-            runtime()?.block_on(up::run(&args, logging))
+            runtime()?.block_on(up::run(&args, logging, BUILD))
         }
         // The store sets up logging from its own flags.
         Command::Store(store) => {
@@ -188,30 +177,30 @@ fn run(
             logging.start("info");
             Ok(registrator::main(&args))
         }
-        Command::Confd(args) => confd_command::run(&args, logging, notes),
+        Command::Confd(args) => up::confd_command::run(&args, &runtime()?, logging, notes),
         Command::Dns(args) => {
             logging.start("info");
             Ok(dns::main(&args))
         }
         Command::Own(command) => Ok(runtime()?.block_on(command.run(BUILD))),
         Command::Invite(args) => runtime()?
-            .block_on(fleet_commands::invite(*args))
+            .block_on(up::invite::run(*args))
             .map(|()| ExitCode::SUCCESS),
-        Command::Hosts(args) => runtime()?.block_on(Box::pin(fleet_commands::hosts(*args))),
+        Command::Hosts(args) => runtime()?.block_on(Box::pin(up::hosts::run(*args))),
         Command::Recover(args) => runtime()?
-            .block_on(fleet_commands::recover(&args))
+            .block_on(up::recover::run(&args))
             .map(|()| ExitCode::SUCCESS),
         Command::Explain(args) => {
             logging.start("error");
-            Ok(runtime()?.block_on(Box::pin(explain::run(*args))))
+            Ok(runtime()?.block_on(Box::pin(cli::explain::run(*args, up::name_in_fleet()))))
         }
         Command::Deploy(args) => {
             logging.start("error");
             runtime()?.block_on(Box::pin(changes::deploy::run(&args)))
         }
         Command::Config(args) => runtime()?.block_on(Box::pin(changes::config::run(&args))),
-        Command::Policy(args) => {
-            let result = runtime()?.block_on(Box::pin(policy::run(*args)));
+        Command::Grant(args) => {
+            let result = runtime()?.block_on(Box::pin(grants::command::run(*args)));
             Ok(result.unwrap_or_else(|failure| failure.report()))
         }
         Command::Ctl(ctl) => Ok(runtime()?.block_on(cli::ctl::run(ctl.words))),
@@ -235,9 +224,9 @@ fn run(
         }
         Command::Link(args) => {
             logging.start("info");
-            link::run(&args)
+            grants::link::run(&args)
         }
-        Command::Pause => pause::run(),
+        Command::Pause => cli::pause::run(),
         Command::Completions(completions) => completions.run(),
         Command::Man(man) => man.run(),
         Command::Reference(reference) => reference.run(),
@@ -277,7 +266,7 @@ fn build_runtime(mut builder: Builder) -> Result<Runtime, Failure> {
 fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
     let matches = help::grouped(Cli::command())
         .mut_subcommands(store_ctl::without_empty_variables)
-        .try_get_matches_from(cli::normalize(args, policy::command())?)?;
+        .try_get_matches_from(cli::normalize(args, grants::command::declaration())?)?;
     Cli::from_arg_matches(&matches)
 }
 

@@ -30,7 +30,7 @@ const VARIABLES: [(&str, &str); 10] = [
 /// The command whose flags are also environment variables and configuration file keys.
 const STORE: &str = "muster store";
 
-/// Flags that every command takes, see `logging.rs`.
+/// Flags that every command takes, see the crate `logging`.
 const LOG_FLAGS: [&str; 3] = ["--log-level=debug", "--log-format=json", "--log-file=x"];
 
 /// Candidate values for flags that do not list their possible values.
@@ -262,7 +262,7 @@ fn example(command: &clap::Command, arg: &Arg, long: &str) -> Option<String> {
     if arg.get_help_heading() == Some("Accepted") {
         return None;
     }
-    // Log flags are parsed before clap runs, see `logging.rs`.
+    // Log flags are parsed before clap runs, see the crate `logging`.
     if let Some(value) = LOG_FLAGS
         .iter()
         .find_map(|flag| flag.strip_prefix(&format!("--{long}=")))

@@ -132,21 +132,6 @@ pub(crate) async fn run(args: Args) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The data folder of `muster up`: `/var/lib/muster` for root, the XDG data folder for other users.
-#[must_use]
-pub fn default_data_dir() -> Option<PathBuf> {
-    if rustix::process::geteuid().is_root() {
-        return Some(PathBuf::from("/var/lib/muster"));
-    }
-    let from = |name: &str| {
-        std::env::var_os(name)
-            .map(PathBuf::from)
-            .filter(|path| path.is_absolute())
-    };
-    let data = from("XDG_DATA_HOME").or_else(|| Some(from("HOME")?.join(".local/share")));
-    Some(data?.join("muster"))
-}
-
 fn canonical(name: &str) -> Result<String, Failure> {
     let route = Route::parse(name).map_err(|error| Failure::error(format!("{name:?} {error}")))?;
     Ok(route.host)

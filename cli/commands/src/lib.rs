@@ -4,11 +4,15 @@
 mod agents;
 mod certificates;
 pub mod ctl;
+mod data_dir;
 mod doctor;
+pub mod explain;
 pub mod grants;
 pub mod hosts;
 mod overview;
 pub mod page;
+pub mod pause;
+mod policy;
 mod recipes;
 mod routes;
 mod services;
@@ -23,7 +27,7 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use clap::error::ErrorKind;
 
-pub use self::certificates::default_data_dir;
+pub use self::data_dir::{data_dir, default_data_dir};
 pub use self::overview::table::printable;
 
 #[derive(Debug, Subcommand)]
@@ -36,8 +40,8 @@ pub enum Command {
     Traffic(Box<traffic::Args>),
     /// List, import and renew certificates, or trust the local CA
     Certs(Box<certificates::Args>),
-    /// Give containers access to keys and services, through a mount
-    Grant(Box<grants::Args>),
+    /// Store, list, show or delete named policies for routes
+    Policy(Box<policy::Args>),
     /// List the running agents, with their progress and failing files
     Agents(Box<agents::Args>),
     /// Summarise the store: members, leader, space, alarms, leases
@@ -58,7 +62,7 @@ impl Command {
             Self::Routes(args) => routes::run(*args).await,
             Self::Traffic(args) => Box::pin(traffic::run(*args)).await,
             Self::Certs(args) => Box::pin(certificates::run(*args)).await,
-            Self::Grant(args) => Box::pin(grants::run(*args)).await,
+            Self::Policy(args) => Box::pin(policy::run(*args)).await,
             Self::Agents(args) => agents::run(*args).await,
             Self::Status(args) => Box::pin(status::run(*args)).await,
             Self::Doctor(args) => Ok(Box::pin(doctor::run(*args)).await),

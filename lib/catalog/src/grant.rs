@@ -1,10 +1,9 @@
 //! A grant says which keys and services a container may use. Each host gives it a folder of sockets, and mounting that
 //! folder is the permission. Values are JSON, and fields are only ever added.
 //!
-//! `service.rs` selects the instances behind a socket, `plan.rs` derives the relay's table, and `usage.rs` has what a
-//! host reports to operators and to containers.
+//! `service.rs` selects the instances behind a socket, and `usage.rs` has what a host reports to operators and to
+//! containers. The crate `grants` serves them.
 
-pub mod plan;
 pub mod service;
 pub mod usage;
 

@@ -106,7 +106,7 @@ fn store_key(leaf: &Leaf) -> String {
 fn sealing_key(survey: &Survey, given: Option<PathBuf>) -> Result<SealingKey, Failure> {
     const HINT: &str = "name the front ends' sealing key with --sealing-key; `muster up` keeps it in its data folder";
     let file = given.unwrap_or_else(|| {
-        super::default_data_dir()
+        crate::data_dir::default_data_dir()
             .unwrap_or_default()
             .join("sealing.key")
     });

@@ -18,9 +18,9 @@ use crate::overview::table::{Cell, Style, printable, render_table};
 const FOLDER_DEFAULT: &str = "/var/lib/muster/grants";
 
 #[derive(Default)]
-pub(super) struct Survey {
+pub struct Survey {
     /// By name, with the revision of the last change.
-    pub(super) grants: BTreeMap<String, (i64, Result<Grant, String>)>,
+    pub grants: BTreeMap<String, (i64, Result<Grant, String>)>,
     /// By host.
     usages: BTreeMap<String, Usage>,
     hosts: Vec<Host>,
@@ -29,7 +29,7 @@ pub(super) struct Survey {
     created: BTreeMap<String, i64>,
 }
 
-pub enum Explanation {
+pub(crate) enum Explanation {
     /// A grant names the service: the steps, and whether all pass.
     Granted(String, bool),
     /// No grant does: how to make one, and whether this host has an instance.
@@ -60,7 +60,7 @@ impl Survey {
         survey
     }
 
-    pub(super) fn grant(&self, name: &str) -> Option<&Grant> {
+    pub fn grant(&self, name: &str) -> Option<&Grant> {
         self.grants.get(name)?.1.as_ref().ok()
     }
 
@@ -72,7 +72,7 @@ impl Survey {
     }
 
     /// The host with this name, in any letter case.
-    pub(super) fn host(&self, name: &str) -> Result<&Host, String> {
+    pub fn host(&self, name: &str) -> Result<&Host, String> {
         let found = self
             .hosts
             .iter()
@@ -83,7 +83,7 @@ impl Survey {
     }
 
     /// Refuses a name that no instance can satisfy. A service that has not started yet is allowed.
-    pub(super) fn check_service(&self, service: &Service) -> Result<(), String> {
+    pub fn check_service(&self, service: &Service) -> Result<(), String> {
         match service
             .judge(&self.records, &self.hosts, None)
             .into_iter()
@@ -101,7 +101,7 @@ impl Survey {
     }
 
     /// The hosts that have or should have a grant, and have not reported its state at `revision`.
-    pub(super) fn late_hosts(&self, name: &str, revision: i64) -> Vec<String> {
+    pub fn late_hosts(&self, name: &str, revision: i64) -> Vec<String> {
         let grant = self.grant(name);
         if self.hosts.is_empty() && self.uses(name).next().is_none() {
             return Vec::from_iter(grant.map(|_| "this host".to_owned()));
@@ -126,7 +126,7 @@ impl Survey {
     }
 
     /// The hosts that should serve a grant and do not report it. Their relays may still have its sockets.
-    pub(super) fn silent_hosts(&self, name: &str) -> impl Iterator<Item = String> {
+    pub fn silent_hosts(&self, name: &str) -> impl Iterator<Item = String> {
         let grant = self.grant(name);
         let serving = self
             .hosts
@@ -138,7 +138,7 @@ impl Survey {
     }
 
     /// Whether this record was registered through the grant, and its `next` rights do not allow it.
-    pub(super) fn is_revoked(&self, name: &str, next: Option<&Grant>, pair: &KeyValue) -> bool {
+    pub fn is_revoked(&self, name: &str, next: Option<&Grant>, pair: &KeyValue) -> bool {
         let Some((record, created)) = Record::from_json(&pair.value)
             .ok()
             .zip(self.created.get(name))
@@ -161,7 +161,7 @@ impl Survey {
             && !next.is_some_and(allows)
     }
 
-    pub(super) fn json(&self, name: &str) -> Value {
+    pub fn json(&self, name: &str) -> Value {
         let host = |(host, one): (&String, &Use)| {
             let mut value = json!(one);
             value["folder"] = format!("{}/{name}", self.usages[host].folder).into();
@@ -213,7 +213,7 @@ impl Survey {
         })
     }
 
-    pub(super) fn list(&self) -> String {
+    pub fn list(&self) -> String {
         if self.grants.is_empty() {
             return "no grants; add one with `muster grant add NAME --read PREFIX --connect SERVICE`".to_owned();
         }
@@ -245,7 +245,7 @@ impl Survey {
         table + &text(self.all_problems())
     }
 
-    pub(super) fn show(&self, name: &str) -> String {
+    pub fn show(&self, name: &str) -> String {
         let grant = self.grant(name).cloned().unwrap_or_default();
         let mut lines = vec![name.to_owned()];
         lines.extend(

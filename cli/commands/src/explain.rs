@@ -1,0 +1,103 @@
+//! `muster explain`: dispatches a name to the right component.
+//! The registrator explains addresses and containers; the DNS server explains DNS names, and `grants.rs` the grants of a service.
+
+use std::process::ExitCode;
+
+use crate::grants::{self, Explanation};
+
+/// Flags of `muster explain`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  muster explain shop.example.com/api    an address: label, record, owner, front ends, certificate, response
+  muster explain shop-web-1              a container of this host, and each of its routes
+  muster explain shop.muster.internal    a DNS name; `shop` is enough if no container has that name
+  muster explain shop-db                 a service that containers call: its instances and grants, or how to grant it
+
+An address is checked with one GET through each front end.
+Without --endpoints, the ETCDCTL_… variables apply, and then the MUSTER_… ones.
+
+Exit statuses: 0 all steps pass, 1 a step fails or the store is unreachable, 2 usage error.")]
+pub struct Args {
+    /// An address or URL, a container, or a DNS name
+    #[arg(value_name = "NAME")]
+    name: String,
+    /// Container engine whose labels are checked [default: unix:///var/run/docker.sock]
+    #[arg(long, value_name = "URL", env = "DOCKER_HOST")]
+    docker_host: Option<String>,
+    /// Name of this host, if its agent was started with --node [default: the engine's host name]
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
+    #[command(flatten)]
+    registry: dns::RegistryArgs,
+}
+
+/// `name_in_fleet` is this host's name in its fleet, if it has one.
+pub async fn run(args: Args, name_in_fleet: Option<String>) -> ExitCode {
+    let Args {
+        name,
+        docker_host,
+        node,
+        registry,
+    } = args;
+    let is_dns_name = dns::is_own_name(&registry, &name);
+    let flags = registrator::with_client_variables(&registrator::Args {
+        docker_host,
+        node,
+        prefix: registry.prefix,
+        connection: registry.connection.without_stray_password(),
+        ..registrator::Args::default()
+    });
+    let is_address = !is_dns_name && name.contains(['.', '/']);
+    let explained = match is_dns_name {
+        true => None,
+        false => Box::pin(registrator::explain_address(&flags, &name)).await,
+    };
+    if let Some(status) = explained.filter(|_| is_address) {
+        return status;
+    }
+    let service = name.split('.').next().unwrap_or_default();
+    let calls = Box::pin(calls(&flags, service, name_in_fleet)).await;
+    if let Some(Explanation::Granted(steps, passes)) = calls.as_ref().filter(|_| !is_dns_name) {
+        print!("{steps}");
+        return ExitCode::from(u8::from(!passes));
+    }
+    if let Some(status) = explained {
+        return status;
+    }
+    let registry = dns::RegistryArgs {
+        domain: registry.domain,
+        prefix: flags.prefix,
+        connection: flags.connection,
+    };
+    let status = dns::explain(&registry, &name).await;
+    match calls {
+        Some(Explanation::Advice(text, is_here)) if !is_here || status != ExitCode::SUCCESS => {
+            print!("{text}");
+        }
+        Some(Explanation::Granted(steps, _)) if status != ExitCode::SUCCESS => {
+            print!("\nContainers reach it through a grant:\n{steps}");
+        }
+        _ => {}
+    }
+    status
+}
+
+/// The other steps report a store that cannot be reached.
+async fn calls(
+    flags: &registrator::Args,
+    service: &str,
+    name_in_fleet: Option<String>,
+) -> Option<Explanation> {
+    let connection = flags.connection.clone().with_variables();
+    let store = connection
+        .clone()
+        .load(connection.parse_endpoints().ok()?)
+        .ok()?;
+    let own = flags
+        .node
+        .clone()
+        .or(name_in_fleet)
+        .unwrap_or_else(store_ctl::process::host);
+    grants::explain(&store, service, &own).await
+}

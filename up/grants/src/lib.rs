@@ -1,0 +1,16 @@
+//! Grants give a container keys and services through a mounted folder of sockets. `catalog::grant` has their stored form.
+//!
+//! `command` is `muster grant`, and `link` is `muster link`. `keeper` runs in `muster up`: it keeps the `folders`, and gives the
+//! relay the `plan` for the sockets of services.
+//!
+//! Each module imports only from those before it: `plan`, `folders`, `sources`, `store_socket`, `keeper`, `link`, `command`.
+
+pub mod command;
+mod folders;
+mod keeper;
+pub mod link;
+mod plan;
+mod sources;
+mod store_socket;
+
+pub use self::keeper::{Grants, Keeper};

@@ -1,0 +1,76 @@
+//! Tells the registrator of a host without a proxy which unpublished ports the users of the relay ask for.
+//! A demand lasts until `muster up` ends, so that a front end's restart removes no record. A file holds it for the next
+//! start, until the store has answered.
+
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use registrator::rules::desired::Demand;
+use store_client::connect;
+use store_client::mirror::{Feed, FeedOptions, KeyRange};
+use tokio::sync::watch;
+
+use crate::relay::RelaySettings;
+
+const SAVED_FILE: &str = "unpublished.json";
+
+/// The value is `None` until `has_relay` is true. The task ends with the last receiver.
+pub(super) fn follow(
+    settings: &RelaySettings,
+    mut has_relay: watch::Receiver<bool>,
+) -> watch::Receiver<Option<Demand>> {
+    let (file, store) = (settings.data_dir.join(SAVED_FILE), settings.store.clone());
+    let saved = saved(&settings.data_dir);
+    let first = has_relay.borrow().then(|| saved.clone());
+    let (sender, receiver) = watch::channel(first);
+    tokio::spawn(async move {
+        let work = async {
+            if has_relay.wait_for(|has| *has).await.is_ok() {
+                sender.send_replace(Some(saved));
+                read(store, file, &sender).await;
+            }
+        };
+        tokio::select! {
+            // Both are safe to cancel: they only observe.
+            () = Box::pin(work) => {}
+            () = sender.closed() => {}
+        }
+    });
+    receiver
+}
+
+/// Version 0.3.0 ran a relay, registered all ports and saved no demand.
+fn saved(data_dir: &Path) -> Demand {
+    let json = std::fs::read(data_dir.join(SAVED_FILE)).unwrap_or_default();
+    serde_json::from_slice(&json).unwrap_or_else(|_| Demand {
+        all: data_dir.join(catalog::relay::FOLDER).exists(),
+        ..Demand::default()
+    })
+}
+
+async fn read(connect: connect::Options, file: PathBuf, sender: &watch::Sender<Option<Demand>>) {
+    let ranges = Demand::PREFIXES.map(|prefix| KeyRange::prefix(prefix.as_bytes()));
+    let mut feed = Feed::start(FeedOptions {
+        connect,
+        ranges: ranges.into(),
+        seed: std::process::id().into(),
+    });
+    let (mut demand, mut last) = (Demand::default(), None);
+    while !demand.all
+        && let Some(event) = feed.next().await
+    {
+        for change in event.changes() {
+            if let Some(after) = &change.after {
+                demand.add_key(&String::from_utf8_lossy(&change.key), &after.value);
+            }
+        }
+        if last.as_ref() != Some(&demand) {
+            last = Some(demand.clone());
+            sender.send_replace(last.clone());
+            let json = serde_json::to_vec(&demand).unwrap_or_default();
+            if let Err(error) = agent::private_file::replace(&file, &json, SystemTime::now()) {
+                tracing::warn!(%error, "cannot write {}", file.display());
+            }
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! `muster recover`: continues with this host's store member, or restores a backup.
+
+use std::io::{IsTerminal as _, Write as _};
+use std::path::{Path, PathBuf};
+
+use agent::Failure;
+use clap::Parser as _;
+use fleet::{Command, Outcome};
+
+use crate::running::Running;
+
+#[derive(Debug, clap::Args)]
+pub struct RecoverArgs {
+    /// Restore this file of `muster ctl snapshot save` instead of continuing with this host's copy; stop `muster up` first
+    #[arg(long, value_name = "SNAPSHOT")]
+    from: Option<PathBuf>,
+    /// Do not ask
+    #[arg(long, short)]
+    yes: bool,
+    #[command(flatten)]
+    running: Running,
+}
+
+pub async fn run(args: &RecoverArgs) -> Result<(), Failure> {
+    if let Some(snapshot) = &args.from {
+        let foreign = fleet::restore(
+            &args.running.folder()?,
+            |folder| unpack(snapshot, folder),
+            |hosts| {
+                println!(
+                    "No host that this one reaches has a majority. The whole fleet goes back to this backup, and every \
+                     later write is lost."
+                );
+                println!(
+                    "Its hosts are {}. Any other host must join again.",
+                    hosts.join(", ")
+                );
+                confirm(args.yes)
+            },
+        )
+        .await?;
+        match foreign {
+            None => {
+                println!("restored; start `muster up`, and the other hosts follow by themselves");
+            }
+            Some(ip) => println!(
+                "restored, but this machine does not have the host's saved address, {ip}\nUnless that address still \
+                 leads here, start `muster up` with --fleet-address and this machine's address. The other hosts then \
+                 follow by themselves."
+            ),
+        }
+        return Ok(());
+    }
+    if let Outcome::Recovery { silent, revision } = args
+        .running
+        .ask(Command::Recover { confirmed: false })
+        .await?
+    {
+        let silent = if silent.is_empty() {
+            "the lost voters".to_owned()
+        } else {
+            silent.join(", ")
+        };
+        println!("This host continues as the only voter, with its copy at revision {revision}.");
+        println!(
+            "Later writes that only {silent} had are lost, also if those hosts are only cut off and come back."
+        );
+    }
+    confirm(args.yes)?;
+    args.running
+        .ask(Command::Recover { confirmed: true })
+        .await?;
+    println!("recovered; remove the hosts that will not come back with `muster hosts remove NAME`");
+    Ok(())
+}
+
+/// The restore of `muster utl`, which raises the revision, so that no agent takes old data for new.
+fn unpack(snapshot: &Path, folder: &Path) -> Result<(), Failure> {
+    #[derive(clap::Parser)]
+    struct Line {
+        #[command(subcommand)]
+        command: store_utl::Snapshot,
+    }
+    let words = [
+        "snapshot".as_ref(),
+        "restore".as_ref(),
+        "--data-dir".as_ref(),
+        folder,
+        "--".as_ref(),
+        snapshot,
+    ];
+    let line = Line::try_parse_from(words).map_err(|error| Failure::usage_error(&error))?;
+    line.command.run("simple")
+}
+
+fn confirm(is_confirmed: bool) -> Result<(), Failure> {
+    if is_confirmed {
+        return Ok(());
+    }
+    let mut answer = String::new();
+    if std::io::stdin().is_terminal() {
+        print!("Continue? [y/N] ");
+        std::io::stdout().flush()?;
+        std::io::stdin().read_line(&mut answer)?;
+    }
+    let is_yes = ["y", "yes"].contains(&answer.trim().to_ascii_lowercase().as_str());
+    is_yes
+        .then_some(())
+        .ok_or_else(|| Failure::new("nothing was changed").hint("answer yes, or add --yes"))
+}

@@ -1,0 +1,333 @@
+//! The relay of `muster up`. It starts once the host is in a fleet, or a grant names a service. It gets the hosts from the
+//! fleet, this host's instances from the registrator and the store, and its listeners from confd and the grants.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use agent::Failure;
+use catalog::record::{Proto, Record};
+use catalog::relay::{Hosts, Instance, Instances, instance_id, logins_of};
+use fleet::{RelayPort, RelayReport};
+use registrator::Status as RegistratorStatus;
+use registrator::settings::config::PREFIX_DEFAULT;
+use relay::{Folder, Supervisor};
+use store_client::access::ConnectionArgs;
+use store_client::connect;
+use store_client::mirror::{Feed, FeedOptions, KeyRange};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use crate::board::{Problem, StatusBoard};
+use crate::settings::Args;
+
+/// This program, also after an upgrade has replaced its file.
+const PROGRAM: &str = "/proc/self/exe";
+/// The sources of instances. The relay prefers the later name, and the registrator knows more than the store.
+const STORED: &str = "stored";
+const WANTED: &str = "wanted";
+/// Before a step that failed, as on a full disk, is repeated.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How long open connections delay the end of a container. Docker waits 10 s.
+const CONTAINER_WAIT: Duration = Duration::from_secs(5);
+
+/// What the relay's process takes over from this one.
+#[derive(Clone)]
+pub(crate) struct Program {
+    pub(crate) build: &'static str,
+    pub(crate) log_flags: Vec<String>,
+}
+
+/// See [`grants::Keeper::relay_need`].
+type Need = watch::Receiver<Option<String>>;
+
+#[derive(Clone)]
+pub(crate) struct RelaySettings {
+    pub(crate) data_dir: PathBuf,
+    pub(crate) store: connect::Options,
+    /// It stops with the built-in proxy. Without one it stays, because a stop of muster ends no container's traffic.
+    keep: bool,
+    program: Program,
+}
+
+pub(crate) struct Relay {
+    settings: RelaySettings,
+    report: watch::Receiver<RelayReport>,
+    need: Need,
+    task: JoinHandle<()>,
+}
+
+impl RelaySettings {
+    pub(crate) fn new(
+        args: &Args,
+        connection: &ConnectionArgs,
+        program: &Program,
+    ) -> Result<Self, Failure> {
+        let endpoints = connection.parse_endpoints();
+        let endpoints = endpoints.map_err(|error| Failure::usage_error(&error))?;
+        let store = connection.clone().load(endpoints);
+        Ok(Self {
+            data_dir: args.data_dir()?,
+            store: store.map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint()))?,
+            keep: args.proxy.is_none() || args.proxy_keep,
+            program: program.clone(),
+        })
+    }
+}
+
+impl Relay {
+    pub(crate) fn start(
+        settings: RelaySettings,
+        port: RelayPort,
+        need: Need,
+        registrator: Option<watch::Receiver<RegistratorStatus>>,
+    ) -> Self {
+        Self {
+            report: port.report.subscribe(),
+            task: tokio::spawn(Box::pin(run(
+                settings.clone(),
+                port,
+                need.clone(),
+                registrator,
+            ))),
+            need,
+            settings,
+        }
+    }
+
+    /// A host that was removed from its fleet keeps no relay.
+    pub(crate) async fn stop(self, is_removed: bool) {
+        self.task.abort();
+        // It was cancelled.
+        let _ = self.task.await;
+        let ends_container = proxy::ends_container();
+        // Connections through grants outlast a restart.
+        let is_kept = self.settings.keep || self.need.borrow().is_some();
+        if is_removed || ends_container || !is_kept {
+            let wait = ends_container.then_some(CONTAINER_WAIT);
+            relay::stop(&self.settings.data_dir, wait.unwrap_or_default()).await;
+        }
+    }
+
+    pub(crate) fn show(&self, board: &mut StatusBoard) {
+        let messages = match &*self.report.borrow() {
+            Ok(unreached) => Vec::from_iter(unreached.iter().map(|(name, reason)| {
+                format!("the instances on {name} get no connections from here: {reason}")
+            })),
+            Err(reason) => vec![format!("the relay between hosts does not run: {reason}")],
+        };
+        let problems = messages.into_iter().map(|message| Problem {
+            message,
+            hint: None,
+        });
+        board.problems.extend(problems);
+    }
+}
+
+async fn run(
+    settings: RelaySettings,
+    mut port: RelayPort,
+    mut need: Need,
+    registrator: Option<watch::Receiver<RegistratorStatus>>,
+) {
+    let mut table = port.hosts.clone();
+    let (id, hosts) = loop {
+        if let Some(found) = table.borrow_and_update().clone() {
+            break found;
+        }
+        let own = need.borrow_and_update().clone();
+        let alone = async {
+            if let Some(own) = own {
+                let hosts = Hosts {
+                    own,
+                    ..Hosts::default()
+                };
+                serve(&settings, &mut port, ("", &hosts), registrator.clone()).await;
+            }
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            biased;
+            // Both only observe.
+            Ok(()) = table.changed() => {}
+            Ok(()) = need.changed() => {}
+            // Cancelling it leaves the relay as it is. The fleet's relay takes over from it.
+            () = Box::pin(alone) => {}
+        }
+    };
+    serve(&settings, &mut port, (&id, &hosts), registrator).await;
+}
+
+/// `id` is that of the host's key; empty outside a fleet.
+async fn serve(
+    settings: &RelaySettings,
+    port: &mut RelayPort,
+    (id, hosts): (&str, &Hosts),
+    registrator: Option<watch::Receiver<RegistratorStatus>>,
+) {
+    let supervisor = loop {
+        match supervisor(settings, id, hosts).await {
+            Ok(supervisor) => break supervisor,
+            Err(error) => drop(
+                port.report
+                    .send_replace(Err(format!("write its table: {error}"))),
+            ),
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    };
+    let pass_hosts = async {
+        while port.hosts.changed().await.is_ok() {
+            let write = || {
+                port.hosts
+                    .borrow()
+                    .iter()
+                    .try_for_each(|(_, hosts)| supervisor.set_hosts(hosts))
+            };
+            persist(write).await;
+        }
+    };
+    let pass_callers = async {
+        while let Some(socket) = port.callers.recv().await {
+            supervisor.pass(socket).await;
+        }
+    };
+    let pass_state = async {
+        let mut state = supervisor.state.subscribe();
+        while state.changed().await.is_ok() {
+            let known = state.borrow().clone();
+            let report = known.map_or(Ok(BTreeMap::new()), |known| Ok(known?.unreached));
+            drop(port.report.send_replace(report));
+        }
+    };
+    tokio::join!(
+        supervisor.run(),
+        pass_hosts,
+        pass_callers,
+        pass_state,
+        follow_store(&supervisor, settings, &hosts.own, registrator.is_some()),
+        follow_registrator(&supervisor, registrator.clone()),
+    );
+}
+
+async fn supervisor(
+    settings: &RelaySettings,
+    id: &str,
+    hosts: &Hosts,
+) -> std::io::Result<Supervisor> {
+    let folder = Folder::create(&settings.data_dir)?;
+    let (output, data_dir) = (folder.path().to_owned(), settings.data_dir.clone());
+    // A relay is replaced when the program's file or the host's key is another.
+    let file = std::fs::metadata(PROGRAM).map(|file| (file.size(), file.mtime()));
+    let (size, time) = file.unwrap_or_default();
+    let build = format!("{}-{size}-{time}-{id}", settings.program.build);
+    let (name, pipes, is_alone) = (build.clone(), output.clone(), id.is_empty());
+    let log_flags = settings.program.log_flags.clone();
+    let command = move || {
+        let mut command = Command::new(PROGRAM);
+        command.arg0("muster").args(["relay", "--build", &name]);
+        command.arg("--data-dir").arg(&data_dir);
+        command.args(is_alone.then_some("--alone"));
+        command.args(&log_flags);
+        // The allocator would take 6 MiB of huge pages before the relay can refuse them.
+        command.env("MIMALLOC_ALLOW_THP", "0");
+        command.stderr(proxy::error_pipe(&pipes)?);
+        Ok(command)
+    };
+    let supervisor = Supervisor::new(folder, build, command).await;
+    supervisor.set_hosts(hosts)?;
+    proxy::show_errors(&output);
+    Ok(supervisor)
+}
+
+/// Until the registrator knows the containers, the relay keeps what it has.
+async fn follow_registrator(
+    supervisor: &Supervisor,
+    status: Option<watch::Receiver<RegistratorStatus>>,
+) {
+    let Some(mut status) = status else {
+        return persist(|| supervisor.set_instances(WANTED, &Instances::new())).await;
+    };
+    let mut last = None::<Vec<Arc<[u8]>>>;
+    loop {
+        let is_news = |status: &RegistratorStatus| {
+            status.engine.up && status.synced && last.as_ref() != Some(&status.records)
+        };
+        let Ok(records) = status
+            .wait_for(is_news)
+            .await
+            .map(|one| one.records.clone())
+        else {
+            return;
+        };
+        let parsed = records.iter().filter_map(|one| Record::from_json(one).ok());
+        let instances = parsed.flat_map(instances_of).collect();
+        persist(|| supervisor.set_instances(WANTED, &instances)).await;
+        last = Some(records);
+    }
+}
+
+/// Passes on the records that others have written for this host.
+async fn follow_store(
+    supervisor: &Supervisor,
+    settings: &RelaySettings,
+    node: &str,
+    has_registrator: bool,
+) {
+    let mut feed = Feed::start(FeedOptions {
+        connect: settings.store.clone(),
+        ranges: vec![KeyRange::prefix(format!("{PREFIX_DEFAULT}/").as_bytes())],
+        seed: std::process::id().into(),
+    });
+    // A record may outlive its container. Only its process or the registrator can show that the address is still its own.
+    let is_checked = |record: &Record| {
+        !has_registrator || (record.container.as_ref()).is_none_or(|one| one.process.is_some())
+    };
+    let (mut own, mut has_changed) = (BTreeMap::new(), true);
+    while let Some(event) = feed.next().await {
+        for change in event.changes() {
+            let record = change
+                .after
+                .as_ref()
+                .and_then(|after| Record::from_json(&after.value).ok());
+            let found = record.filter(|record| record.node == node && is_checked(record));
+            has_changed |= match found.map(instances_of) {
+                Some(found) => own.insert(change.key.clone(), found.clone()) != Some(found),
+                None => own.remove(&change.key).is_some(),
+            };
+        }
+        if std::mem::take(&mut has_changed) {
+            let instances = own.values().flatten().cloned().collect();
+            persist(|| supervisor.set_instances(STORED, &instances)).await;
+        }
+    }
+}
+
+/// The record's own instance, and the login services that its routes name by address.
+fn instances_of(record: Record) -> Vec<(String, Instance)> {
+    let logins = Vec::from_iter(logins_of(&record));
+    let all = logins.into_iter().chain([record]);
+    all.filter_map(|one| instance(&one)).collect()
+}
+
+fn instance(record: &Record) -> Option<(String, Instance)> {
+    let id = (record.proto == Proto::Tcp).then(|| instance_id(record))?;
+    let address = SocketAddr::new(record.address, record.port);
+    let process = record.evidence(&record.node);
+    Some((id, Instance { address, process }))
+}
+
+/// Repeats a write until it succeeds.
+async fn persist(write: impl Fn() -> std::io::Result<()>) {
+    let mut is_reported = false;
+    while let Err(error) = write() {
+        if !std::mem::replace(&mut is_reported, true) {
+            tracing::warn!(%error, "cannot write the relay's table; retrying");
+        }
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}

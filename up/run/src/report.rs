@@ -1,0 +1,413 @@
+//! Puts the status of each component of `muster up` on the board.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+use catalog::route::Tls;
+use confd::decide::agent::Phase;
+use confd::render::reads::HttpsRead;
+use registrator::Status as RegistratorStatus;
+use registrator::decide::status::ANY_HOST;
+
+use crate::board::{Instance, Link, Part, Problem, Resource, StatusBoard};
+
+pub(crate) async fn add_store(board: &mut StatusBoard, fleet: &fleet::Fleet, data: &str) {
+    let addresses: Vec<String> = fleet
+        .client_addrs()
+        .iter()
+        .map(|address| place("http://", *address))
+        .collect();
+    board.page = fleet.client_addrs().first().copied().map(page);
+    let has_users = fleet.store().is_some_and(|store| store.has_auth());
+    board
+        .problems
+        .extend(access_problem(fleet.client_addrs(), has_users));
+    if let Some(status) = fleet.status() {
+        add_fleet(board, &status);
+    }
+    let Some(store) = fleet.store() else {
+        return board.parts.push(Part {
+            name: "store",
+            location: addresses.join(", "),
+            state: "on the fleet's voters".to_owned(),
+        });
+    };
+    let state = match store.status().await {
+        Ok(response) => {
+            for alarm in &response.body.alarms {
+                board.problems.push(Problem {
+                    message: format!("store: alarm {alarm:?}"),
+                    hint: None,
+                });
+            }
+            if response.body.disk_full {
+                board.problems.push(Problem {
+                    message: "store: disk full, writes are refused".to_owned(),
+                    hint: Some(format!("free space on the disk of {data}")),
+                });
+                "disk full"
+            } else if response.body.leader == 0 {
+                "waiting for a leader"
+            } else {
+                "serving"
+            }
+        }
+        Err(_) => "not answering",
+    };
+    board.parts.push(Part {
+        name: "store",
+        location: addresses.join(", "),
+        state: format!("{state}, data in {data}"),
+    });
+}
+
+/// Containers reach every address of their host except loopback.
+fn access_problem(addresses: &[SocketAddr], has_users: bool) -> Option<Problem> {
+    let (message, hint) = match addresses.iter().find(|one| !one.ip().to_canonical().is_loopback()) {
+        _ if has_users => (
+            "store: authentication is enabled, which locks out the agents and grants of `muster up`".to_owned(),
+            "run `muster ctl --user root auth disable`; `muster grant` limits what a container may do",
+        ),
+        open => (
+            format!("store: every container can write to it at {}", place("", *open?)),
+            "remove --listen-client-urls, and give each container its keys with `muster grant add NAME --read PREFIX`",
+        ),
+    };
+    Some(Problem {
+        message,
+        hint: Some(hint.to_owned()),
+    })
+}
+
+/// A listen address. The wildcard is no address to connect to.
+fn place(scheme: &str, address: SocketAddr) -> String {
+    match address.ip().is_unspecified() {
+        true => format!("port {}", address.port()),
+        false => format!("{scheme}{address}"),
+    }
+}
+
+/// The URL of the web page for a browser on this host.
+fn page(client_address: SocketAddr) -> String {
+    match client_address.ip().is_unspecified() {
+        true => format!("http://localhost:{}/ui/", client_address.port()),
+        false => format!("http://{client_address}/ui/"),
+    }
+}
+
+/// Maps the URLs of each route to its service. `https` has the HTTPS port. A route that redirects has no URL for HTTP.
+pub(crate) fn addresses(
+    status: &RegistratorStatus,
+    port: u16,
+    https: Option<&(u16, Arc<HttpsRead>)>,
+) -> BTreeMap<String, Link> {
+    let mut all = BTreeMap::new();
+    for (route, service) in status.routes() {
+        let host = match route.host.as_str() {
+            ANY_HOST => "localhost",
+            host => host,
+        };
+        let url = |scheme, port, default| match port == default {
+            true => format!("{scheme}://{host}{}", route.path),
+            false => format!("{scheme}://{host}:{port}{}", route.path),
+        };
+        let secure = https.and_then(|(port, https)| Some((*port, *https.hosts.get(host)?)));
+        let redirects = secure.is_some_and(|(_, is_real)| match route.options.tls {
+            Tls::Auto => is_real && route.host != ANY_HOST,
+            Tls::Optional => false,
+            Tls::Required => true,
+        });
+        let link = |is_preferred| Link {
+            service: service.clone(),
+            is_preferred,
+        };
+        if let Some((port, _)) = secure {
+            all.insert(url("https", port, 443), link(true));
+        }
+        if !redirects {
+            all.insert(url("http", port, 80), link(secure.is_none()));
+        }
+    }
+    all
+}
+
+pub(crate) fn add_registrator(board: &mut StatusBoard, status: &RegistratorStatus) {
+    let instances: usize = status.services.values().map(Vec::len).sum();
+    let state = if !status.engine.up {
+        "waiting for the container engine".to_owned()
+    } else if !status.store.up {
+        "waiting for the store".to_owned()
+    } else if status.pending > 0 {
+        format!(
+            "{} of {instances} instance(s) registered",
+            instances.saturating_sub(status.pending)
+        )
+    } else {
+        format!("{instances} instance(s) registered")
+    };
+    board.parts.push(Part {
+        name: "registrator",
+        // An engine error is listed with the problems instead.
+        location: match status.engine.up {
+            true => status.engine.detail.clone(),
+            false => String::new(),
+        },
+        state,
+    });
+    let services: BTreeMap<String, Vec<Instance>> = status
+        .services
+        .iter()
+        .map(|(name, instances)| {
+            let mut displayed: Vec<Instance> = instances
+                .iter()
+                .map(|instance| Instance {
+                    address: SocketAddr::new(instance.address, instance.port).to_string(),
+                    state: if instance.stored {
+                        instance.state.to_string()
+                    } else {
+                        "registering".to_owned()
+                    },
+                })
+                .collect();
+            displayed.sort();
+            (name.clone(), displayed)
+        })
+        .collect();
+    board.services = services;
+    for one in &status.withheld {
+        let instances = board.withheld.entry(one.service.clone()).or_default();
+        instances.push(Instance {
+            address: one.address.to_string(),
+            state: match one.refused {
+                true => "refused".to_owned(),
+                false => one.state.to_string(),
+            },
+        });
+    }
+    board.notes.extend_from_slice(&status.notes);
+    // Report skipped ports only. Containers that have no ports or are stopping need no note.
+    board
+        .notes
+        .extend(status.skipped.iter().filter_map(|skipped| {
+            let (container, port) = (&skipped.container, skipped.port.as_ref()?);
+            let mut faults = status.faults.iter();
+            let is_problem =
+                faults.any(|one| one.subject == *container && one.text.ends_with(&skipped.why));
+            (!is_problem)
+                .then(|| format!("{container} port {port} is not registered: {}", skipped.why))
+        }));
+    if !status.engine.up && status.faults.iter().all(|fault| fault.subject != "engine") {
+        board.problems.push(Problem {
+            message: format!("engine: not reachable, {}", status.engine.detail),
+            hint: Some(
+                "check that `docker info` works here, or set the engine's address with --docker-host".to_owned(),
+            ),
+        });
+    }
+    board
+        .problems
+        .extend(status.faults.iter().map(|fault| Problem {
+            message: format!("{}: {}", fault.subject, fault.text),
+            hint: fault.hint.clone(),
+        }));
+    for one in &status.unrouted {
+        if status
+            .faults
+            .iter()
+            .all(|fault| fault.subject != one.container)
+        {
+            board.problems.push(Problem {
+                message: format!("{}: {}", one.container, one.reason),
+                hint: None,
+            });
+        }
+    }
+}
+
+pub(crate) fn add_dns(board: &mut StatusBoard, status: &dns::Status) {
+    // Abbreviate a long list; the status page has all addresses.
+    let locations: Vec<String> = status
+        .listening
+        .iter()
+        .map(|address| place("", *address))
+        .collect();
+    let location = match &locations[..] {
+        [first, _, _, ..] => format!("{first} and {} more", locations.len() - 1),
+        few => few.join(", "),
+    };
+    let state = match status.ready {
+        true => format!(
+            "{} service(s) below {}",
+            status.services,
+            status.domains.join(", ")
+        ),
+        false => "waiting for the store".to_owned(),
+    };
+    board.parts.push(Part {
+        name: "dns",
+        location,
+        state,
+    });
+    // The registrator notes those that merged on this host alone.
+    let new = Vec::from_iter(
+        status
+            .merged
+            .iter()
+            .filter(|one| !board.notes.contains(one))
+            .cloned(),
+    );
+    board.notes.extend(new);
+    board.problems.extend(status.nameless.iter().map(|name| {
+        Problem {
+            message: format!("dns: service {name:?} has no DNS name"),
+            hint: Some(
+                "its name is too long for DNS or taken by another service; rename the service"
+                    .to_owned(),
+            ),
+        }
+    }));
+}
+
+pub(crate) fn add_confd(board: &mut StatusBoard, status: &confd::Status, location: &str) {
+    let current = status
+        .resources
+        .iter()
+        .filter(|one| one.state == Phase::Current)
+        .count();
+    let state = match (&status.source.endpoint, status.resources.len()) {
+        (None, _) => "waiting for the store".to_owned(),
+        (Some(_), 0) => "no resources in conf.d".to_owned(),
+        (Some(_), 1) if status.resources[0].name == proxy::NAME => match current {
+            0 => "configuring the proxy".to_owned(),
+            _ => "the proxy's configuration is current".to_owned(),
+        },
+        (Some(_), all) => format!("{current} of {all} resources current"),
+    };
+    board.parts.push(Part {
+        name: "confd",
+        // The built-in proxy needs no folder.
+        location: match Path::new(location).is_dir() {
+            true => location.to_owned(),
+            false => String::new(),
+        },
+        state,
+    });
+    for one in &status.resources {
+        let state = match &one.stale {
+            Some(stale) => format!("{}: {} failed", one.state.as_str(), stale.step),
+            None => one.state.as_str().to_owned(),
+        };
+        board.resources.push(Resource {
+            is_built_in: one.name == proxy::NAME,
+            name: one.name.clone(),
+            file: one.dest.clone(),
+            state,
+        });
+        for problem in one
+            .stale
+            .iter()
+            .map(|stale| &stale.problem)
+            .chain(&one.load_fault)
+        {
+            let message = format!("{}: {}", one.name, problem.message);
+            board.problems.push(Problem {
+                message,
+                hint: problem.hint.clone(),
+            });
+        }
+    }
+    board
+        .problems
+        .extend(status.problems.iter().map(|message| Problem {
+            message: message.clone(),
+            hint: None,
+        }));
+    if let Some(error) = &status.source.error {
+        board.problems.push(Problem {
+            message: format!("confd: {error}"),
+            hint: status.source.hint.clone(),
+        });
+    }
+}
+
+fn add_fleet(board: &mut StatusBoard, place: &fleet::Status) {
+    let vote = match place.vote {
+        catalog::fleet::Vote::Leader => ", leads",
+        catalog::fleet::Vote::Voter => ", votes",
+        catalog::fleet::Vote::Copy => ", keeps a copy",
+        catalog::fleet::Vote::None => "",
+    };
+    let hosts = match place.hosts {
+        1 => "1 host".to_owned(),
+        count => format!("{count} hosts"),
+    };
+    board.parts.push(Part {
+        name: "fleet",
+        location: format!("{} at {}", place.name, place.socket),
+        state: format!("{hosts}; {}{vote}", place.role),
+    });
+    board
+        .problems
+        .extend(place.problems.iter().map(|problem| Problem {
+            message: format!("fleet: {}", problem.message),
+            hint: problem.hint.clone(),
+        }));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_container_with_a_missing_route_is_one_problem() {
+        let mut status = RegistratorStatus::default();
+        status.engine.up = true;
+        status
+            .unrouted
+            .extend(["typo", "apart"].map(|name| catalog::agent::Unrouted {
+                container: name.into(),
+                reason: "a reason".into(),
+            }));
+        status.faults.push(registrator::decide::status::Fault {
+            subject: "typo".into(),
+            text: "a fault".into(),
+            hint: None,
+        });
+        let mut board = StatusBoard::default();
+        add_registrator(&mut board, &status);
+        let messages = Vec::from_iter(board.problems.iter().map(|one| &*one.message));
+        assert_eq!(messages, ["typo: a fault", "apart: a reason"]);
+    }
+
+    #[test]
+    fn a_route_is_linked_with_https_if_its_host_has_a_certificate() {
+        let record = r#"{"version":1,"id":"i","instance":"i","name":"web","node":"n1","address":"10.0.0.5",
+            "addresses":[{"address":"10.0.0.5","family":"ipv4"}],"port":80,"proto":"tcp","port_name":"80","weight":100,
+            "priority":10,"state":"up","tags":[],"meta":{},"updated_at":"t","routes":[{"host":"a.localhost","path":"/"},
+            {"host":"bare.example.com","path":"/"},{"host":"real.example.com","path":"/"}]}"#;
+        let status = RegistratorStatus {
+            records: vec![record.as_bytes().into()],
+            ..RegistratorStatus::default()
+        };
+        let https = HttpsRead {
+            hosts: [
+                ("a.localhost".into(), false),
+                ("real.example.com".into(), true),
+            ]
+            .into(),
+            ..HttpsRead::default()
+        };
+        let all = addresses(&status, 80, Some(&(443, Arc::new(https))));
+        assert_eq!(
+            Vec::from_iter(all.iter().map(|(url, link)| (&**url, link.is_preferred))),
+            [
+                ("http://a.localhost/", false),
+                ("http://bare.example.com/", true),
+                ("https://a.localhost/", true),
+                ("https://real.example.com/", true),
+            ]
+        );
+    }
+}
