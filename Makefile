@@ -20,10 +20,10 @@ PEER_TESTS := dns:: routes::acme::peer routes::auth:: routes::https::peer routes
 # These repeat a test of `make test` for longer, in `make torture`.
 SOAK_TESTS := store::bad_input::neighbours:: routes::reloads::
 # They need the program of that release.
-RELEASED_FLEET_TESTS := routes::upgrade::a_released_fleet deploy::upgrade::
+RELEASED_FLEET_TESTS := routes::upgrade::a_released_fleet packaging::upgrade::
 
 # The main job on an engine: the README's examples, routes and links over several hosts, and `muster deploy`.
-ENGINE_TESTS := hosts::readme:: hosts::grants:: updates::
+ENGINE_TESTS := hosts::readme:: grants::containers:: deploy::
 # `make test long engine` runs each test once.
 ELSEWHERE := $(if $(filter engine,$(MAKECMDGOALS)),$(addprefix --skip ,$(ENGINE_TESTS)))
 # The suites in which Podman 4.3 can take the place of the machine's engine.
@@ -55,10 +55,10 @@ test: deps ## run the tests, including end-to-end tests (real Docker engine, ngi
 	@$(PHASE) "building the tests" cargo test --workspace --no-run
 	@$(WITH_DOCKER) dev/scripts/test.sh $(ELSEWHERE)
 
-# `deploy::demo::program` is no test, but a program that other tests start.
+# `packaging::demo::program` is no test, but a program that other tests start.
 .PHONY: long
 long: deps ## run the long end-to-end tests: faults, load, deployments, the demo, the package, Patroni
-	$(WITH_DOCKER) cargo test --test all -- --ignored $(ELSEWHERE) $(addprefix --skip ,$(PEER_TESTS) $(SOAK_TESTS) $(RELEASED_FLEET_TESTS) deploy::demo::program)
+	$(WITH_DOCKER) cargo test --test all -- --ignored $(ELSEWHERE) $(addprefix --skip ,$(PEER_TESTS) $(SOAK_TESTS) $(RELEASED_FLEET_TESTS) packaging::demo::program)
 
 .PHONY: engine
 engine: deps ## run the README's examples, routes and links over several hosts, and `muster deploy` on Docker 28 or newer (MUSTER_TEST_ENGINE=machine: on this machine's)

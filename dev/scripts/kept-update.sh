@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Keeps what `muster deploy` of an earlier release leaves when a power cut interrupts it. Compose's own containers are not kept,
-# because tests/updates/kept.rs lets Compose make them again. tests/updates/kept/COMMIT.json has:
+# because tests/deploy/kept.rs lets Compose make them again. tests/deploy/kept/COMMIT.json has:
 #
 #   overrides   the store's keys during a start-first update, without those under a lease
 #   spare       the container that describes the old version during a stop-first update
@@ -14,7 +14,7 @@ cd "$(dirname "$0")/../.."
 [ $# = 1 ] || { echo "usage: dev/scripts/kept-update.sh COMMIT" >&2; exit 2; }
 
 program=$(realpath "${MUSTER_EARLIER:-$(dev/scripts/earlier.sh "$1")}")
-kept=$PWD/tests/updates/kept/$(git rev-parse --short=7 "$1^{commit}").json
+kept=$PWD/tests/deploy/kept/$(git rev-parse --short=7 "$1^{commit}").json
 web=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/debug/demo-web")
 [ -x "$web" ] || cargo build --quiet -p muster -p demo-web --bin demo-web
 compose=${MUSTER_TEST_COMPOSE:-${MUSTER_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/muster}/compose-5.5.1/bin/docker-compose}

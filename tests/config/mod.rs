@@ -1,11 +1,12 @@
 //! `muster config` with separate agents and their `--exec` programs, on our store and on etcd.
-//! `tests/hosts/config.rs` has it in a fleet, under requests.
+//! `fleet.rs` has it in a fleet, under requests.
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
 mod dotenv;
 mod faults;
 mod files;
+mod fleet;
 mod log;
 mod values;
 

@@ -12,8 +12,8 @@ use end_to_end::{programs, wait};
 use serde_json::{Value, json};
 
 use super::Host;
-use super::grants::{folder, refused, run};
 use crate::dns::dig;
+use crate::grants::store::{folder, refused, run};
 
 /// Ends the proxies of these data folders, which outlive a killed muster.
 struct Proxies(Vec<PathBuf>);

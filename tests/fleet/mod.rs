@@ -2,14 +2,11 @@
 
 mod commands;
 mod drains;
-mod grants;
 mod host;
 mod joining;
 mod kept;
 mod page;
-mod reach;
 mod recovery;
-mod relay;
 mod traffic;
 mod voters;
 mod workers;

@@ -1,4 +1,4 @@
-//! Requests between hosts that have joined with an invitation. `routes/between_hosts.rs` has the details.
+//! Requests between hosts that have joined with an invitation. `relay/requests.rs` has the details.
 
 use std::net::{SocketAddr, TcpStream};
 

@@ -13,7 +13,7 @@ const CONTROL: [&[u8]; 2] = [b"control begins", b"control ends"];
 /// Far less than the drills cause, and far more than a capture of nothing but ARP and handshakes.
 const BYTES_MIN: usize = 500_000;
 
-pub(super) struct Capture {
+pub(crate) struct Capture {
     tcpdump: Process,
     file: PathBuf,
     _folder: tempfile::TempDir,
@@ -21,7 +21,7 @@ pub(super) struct Capture {
 
 impl Capture {
     /// Leaves out the test's own requests to the front ends.
-    pub(super) fn start(net: &Net) -> Self {
+    pub(crate) fn start(net: &Net) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("hosts.pcap");
         std::fs::write(&file, "").unwrap();
@@ -41,7 +41,7 @@ impl Capture {
 
     /// Asserts that no packet held any of `secrets`. As a control, one host then sends them to another in the clear,
     /// and the same search must find each.
-    pub(super) fn assert_free_of(mut self, secrets: &[Vec<u8>], from: &Host, to: &Host) {
+    pub(crate) fn assert_free_of(mut self, secrets: &[Vec<u8>], from: &Host, to: &Host) {
         let body = [CONTROL[0], &secrets.concat(), CONTROL[1]].concat();
         std::fs::write(from.folder().join("control"), body).unwrap();
         from.run(&format!("sh -c 'busybox nc {} 80 <control'", to.address));

@@ -5,17 +5,14 @@
 
 mod addresses;
 mod alone;
-mod capture;
-mod config;
+pub(crate) mod capture;
 mod drills;
 mod firewall;
-mod grants;
 mod merged;
 mod networks;
-mod page;
-mod projects;
+pub(crate) mod page;
+pub(crate) mod projects;
 mod public_address;
-mod reach;
 mod readme;
 mod reused;
 mod sidecars;
@@ -30,15 +27,15 @@ use end_to_end::net::Net;
 use end_to_end::{http, wait, web};
 use serde_json::Value;
 
-const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
+pub(crate) const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
-fn hosts_in<const N: usize>(net: &Net) -> [Host; N] {
+pub(crate) fn hosts_in<const N: usize>(net: &Net) -> [Host; N] {
     std::array::from_fn(|member| Host::new(net, member, Path::new(MUSTER)))
 }
 
 /// Waits until exactly these instances answer for a route at a host's front end.
 #[track_caller]
-fn await_instances(host: &Host, route: &str, instances: &[&str]) {
+pub(crate) fn await_instances(host: &Host, route: &str, instances: &[&str]) {
     let expected: BTreeSet<String> = instances.iter().map(|&one| one.to_owned()).collect();
     let what = format!("{route} at {} to be {expected:?}", host.name);
     wait::until(&what, wait::LONG, || {
@@ -51,7 +48,7 @@ fn await_instances(host: &Host, route: &str, instances: &[&str]) {
 
 /// Waits until a front end answers a request for `route` with this status.
 #[track_caller]
-fn await_status(host: &Host, route: &str, status: u16) {
+pub(crate) fn await_status(host: &Host, route: &str, status: u16) {
     let what = format!("{route} at {} to answer {status}", host.name);
     wait::until(&what, wait::LONG, || {
         let found = http::get_from(host.front_end(), route, "/")?.status;
@@ -69,14 +66,14 @@ fn start_pair([first, second]: &mut [Host; 2], flags: &str) {
 }
 
 /// The JSON output of a command.
-fn json(host: &Host, line: &str) -> Result<Value, String> {
+pub(crate) fn json(host: &Host, line: &str) -> Result<Value, String> {
     let output = host.try_run(line)?;
     serde_json::from_str(&output).map_err(|error| format!("{line}: {error}\n{output}"))
 }
 
 /// Waits until the store has three voters.
 #[track_caller]
-fn await_voters(host: &Host) {
+pub(crate) fn await_voters(host: &Host) {
     wait::until("three voters", wait::LONG, || {
         let list = json(host, "muster ctl member list -w json")?;
         let members = list["members"].as_array().into_iter().flatten();

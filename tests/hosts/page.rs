@@ -13,14 +13,14 @@ struct Step {
     expected: Vec<String>,
 }
 
-pub(super) struct Page {
+pub(crate) struct Page {
     steps: VecDeque<Step>,
     /// Empty until a command has printed one.
-    pub(super) token: String,
+    pub(crate) token: String,
 }
 
 impl Page {
-    pub(super) fn read(hosts: &[Host]) -> Self {
+    pub(crate) fn read(hosts: &[Host]) -> Self {
         let mut text = document("three-hosts.md");
         for (number, host) in (1..).zip(hosts) {
             text = text.replace(&format!("10.0.0.{number}"), &host.address.to_string());
@@ -41,7 +41,7 @@ impl Page {
     }
 
     /// Runs the next steps, up to the first whose command contains `text`, and returns that command.
-    pub(super) fn follow_to(&mut self, text: &str, hosts: &mut [Host]) -> String {
+    pub(crate) fn follow_to(&mut self, text: &str, hosts: &mut [Host]) -> String {
         loop {
             let step = self.steps.pop_front().expect(text);
             let command = step.command.replace("TOKEN", &self.token);

@@ -20,10 +20,10 @@ const API: &str =
 const WEB: &str = "busybox wget -qO- http://api:8080/";
 
 /// An engine that keeps its networks apart, as Docker does by default. Dropping it removes the containers.
-pub(super) struct Projects(pub(super) OwnEngine);
+pub(crate) struct Projects(pub(crate) OwnEngine);
 
 impl Projects {
-    pub(super) fn start_on(host: &mut Host) -> Self {
+    pub(crate) fn start_on(host: &mut Host) -> Self {
         let root = host.folder().join("image/root");
         for folder in [
             "etc",
@@ -61,7 +61,7 @@ impl Projects {
     }
 
     /// Writes `NAME.yml` for the host, and makes its images. Containers are called `NAME-SERVICE`.
-    pub(super) fn write(&self, host: &Host, name: &str, text: &str) {
+    pub(crate) fn write(&self, host: &Host, name: &str, text: &str) {
         let folder = host.folder().display().to_string();
         let shipped = programs::source().join("deploy/compose/grants/confd");
         let text = text
@@ -120,7 +120,7 @@ impl Projects {
         .unwrap();
     }
 
-    pub(super) fn up(&self, host: &Host, name: &str, text: &str) {
+    pub(crate) fn up(&self, host: &Host, name: &str, text: &str) {
         self.write(host, name, text);
         host.run(&format!(
             "docker-compose -p {name} -f {name}.yml up --detach"

@@ -3,9 +3,9 @@
 use end_to_end::net::Net;
 use end_to_end::wait;
 
-use super::grants::await_text;
 use super::projects::Projects;
 use super::{MUSTER, hosts_in};
+use crate::grants::containers::await_text;
 use crate::guides::script::{document, fences, first_missing, spaced};
 
 #[test]

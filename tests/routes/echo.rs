@@ -9,8 +9,8 @@ use end_to_end::{http, wait};
 use serde_json::{Value, json};
 
 /// The hash of the password `secret` for the user `ann`, and the header that presents it.
-pub(super) const HASH: &str = "$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a";
-pub(super) const LOGIN: &str = "Authorization: Basic YW5uOnNlY3JldA==";
+pub(crate) const HASH: &str = "$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a";
+pub(crate) const LOGIN: &str = "Authorization: Basic YW5uOnNlY3JldA==";
 
 /// Starts a service that runs until the tests end, and returns its port.
 pub(crate) fn service(name: &str) -> u16 {
@@ -53,7 +53,7 @@ pub(crate) fn register(store: &str, name: &str, port: u16, routes: &[&str]) {
 }
 
 /// Writes the record of a service's instance on loopback. A route without a path gets `/`.
-pub(super) fn put(store: &str, (name, instance): (&str, &str), port: u16, routes: &[Value]) {
+pub(crate) fn put(store: &str, (name, instance): (&str, &str), port: u16, routes: &[Value]) {
     put_value(
         store,
         &format!("/services/{name}/{instance}"),
@@ -61,7 +61,7 @@ pub(super) fn put(store: &str, (name, instance): (&str, &str), port: u16, routes
     );
 }
 
-pub(super) fn record((name, instance): (&str, &str), port: u16, routes: &[Value]) -> Value {
+pub(crate) fn record((name, instance): (&str, &str), port: u16, routes: &[Value]) -> Value {
     let mut routes = routes.to_vec();
     for route in routes
         .iter_mut()
@@ -74,22 +74,22 @@ pub(super) fn record((name, instance): (&str, &str), port: u16, routes: &[Value]
         "tags": [], "meta": {}, "updated_at": "", "protected_routes": routes})
 }
 
-pub(super) fn put_value(store: &str, key: &str, value: &Value) {
+pub(crate) fn put_value(store: &str, key: &str, value: &Value) {
     let _ = Etcdctl::new(Release::V3_5, store).run(&["put", key, &value.to_string()]);
 }
 
 /// A request as a service received it.
 #[derive(Debug)]
-pub(super) struct Received {
-    pub(super) service: String,
-    pub(super) target: String,
+pub(crate) struct Received {
+    pub(crate) service: String,
+    pub(crate) target: String,
     /// Names in lower case.
-    pub(super) headers: Vec<(String, String)>,
+    pub(crate) headers: Vec<(String, String)>,
 }
 
 impl Received {
     /// All values of a header, joined by `|`.
-    pub(super) fn header(&self, name: &str) -> String {
+    pub(crate) fn header(&self, name: &str) -> String {
         let values = self.headers.iter().filter(|(key, _)| key == name);
         values
             .map(|(_, value)| value.as_str())
@@ -99,7 +99,7 @@ impl Received {
 }
 
 /// Sends a GET for `target` with these header lines. Fails with the status if no service answered.
-pub(super) fn send(proxy: SocketAddr, target: &str, headers: &[&str]) -> Result<Received, u16> {
+pub(crate) fn send(proxy: SocketAddr, target: &str, headers: &[&str]) -> Result<Received, u16> {
     let text = format!(
         "GET {target} HTTP/1.1\r\n{}\r\nConnection: close\r\n\r\n",
         headers.join("\r\n")
@@ -125,7 +125,7 @@ pub(super) fn send(proxy: SocketAddr, target: &str, headers: &[&str]) -> Result<
 }
 
 /// Waits until the proxy serves everything that was registered so far, and no worker with an older file accepts.
-pub(super) fn wait_until_served(store: &str, proxy: SocketAddr) {
+pub(crate) fn wait_until_served(store: &str, proxy: SocketAddr) {
     register(store, "last", service("last"), &["last.test/"]);
     wait::until("the last route", wait::LONG, || {
         (0..20).try_for_each(|_| match http::get_from(proxy, "last.test", "/")? {

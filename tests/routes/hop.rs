@@ -16,7 +16,7 @@ use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, pinned, port, wait};
 use serde_json::{Value, json};
 
-use super::service::Service;
+use super::service::{Service, put};
 use super::{MUSTER, echo, prints};
 
 /// A user's template that lists the instances that it may use.
@@ -140,21 +140,6 @@ impl Drop for Host {
     fn drop(&mut self) {
         self.stop();
     }
-}
-
-/// Writes the record of an instance of the route `SERVICE.test` on loopback, with `fields` over the usual ones.
-pub(super) fn put(store: &str, (service, node): (&str, &str), port: u16, fields: &Value) {
-    let instance = format!("{node}-{port}");
-    let address = fields.get("address").cloned().unwrap_or(json!("127.0.0.1"));
-    let route = json!({"host": format!("{service}.test"), "path": "/", "options": fields.get("options").unwrap_or(&json!({}))});
-    let mut record = json!({"version": 1, "id": instance, "instance": instance, "name": service, "node": node,
-        "address": address, "addresses": [{"address": address, "family": "ipv4"}], "port": port, "proto": "tcp",
-        "port_name": "80", "weight": 100, "priority": 10, "state": "up", "tags": [], "meta": {}, "updated_at": "",
-        "protected_routes": [route]});
-    for (name, value) in fields.as_object().unwrap() {
-        record[name] = value.clone();
-    }
-    echo::put_value(store, &format!("/services/{service}/{instance}"), &record);
 }
 
 fn start_store() -> (Store, String) {

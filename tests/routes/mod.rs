@@ -4,7 +4,6 @@ mod absent;
 mod acme;
 mod additions;
 mod auth;
-mod between_hosts;
 mod bridges;
 mod chain;
 mod counts;
@@ -28,7 +27,7 @@ mod rejected;
 mod reloads;
 mod renames;
 mod requests;
-mod service;
+pub(crate) mod service;
 mod settings;
 mod spellings;
 mod traefik;
@@ -48,11 +47,11 @@ use end_to_end::process::{Process, Signal};
 use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, wait, web};
 
-const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
+pub(crate) const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
 /// Waits until a command ends with this status and prints all these texts.
 #[track_caller]
-fn prints(store: &str, words: &[&str], status: i32, texts: &[&str]) {
+pub(crate) fn prints(store: &str, words: &[&str], status: i32, texts: &[&str]) {
     wait::until(&format!("{words:?} to print {texts:?}"), wait::LONG, || {
         let mut command = Command::new(MUSTER);
         let output = command

@@ -21,9 +21,9 @@ use crate::fleet::Host;
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Stops its proxy and relay when it is dropped.
-pub(super) struct Node {
+pub(crate) struct Node {
     host: Host,
-    pub(super) plain: SocketAddr,
+    pub(crate) plain: SocketAddr,
 }
 
 /// How a service is asked. A gRPC service is a store, which names its own port in the answer.
@@ -36,7 +36,7 @@ pub(crate) enum Ask {
 
 impl Node {
     /// Its records are written by hand.
-    pub(super) fn new(name: &str, proxy: Option<&str>) -> Self {
+    pub(crate) fn new(name: &str, proxy: Option<&str>) -> Self {
         let mut host = Host::new(name).with(&["--without=registrator"]);
         let plain = SocketAddr::from((host.address, port::free()));
         if let Some(proxy) = proxy {
@@ -50,7 +50,7 @@ impl Node {
     }
 
     /// Starts the first as a fleet, which the others join. Those named `w…` are workers.
-    pub(super) fn form(nodes: &mut [Self]) {
+    pub(crate) fn form(nodes: &mut [Self]) {
         let (first, others) = nodes.split_first_mut().unwrap();
         first.start();
         for node in others {
@@ -60,7 +60,7 @@ impl Node {
     }
 
     /// Its proxy's configuration.
-    pub(super) fn configuration(&mut self) -> String {
+    pub(crate) fn configuration(&mut self) -> String {
         let process = self.process.as_mut().unwrap();
         let line = process.wait_line(".cfg  ", wait::LONG);
         let file = line.split_whitespace().find(|word| word.ends_with(".cfg"));
@@ -69,7 +69,7 @@ impl Node {
 
     /// Waits until exactly these results occur, separated by spaces.
     #[track_caller]
-    pub(super) fn answers(&self, ask: Ask, service: &str, expected: &str) {
+    pub(crate) fn answers(&self, ask: Ask, service: &str, expected: &str) {
         let expected = BTreeSet::from_iter(expected.split(' ').map(str::to_owned));
         let what = format!("{service} at {}: {expected:?}", self.name);
         wait::until(&what, wait::LONG, || {
@@ -114,7 +114,7 @@ impl Drop for Node {
 impl Ask {
     /// Sends one request for `SERVICE.test`. Returns the name or port of the instance that answers, or else the status or
     /// the fault.
-    pub(super) fn send(self, front_end: SocketAddr, service: &str) -> String {
+    pub(crate) fn send(self, front_end: SocketAddr, service: &str) -> String {
         let head = format!("HTTP/1.1\r\nHost: {service}.test\r\nConnection: close\r\n");
         let text = match self {
             Self::Get => format!("GET / {head}\r\n"),
@@ -130,7 +130,7 @@ impl Ask {
         }
     }
 
-    pub(super) fn results(self, front_end: SocketAddr, service: &str) -> BTreeSet<String> {
+    pub(crate) fn results(self, front_end: SocketAddr, service: &str) -> BTreeSet<String> {
         (0..20).map(|_| self.send(front_end, service)).collect()
     }
 }

@@ -6,12 +6,14 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use serde_json::{Value, json};
+
 /// Bytes of `/download`: far more than socket buffers hold.
 const DOWNLOAD_BYTES: usize = 200 << 20;
 
 #[derive(Clone)]
-pub(super) struct Service {
-    pub(super) port: u16,
+pub(crate) struct Service {
+    pub(crate) port: u16,
     /// Each request line as it arrives, and what became of a download.
     events: Arc<Mutex<Vec<String>>>,
     name: String,
@@ -19,7 +21,7 @@ pub(super) struct Service {
 
 impl Service {
     /// Runs until the tests end.
-    pub(super) fn start(name: &str) -> Self {
+    pub(crate) fn start(name: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let service = Self {
             port: listener.local_addr().expect("its address").port(),
@@ -37,7 +39,7 @@ impl Service {
     }
 
     /// How many events contain the text.
-    pub(super) fn count(&self, text: &str) -> usize {
+    pub(crate) fn count(&self, text: &str) -> usize {
         let events = self.events.lock().expect("no panic");
         events.iter().filter(|event| event.contains(text)).count()
     }
@@ -154,4 +156,19 @@ fn login_decision(cookie: &str) -> &'static str {
             "302 Found\r\nLocation: https://login.test/?next=1\r\nSet-Cookie: a=1\r\nSet-Cookie: b=2"
         }
     }
+}
+
+/// Writes the record of an instance of the route `SERVICE.test` on loopback, with `fields` over the usual ones.
+pub(crate) fn put(store: &str, (service, node): (&str, &str), port: u16, fields: &Value) {
+    let instance = format!("{node}-{port}");
+    let address = fields.get("address").cloned().unwrap_or(json!("127.0.0.1"));
+    let route = json!({"host": format!("{service}.test"), "path": "/", "options": fields.get("options").unwrap_or(&json!({}))});
+    let mut record = json!({"version": 1, "id": instance, "instance": instance, "name": service, "node": node,
+        "address": address, "addresses": [{"address": address, "family": "ipv4"}], "port": port, "proto": "tcp",
+        "port_name": "80", "weight": 100, "priority": 10, "state": "up", "tags": [], "meta": {}, "updated_at": "",
+        "protected_routes": [route]});
+    for (name, value) in fields.as_object().unwrap() {
+        record[name] = value.clone();
+    }
+    super::echo::put_value(store, &format!("/services/{service}/{instance}"), &record);
 }

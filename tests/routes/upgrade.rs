@@ -11,9 +11,9 @@ use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, processor, wait};
 use serde_json::{Value, json};
 
-use super::hop::{self, put};
+use super::hop;
 use super::node::{Ask, Loop, Node, assert_none_lost};
-use super::service::Service;
+use super::service::{Service, put};
 use super::{MUSTER, prints};
 
 /// Gives each host the services `NAME` and `rpc-NAME`. Returns a GET, a POST and a call from each front end to each other

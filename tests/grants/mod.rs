@@ -1,0 +1,8 @@
+//! Grants: the sockets for the `store` and for `services`, `muster link`, and the examples with real `containers`.
+
+#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
+
+pub(crate) mod containers;
+mod link_ends;
+pub(crate) mod services;
+pub(crate) mod store;

@@ -1,0 +1,145 @@
+//! Images made from local files: the muster under test by the script that ships, nginx and haproxy out of this machine's programs
+//! and their libraries. They go with the last test that uses them. `MUSTER_IMAGE=muster:latest` has the tests use an image that is
+//! there instead, such as the one that `make image` has made.
+
+use std::path::Path;
+use std::process::Command;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
+use end_to_end::docker::Engine;
+use end_to_end::programs;
+
+use crate::packaging::{MUSTER, shipped};
+
+/// Names of images that are made here; the tag is the pid of the process that made them.
+const NAMES: [&str; 4] = [
+    "muster-test",
+    "muster-test-nginx",
+    "muster-test-haproxy",
+    "muster-test-prometheus",
+];
+
+/// Names an image of muster that is there.
+const READY: &str = "MUSTER_IMAGE";
+
+/// The images, by their tags.
+pub(crate) struct Images {
+    pub(crate) muster: String,
+    pub(crate) nginx: String,
+    pub(crate) haproxy: String,
+    /// The demo's web server.
+    pub(crate) web: String,
+}
+
+impl Images {
+    /// Made once for all tests that run at the same time.
+    pub(crate) fn made() -> Arc<Self> {
+        static MADE: Mutex<Weak<Images>> = Mutex::new(Weak::new());
+        // A test that failed in here has left nothing half made behind.
+        let mut made = MADE.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(images) = made.upgrade() {
+            return images;
+        }
+        let engine = Engine::of_machine();
+        sweep(&engine);
+        let [muster, nginx, haproxy, _] = tags();
+        match std::env::var(READY) {
+            Ok(ready) => drop(engine.run(&["tag", &ready, &muster]).unwrap()),
+            Err(_) => of_muster(&muster),
+        }
+        of_program(&engine, "nginx", &nginx);
+        of_program(&engine, "haproxy", &haproxy);
+        let web = engine.build_web_image().unwrap();
+        let images = Arc::new(Self {
+            muster,
+            nginx,
+            haproxy,
+            web,
+        });
+        *made = Arc::downgrade(&images);
+        images
+    }
+}
+
+/// Where the images of this process are.
+fn tags() -> [String; NAMES.len()] {
+    NAMES.map(|name| format!("{name}:{}", std::process::id()))
+}
+
+/// An image of Prometheus, which goes with it.
+pub(crate) struct Prometheus(pub(crate) String);
+
+impl Prometheus {
+    pub(crate) fn made() -> Self {
+        let engine = Engine::of_machine();
+        let [.., tag] = tags();
+        of_program(&engine, "prometheus", &tag);
+        Self(tag)
+    }
+}
+
+impl Drop for Prometheus {
+    fn drop(&mut self) {
+        let _ = Engine::of_machine().run(&["rmi", "--force", &self.0]);
+    }
+}
+
+impl Drop for Images {
+    fn drop(&mut self) {
+        let engine = Engine::of_machine();
+        for image in [&self.muster, &self.nginx, &self.haproxy] {
+            let _ = engine.run(&["rmi", "--force", image]);
+        }
+    }
+}
+
+/// The image of muster, by the script that ships, with the program under test.
+fn of_muster(tag: &str) {
+    let output = Command::new(shipped("../dev/scripts/image.sh"))
+        .args(["--binary", MUSTER, "--tag", tag])
+        .output()
+        .unwrap_or_else(|error| panic!("dev/scripts/image.sh: {error}"));
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "dev/scripts/image.sh: {stderr}");
+}
+
+/// Removes the leftovers of runs whose process has exited.
+fn sweep(engine: &Engine) {
+    for name in NAMES {
+        let listed = engine.run(&["images", "--format", "{{.Tag}}", name]);
+        for tag in listed.unwrap_or_default().lines() {
+            if !Path::new("/proc").join(tag).exists() {
+                let _ = engine.run(&["rmi", "--force", &format!("{name}:{tag}")]);
+            }
+        }
+    }
+}
+
+/// An image with one program of this machine, and the libraries it is linked to.
+fn of_program(engine: &Engine, name: &str, tag: &str) {
+    let program = programs::system(name);
+    let folder = tempfile::tempdir().unwrap();
+    let root = folder.path().join("root");
+    let place = |from: &Path, to: &Path| {
+        let to = root.join(to.strip_prefix("/").unwrap());
+        std::fs::create_dir_all(to.parent().unwrap()).unwrap();
+        std::fs::copy(from, to).unwrap();
+    };
+    place(&program, &Path::new("/usr/sbin").join(name));
+    let output = Command::new("ldd").arg(&program).output().unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    for library in text.split_whitespace().filter(|word| word.starts_with('/')) {
+        place(Path::new(library), Path::new(library));
+    }
+    for made in ["etc", "tmp", "run"] {
+        std::fs::create_dir_all(root.join(made)).unwrap();
+    }
+    std::fs::write(root.join("etc/passwd"), "nobody:x:65534:65534::/:/none\n").unwrap();
+    std::fs::write(root.join("etc/group"), "nogroup:x:65534:\n").unwrap();
+    let dockerfile = folder.path().join("Dockerfile");
+    std::fs::write(dockerfile, "FROM scratch\nCOPY root/ /\n").unwrap();
+    let folder = folder.path().display().to_string();
+    engine
+        .run(&["build", "--quiet", "--tag", tag, &folder])
+        .unwrap();
+}

@@ -1,0 +1,133 @@
+//! `muster.service` of the Debian package under a systemd that has booted, with the commands of the install guide.
+
+use end_to_end::docker::{Container, Engine, Spec};
+use end_to_end::web;
+
+use crate::packaging::machine::{Machine, System};
+use crate::packaging::package;
+
+const MASTER: &str = "cat /run/muster/proxy-*/master.pid";
+
+/// Starts a service with the route `NAME.localhost`.
+fn start_service(name: &str) -> Container {
+    let spec = Spec::web(name).label("muster.route", &format!("{name}.localhost"));
+    web::start_with(&Engine::of_machine(), &spec)
+}
+
+fn serves_https(machine: &Machine, name: &str, container: &Container) {
+    let page = machine.until(&format!("curl -fsS https://{name}.localhost/"));
+    assert!(page.contains(container.short_id()), "{page}");
+}
+
+/// Waits until systemd has given up on the unit, and asserts that it did not start it again.
+fn has_failed_once(machine: &Machine, status: &str) {
+    machine.until("systemctl is-failed muster");
+    let found = ["ExecMainStatus", "NRestarts"].map(|name| machine.property("muster", name));
+    assert_eq!(found, [status, "0"], "{}", machine.journal());
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn the_packaged_unit_serves_https_and_dns_and_keeps_its_proxy_through_restarts() {
+    let machine = Machine::with_package();
+    let name = format!("unit{}", std::process::id());
+    // As shipped but for the time after which it hangs.
+    let short_timeout = "[Service]\nWatchdogSec=20s\n";
+    assert_eq!(
+        machine.shell("systemctl cat muster | grep -c ^WatchdogSec="),
+        "1"
+    );
+    machine.write(
+        "/etc/systemd/system/muster.service.d/hasty.conf",
+        short_timeout,
+    );
+    machine.shell("systemctl daemon-reload; systemctl enable --now muster; muster certs trust");
+    let container = start_service(&name);
+    serves_https(&machine, &name, &container);
+    machine.shell(&format!("curl -fsS http://{name}.localhost/"));
+    machine.shell("mkdir -p /etc/muster/proxy/nginx");
+    let cache = "proxy_cache_path /var/cache/muster-pages keys_zone=pages:1m use_temp_path=off; add_header X-Cache $upstream_cache_status;";
+    machine.write("/etc/muster/proxy/nginx/http.conf", cache);
+    machine.write("/etc/muster/proxy/nginx/server.conf", "location /kept { proxy_cache pages; proxy_cache_valid 200 1m; proxy_ignore_headers Cache-Control; }");
+    machine.until(&format!(
+        "curl -fsSi http://{name}.localhost/kept | grep HIT"
+    ));
+    let private = "stat --format=%a:%U /etc/default/muster /var/lib/muster/sealing.key";
+    assert_eq!(machine.shell(private), "600:root\n600:root");
+
+    machine.shell(&format!(
+        "muster grant add app --write /app/ --connect {name}"
+    ));
+    let call =
+        format!("curl -fsS --unix-socket /var/lib/muster/grants/app/{name}.sock http://app/");
+    machine.until(&call);
+    machine
+        .shell("muster ctl --endpoints unix:///var/lib/muster/grants/app/store.sock put /app/a 1");
+
+    let master = machine.shell(MASTER);
+    machine.add_flags("--dns");
+    machine.shell("systemctl restart muster");
+    machine.resolves(&format!("{name}.muster.internal"), &container.address());
+    let crashed = machine.main_process("muster");
+    machine.shell(&format!("kill -KILL {crashed}"));
+    machine.until(&format!(
+        "! test -e /proc/{crashed} && systemctl is-active muster"
+    ));
+    let hung = machine.main_process("muster");
+    machine.shell(&format!("kill -STOP {hung}"));
+    machine.until(&format!(
+        "! test -e /proc/{hung} && systemctl is-active muster"
+    ));
+    // The adopted proxy takes new routes, although it runs in the sandbox of an earlier start.
+    let later = format!("{name}-later");
+    serves_https(&machine, &later, &start_service(&later));
+    assert_eq!(machine.shell(MASTER), master);
+
+    machine.shell("systemctl stop muster");
+    assert_eq!(machine.property("muster", "Result"), "success");
+    machine.shell(&call);
+    machine.write("/etc/default/muster", "MUSTER_FLAGS=--no-such-flag\n");
+    assert!(machine.try_run(&["systemctl", "start", "muster"]).is_err());
+    has_failed_once(&machine, "2");
+    serves_https(&machine, &name, &container);
+
+    machine.write("/etc/default/muster", "");
+    machine.shell("systemctl reset-failed; systemctl start muster-confd");
+    assert!(machine.try_run(&["systemctl", "start", "muster"]).is_err());
+    machine.until("journalctl --unit muster | grep 'disable one of the two'");
+
+    let left = "grep -lxE 'muster.*|proxy-guard|nginx' /proc/[0-9]*/comm";
+    machine.shell("grep -qx muster-relay /proc/[0-9]*/comm");
+    machine.shell("dpkg --purge muster");
+    machine.until(&format!("! kill -0 {master} && ! {left} | grep ."));
+    machine.shell("test -s /var/lib/muster/sealing.key; test -s /var/lib/muster/store/identity");
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn a_host_joins_with_the_token_in_its_settings_and_stays_down_once_it_is_removed() {
+    let (system, work) = (
+        System::import(&Engine::of_machine()),
+        tempfile::tempdir().unwrap(),
+    );
+    let package = package::build(work.path());
+    let [first, second] = [(); 2].map(|()| Machine::boot(&system));
+    for (machine, name) in [(&first, "first"), (&second, "second")] {
+        machine.install(&package);
+        // Both would take the name of the one engine.
+        machine.add_flags(&format!("--node {name}"));
+    }
+    first.shell("systemctl enable --now muster");
+    first.shell("muster ctl put /greeting hello");
+    let token = first.shell("muster invite --quiet");
+    second.shell(&format!("echo MUSTER_JOIN={token} >>/etc/default/muster"));
+    second.shell("systemctl enable --now muster");
+    second.until("muster ctl get /greeting | grep hello");
+    second.shell("systemctl restart muster");
+    second.until("muster ctl get /greeting | grep hello");
+
+    let master = second.until(MASTER);
+    first.shell("muster hosts remove second");
+    has_failed_once(&second, "69");
+    second.until(&format!("! kill -0 {master}"));
+}

@@ -1,0 +1,138 @@
+//! A fleet that runs the package of release 7e2970a under systemd is upgraded as the manual says, under requests. It keeps its
+//! data, certificates and hosts, and can then use what this version adds.
+
+use std::net::SocketAddr;
+use std::path::Path;
+
+use end_to_end::docker::{Container, Engine, Spec};
+use end_to_end::{wait, web};
+
+use crate::packaging::machine::{Machine, System};
+use crate::packaging::package;
+use crate::routes::node::{Ask, Loop, assert_none_lost};
+
+const EARLIER: &str = "7e2970a";
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// Three members, then a worker.
+const HOSTS: [&str; 4] = ["h1", "h2", "h3", "w1"];
+
+/// What a member must keep: its keys, the store's data, and the certificates that its proxy presents.
+const KEPT: &str = "cat /var/lib/muster/sealing.key /etc/default/muster | sha256sum
+    muster ctl get /shop/ --prefix
+    muster ctl get /muster/policies/ --prefix
+    muster certs trust --print
+    for name in h1.localhost w1.localhost h1.example.com; do
+        openssl s_client -connect 127.0.0.1:443 -servername $name </dev/null 2>/dev/null | openssl x509 -noout -fingerprint -issuer
+    done";
+
+fn routes(name: &str) -> String {
+    format!("{name}.test,{name}.localhost,{name}.example.com")
+}
+
+/// The machines share one engine, so each may claim only the routes of its own container.
+fn install(machine: &Machine, package: &Path, name: &str, token: Option<&str>) {
+    machine.install(package);
+    machine.add_flags(&format!("--node {name} --routes {}", routes(name)));
+    if let Some(token) = token {
+        machine.shell(&format!("echo MUSTER_JOIN={token} >>/etc/default/muster"));
+    }
+    machine.shell("systemctl enable --now muster");
+}
+
+fn start_service(name: &str) -> Container {
+    let spec = Spec::web(name).label("muster.route", &routes(name));
+    web::start_with(&Engine::of_machine(), &spec.env("INSTANCE", name))
+}
+
+/// A GET and a POST from each front end to each host's container, once they are answered.
+fn loops(front_ends: &[Machine]) -> Vec<Loop> {
+    let mut loops = Vec::new();
+    for machine in front_ends {
+        for name in HOSTS {
+            machine.until(&format!("curl -fsS -H 'Host: {name}.test' 127.0.0.1"));
+            loops.extend([Ask::Get, Ask::Post].map(|ask| Loop {
+                front_end: SocketAddr::new(machine.address(), 80),
+                ask,
+                service: name.to_owned(),
+                expected: format!("{name} answers /"),
+            }));
+        }
+    }
+    loops
+}
+
+fn add_data(first: &Machine) {
+    first.write("/policy.yaml", "policies: {office: {allow: [10.0.0.0/8]}}");
+    first.write("/etc/confd/templates/a.tera", "{{ getv(key='/shop/a') }}");
+    let resource = "src: a.tera\ndest: /etc/a.conf\nkeys: [/shop/]\n";
+    first.write("/etc/confd/conf.d/a.yaml", resource);
+    first.shell(
+        "muster ctl put /shop/a before; muster policy apply /policy.yaml; muster certs trust
+        openssl req -config /dev/null -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=imported \
+            -addext subjectAltName=DNS:h1.example.com -addext basicConstraints=CA:FALSE -keyout /own.key -out /own.pem
+        muster certs import /own.pem /own.key",
+    );
+    first.until("grep before /etc/a.conf");
+}
+
+/// Waits until the proxy presents the imported certificate and those of the local CA.
+fn kept(member: &Machine) -> String {
+    member.until("muster certs trust --print >/ca.pem; curl -fsS --cacert /ca.pem https://h1.localhost https://w1.localhost");
+    wait::until("the imported certificate", wait::LONG, || {
+        let found = member.shell(KEPT);
+        match found.contains("CN = imported") || found.contains("CN=imported") {
+            true => Ok(found),
+            false => Err(found),
+        }
+    })
+}
+
+#[test]
+#[ignore = "run by `make upgrade-fleet`"]
+fn an_installed_fleet_keeps_its_data_certificates_and_hosts() {
+    let released =
+        std::env::var("MUSTER_EARLIER").expect("MUSTER_EARLIER names the program of 7e2970a");
+    let work = tempfile::tempdir().unwrap();
+    let earlier = package::build_earlier(EARLIER, &released, work.path());
+    let current = package::build(work.path());
+    let system = System::import(&Engine::of_machine());
+    let machines = HOSTS.map(|_| Machine::boot(&system));
+    let (first, members) = (&machines[0], &machines[..3]);
+    for (machine, name) in machines.iter().zip(HOSTS) {
+        let token = match name {
+            "h1" => None,
+            "w1" => Some(first.shell("muster invite --quiet --worker")),
+            _ => Some(first.shell("muster invite --quiet")),
+        };
+        install(machine, &earlier, name, token.as_deref());
+    }
+    first.until("test $(muster hosts | grep -cE ' (leader|voter) +0.2.0') = 3");
+    let _containers = HOSTS.map(start_service);
+    add_data(first);
+    let before = Vec::from_iter(members.iter().map(kept));
+    assert!(before[0].contains("10.0.0.0/8"), "{}", before[0]);
+
+    first.copy(&current, "/new.deb");
+    first.shell("dpkg-deb --extract /new.deb /new; /new/usr/bin/muster upgrade --check");
+    let sent = assert_none_lost(&loops(members), || {
+        for (machine, name) in machines.iter().zip(HOSTS) {
+            machine.install(&current);
+            first.until(&format!(
+                "muster hosts | grep '^{name} .* {VERSION} .* now'"
+            ));
+        }
+        first.until("muster hosts >/hosts && ! grep 'version 0.2' /hosts");
+    });
+    println!("the packages of four hosts were upgraded: {sent} requests, none failed");
+    assert_eq!(Vec::from_iter(members.iter().map(kept)), before);
+    // The system has trusted this CA since the earlier release.
+    first.shell("curl -fsS https://w1.localhost");
+
+    first.shell("muster config set /shop/a=after --watch 0s; grep after /etc/a.conf");
+    first.shell("muster grant add shop --connect h2");
+    first.until("curl -fsS --unix-socket /var/lib/muster/grants/shop/h2.sock http://h2/");
+    let later = Machine::boot(&system);
+    let token = machines[1].shell("muster invite --quiet");
+    install(&later, &current, "h4", Some(&token));
+    assert_eq!(kept(&later).lines().last(), before[0].lines().last());
+}
