@@ -170,8 +170,8 @@ upgrade: deps ## upgrade three members from an earlier commit or release, then d
 	program=$$(dev/scripts/earlier.sh $(FROM)) && MUSTER_EARLIER=$$program cargo test --test all cluster::faults::versions -- --include-ignored --nocapture
 
 .PHONY: upgrade-fleet
-upgrade-fleet: deps ## upgrade a fleet of release 7e2970a host by host, also from its package, and count failed requests (MUSTER_EARLIER names its program if built)
-	program=$${MUSTER_EARLIER:-$$(dev/scripts/earlier.sh 7e2970a)} && MUSTER_EARLIER=$$program $(WITH_DOCKER) cargo test --test all -- $(RELEASED_FLEET_TESTS) --ignored --nocapture --test-threads 1
+upgrade-fleet: deps ## upgrade a fleet of release b24c510 host by host, also from its package, and count failed requests (MUSTER_EARLIER names its program if built)
+	program=$${MUSTER_EARLIER:-$$(dev/scripts/earlier.sh b24c510)} && MUSTER_EARLIER=$$program $(WITH_DOCKER) cargo test --test all -- $(RELEASED_FLEET_TESTS) --ignored --nocapture --test-threads 1
 
 .PHONY: compatible
 compatible: deps ## run the end-to-end tests of an earlier release against the current program (FROM=b24c510, 7e2970a, 3bd33fb or 521edd2; FILTER=confd:: for some)

@@ -8,8 +8,6 @@ pub mod explain;
 pub(crate) mod fleet;
 pub mod glob;
 pub mod hash;
-pub mod hop;
-pub(crate) mod interest;
 pub mod left_out;
 pub(crate) mod octets;
 pub(crate) mod reach;

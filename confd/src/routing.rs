@@ -33,7 +33,7 @@ pub use self::https::{Expiry, HttpsRead};
 pub(crate) use self::https::{Https, PortCertificates, Served, Setup};
 pub(crate) use self::listeners::Addresses;
 pub(crate) use self::listing::Format;
-pub(crate) use self::login::Login;
+use self::login::Login;
 pub(crate) use self::output::{Output, SideFileKind, folder_name, id_of};
 pub(crate) use self::protection::AuthSupport;
 pub(crate) use self::proxy::Proxy;
@@ -42,7 +42,6 @@ pub(crate) use self::registry::{Hosts, Registry};
 pub use self::roster::{ListedRoute, ListedServer, Roster};
 use self::route::Place;
 pub(crate) use self::route::{FixedRoute, Route};
-pub(crate) use self::servers::{Detour, Endpoint, Tuning};
 
 /// What a template asks for.
 #[derive(Debug, Clone, Copy)]
@@ -77,7 +76,6 @@ pub(crate) fn build(
     registry: &Registry<'_>,
     https: &Https<'_>,
     selection: Selection<'_>,
-    detour: &mut dyn Detour,
     output: &mut Output,
 ) -> Routing {
     let folders = [selection.support.folder.as_deref(), selection.map_folder];
@@ -85,19 +83,17 @@ pub(crate) fn build(
         // The folder is cleaned even when no route needs it any more.
         output.folder(folder);
     }
-    let mut routes = fixed_routes(registry, selection, detour);
+    let mut routes = fixed_routes(registry, selection);
     for (host, served, places) in claims(registry, selection) {
         let mut route = Route::claimed(host, served, places);
         selection.defaults.apply(&mut route, &served.route.host);
         let login = Login::find(served, registry);
         if let Some(login) = &login {
-            route.forward_auth = Some(login.view(served, detour, output));
+            route.forward_auth = Some(login.view(served, output));
         }
-        let direct = served.instances.iter().filter(|one| !detour.carries(one));
-        route.instances = direct.filter_map(|one| registry.position(one)).collect();
-        let (others, tuning) = detour.route(served);
-        route.tuning = tuning;
-        route.set_servers(registry, others, selection.spans_hosts);
+        let instances = served.instances.iter();
+        route.instances = instances.filter_map(|one| registry.position(one)).collect();
+        route.set_servers(registry, selection.spans_hosts);
         if let Some(place) = selection.guarded {
             let own = route
                 .instances
@@ -129,11 +125,7 @@ pub(crate) fn build(
     }
 }
 
-fn fixed_routes(
-    registry: &Registry<'_>,
-    selection: Selection<'_>,
-    detour: &dyn Detour,
-) -> Vec<Route> {
+fn fixed_routes(registry: &Registry<'_>, selection: Selection<'_>) -> Vec<Route> {
     let upstreams = selection.defaults.upstreams(selection.fixed);
     let routes = selection.fixed.iter().zip(upstreams);
     let routes = routes.map(|(fixed, upstream)| {
@@ -142,10 +134,9 @@ fn fixed_routes(
         let root = selection.root.trim_end_matches('/');
         let folder = format!("{root}/{}/", fixed.service);
         let all = registry.registrations.iter().enumerate();
-        let own =
-            all.filter(|(_, one)| one.key.starts_with(&folder) && !detour.carries(&one.record));
+        let own = all.filter(|(_, one)| one.key.starts_with(&folder));
         route.instances = own.map(|(at, _)| at).collect();
-        route.set_servers(registry, Vec::new(), selection.spans_hosts);
+        route.set_servers(registry, selection.spans_hosts);
         route
     });
     routes.collect()

@@ -266,7 +266,7 @@ fn a_move_to_a_taken_port_changes_nothing() {
         assert!(!process.wait_exit(wait::LONG).success());
         assert_eq!(process.tail().contains("--proxy-stop"), port == proxy);
     }
-    // Only hosts of version 0.2 need the two ports after the fleet's.
+    // The ports after the fleet's may be taken.
     host.port = other - 2;
     host.start();
     listens(other - 2);

@@ -524,7 +524,7 @@ fn forbidden_calls_are_refused_and_change_nothing() {
 }
 
 #[test]
-fn a_members_front_end_serves_a_workers_container_through_its_proxy() {
+fn a_members_front_end_serves_a_workers_container() {
     let front = SocketAddr::from(([127, 0, 0, 1], port::free()));
     let mut member = Machine::new("m", &["--proxy=nginx", &format!("--proxy-listen={front}")]);
     member.host.start();

@@ -1,5 +1,5 @@
-//! A fleet that runs the package of release 7e2970a under systemd is upgraded as the manual says, under requests. It keeps its
-//! data, certificates and hosts, and can then use what this version adds.
+//! A fleet that runs the package of release b24c510 under systemd is upgraded as the manual says, under requests. It keeps its
+//! data, certificates and hosts, and can then change settings, grants and hosts.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::packaging::machine::{Machine, System};
 use crate::packaging::package;
 use crate::routes::node::{Ask, Loop, assert_none_lost};
 
-const EARLIER: &str = "7e2970a";
+const EARLIER: &str = "b24c510";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Three members, then a worker.
 const HOSTS: [&str; 4] = ["h1", "h2", "h3", "w1"];
@@ -91,7 +91,7 @@ fn kept(member: &Machine) -> String {
 #[ignore = "run by `make upgrade-fleet`"]
 fn an_installed_fleet_keeps_its_data_certificates_and_hosts() {
     let released =
-        std::env::var("MUSTER_EARLIER").expect("MUSTER_EARLIER names the program of 7e2970a");
+        std::env::var("MUSTER_EARLIER").expect("MUSTER_EARLIER names the program of b24c510");
     let work = tempfile::tempdir().unwrap();
     let earlier = package::build_earlier(EARLIER, &released, work.path());
     let current = package::build(work.path());
@@ -106,7 +106,7 @@ fn an_installed_fleet_keeps_its_data_certificates_and_hosts() {
         };
         install(machine, &earlier, name, token.as_deref());
     }
-    first.until("test $(muster hosts | grep -cE ' (leader|voter) +0.2.0') = 3");
+    first.until("test $(muster hosts | grep -cE ' (leader|voter) +0.3.0') = 3");
     let _containers = HOSTS.map(start_service);
     add_data(first);
     let before = Vec::from_iter(members.iter().map(kept));
@@ -117,11 +117,11 @@ fn an_installed_fleet_keeps_its_data_certificates_and_hosts() {
     let sent = assert_none_lost(&loops(members), || {
         for (machine, name) in machines.iter().zip(HOSTS) {
             machine.install(&current);
+            machine.until("muster status");
             first.until(&format!(
                 "muster hosts | grep '^{name} .* {VERSION} .* now'"
             ));
         }
-        first.until("muster hosts >/hosts && ! grep 'version 0.2' /hosts");
     });
     println!("the packages of four hosts were upgraded: {sent} requests, none failed");
     assert_eq!(Vec::from_iter(members.iter().map(kept)), before);

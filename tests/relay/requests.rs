@@ -205,13 +205,7 @@ fn explain_names_the_failing_step() {
         &["explain", "strict.test"],
     ] {
         let printed = nodes[0].try_run(words).unwrap_or_else(|printed| printed);
-        for text in [
-            "port 4381",
-            "port 4382",
-            "stream module",
-            "left out",
-            "leaves out",
-        ] {
+        for text in ["left out", "leaves out"] {
             assert!(!printed.contains(text), "{printed}");
         }
     }

@@ -13,10 +13,9 @@ use end_to_end::authority::{Authority, Holder};
 use end_to_end::confdir::Confdir;
 use end_to_end::process::{Process, Signal};
 use end_to_end::store::{Store, StoreKind};
-use end_to_end::{http, pinned, port, programs, wait};
+use end_to_end::{http, port, programs, wait};
 use serde_json::{Value, json};
 
-use super::hop::Host;
 use super::node::Node;
 use super::{MUSTER, echo};
 
@@ -35,8 +34,6 @@ pub(super) enum Kind {
     Shipped(&'static str),
     /// The built-in proxy of a fleet's member. The instances are on another host, which has no proxy.
     Fleet(&'static str),
-    /// The built-in proxies of two hosts without a relay: the front end's, and that of the instances.
-    Hop(&'static str, &'static str),
     Traefik,
 }
 
@@ -46,8 +43,7 @@ impl Kind {
             Self::BuiltIn(proxy)
             | Self::Extended(proxy)
             | Self::Shipped(proxy)
-            | Self::Fleet(proxy)
-            | Self::Hop(proxy, _) => proxy,
+            | Self::Fleet(proxy) => proxy,
             Self::NewNginx => "nginx",
             Self::Traefik => "traefik",
         }
@@ -63,9 +59,7 @@ pub(super) struct Front {
     pub(super) status: SocketAddr,
     pub(super) process: Process,
     command: Command,
-    /// The host of the instances, for [`Kind::Hop`].
-    _far: Option<Host>,
-    /// The same for [`Kind::Fleet`]. It serves in the place of `store`.
+    /// The host of the instances, for [`Kind::Fleet`]. It serves in the place of `store`.
     _founder: Option<Node>,
     pub(super) store: Store,
     folder: Confdir,
@@ -118,15 +112,6 @@ impl Front {
         if matches!(kind, Kind::Extended(_)) {
             super::additions::write_all(&home.join("added"), super::additions::HARMLESS);
         }
-        let mut far = None;
-        if let Kind::Hop(_, proxy) = kind {
-            let hop = SocketAddr::from(([127, 0, 0, 1], port::free()));
-            let (key, entry) = pinned::member(&home.join("data"), "near", hop);
-            echo::put_value(&store.endpoint(), &key, &entry);
-            // The records name this node, and a loopback address that only its own proxy may use.
-            far.insert(Host::start(proxy, &store.endpoint(), "n", 2))
-                .join("worker");
-        }
         let addresses = [(); 3].map(|()| SocketAddr::from(([127, 0, 0, 1], port::free())));
         let mut command = match kind {
             Kind::Traefik => traefik(&folder, &store, addresses),
@@ -149,7 +134,6 @@ impl Front {
             status,
             process: Process::spawn(format!("{kind:?}"), &mut command),
             command,
-            _far: far,
             _founder: founder,
             store,
             folder,
@@ -301,9 +285,7 @@ fn built_in(
     let mut command = Command::new("prlimit");
     command.args(["--nofile=1024:", MUSTER]);
     match kind {
-        Kind::Fleet(_) | Kind::Hop(..) => {
-            command.args(["up", "--without=registrator", "--data-dir=data"])
-        }
+        Kind::Fleet(_) => command.args(["up", "--without=registrator", "--data-dir=data"]),
         _ => command.args(["confd", "--state-dir", "state"]),
     };
     command.args(["--proxy", kind.proxy()]);

@@ -10,7 +10,6 @@ mod counts;
 pub(crate) mod echo;
 mod fronts;
 mod held;
-mod hop;
 mod hosts;
 mod https;
 mod internal;
@@ -33,6 +32,7 @@ mod spellings;
 mod traefik;
 mod traffic;
 mod unlocked;
+mod unrelayed;
 mod upgrade;
 
 use std::net::SocketAddr;

@@ -215,7 +215,6 @@ fn the_options_hold_with_additions() {
 fn the_options_hold_between_hosts() {
     options_hold_for(Kind::Fleet("nginx"));
     options_hold_for(Kind::Fleet("haproxy"));
-    options_hold_for(Kind::Hop("nginx", "haproxy"));
 }
 
 #[test]

@@ -321,12 +321,6 @@ fn two_hosts_give_the_same_results() {
 }
 
 #[test]
-fn a_hop_changes_no_result() {
-    table_holds_without_trusted_proxies(Kind::Hop("nginx", "haproxy"));
-    table_holds_without_trusted_proxies(Kind::Hop("haproxy", "nginx"));
-}
-
-#[test]
 #[ignore = "run by `make peers`"]
 fn peer_nginx_gives_the_same_results() {
     table_holds_without_trusted_proxies(Kind::NewNginx);

@@ -226,7 +226,7 @@ pub(super) fn echoes(mut socket: &TcpStream) -> bool {
 fn table_holds_for(kind: Kind) {
     let traffic = Traffic::start(kind);
     let (t, front) = (&traffic, &traffic.front);
-    let (large, is_hop) = ("x".repeat(32_768), matches!(kind, Kind::Hop(..)));
+    let large = "x".repeat(32_768);
     let secure = |url: &str, options: &[&str]| {
         t.summary(url, options)
             .replace(&front.tls.port().to_string(), "PORT")
@@ -269,7 +269,7 @@ fn table_holds_for(kind: Kind) {
         ("a header with an underscore", &|| front.curl("http://site.test/", &["--header", "api_key: 1"]).received("api_key"), "1"),
         ("a header with a dot", &|| front.curl("http://site.test/", &["--header", "a.b: 1"]).received("a.b").len().to_string(), "0 | 1"),
         ("a response with X-Accel-Redirect", &|| t.summary("http://site.test/internal", &[]), "one GET /internal"),
-        ("a service's status 599, which the hop of version 0.2 keeps for itself", &|| front.curl("http://site.test/599", &[]).status(), if is_hop { "-" } else { "599" }),
+        ("a service's status 599", &|| front.curl("http://site.test/599", &[]).status(), "599"),
         ("connections to the service are reused", &|| t.reuse(), "true"),
     ]);
 }
@@ -298,13 +298,6 @@ fn nginx_carries_the_traffic_to_another_host() {
 #[test]
 fn haproxy_carries_the_traffic_to_another_host() {
     table_holds_for(Kind::Fleet("haproxy"));
-}
-
-#[test]
-#[ignore = "run by `make long`"]
-fn a_hop_between_nginx_and_haproxy_carries_the_traffic() {
-    table_holds_for(Kind::Hop("nginx", "haproxy"));
-    table_holds_for(Kind::Hop("haproxy", "nginx"));
 }
 
 #[test]

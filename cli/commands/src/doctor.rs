@@ -189,7 +189,6 @@ async fn check(args: &Args) -> Vec<Finding> {
         }
         Store::Fleet(hosts, list) => {
             found.extend(Box::pin(check_fleet(&hosts, &list.members, globals)).await);
-            found.extend(fleet::tunnels(&hosts, &routed));
             hosts.is_current
         }
     };
@@ -246,7 +245,7 @@ async fn drains(globals: &Globals, is_strict: bool) -> Vec<Finding> {
 async fn check_fleet(hosts: &Fleet, listed: &[Member], globals: &Globals) -> Vec<Finding> {
     let mut found = fleet::host_findings(hosts, now());
     found.extend([fleet::quorum(hosts), fleet::versions(hosts)]);
-    found.extend(relays::hop(hosts));
+    found.extend(relays::missing(hosts));
     found.extend(fleet::clocks(hosts));
     found.extend(exposure::client_ports(hosts, listed, globals).await);
     if let Some(probe) = members::probe_contacted(hosts, listed, globals).await {

@@ -16,6 +16,8 @@ use store_ctl::flags::Globals;
 const OWN_VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The first version with fleets.
 const FLEETS_SINCE: Version = Version(0, 2, 0);
+/// The first version with relays. Only its release also exchanges requests with earlier hosts.
+const RELAYS_SINCE: Version = Version(0, 3, 0);
 
 /// Flags of `muster upgrade`.
 #[derive(Debug, clap::Args)]
@@ -34,9 +36,9 @@ pub struct Args {
     /// Only check; this is the command's only mode
     #[arg(long, required = true)]
     check: bool,
-    /// Target version
-    #[arg(long, value_name = "VERSION", default_value = OWN_VERSION, value_parser = version)]
-    to: Version,
+    /// Target version [default: this program]
+    #[arg(long, value_name = "VERSION", value_parser = version)]
+    to: Option<Version>,
     /// Print JSON: a list of objects with the fields what, ok, state, detail and advice
     #[arg(long)]
     json: bool,
@@ -53,7 +55,7 @@ pub(crate) async fn run(mut args: Args, build: &str) -> ExitCode {
         Ok(Store::Fleet(fleet, _)) => evaluate_fleet(&fleet, args.to, now()),
         Ok(Store::Cluster(list)) => {
             let all = doctor::probe_members(list.members, &args.globals).await;
-            let mut found = evaluate(&all, args.to);
+            let mut found = evaluate(&all, args.to.unwrap_or_else(own_version));
             found.extend(build_findings(&all, build));
             found
         }
@@ -89,6 +91,11 @@ fn version(text: &str) -> Result<Version, String> {
     }
 }
 
+fn own_version() -> Version {
+    // cargo accepts only versions of this form.
+    version(OWN_VERSION).unwrap_or(RELAYS_SINCE)
+}
+
 /// Reads a member's muster version from its metrics.
 fn member_version(member: &MemberProbe) -> Option<Version> {
     version(page::label(
@@ -114,7 +121,10 @@ fn evaluate(all: &[MemberProbe], to: Version) -> Vec<Finding> {
     found
 }
 
-fn evaluate_fleet(fleet: &Fleet, to: Version, now: i64) -> Vec<Finding> {
+/// Without a `target`, the upgrade is to this program.
+fn evaluate_fleet(fleet: &Fleet, target: Option<Version>, now: i64) -> Vec<Finding> {
+    let to = target.unwrap_or_else(own_version);
+    let needs_relays = target.is_none_or(|to| (to.0, to.1) > (RELAYS_SINCE.0, RELAYS_SINCE.1));
     let mut found = doctor::fleet::host_findings(fleet, now);
     found.push(match (fleet.is_current, fleet.voters()) {
         (true, (answering, voters)) => margin(answering, voters),
@@ -133,13 +143,17 @@ fn evaluate_fleet(fleet: &Fleet, to: Version, now: i64) -> Vec<Finding> {
             continue;
         };
         versions.insert(has);
-        found.push(match to < has.min(FLEETS_SINCE) {
-            true => Finding::error(
-                "version",
-                format!("{host}: {has} to {to}"),
-                format!("a fleet needs {FLEETS_SINCE} or later"),
-            ),
-            false => evaluate_step(&host, has, to),
+        found.push(if to < has.min(FLEETS_SINCE) {
+            let advice = format!("a fleet needs {FLEETS_SINCE} or later");
+            Finding::error("version", format!("{host}: {has} to {to}"), advice)
+        } else if has < RELAYS_SINCE && needs_relays {
+            let advice = format!(
+                "upgrade all hosts to the release {RELAYS_SINCE} first, and go on when its `muster hosts` has no note \
+                 about version 0.2"
+            );
+            Finding::error("version", format!("{host} runs {has}, which has no relay"), advice)
+        } else {
+            evaluate_step(&host, has, to)
         });
     }
     found.extend(progress(&versions, to));
@@ -310,12 +324,20 @@ mod tests {
     #[test]
     fn a_fleet_is_judged_by_its_table_of_hosts() {
         let worst = |fleet: &Fleet, to| {
-            let found = evaluate_fleet(fleet, version(to).unwrap(), 0);
+            let found = evaluate_fleet(fleet, version(to).ok(), 0);
             found.into_iter().max_by_key(|one| one.state).unwrap()
         };
         let mut fleet = crate::overview::hosts::tests::three();
         assert_eq!(worst(&fleet, "0.3.0").state, Severity::Ok);
-        assert_eq!(worst(&fleet, "0.4.0").state, Severity::Error);
+        for to in ["this program", "0.4.0"] {
+            let found = worst(&fleet, to);
+            assert_eq!(found.state, Severity::Error);
+            assert!(
+                found
+                    .advice
+                    .starts_with("upgrade all hosts to the release 0.3.0 first")
+            );
+        }
         assert_eq!(
             worst(&fleet, "0.1.0").advice,
             "a fleet needs 0.2.0 or later"

@@ -1,5 +1,5 @@
 //! Pure: The table of hosts as one render sees it, and the way from this host to each record.
-//! `reach.rs` marks the records without a way, and `hop.rs` leads the others through their host's proxy.
+//! `reach.rs` marks the records without a way.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -123,13 +123,6 @@ impl Fleet {
         self.is_other(&record.node, 0) && !self.host(&record.node).is_some_and(is_member)
     }
 
-    /// The other host through whose proxy this host's front end reaches a record.
-    pub(crate) fn hop(&self, record: &Record) -> Option<&fleet::Host> {
-        self.own()?;
-        let host = self.host(&record.node)?;
-        (host.hop_port.is_some() && !host.relay && host.name != self.node).then_some(host)
-    }
-
     /// Whether this host may connect to an address in another host's record.
     pub(crate) fn is_direct(&self, record: &Record, address: IpAddr) -> bool {
         let networks = || &self.networks.get_or_init(|| self.machine.networks())[..];
@@ -147,5 +140,5 @@ fn parse(value: &[u8]) -> Option<fleet::Host> {
     let mut host = fleet::Host::from_json(value)?;
     host.certificate = Leaf::from_pem(&host.certificate)?.to_pem();
     let is_id = host.id.len() == 32 && host.id.bytes().all(|byte| byte.is_ascii_hexdigit());
-    (is_id && host.ports().skip(1).all(|port| port != 0)).then_some(host)
+    is_id.then_some(host)
 }

@@ -41,14 +41,8 @@ impl Reach {
         self.drained.keys().partition(|one| self.drained[*one])
     }
 
-    /// Returns a note for each host or network that it leaves out. With `has_hop`, it keeps the records that their
-    /// host's proxy leads to. `prefix` turns their paths into keys of the store.
-    pub(crate) fn mark(
-        &mut self,
-        found: &mut Vec<Registration>,
-        has_hop: bool,
-        prefix: &str,
-    ) -> Vec<String> {
+    /// Returns a note for each host or network that it leaves out. `prefix` turns their paths into keys of the store.
+    pub(crate) fn mark(&mut self, found: &mut Vec<Registration>, prefix: &str) -> Vec<String> {
         let mut notes = Vec::new();
         let place = self.host.as_ref().map(|host| host.place());
         let fleet = self.fleet.clone();
@@ -66,7 +60,7 @@ impl Reach {
             let is_hidden = path == Path::Direct && self.hides(record);
             if is_hidden {
                 let is_other = fleet.is_some_and(|fleet| fleet.is_other(&record.node, 0));
-                closed.extend(self.closed_note(record).filter(|_| is_other && !has_hop));
+                closed.extend(self.closed_note(record).filter(|_| is_other));
                 path = Path::Closed;
             }
             match &path {
@@ -78,9 +72,6 @@ impl Reach {
                     record.addresses = vec![loopback.ip().into()];
                 }
                 Path::Closed => record.state = State::Down,
-                Path::Direct if has_hop && fleet.is_some_and(|one| is_carried(one, record)) => {
-                    path = Path::Closed;
-                }
                 Path::Direct => {
                     let standing = fleet.map_or(Standing::Alone, |fleet| {
                         fleet.standing(&record.node, one.created)
@@ -180,10 +171,4 @@ impl Reach {
 
 fn is_member(fleet: &Fleet) -> bool {
     fleet.own().is_some_and(|own| own.role == Role::Member)
-}
-
-/// Whether the built-in proxy needs no address for a record: the hop leads to it, or the proxy is a worker's and sends
-/// nothing to other hosts.
-fn is_carried(fleet: &Fleet, record: &Record) -> bool {
-    fleet.hop(record).is_some() || (!is_member(fleet) && fleet.relay(record).is_some())
 }

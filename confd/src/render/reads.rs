@@ -15,7 +15,6 @@ use store_client::mirror::{Change, ChangeKind};
 
 use crate::render::additions::AdditionsRead;
 use crate::render::glob::Glob;
-use crate::render::interest::Interest;
 use crate::render::left_out::Fingerprints;
 use crate::render::relayed::RelayRead;
 pub(crate) use crate::routing::SideFileKind;
@@ -64,8 +63,6 @@ pub struct RoutesRead {
     pub reached: BTreeSet<(String, String)>,
     /// See [`catalog::agent::Proxy::private_networks`].
     pub private_networks: Vec<String>,
-    /// See [`catalog::fleet::hop::has_earlier`].
-    pub has_earlier_host: bool,
     /// Whether the locks of routes were read.
     pub(crate) has_locks: bool,
     /// The routes that have instances of their own, by [`lock::name`]; empty if that is not known.
@@ -82,8 +79,6 @@ pub struct RoutesRead {
     pub(crate) roster: Option<Arc<crate::routing::Roster>>,
     pub side_files: SideFiles,
     pub(crate) additions: Arc<AdditionsRead>,
-    /// Present for a worker's proxy, which depends on only some of the records that it reads.
-    pub(crate) interest: Option<Interest>,
 }
 
 /// One entry of a [`ReadSet`].
@@ -173,7 +168,6 @@ impl ReadSet {
         self.host |= other.host;
         self.has_fleet |= other.has_fleet;
         if let Some(routes) = &mut self.routes {
-            routes.interest = None;
             routes.served = Arc::default();
         }
     }
@@ -193,13 +187,6 @@ impl ReadSet {
     /// Whether the output depends on the certificates that a proxy can get.
     pub(crate) fn has_certificates(&self) -> bool {
         self.routes.as_ref().is_some_and(|one| one.has_certificates)
-    }
-
-    /// Whether the values of a key rule out an effect on the output.
-    pub(crate) fn ignores(&self, change: &Change) -> bool {
-        let mut states = change.before.iter().chain(&change.after);
-        let interest = self.routes.as_ref().and_then(|one| one.interest.as_ref());
-        interest.is_some_and(|interest| !states.any(|state| interest.covers(&state.value)))
     }
 
     /// Whether this is the lock of a route that has instances. It changes nothing, and it follows the record of each new

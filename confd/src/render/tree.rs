@@ -14,7 +14,6 @@ use store_client::mirror::{KeyRange, KeyState, Snapshot};
 pub(crate) use self::optional::optional_path;
 use crate::render::engine::Host;
 use crate::render::glob::{Glob, GlobError};
-use crate::render::interest::Interest;
 use crate::render::left_out::{self, LeftOut};
 use crate::render::reach::Reach;
 use crate::render::reads::{HttpsRead, ReadSet};
@@ -331,12 +330,6 @@ impl Reader {
         (routes.drained, routes.drained_elsewhere) = self.reach.drained();
         routes.unreachable.clone_from(&self.reach.unreachable);
         routes.reached.clone_from(&self.reach.reached);
-        let hosts = self.reach.fleet.iter().flat_map(|fleet| fleet.hosts());
-        routes.has_earlier_host = catalog::fleet::hop::has_earlier(hosts);
-    }
-
-    pub(crate) fn record_interest(&mut self, interest: Interest) {
-        self.reads.routes.get_or_insert_default().interest = Some(interest);
     }
 
     /// Records a certificate as a suspect for a rejected file. Returns false if it is left out.
@@ -486,16 +479,6 @@ impl Reader {
     /// The native records of one or all services below `root`, sorted by service and instance. An invalid record is
     /// skipped with a note, so that one bad writer cannot break the whole configuration.
     pub fn services(&mut self, root: &str, name: Option<&str>) -> Vec<Registration> {
-        self.registrations(root, name, false)
-    }
-
-    /// Like [`Self::services`]. With `has_hop`, an instance behind another host's proxy counts as reachable.
-    pub(crate) fn registrations(
-        &mut self,
-        root: &str,
-        name: Option<&str>,
-        has_hop: bool,
-    ) -> Vec<Registration> {
         self.fleet();
         let root = clean(root);
         self.reads.registries.insert(root.clone());
@@ -524,7 +507,7 @@ impl Reader {
                 Err(error) => notes.push(format!("{key} left out: {error}")),
             }
         }
-        notes.extend(self.reach.mark(&mut found, has_hop, &self.scope.prefix));
+        notes.extend(self.reach.mark(&mut found, &self.scope.prefix));
         self.notes.extend(notes);
         found.sort_by(|a, b| {
             (&a.record.name, &a.record.instance, &a.key).cmp(&(

@@ -10,8 +10,8 @@ use catalog::route::{self, Headers, ServedRoute};
 use serde::Serialize;
 
 use super::route::Scheme;
-use super::servers::servers;
-use super::{Detour, Endpoint, Hosts, Output, Registration, Registry};
+use super::servers::{Endpoint, servers};
+use super::{Hosts, Output, Registration, Registry};
 
 /// Where the login service of a route is reached.
 pub(crate) struct Login {
@@ -86,15 +86,10 @@ impl Login {
         })
     }
 
-    pub(super) fn view(
-        &self,
-        served: &ServedRoute<'_>,
-        detour: &mut dyn Detour,
-        output: &mut Output,
-    ) -> ForwardAuth {
+    pub(super) fn view(&self, served: &ServedRoute<'_>, output: &mut Output) -> ForwardAuth {
         let servers = match self.direct {
             Some(address) => vec![address.to_string()],
-            None => self.servers(served, detour),
+            None => self.servers(),
         };
         if servers.is_empty() && !self.is_external {
             output.note(format!(
@@ -122,15 +117,14 @@ impl Login {
         }
     }
 
-    fn servers(&self, served: &ServedRoute<'_>, detour: &mut dyn Detour) -> Vec<String> {
+    fn servers(&self) -> Vec<String> {
         let is_reached = |one: &&Registration| {
             let has_address = !self.is_literal || one.socket.is_some();
-            one.record.state == State::Up && has_address && !detour.carries(&one.record)
+            one.record.state == State::Up && has_address
         };
         let reached = self.instances.iter().filter(is_reached);
         let mut endpoints = Vec::from_iter(reached.map(Endpoint::of));
         endpoints.sort_by_key(|one| (one.socket.is_some(), one.address));
-        endpoints.extend(detour.login(served, self));
         let servers = servers(endpoints, false, false).into_iter();
         servers.map(|one| one.hostport).collect()
     }

@@ -5,7 +5,8 @@ use catalog::route::{self, HASH_KINDS};
 use serde::Serialize;
 
 use super::defaults::unenforced_note;
-use super::{Output, Route, SideFileKind, Tuning, folder_name};
+use super::servers::Tuning;
+use super::{Output, Route, SideFileKind, folder_name};
 
 const ALLOW: &str = "allow";
 const FORWARD_AUTH: &str = "forward-auth";

@@ -49,16 +49,10 @@ pub(super) fn add(
     own.sort_by_key(|one| (one.record.state == State::Up, one.created));
     let records = BTreeMap::from_iter(own.iter().map(|one| (one.hostport(), &one.record)));
     let servers = route.servers.iter_mut().map(|server| {
-        let instance = match records.get(&server.hostport) {
-            Some(record) => Instance::of(record),
-            // The proxy of a host of version 0.2 chooses among its containers.
-            None => Instance {
-                host: server.node.clone(),
-                container: served.service.to_owned(),
-                id: server.name.clone(),
-                ..Instance::default()
-            },
-        };
+        let record = records.get(&server.hostport);
+        let instance = record
+            .map(|record| Instance::of(record))
+            .unwrap_or_default();
         let log_name = format!("{}:{}", word(&instance.host), word(&instance.container));
         // haproxy allows no brackets in a name, and logs an IPv6 address without them.
         let plain = format!("{}:{}", server.address.ip(), server.address.port());

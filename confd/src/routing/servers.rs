@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::net::SocketAddr;
 
-use catalog::record::{Proto, Record, State};
+use catalog::record::{Proto, State};
 use catalog::relay::instance_id;
-use catalog::route::ServedRoute;
 use serde::Serialize;
 
 use super::output::digest;
-use super::{Login, Registration, Registry, Route};
+use super::{Registration, Registry, Route};
 
 /// haproxy's maximum.
 const SCALED_WEIGHT_MAX: u64 = 256;
@@ -40,10 +39,9 @@ pub(crate) struct Server {
     sticky_id: Option<String>,
     /// On a sticky route: the `hostport` of the servers that get its clients if it fails.
     fallbacks: Vec<String>,
-    /// See [`Endpoint::check`].
-    check: Option<String>,
-    /// See [`Endpoint::avoid_seconds`].
-    avoid_seconds: Option<u32>,
+    /// Always none, like the next field. Copies of released templates read them.
+    check: (),
+    avoid_seconds: (),
     /// `HOST:CONTAINER`, only for the built-in proxy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) log_name: Option<String>,
@@ -53,8 +51,6 @@ pub(crate) struct Server {
     /// What follows `name` in haproxy, so that the whole ends with the address in its record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) log_suffix: Option<String>,
-    #[serde(skip)]
-    pub(super) node: String,
     /// See [`Endpoint::address`].
     #[serde(skip)]
     pub(super) address: SocketAddr,
@@ -72,10 +68,6 @@ pub(crate) struct Endpoint {
     pub(crate) state: State,
     pub(crate) weight: u64,
     pub(crate) priority: u32,
-    /// haproxy's options for its health check, if the usual ones do not fit.
-    pub(crate) check: Option<String>,
-    /// How long nginx avoids it after a failure, if the usual time does not fit.
-    pub(crate) avoid_seconds: Option<u32>,
 }
 
 /// What the servers of a route need beyond a template's usual settings.
@@ -83,19 +75,9 @@ pub(crate) struct Endpoint {
 pub(crate) struct Tuning {
     /// The tries of a request, if there are too few servers for three.
     pub(crate) tries: Option<u32>,
-    pub(crate) connect_seconds: Option<u32>,
-    /// Lines of a haproxy backend.
-    pub(crate) check_rules: &'static [&'static str],
-}
-
-/// Replaces some instances with endpoints of its own.
-pub(crate) trait Detour {
-    /// Whether it replaces this instance.
-    fn carries(&self, record: &Record) -> bool;
-
-    fn route(&mut self, served: &ServedRoute<'_>) -> (Vec<Endpoint>, Tuning);
-
-    fn login(&mut self, served: &ServedRoute<'_>, login: &Login) -> Vec<Endpoint>;
+    /// Always none, and the next field is always empty. Copies of released templates read them.
+    connect_seconds: (),
+    check_rules: &'static [&'static str],
 }
 
 impl Endpoint {
@@ -112,8 +94,6 @@ impl Endpoint {
             state: record.state,
             weight: record.weight.into(),
             priority: record.priority,
-            check: None,
-            avoid_seconds: None,
         }
     }
 
@@ -130,29 +110,22 @@ impl Endpoint {
 
     /// Every front end must derive the same cookie, whichever way it reaches the instance. So must every version.
     fn sticky_id(&self, spans_hosts: bool) -> String {
-        let seat = match spans_hosts || self.socket.is_some() {
+        let name = match spans_hosts || self.socket.is_some() {
             true => format!("{} {}", self.node, self.address),
             false => self.address.to_string(),
         };
-        digest(&seat, STICKY_ID_BYTES)
+        digest(&name, STICKY_ID_BYTES)
     }
 }
 
 impl Route {
-    /// Derives the servers from `instances`, followed by `others`.
-    pub(super) fn set_servers(
-        &mut self,
-        registry: &Registry<'_>,
-        others: Vec<Endpoint>,
-        spans_hosts: bool,
-    ) {
+    /// Derives the servers from `instances`.
+    pub(super) fn set_servers(&mut self, registry: &Registry<'_>, spans_hosts: bool) {
         let own = self.instances.iter().map(|at| &registry.registrations[*at]);
         let own = own.filter(|one| one.record.proto == Proto::Tcp);
-        // Where a server is avoided only briefly, the other one may be tried twice first.
-        let avoids_briefly = others.iter().any(|one| one.avoid_seconds.is_some());
-        let endpoints = Vec::from_iter(own.map(Endpoint::of).chain(others));
+        let endpoints = Vec::from_iter(own.map(Endpoint::of));
         self.serving = endpoints.iter().filter(|one| one.serves()).count();
-        self.tuning.tries = (self.serving == 2 && !avoids_briefly).then_some(2);
+        self.tuning.tries = (self.serving == 2).then_some(2);
         self.servers = servers(endpoints, self.sticky.is_some(), spans_hosts);
         let mut serving = self.servers.iter().filter(|one| one.serves);
         self.avoids_failed = serving.clone().count() > 1
@@ -188,9 +161,8 @@ pub(super) fn servers(endpoints: Vec<Endpoint>, is_sticky: bool, spans_hosts: bo
         log_address: None,
         log_suffix: None,
         address: one.address,
-        node: one.node,
-        check: one.check,
-        avoid_seconds: one.avoid_seconds,
+        check: (),
+        avoid_seconds: (),
     });
     let mut servers = Vec::from_iter(servers);
     if is_sticky {

@@ -9,8 +9,6 @@ fn endpoint(node: &str, last: u8, state: State, priority: u32, weight: u64) -> E
         state,
         weight,
         priority,
-        check: None,
-        avoid_seconds: None,
     }
 }
 

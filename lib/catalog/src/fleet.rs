@@ -1,8 +1,6 @@
 //! The hosts of a fleet in the store. The table of hosts decides who may connect: a host is known by its key, and its
 //! self-signed certificate is trusted because it is listed here, whatever the date. Only the store's leader writes these keys.
 
-pub mod hop;
-
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -10,7 +8,6 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use crate::agent::FrontEnd;
-use crate::record::Record;
 
 pub const PREFIX: &str = "/muster/fleet/";
 /// Followed by the host's name; the value is a [`Host`].
@@ -30,9 +27,6 @@ pub const HOST_ID_BYTES: usize = 16;
 
 /// The default of [`Host::port`].
 pub const PORT_DEFAULT: u16 = 4380;
-
-/// What to do on a host whose proxy has no [`Host::tunnel_port`].
-pub const TUNNEL_HINT: &str = "install nginx's stream module there, such as with apt-get install libnginx-mod-stream, and restart muster; or use --proxy haproxy";
 
 /// This host's files below the data folder of `muster up`. They exist before its entry in the table does.
 pub const CERTIFICATE_FILE: &str = "fleet/host.pem";
@@ -81,19 +75,9 @@ pub struct Host {
     pub address: IpAddr,
     /// The port for joins, the store's clients and peers, and the relays.
     pub port: u16,
-    /// The port on which its proxy takes requests from other hosts' front ends while the fleet has the [`hop`]; `None`
-    /// without a proxy, or if the port is taken.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub hop_port: Option<u16>,
-    /// The port on which its proxy takes their tunnels to HTTP/2 instances; `None` if it can neither take nor open one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tunnel_port: Option<u16>,
-    /// Whether it runs a relay; see [`crate::relay`]. Version 0.2 has none, and its leader does not write this field.
+    /// Whether it runs a relay; see [`crate::relay`]. False only in an entry that version 0.2 wrote last.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub relay: bool,
-    /// Whether a process of its proxy may still send requests by the [`hop`].
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub uses_hop: bool,
     /// PEM; P-256, self-signed, not a CA, valid for [`Host::server_name`] and the names one label below, as a server and
     /// as a client.
     pub certificate: String,
@@ -117,77 +101,16 @@ impl Host {
         SocketAddr::new(self.address, self.port)
     }
 
-    /// The host at another socket. The ports that its proxy has move with it.
-    #[must_use]
-    pub fn at(self, socket: SocketAddr) -> Self {
-        let [hop, tunnel] = proxy_ports(socket.port());
-        Self {
-            address: socket.ip(),
-            port: socket.port(),
-            hop_port: self.hop_port.and(hop),
-            tunnel_port: self.tunnel_port.and(tunnel),
-            ..self
-        }
-    }
-
-    /// Its own port, then those of its proxy.
-    pub fn ports(&self) -> impl Iterator<Item = u16> + use<> {
-        let all = [Some(self.port), self.hop_port, self.tunnel_port];
-        all.into_iter().flatten()
-    }
-
-    /// The port on which its proxy takes the traffic of a route.
-    #[must_use]
-    pub const fn proxy_port(&self, http2: bool) -> Option<u16> {
-        if http2 {
-            self.tunnel_port
-        } else {
-            self.hop_port
-        }
-    }
-
     /// The name in its certificate.
     #[must_use]
     pub fn server_name(&self) -> String {
         server_name(&self.id)
     }
 
-    /// Whether other hosts' proxies accept requests from it.
-    #[must_use]
-    pub fn is_front_end(&self) -> bool {
-        self.role == Role::Member && self.hop_port.is_some() && !self.leaving
-    }
-
     #[must_use]
     pub fn from_json(bytes: &[u8]) -> Option<Self> {
         serde_json::from_slice(bytes).ok()
     }
-}
-
-/// A message for each host whose proxy would have to take or open a tunnel to one of these HTTP/2 instances, and cannot.
-#[must_use]
-pub fn missing_tunnels(hosts: &[Host], instances: &[&Record]) -> Vec<String> {
-    let is_way = |from: &Host, to: &Host| {
-        let has_instance = || instances.iter().any(|one| one.node == to.name);
-        let is_hop = !(from.relay && to.relay) && from.is_front_end() && to.hop_port.is_some();
-        from.name != to.name && is_hop && has_instance()
-    };
-    let is_end = |host: &Host| {
-        hosts
-            .iter()
-            .any(|other| is_way(host, other) || is_way(other, host))
-    };
-    hosts
-        .iter()
-        .filter(|host| host.tunnel_port.is_none() && is_end(host))
-        .map(|host| format!("{} cannot carry HTTP/2 between hosts", host.name))
-        .collect()
-}
-
-/// [`Host::hop_port`] and [`Host::tunnel_port`] of a host with this port, if its proxy has them.
-#[must_use]
-pub fn proxy_ports(port: u16) -> [Option<u16>; 2] {
-    [1, 2].map(|step| port.checked_add(step))
 }
 
 /// The host id in a [`server_name`], or in a URL with one.
@@ -203,7 +126,7 @@ pub fn server_name(id: &str) -> String {
     format!("{id}.fleet.invalid")
 }
 
-/// Leaves out the proxies that serve only other hosts, and gives the others the address of their host.
+/// Leaves out the proxy that a worker of version 0.3 runs, which takes no clients. Gives the others the address of their host.
 #[must_use]
 pub fn front_ends(hosts: &[Host], mut proxies: Vec<FrontEnd>) -> Vec<FrontEnd> {
     proxies.retain_mut(|front_end| {

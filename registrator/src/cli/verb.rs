@@ -6,7 +6,6 @@ pub(crate) mod address;
 pub(super) mod compose;
 mod drain;
 mod front_ends;
-mod hops;
 mod inspector;
 mod lint;
 mod listeners;
@@ -14,6 +13,7 @@ mod migration;
 mod networks;
 pub mod node;
 mod offline;
+mod relays;
 mod running_agent;
 mod show;
 

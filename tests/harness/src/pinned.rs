@@ -1,18 +1,18 @@
 //! Hosts of a fleet without a join: a key and a certificate in the data folder, and the entry for the table of hosts.
 
 use std::fs;
-use std::net::SocketAddr;
+use std::net::IpAddr;
 use std::path::Path;
 
 use rcgen::{CertificateParams, DnType, KeyPair, PublicKeyData as _};
 use serde_json::{Value, json};
 
-/// Writes the files below `data`. Returns the key and the value of the entry of a member whose hop port is at `hop`.
+/// Writes the files below `data`. Returns the key and the value of the entry of a member without a relay.
 ///
 /// # Panics
 /// When the files cannot be made.
 #[must_use]
-pub fn member(data: &Path, name: &str, hop: SocketAddr) -> (String, Value) {
+pub fn member(data: &Path, name: &str, address: IpAddr) -> (String, Value) {
     let key = KeyPair::generate().expect("a key");
     let bytes = key.der_bytes()[1..17].try_into().expect("16 bytes");
     let id = format!("{:032x}", u128::from_be_bytes(bytes));
@@ -23,7 +23,7 @@ pub fn member(data: &Path, name: &str, hop: SocketAddr) -> (String, Value) {
     fs::create_dir_all(data.join("fleet")).expect("a folder");
     fs::write(data.join("fleet/host.key"), key.serialize_pem()).expect("written");
     fs::write(data.join("fleet/host.pem"), &certificate).expect("written");
-    let entry = json!({"version": 1, "id": id, "name": name, "role": "member", "address": hop.ip(), "port": 1,
-        "hop_port": hop.port(), "tunnel_port": crate::port::free(), "certificate": certificate, "joined_at": ""});
+    let entry = json!({"version": 1, "id": id, "name": name, "role": "member", "address": address, "port": 1,
+        "certificate": certificate, "joined_at": ""});
     (format!("/muster/fleet/hosts/{name}"), entry)
 }

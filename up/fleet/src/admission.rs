@@ -94,8 +94,6 @@ pub struct Application {
     pub secret: String,
     pub name: String,
     pub socket: SocketAddr,
-    pub hop_port: Option<u16>,
-    pub tunnel_port: Option<u16>,
     #[serde(default)]
     pub relay: bool,
     pub program: String,
@@ -243,17 +241,12 @@ pub fn decide(application: &Application, context: &Context<'_>) -> Result<Decisi
             role: terms.role,
             address: socket.ip(),
             port: socket.port(),
-            hop_port: application.hop_port,
-            tunnel_port: application.tunnel_port,
             relay: application.relay,
-            uses_hop: false,
             certificate: context.certificate.to_owned(),
             limits: terms.limits.clone(),
             leaving: false,
             joined_at: format_millis(context.now_ms),
-        }
-        // The applicant chooses only its first port, so that it cannot have others probed.
-        .at(socket),
+        },
         invitation: Box::new(Invitation {
             uses: invitation.uses.saturating_add(1),
             ..invitation.clone()

@@ -29,8 +29,6 @@ impl Case {
                 secret: "secret".to_owned(),
                 name: "h1".to_owned(),
                 socket: "10.0.0.1:4380".parse().unwrap(),
-                hop_port: None,
-                tunnel_port: None,
                 relay: true,
                 program: "0.2.7".to_owned(),
                 now_ms: NOW,
@@ -86,15 +84,6 @@ impl Case {
             KEY,
         ));
     }
-}
-
-#[test]
-fn an_applicant_does_not_choose_the_ports_of_its_proxy() {
-    let mut case = Case::new();
-    (case.application.hop_port, case.application.tunnel_port) = (Some(22), Some(25));
-    case.admit();
-    let ports = case.hosts.iter().map(|host| Vec::from_iter(host.ports()));
-    assert_eq!(Vec::from_iter(ports), [&[4380][..], &[4380, 4381, 4382]]);
 }
 
 #[test]

@@ -176,14 +176,13 @@ async fn invite(
         })
         .collect();
     let contacts = [own].into_iter().chain(others).take(CONTACTS_MAX).collect();
-    let has_earlier = catalog::fleet::hop::has_earlier(&stored.hosts);
     let has_proxy = |host: &Host| {
         let mut parts = stored
             .statuses
             .get(&host.name)
             .into_iter()
             .flat_map(|one| &one.parts);
-        host.hop_port.is_some() || parts.any(|part| part == "proxy")
+        parts.any(|part| part == "proxy")
     };
     Ok(Outcome::Invited {
         token: Token {
@@ -195,8 +194,8 @@ async fn invite(
         .encode(),
         invitation: Box::new(invitation),
         host: (name, socket),
-        has_proxy: stored.hosts.iter().any(has_proxy) && (role == Role::Member || has_earlier),
-        has_one_port: !has_earlier,
+        has_proxy: role == Role::Member && stored.hosts.iter().any(has_proxy),
+        has_one_port: true,
     })
 }
 

@@ -174,17 +174,7 @@ async fn join(config: &Config, token: &Token) -> Result<State, Problem> {
         ))
         .hint("check the network")
     })?;
-    config.hop.check_ports(socket, &[], "");
-    let ports = [
-        Some(socket.port()),
-        config.hop.port(socket),
-        config.hop.tunnel_port(socket),
-    ]
-    .into_iter()
-    .flatten();
-    let listeners = ports
-        .map(|port| wire::listen((socket.ip(), port).into()))
-        .collect::<Result<Vec<_>, _>>()?;
+    let listener = wire::listen(socket)?;
     let identity = config.folder.identity_or_new()?;
     let applicant = Applicant {
         config,
@@ -192,13 +182,10 @@ async fn join(config: &Config, token: &Token) -> Result<State, Problem> {
         identity,
         socket,
     };
-    let answers = listeners
-        .iter()
-        .map(|listener| applicant.show_key(listener));
     tokio::select! {
         state = applicant.apply() => state,
         // Never finishes, and holds nothing.
-        _ = futures::future::join_all(answers) => Err(Problem::new("stopped listening")),
+        () = applicant.show_key(&listener) => Err(Problem::new("stopped listening")),
     }
 }
 
@@ -290,8 +277,6 @@ impl Applicant<'_> {
             secret: self.token.secret.clone(),
             name: self.config.name.clone(),
             socket: self.socket,
-            hop_port: self.config.hop.port(self.socket),
-            tunnel_port: self.config.hop.tunnel_port(self.socket),
             relay: true,
             program: PROGRAM.to_owned(),
             now_ms: now_ms(),

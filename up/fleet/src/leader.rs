@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use catalog::fleet::{Host, HostStatus, PREFIX, Role, VERSION, Vote, hop};
+use catalog::fleet::{Host, HostStatus, PREFIX, Role, VERSION, Vote};
 use catalog::timestamp::format_millis;
 use futures::future::join_all;
 use store_machine::MemberRecord;
@@ -303,7 +303,7 @@ impl Leader {
         members: &[Listed],
         answers: &[Answer],
     ) -> Result<(), Problem> {
-        let (mut statuses, has_earlier) = (Vec::new(), hop::has_earlier(&stored.hosts));
+        let mut statuses = Vec::new();
         for (host, answer) in stored.hosts.iter().zip(answers) {
             let member = members.iter().find(|member| member.host == host.id);
             let unchanged = vec![stored.unchanged(&host.key())];
@@ -312,18 +312,15 @@ impl Leader {
                 keys::write(&self.handle, unchanged, removal::writes(stored, host)).await?;
                 continue;
             }
-            let mut found = match answer {
+            let found = match answer {
                 Ok((report, socket)) => Host {
-                    hop_port: report.hop_port,
-                    tunnel_port: report.tunnel_port,
+                    address: socket.ip(),
+                    port: socket.port(),
                     relay: report.relay,
                     ..host.clone()
-                }
-                .at(*socket),
+                },
                 Err(_) => host.clone(),
             };
-            let reported = answer.as_ref().ok().and_then(|(one, _)| one.uses_hop);
-            found.uses_hop = hop::is_used(&found, has_earlier, reported);
             if found != *host {
                 keys::write(&self.handle, unchanged, vec![keys::put(host.key(), &found)]).await?;
             }

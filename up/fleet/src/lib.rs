@@ -4,7 +4,7 @@
 //! Pure: `token`, `admission` (who may join), `table` and `voters`. `node` is what a host knows, and `copy` its store.
 //! `listener` serves other hosts, `relay` the local clients and `control` the operator. `leader` runs on the store's
 //! leader and `contact` on the others. `join` and `welcome` are the two sides of a join. `worker` restricts workers.
-//! `removal` has the writes that end a membership, and `hop` what hosts of version 0.2 need.
+//! `removal` has the writes that end a membership.
 //! `relay_port` connects the relay between hosts, which is a process of its own, and `grant_port` the sockets of grants.
 //! `traffic` asks the front ends for their counts.
 
@@ -16,7 +16,6 @@ mod control;
 mod copy;
 mod folder;
 mod grant_port;
-mod hop;
 mod join;
 mod keys;
 mod leader;
@@ -41,7 +40,6 @@ pub use self::address::Given;
 pub use self::control::ask;
 pub use self::folder::{Folder, State};
 pub use self::grant_port::{GrantCaller, GrantPort};
-pub use self::hop::Hop;
 pub use self::join::enter;
 pub use self::message::{Command, Invite, Outcome};
 pub use self::node::Config;

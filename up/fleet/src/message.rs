@@ -67,7 +67,7 @@ pub(crate) enum Request {
     Store {
         loopback: bool,
     },
-    /// For a client that has connected to a grant's socket on the sender. Version 0.2 refuses it as unknown.
+    /// For a client that has connected to a grant's socket on the sender.
     Grant(crate::GrantCaller),
     /// For the sender's member of the store.
     Peer,
@@ -137,11 +137,8 @@ pub(crate) struct Report {
     pub(crate) version: Version,
     pub(crate) program: String,
     pub(crate) parts: Vec<String>,
-    pub(crate) hop_port: Option<u16>,
-    pub(crate) tunnel_port: Option<u16>,
+    /// See [`catalog::fleet::Host::relay`].
     pub(crate) relay: bool,
-    /// See [`catalog::fleet::hop::is_used`].
-    pub(crate) uses_hop: Option<bool>,
     /// The member id in its store's folder.
     pub(crate) copy: Option<u64>,
     /// The id of a member that its store has given up. It never starts that one again.
@@ -178,7 +175,7 @@ pub enum Command {
     /// `None` is the host that is asked.
     Remove {
         name: Option<String>,
-        /// Whether to revoke the invitations that the host may hold. Version 0.2 ignores this.
+        /// Whether to revoke the invitations that the host may hold.
         #[serde(default)]
         revoke: bool,
     },
@@ -214,7 +211,7 @@ pub enum Outcome {
         host: (String, SocketAddr),
         /// Whether the invited host should run a proxy.
         has_proxy: bool,
-        /// Whether the hosts need only one port. A member of version 0.2 does not send this field.
+        /// Always true. Without it, a host of version 0.3 would name three ports.
         #[serde(default)]
         has_one_port: bool,
     },

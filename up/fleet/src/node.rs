@@ -23,7 +23,6 @@ use crate::admission::is_reachable;
 use crate::contact::ORDER_AGE_MAX;
 use crate::copy::LocalCopy;
 use crate::folder::{Folder, SEALING_KEY, State};
-use crate::hop::Hop;
 use crate::message::{Hello, Order, Problem, Reply, Report, Request};
 use crate::relay_port::RelayEnds;
 use crate::table::{Table, Version};
@@ -52,7 +51,6 @@ pub struct Config {
     pub token: Option<Token>,
     /// See [`catalog::fleet::HostStatus::parts`].
     pub parts: Vec<String>,
-    pub hop: Arc<Hop>,
     /// Asks this host's proxy for its counts, if it has one.
     pub sampler: Option<fn(&Query) -> Sample>,
     /// The file of `--sealing-key`.
@@ -330,23 +328,19 @@ impl Node {
             .as_ref()
             .map(|running| running.handle.counters());
         let socket = self.state().socket;
-        let taken_port = self.config.hop.problem(&self.state().table.hosts);
         let relay = self.relay.report.borrow().clone();
         let problem = copy.fault().or_else(|| Some(self.unreached()?.message));
         Report {
             version: self.version(),
             program: PROGRAM.to_owned(),
             parts: self.config.parts.clone(),
-            hop_port: self.config.hop.port(socket),
-            tunnel_port: self.config.hop.tunnel_port(socket),
             relay: true,
-            uses_hop: self.config.hop.is_used(),
             copy: copy.id,
             dismissed: copy.dismissed,
             applied: counters.map(|counters| counters.proposals_applied.get()),
             has_leader: counters
                 .is_some_and(|counters| counters.leader.get() != 0 && counters.learner.get() == 0),
-            problem: problem.or(taken_port),
+            problem,
             relay_fault: relay.clone().err(),
             unreached: relay.unwrap_or_default(),
             socket: Some(socket),

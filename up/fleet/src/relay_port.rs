@@ -1,7 +1,6 @@
 //! What the fleet and this host's relay exchange. The relay shares the fleet's port, so a fleet needs no other.
 //!
-//! `up` passes each connection to the relay as a file descriptor. During an upgrade, a proxy of version 0.2 holds the
-//! next two ports.
+//! `up` passes each connection to the relay as a file descriptor.
 
 use std::collections::BTreeMap;
 use std::net::TcpStream;

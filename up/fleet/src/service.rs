@@ -290,9 +290,7 @@ impl Service {
             wire::listen(wanted.unwrap_or(state.socket))?,
             relay::bind(&self.config.store.listen_client)?,
         );
-        let (hop, socket) = (&self.config.hop, wanted.unwrap_or(state.socket));
-        hop.check_ports(socket, &state.table.hosts, &identity.id);
-        if wanted.is_some() {
+        if let Some(socket) = wanted {
             (state.socket, state.is_own_address, state.home) = (socket, false, None);
             folder.save(&state)?;
         }
@@ -409,7 +407,6 @@ impl Service {
         }
         self.config.sealing_key()?;
         let listener = wire::listen(socket)?;
-        self.config.hop.check_ports(socket, &[], "");
         let handle = self
             .copy
             .state()
@@ -424,10 +421,7 @@ impl Service {
             role: Role::Member,
             address: socket.ip(),
             port: socket.port(),
-            hop_port: self.config.hop.port(socket),
-            tunnel_port: self.config.hop.tunnel_port(socket),
             relay: true,
-            uses_hop: false,
             certificate: identity.certificate.clone(),
             limits: Limits::default(),
             leaving: false,

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use catalog::fleet::{Host, Role, Vote, hop};
+use catalog::fleet::{Host, Role, Vote};
 use certs::SealingKey;
 use certs::identity::Caller;
 use store_server::replica::handle::{Consistency, Handle};
@@ -81,7 +81,7 @@ impl Welcome {
         };
         let stored = Stored::read(&store.handle, Consistency::Linearizable).await?;
         if let Decision::Admit { host, replaces, .. } = decide(&stored)? {
-            check_ports(node, &host, !host.relay || hop::has_earlier(&stored.hosts)).await?;
+            check_port(node, &host).await?;
             if let Some(old) = replaces {
                 check_gone(node, &old).await?;
             }
@@ -144,18 +144,17 @@ fn wait_after(wrong: u32) -> Duration {
     })
 }
 
-/// The joining host answers with its key on each port that the fleet needs.
-async fn check_ports(node: &Node, host: &Host, has_earlier: bool) -> Result<(), Problem> {
-    for port in hop::ports_in_use(host, has_earlier) {
-        if let Err(error) =
-            wire::connect(&node.identity, &host.id, (host.address, port).into()).await
-        {
-            let name = node.state().name.clone();
-            return Err(Problem::new(format!("{name} cannot connect back to this host: {error}"))
-                .hint(format!("open TCP port {port} on this host, or set its right address with --fleet-address")));
-        }
-    }
-    Ok(())
+/// The joining host must answer with its key at the address that it gives.
+async fn check_port(node: &Node, host: &Host) -> Result<(), Problem> {
+    let Err(error) = wire::connect(&node.identity, &host.id, host.socket()).await else {
+        return Ok(());
+    };
+    let (name, port) = (node.state().name.clone(), host.port);
+    Err(
+        Problem::new(format!("{name} cannot connect back to this host: {error}")).hint(format!(
+            "open TCP port {port} on this host, or set its right address with --fleet-address"
+        )),
+    )
 }
 
 /// Replacing a running host would take its vote without a handover.
@@ -171,14 +170,12 @@ async fn check_gone(node: &Node, old: &Host) -> Result<(), Problem> {
     )
 }
 
-/// The ports of the voters that answer, and of this host's proxy.
+/// The ports of the other voters that answer.
 async fn ports_to_reach(node: &Node, stored: &Stored) -> Vec<(String, SocketAddr)> {
     let mut ports = Vec::new();
     for host in &stored.hosts {
-        if host.id == node.identity.id {
-            let of_proxy = hop::ports_in_use(host, hop::has_earlier(&stored.hosts)).skip(1);
-            ports.extend(of_proxy.map(|port| (host.name.clone(), (host.address, port).into())));
-        } else if let Some(status) = stored.statuses.get(&host.name)
+        if host.id != node.identity.id
+            && let Some(status) = stored.statuses.get(&host.name)
             && matches!(status.vote, Vote::Leader | Vote::Voter)
             && status.silent_since.is_none()
             && node.ping(host, None).await.is_ok()

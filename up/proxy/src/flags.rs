@@ -120,7 +120,6 @@ impl FrontArgs {
             keep: self.proxy_keep,
             certificates: certificates.filter(|folder| !folder.as_os_str().is_empty()),
             wants_https: false,
-            hop_only: false,
             trusted_proxies,
             requests,
         }))

@@ -60,7 +60,6 @@ impl BuiltIn for Service {
     }
 
     fn additions(&self) -> Option<(PathBuf, &'static str)> {
-        self.front.listen?;
         Some((
             self.front.requests.options.include.clone(),
             self.front.proxy.name(),
@@ -76,7 +75,7 @@ impl BuiltIn for Service {
     }
 
     fn addresses(&self) -> Option<(SocketAddr, Option<SocketAddr>)> {
-        Some((self.front.listen()?, self.front.listen_tls()))
+        Some((self.front.listen(), self.front.listen_tls()))
     }
 
     fn rendered(&self, roster: &Arc<Roster>) {
@@ -94,17 +93,14 @@ impl BuiltIn for Service {
         );
         output::relay(&self.front.folder);
         self.ports.save();
-        let folder = sockets::folder(&self.front.folder);
-        for folder in [&folder, &self.relay_sockets()] {
-            if let Err(error) = sockets::create(folder, self.front.user) {
-                tracing::warn!(%error, folder = %folder.display(), "cannot create the folder for requests to other hosts");
-            }
+        let folder = self.relay_sockets();
+        if let Err(error) = sockets::create(&folder, self.front.user) {
+            tracing::warn!(%error, folder = %folder.display(), "cannot create the folder for requests to other hosts");
         }
         tokio::spawn(old_workers::bound(
             self.front.clone(),
             self.old_workers.clone(),
         ));
-        tokio::spawn(sockets::sweep(folder));
         if let Some(socket) = self.front.refusal_socket() {
             tokio::spawn(refusals::log(socket));
         }

@@ -1,7 +1,7 @@
 //! The built-in proxy: an nginx or haproxy that confd configures, and that can outlive it. muster itself forwards no request.
 //! confd knows this crate only as a [`confd::BuiltIn`].
 //!
-//! Each module imports only from those before it: `refusals`, `traffic`, `output`, `folder`, `sockets`, `owner`, `ports`, `stream`, `requests`, `proxy`, `process`, `generations`, `old_workers`, `marks`, `exits`, `take_out`, `stale`, `guard`, `supervisor`, `flags`, `setup`, `hook`, `lint`.
+//! Each module imports only from those before it: `refusals`, `traffic`, `output`, `folder`, `sockets`, `owner`, `ports`, `requests`, `proxy`, `process`, `generations`, `old_workers`, `marks`, `exits`, `take_out`, `stale`, `guard`, `supervisor`, `flags`, `setup`, `hook`, `lint`.
 
 mod exits;
 mod flags;
@@ -22,7 +22,6 @@ mod requests;
 mod setup;
 mod sockets;
 mod stale;
-mod stream;
 mod supervisor;
 mod take_out;
 pub mod traffic;
@@ -32,5 +31,5 @@ pub use lint::lint_additions;
 pub use output::{error_pipe, print_through, show_errors};
 pub use ports::Wanted;
 pub use proxy::{Front, NAME, ProxyOptions};
-pub use setup::{FrontError, Service, has_tunnels, resolve, stop};
+pub use setup::{FrontError, Service, resolve, stop};
 pub use supervisor::ends_container;

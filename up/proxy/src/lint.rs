@@ -14,7 +14,7 @@ use confd::cli::verb::additions;
 use crate::ports::Listen;
 use crate::proxy::{NAME, Proxy, ProxyOptions};
 use crate::requests::Requests;
-use crate::setup::{choose_program, without_ports};
+use crate::setup::{choose_program, plain_front};
 use crate::traffic;
 
 /// Prints the findings, and fails if one is a fault.
@@ -70,11 +70,11 @@ async fn lint(
     let mut requests = Requests::detect(&options.requests, nginx);
     requests.count_mark = (!options.requests.no_count).then(|| traffic::mark(scratch));
     requests.write_page(scratch).map_err(failed)?;
-    let mut front = without_ports(options, program, scratch, requests);
     // nginx's check binds its addresses, and accepts one that is taken.
     let reserve = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).map_err(failed);
     let (plain, tls) = (reserve()?, reserve()?);
-    front.listen = Some(Listen::only(plain.local_addr().map_err(failed)?));
+    let listen = Listen::only(plain.local_addr().map_err(failed)?);
+    let mut front = plain_front(options, program, scratch, listen, requests);
     front.tls = Some(Listen::only(tls.local_addr().map_err(failed)?));
     let config = Config {
         state_dir: Some(scratch.to_owned()),

@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 
 use crate::ports::{Listen, Wanted};
 use crate::requests::{RequestOptions, Requests};
-use crate::sockets;
 
 /// Name of the resource.
 pub const NAME: &str = "proxy";
@@ -72,8 +71,6 @@ pub struct ProxyOptions {
     pub certificates: Option<PathBuf>,
     /// Whether certificates are ordered. That opens the HTTPS port although only an HTTP address is given.
     pub wants_https: bool,
-    /// For a worker of a fleet: the proxy serves only other hosts' front ends, and has no other port and no certificates.
-    pub hop_only: bool,
     /// The senders whose forwarding headers are believed.
     pub trusted_proxies: Vec<IpNet>,
     pub(crate) requests: RequestOptions,
@@ -86,8 +83,8 @@ pub struct Front {
     pub(crate) program: PathBuf,
     /// Folder for everything that it reads and writes.
     pub(crate) folder: PathBuf,
-    /// HTTP address; `None` for [`ProxyOptions::hop_only`].
-    pub(crate) listen: Option<Listen>,
+    /// HTTP address.
+    pub(crate) listen: Listen,
     /// HTTPS address.
     pub(crate) tls: Option<Listen>,
     /// The senders whose forwarding headers are believed.
@@ -107,12 +104,6 @@ impl Front {
     /// One line with the listen addresses, and the reason for any fallback port.
     #[must_use]
     pub fn summary(&self) -> String {
-        let Some(listen) = self.listen else {
-            return format!(
-                "{} takes no clients on a worker; --proxy is needed here only while a front end runs version 0.2",
-                self.proxy.name()
-            );
-        };
         let reason = self
             .fallback_reason
             .as_ref()
@@ -125,15 +116,15 @@ impl Front {
         format!(
             "{} serves HTTP on {}{}{}",
             self.proxy.name(),
-            place(listen),
+            place(self.listen),
             tls.unwrap_or_default(),
             reason.unwrap_or_default()
         )
     }
 
     #[must_use]
-    pub fn listen(&self) -> Option<SocketAddr> {
-        self.listen.map(|listen| listen.address)
+    pub fn listen(&self) -> SocketAddr {
+        self.listen.address
     }
 
     #[must_use]
@@ -141,9 +132,9 @@ impl Front {
         self.tls.map(|listen| listen.address)
     }
 
-    /// All addresses that the proxy may listen on, except the hop's.
+    /// All addresses that the proxy may listen on.
     pub(crate) fn sockets(&self) -> Vec<SocketAddr> {
-        let all = [self.listen, self.tls]
+        let all = [Some(self.listen), self.tls]
             .into_iter()
             .chain(self.requests.proxy_protocol);
         all.flatten().flat_map(Listen::all).collect()
@@ -256,8 +247,8 @@ impl Front {
         resource["reload_cmd_timeout"] = json!(RELOAD_TIMEOUT);
         let vars = &mut resource["vars"];
         self.requests.set_vars(vars, &self.folder);
-        vars["listen"] = self.listen.map_or(json!([]), Listen::to_json);
-        vars["hop_sockets"] = json!(sockets::folder(&self.folder));
+        vars["listen"] = self.listen.to_json();
+        vars["built_in"] = json!(true);
         vars["routes"] = json!([]);
         vars["trusted_proxies"] = self
             .trusted_proxies
@@ -306,10 +297,11 @@ impl Front {
                     json!({"driver": "haproxy_runtime", "socket": socket, "master": master});
             }
         }
-        let (main, mut sources) = confd::render::hop::templates(self.proxy.name());
-        sources.insert(name.to_owned(), template.into());
-        resource["src"] = json!(main);
-        (resource.to_string(), sources)
+        resource["src"] = json!(name);
+        (
+            resource.to_string(),
+            Sources::from([(name.to_owned(), template.into())]),
+        )
     }
 }
 
@@ -327,7 +319,7 @@ mod tests {
                 proxy,
                 program: "/usr/sbin/x y".into(),
                 folder: "/run/a b".into(),
-                listen: Some(Listen::only("127.0.0.1:8080".parse().unwrap())),
+                listen: Listen::only("127.0.0.1:8080".parse().unwrap()),
                 has_error_flag: true,
                 has_http_client: true,
                 user: None,

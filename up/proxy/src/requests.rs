@@ -12,7 +12,6 @@ use rustix::process::{Resource, getrlimit};
 use serde_json::{Value, json};
 
 use crate::ports::{Listen, Wanted};
-use crate::stream::{self, Module};
 
 /// 32 KiB: haproxy sends the page from one buffer.
 const PAGE_BYTES_MAX: u64 = 32 << 10;
@@ -68,7 +67,6 @@ pub(crate) struct Requests {
 struct Nginx {
     version: [u32; 3],
     has_http2: bool,
-    stream: Option<Module>,
     /// The name servers and certificate authorities for login services outside the registry.
     resolvers: Vec<SocketAddr>,
     ca_file: Option<&'static str>,
@@ -79,12 +77,10 @@ impl Requests {
     pub(crate) fn detect(options: &RequestOptions, nginx: Option<&Path>) -> Self {
         let nginx = nginx.map(|program| {
             let resolv_conf = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
-            let build = build_of(program);
             Nginx {
-                stream: stream::find(program, &build),
                 resolvers: name_servers(&resolv_conf),
                 ca_file: CA_FILES.into_iter().find(|file| Path::new(file).exists()),
-                ..Nginx::parse(&build)
+                ..Nginx::parse(&build_of(program))
             }
         });
         let hard_limit = getrlimit(Resource::Nofile).maximum;
@@ -157,10 +153,6 @@ impl Requests {
         } else if nginx.version >= KEEPALIVE_TIME {
             vars["keepalive_time"] = json!("1m");
         }
-        vars["stream"] = match &nginx.stream {
-            Some(Module::File(file)) => json!(file),
-            built_in => json!(built_in.is_some()),
-        };
         vars["resolvers"] = json!(nginx.resolvers);
         vars["ca_file"] = json!(nginx.ca_file);
     }
@@ -185,7 +177,7 @@ impl Nginx {
 }
 
 /// The output of `nginx -V`.
-pub(crate) fn build_of(nginx: &Path) -> String {
+fn build_of(nginx: &Path) -> String {
     let output = Command::new(nginx).arg("-V").output();
     let build = output.map(|output| output.stderr).unwrap_or_default();
     String::from_utf8_lossy(&build).into_owned()

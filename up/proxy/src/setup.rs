@@ -16,11 +16,11 @@ use rustix::process::{Pid, Signal, geteuid, kill_process};
 
 use crate::folder::{Folder, FolderError};
 use crate::owner;
-use crate::ports::{ACME_HINT, ACME_PORT, Ports, Scheme};
+use crate::ports::{ACME_HINT, ACME_PORT, Listen, Ports, Scheme};
 use crate::process::Process;
 use crate::proxy::{Front, Proxy, ProxyOptions, STOP_TIMEOUT};
-use crate::requests::{Requests, build_of};
-use crate::{stream, traffic};
+use crate::requests::Requests;
+use crate::traffic;
 
 /// Accounts for nginx's workers, in order of preference. Its compiled-in account may not exist on this host.
 const NGINX_ACCOUNTS: [&str; 5] = [
@@ -108,14 +108,6 @@ impl Service {
     pub fn front(&self) -> &Front {
         &self.front
     }
-
-    /// The PID and start time of each worker that still runs on an earlier configuration.
-    #[must_use]
-    pub fn earlier_workers(&self) -> Vec<(i32, u64)> {
-        let process = Process::find(&self.front.folder);
-        let [earlier, _] = process.map(|one| one.workers()).unwrap_or_default();
-        earlier
-    }
 }
 
 /// Resolves the requested proxy for a confd with this configuration. Blocks briefly to take the lock and to check the
@@ -143,22 +135,20 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, Front
         let chosen = ports.choose(scheme, wanted);
         chosen.map_err(|(address, source)| FrontError::Listen { address, source })
     };
-    let is_public = !options.hop_only;
-    let listen = is_public.then(|| choose(Scheme::Http, options.listen));
-    let listen = listen.transpose()?;
+    let listen = choose(Scheme::Http, options.listen)?;
     let has_https = options.listen.is_none()
         || options.listen_tls.is_some()
         || options.wants_https
         || options.certificates.is_some()
         || !config.private_domains.is_empty();
-    let tls = (is_public && has_https).then(|| choose(Scheme::Https, options.listen_tls));
+    let tls = has_https.then(|| choose(Scheme::Https, options.listen_tls));
     let tls = tls.transpose()?;
     let nginx = (proxy == Proxy::Nginx).then_some(program.as_path());
     let mut requests = Requests::detect(&options.requests, nginx);
-    requests.count_mark = (is_public && !options.requests.no_count)
+    requests.count_mark = (!options.requests.no_count)
         .then(|| traffic::mark(config.state_dir.as_deref().unwrap_or(folder.path())));
     for scheme in [Scheme::Http, Scheme::Https] {
-        let wanted = options.requests.proxy_protocol[scheme as usize].filter(|_| is_public);
+        let wanted = options.requests.proxy_protocol[scheme as usize];
         let chosen = wanted.map(|wanted| choose(scheme, Some(wanted)));
         requests.proxy_protocol[scheme as usize] = chosen.transpose()?;
     }
@@ -166,10 +156,9 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, Front
         ports.warn_of_acme();
     }
     let front = Front {
-        listen,
         tls,
         fallback_reason: ports.reason(),
-        ..without_ports(options, (proxy, program), folder.path(), requests)
+        ..plain_front(options, (proxy, program), folder.path(), listen, requests)
     };
     let is_adopted = found.as_ref().is_some_and(|found| found.serves(&front));
     if let Some(found) = found.as_mut().filter(|_| is_adopted) {
@@ -178,7 +167,7 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, Front
     }
     Ok(Service {
         is_adopted,
-        certificates: options.certificates.clone().filter(|_| is_public),
+        certificates: options.certificates.clone(),
         keep: options.keep,
         old_workers: Default::default(),
         front,
@@ -188,17 +177,18 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, Front
     })
 }
 
-/// Blocks briefly to ask the program what it supports.
-pub(crate) fn without_ports(
+/// A proxy with only an HTTP address. Blocks briefly to ask the program what it supports.
+pub(crate) fn plain_front(
     options: &ProxyOptions,
     (proxy, program): (Proxy, PathBuf),
     folder: &Path,
+    listen: Listen,
     requests: Requests,
 ) -> Front {
     Front {
         proxy,
         folder: folder.to_owned(),
-        listen: None,
+        listen,
         has_error_flag: proxy == Proxy::Nginx && succeeds(&program, &["-e", "stderr", "-v"]),
         has_http_client: proxy == Proxy::Haproxy
             && succeeds(
@@ -212,14 +202,6 @@ pub(crate) fn without_ports(
         fallback_reason: None,
         program,
     }
-}
-
-/// Whether the proxy that `--proxy NAME` runs can carry HTTP/2 between hosts. Blocks briefly to ask nginx.
-#[must_use]
-pub fn has_tunnels(name: &str) -> bool {
-    choose_program(Proxy::named(name)).is_ok_and(|(proxy, program)| {
-        proxy == Proxy::Haproxy || stream::find(&program, &build_of(&program)).is_some()
-    })
 }
 
 /// The wanted proxy, or the first installed one.

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::process::{self, Process};
 use crate::proxy::{Front, STOP_TIMEOUT};
-use crate::{guard, output, sockets};
+use crate::{guard, output};
 
 /// The first restart is immediate. Further ones wait between these times, to avoid a busy loop.
 const RESTART: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));
@@ -152,7 +152,6 @@ impl<'a> Supervisor<'a> {
     async fn start(&self) -> io::Result<(Process, Exit)> {
         self.retire(Duration::ZERO).await;
         let folder = &self.front.folder;
-        sockets::clear(&sockets::folder(folder));
         let mut command = Command::new("/bin/sh");
         // `exec` replaces the shell, so that the master leads the group.
         let (limit, line) = (self.front.raise_limit(), self.front.process().command);

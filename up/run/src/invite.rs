@@ -106,7 +106,7 @@ pub async fn run(args: InviteArgs) -> Result<(), Failure> {
             invitation,
             host: (name, socket),
             has_proxy,
-            has_one_port,
+            ..
         } => {
             let (terms, port) = (&invitation.terms, socket.port());
             let proxy = if has_proxy { " --proxy" } else { "" };
@@ -123,12 +123,8 @@ pub async fn run(args: InviteArgs) -> Result<(), Failure> {
             println!(
                 "If muster runs there as a service, set MUSTER_JOIN to the token in /etc/default/muster or .env, and restart it."
             );
-            let ports = match has_one_port {
-                true => format!("port {port}"),
-                false => format!("ports {port} to {}", port.saturating_add(2)),
-            };
             println!(
-                "Open TCP {ports} between the hosts. They reach {name} at {}.",
+                "Open TCP port {port} between the hosts. They reach {name} at {}.",
                 socket.ip()
             );
             let power = match terms.role {

@@ -10,7 +10,6 @@ mod demand;
 mod display;
 mod frame;
 mod help;
-mod hop;
 pub mod hosts;
 pub mod invite;
 mod membership;

@@ -1,7 +1,6 @@
 //! The flags of `muster up` that concern a fleet, and what a host's place in one changes about its other settings.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use agent::Failure;
 use catalog::fleet::Role;
@@ -71,13 +70,16 @@ impl Membership {
             .hint("to rename it, run `muster hosts leave` and join again"));
         }
         let runs = |kind| !args.without.contains(&kind);
+        let token = args.fleet.token()?;
+        let is_worker = role(state.as_ref(), token.as_ref()) == Some(Role::Worker);
+        let has_proxy = runs(Kind::Confd) && args.proxy.is_some() && !is_worker;
         let parts = [
             ("registrator", runs(Kind::Registrator)),
             (
                 "confd",
-                runs(Kind::Confd) && (args.proxy.is_some() || args.confdir.is_dir()),
+                has_proxy || (runs(Kind::Confd) && args.confdir.is_dir()),
             ),
-            ("proxy", runs(Kind::Confd) && args.proxy.is_some()),
+            ("proxy", has_proxy),
             ("dns", args.dns.is_some()),
             ("acme", args.acme.options()?.is_some()),
         ];
@@ -91,17 +93,13 @@ impl Membership {
                     .into_owned()
             }),
             address: args.fleet.fleet_address,
-            token: args.fleet.token()?,
+            token,
             parts: parts
                 .iter()
                 .filter(|(_, runs)| *runs)
                 .map(|(name, _)| (*name).to_owned())
                 .collect(),
-            hop: Arc::new(fleet::Hop::new(
-                runs(Kind::Confd) && args.proxy.is_some(),
-                args.proxy.as_deref().is_some_and(proxy::has_tunnels),
-            )),
-            sampler: (runs(Kind::Confd) && args.proxy.is_some()).then_some(proxy::traffic::sample),
+            sampler: has_proxy.then_some(proxy::traffic::sample),
             sealing_key: args.certificates.key_file().map(Path::to_owned),
         };
         let membership = Self {
@@ -109,7 +107,7 @@ impl Membership {
             state,
             gives_address: false,
         };
-        if membership.is_worker() && args.acme.options()?.is_some() {
+        if is_worker && args.acme.options()?.is_some() {
             return Err(Failure::usage("--acme: a worker has no certificates")
                 .hint("use --acme on the members"));
         }
@@ -121,8 +119,7 @@ impl Membership {
     }
 
     pub(crate) fn is_worker(&self) -> bool {
-        let invited = self.config.token.as_ref().map(|token| token.role);
-        self.state.as_ref().map(|state| state.role).or(invited) == Some(Role::Worker)
+        role(self.state.as_ref(), self.config.token.as_ref()) == Some(Role::Worker)
     }
 
     /// Gives the agents the host's name in the fleet. On a worker or without a proxy, its published ports get its
@@ -140,4 +137,10 @@ impl Membership {
                 .map(|ip| ip.to_string());
         }
     }
+}
+
+/// Before the join, the token gives the role.
+fn role(state: Option<&State>, token: Option<&Token>) -> Option<Role> {
+    let invited = token.map(|token| token.role);
+    state.map(|state| state.role).or(invited)
 }

@@ -97,14 +97,14 @@ impl Parts {
         if let Some(config) = &settings.registrator {
             let policy = config.on_stop;
             let mut config = config.clone();
-            config.rules.has_proxy = settings.front.is_some();
+            config.rules.has_proxy = settings.front.is_some() || settings.has_unused_proxy;
             // After a power cut, the embedded store still names the last boot's registrator. Its lease would delay this one.
             config.takeover |= self.store.is_some() && is_first_start_of_boot(&settings.data_dir);
             let is_worker = settings.store.as_ref().is_some_and(|one| one.is_worker());
             if let Some((fleet, _)) = &self.store {
                 config.fleet_address = fleet.own_address();
-                if let (Some(grants), Some(relay), None) =
-                    (&grants, &settings.relay, &settings.front)
+                if let (Some(grants), Some(relay)) = (&grants, &settings.relay)
+                    && !config.rules.has_proxy
                 {
                     config.unpublished =
                         super::demand::follow(relay, grants.unpublished.subscribe());
@@ -152,11 +152,10 @@ impl Parts {
                 .await
                 .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
             let status = agent.status();
-            if let Some((store, proxy)) = settings.store.as_ref().zip(settings.front.clone()) {
-                let hop = Arc::clone(&store.config.hop);
-                tokio::spawn(super::hop::report(hop, proxy, status.clone()));
-            }
             self.confd = Some((agent, status, location));
+        }
+        if settings.has_unused_proxy {
+            stop_kept_proxy(settings.data_dir.join("confd"));
         }
         confd::record_confd_of_up(&settings.data_dir, settings.confd.as_ref());
         self.orderer = settings.acme.clone().map(acme::Orderer::start);
@@ -379,6 +378,15 @@ impl Parts {
         board.problems.sort();
         board
     }
+}
+
+/// Version 0.3 ran a proxy on a worker, and `--proxy-keep` has left it running.
+fn stop_kept_proxy(state_dir: PathBuf) {
+    tokio::task::spawn_blocking(move || {
+        if let Err(error) = proxy::stop(Some(&state_dir)) {
+            tracing::debug!(%error, "cannot look for a proxy of an earlier version");
+        }
+    });
 }
 
 /// Whether the data folder was last used in another boot. Records this one. A host that is itself a container keeps the

@@ -214,6 +214,8 @@ pub(crate) struct Settings {
     pub(crate) missing_confdir: Option<PathBuf>,
     /// The proxy that confd runs.
     pub(crate) front: Option<Arc<proxy::Service>>,
+    /// A worker was given `--proxy`. It runs none, but registers its containers as a host with a proxy does.
+    pub(crate) has_unused_proxy: bool,
     pub(crate) acme: Option<Arc<acme::Config>>,
     pub(crate) dns: Option<dns::Config>,
     /// Informational messages for the status block.
@@ -223,7 +225,7 @@ pub(crate) struct Settings {
 impl Settings {
     /// Port of the proxy that confd runs.
     pub(crate) fn front_port(&self) -> Option<u16> {
-        Some(self.front.as_ref()?.front().listen()?.port())
+        Some(self.front.as_ref()?.front().listen().port())
     }
 
     pub(crate) fn front_tls_port(&self) -> Option<u16> {
@@ -268,7 +270,9 @@ impl Settings {
             }
         };
         let mut args = args.clone();
-        store.iter_mut().for_each(|store| store.apply(&mut args));
+        if let Some(store) = &mut store {
+            store.apply(&mut args);
+        }
         let args = &args;
         let is_worker = store.as_ref().is_some_and(Membership::is_worker);
         // The join brings the sealing key, and the flags are validated again after it.
@@ -279,17 +283,22 @@ impl Settings {
             None
         };
         let confd = if wanted(Kind::Confd) {
-            confd(args, &data_dir, &connection, &mut notes)?
+            confd(args, &data_dir, &connection, is_worker, &mut notes)?
         } else {
             None
         };
         let acme = args.acme.options()?;
         let front = confd
             .as_ref()
-            .map(|config| front(args, config, acme.is_some(), is_worker))
+            .filter(|_| !is_worker)
+            .map(|config| front(args, config, acme.is_some()))
             .transpose()?
             .flatten();
         notes.extend(front.as_ref().map(|front| front.front().summary()));
+        let has_unused_proxy = is_worker && wanted(Kind::Confd) && args.proxy.is_some();
+        if has_unused_proxy {
+            notes.push("a proxy takes no clients on a worker, so --proxy starts none".to_owned());
+        }
         let mut confd = match &front {
             Some(front) => confd.map(|config| config.with_built_in(front.clone())),
             None => confd,
@@ -340,6 +349,7 @@ impl Settings {
             registrator,
             confd,
             front,
+            has_unused_proxy,
             dns,
             notes,
         })
@@ -411,7 +421,6 @@ fn front(
     args: &Args,
     config: &confd::Config,
     wants_https: bool,
-    hop_only: bool,
 ) -> Result<Option<Arc<proxy::Service>>, Failure> {
     let flags = proxy::FrontArgs {
         proxy: args.proxy.clone(),
@@ -427,7 +436,6 @@ fn front(
         .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))?;
     if let Some(options) = &mut options {
         options.wants_https = wants_https;
-        options.hop_only = hop_only;
     }
     let front = options.map(|options| proxy::resolve(&options, config).map(Arc::new));
     front
@@ -440,14 +448,18 @@ fn confd(
     args: &Args,
     data_dir: &Path,
     connection: &ConnectionArgs,
+    is_worker: bool,
     notes: &mut Vec<String>,
 ) -> Result<Option<confd::Config>, Failure> {
     if !args.confdir.is_dir()
-        && (args.proxy.is_none() || args.confdir != Path::new(CONFDIR_DEFAULT))
+        && (args.proxy.is_none() || is_worker || args.confdir != Path::new(CONFDIR_DEFAULT))
     {
         if args.confdir == Path::new(CONFDIR_DEFAULT) {
-            notes
-                .push("--proxy would serve routes, and --confdir render your templates".to_owned());
+            let note = match is_worker {
+                true => "--confdir would render your templates",
+                false => "--proxy would serve routes, and --confdir render your templates",
+            };
+            notes.push(note.to_owned());
             return Ok(None);
         }
         return Err(Failure::new(format!(

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use catalog::fleet::{Role, TUNNEL_HINT, Vote, missing_tunnels};
-use catalog::record::{Record, State};
+use catalog::fleet::{Role, Vote};
+use catalog::record::State;
 use store_client::majority::Port;
 
 use super::clock::evaluate_skew;
@@ -33,18 +33,13 @@ fn host(fleet: &Fleet, row: &Row, now: i64) -> Option<Finding> {
     let subject = format!("{name} at {}", row.host.address);
     if fleet.answers(row) {
         let detail = format!("{subject}: {}", row.problem()?);
-        let failing = row.ports.iter().find(|(_, state)| *state != Port::Open);
-        let advice = match failing {
-            None => format!("`muster up` on {name} shows more"),
-            // Its ports may fail because of the reported problem, such as a wrong address.
-            Some((port, _)) if row.reported().is_some() => format!(
+        let advice = match row.port {
+            None | Some(Port::Open) => format!("`muster up` on {name} shows more"),
+            // Its port may fail because of the reported problem, such as a wrong address.
+            Some(_) if row.reported().is_some() => format!(
                 "mend what {name} reports first; then see whether its TCP port {port} is open to the other hosts"
             ),
-            Some((port, Port::Closed)) => format!(
-                "front ends cannot reach its containers: see whether the proxy runs on {name}, and whether a \
-                 firewall rejects TCP port {port}"
-            ),
-            Some((port, _)) => format!("open TCP port {port} of {name} to the other hosts"),
+            Some(_) => format!("open TCP port {port} of {name} to the other hosts"),
         };
         return Some(Finding::warning("host", detail, advice));
     }
@@ -68,7 +63,7 @@ fn host(fleet: &Fleet, row: &Row, now: i64) -> Option<Finding> {
             .map(|text| format!("; from the leader: {text}")),
     );
     detail.extend(row.port_problem().map(|text| format!("; {text}")));
-    let mut advice = match row.own_port() {
+    let mut advice = match row.port {
         Some(Port::Open) => format!(
             "this host reaches it and the leader does not: open TCP port {port} between all hosts, and see \
              `muster up` on {name}"
@@ -89,16 +84,6 @@ pub(crate) fn drain(node: &str, state: State) -> Finding {
         format!("the containers of {node} get no traffic: an override sets them to {state}"),
         format!("`muster undrain node/{node}` ends that"),
     )
-}
-
-/// One finding for each host that keeps an HTTP/2 route from crossing hosts.
-pub(super) fn tunnels(fleet: &Fleet, routed: &[Record]) -> impl Iterator<Item = Finding> + use<> {
-    let hosts = Vec::from_iter(fleet.rows.iter().map(|row| row.host.clone()));
-    let is_http2 = |record: &&Record| record.routes.iter().any(|route| route.options.http2);
-    let missing = missing_tunnels(&hosts, &Vec::from_iter(routed.iter().filter(is_http2)));
-    missing
-        .into_iter()
-        .map(|detail| Finding::warning("host", detail, TUNNEL_HINT))
 }
 
 /// One finding for each host whose clock differs from the leader's.
@@ -218,38 +203,20 @@ mod tests {
     use crate::overview::hosts::tests::{NOW, fleet, status, three};
 
     #[test]
-    fn each_state_of_a_host_and_its_ports_has_its_own_advice() {
+    fn each_state_of_a_host_and_its_port_has_its_own_advice() {
         use Port::{Closed, Open, Silent};
         use Severity::{Error, Ok, Warning};
-        for (is_heard, own, hop, state, detail, advice) in [
-            (true, Open, Open, Ok, "3 of 3 answer", ""),
-            (
-                true,
-                Open,
-                Silent,
-                Warning,
-                "port 4381 does not answer",
-                "open TCP port 4381 of h2",
-            ),
-            (
-                true,
-                Open,
-                Closed,
-                Warning,
-                "port 4381 is closed",
-                "whether the proxy runs on h2",
-            ),
+        for (is_heard, port, state, detail, advice) in [
+            (true, Open, Ok, "3 of 3 answer", ""),
             (
                 true,
                 Silent,
-                Open,
                 Warning,
                 "port 4380 does not answer",
                 "open TCP port 4380 of h2",
             ),
             (
                 true,
-                Closed,
                 Closed,
                 Error,
                 "h2 at 10.0.0.2 is silent",
@@ -258,7 +225,6 @@ mod tests {
             (
                 false,
                 Open,
-                Open,
                 Error,
                 "for 5m; from the leader: timed out",
                 "the leader does not",
@@ -266,14 +232,13 @@ mod tests {
             (
                 false,
                 Silent,
-                Silent,
                 Error,
-                "4380 does not answer and port 4381",
+                "port 4380 does not answer",
                 "hosts remove h2",
             ),
         ] {
             let mut fleet = three();
-            fleet.rows[1].ports = vec![(4380, own), (4381, hop)];
+            fleet.rows[1].port = Some(port);
             if !is_heard {
                 let status = fleet.rows[1].status.as_mut().unwrap();
                 status.silent_since = Some("2026-11-20T04:45:00Z".into());
@@ -289,30 +254,6 @@ mod tests {
     }
 
     #[test]
-    fn a_proxy_without_tunnels_is_named_only_if_an_http2_route_needs_it() {
-        let mut fleet = three();
-        for row in &mut fleet.rows {
-            row.host.relay = row.host.name != "h1";
-            row.host.tunnel_port = (row.host.name != "h2").then_some(4382);
-        }
-        let details = |fleet: &Fleet, http2: bool| {
-            let record = serde_json::json!({"version": 1, "id": "i", "instance": "a", "name": "rpc", "node": "h2",
-                "address": "10.0.0.5", "addresses": [{"address": "10.0.0.5", "family": "ipv4"}], "port": 80, "proto": "tcp",
-                "port_name": "80", "weight": 100, "priority": 10, "state": "up", "tags": [], "meta": {}, "updated_at": "",
-                "protected_routes": [{"host": "rpc.test", "path": "/", "options": {"http2": http2}}]});
-            let record = Record::from_json(record.to_string().as_bytes()).unwrap();
-            Vec::from_iter(tunnels(fleet, &[record]).map(|found| found.detail))
-        };
-        assert_eq!(
-            details(&fleet, true),
-            ["h2 cannot carry HTTP/2 between hosts"]
-        );
-        assert_eq!(details(&fleet, false), [""; 0]);
-        fleet.rows[0].host.relay = true;
-        assert_eq!(details(&fleet, true), [""; 0]);
-    }
-
-    #[test]
     fn two_hosts_have_no_failover_and_the_copy_recovers() {
         let mut two = fleet(&[("member", status("leader")), ("member", status("copy"))]);
         let found = quorum(&two);
@@ -323,8 +264,8 @@ mod tests {
         );
         assert!(found.advice.contains("`muster recover` on h2"), "{found}");
         two.is_current = false;
-        two.rows[0].ports = vec![(4380, Port::Closed)];
-        two.rows[1].ports = vec![(4380, Port::Open)];
+        two.rows[0].port = Some(Port::Closed);
+        two.rows[1].port = Some(Port::Open);
         let found = quorum(&two);
         assert_eq!(
             found.detail,
@@ -343,11 +284,11 @@ mod tests {
     fn voters_that_all_answer_without_a_leader_are_not_told_to_recover() {
         let mut fleet = three();
         assert_eq!(quorum(&fleet).state, Severity::Ok);
-        fleet.rows[2].ports = vec![(4380, Port::Closed)];
+        fleet.rows[2].port = Some(Port::Closed);
         assert!(quorum(&fleet).advice.contains("bring back h3"));
         fleet.is_current = false;
         for row in &mut fleet.rows {
-            row.ports = vec![(4380, Port::Open)];
+            row.port = Some(Port::Open);
         }
         let found = quorum(&fleet);
         assert!(found.detail.ends_with("but there is no leader"), "{found}");

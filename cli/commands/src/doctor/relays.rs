@@ -1,10 +1,8 @@
 //! Pure: the findings on the way between a fleet's hosts. `hosts` shows them too.
 
-use catalog::fleet::{Vote, hop};
-
 use super::finding::Finding;
 use super::fleet::names;
-use crate::overview::hosts::{Fleet, Row};
+use crate::overview::hosts::Fleet;
 
 /// One finding for each relay that does not run, and for each host that a relay needs and does not reach. A silent host has
 /// a finding of its own.
@@ -33,34 +31,20 @@ pub(crate) fn faults(fleet: &Fleet) -> Vec<Finding> {
     found
 }
 
-/// Names the hosts for which the fleet keeps the hop of version 0.2; see [`hop`].
-pub(crate) fn hop(fleet: &Fleet) -> Option<Finding> {
-    const CHECK: &str = "version";
-    const EFFECT: &str = "so the proxies keep the slower way between hosts, on two more ports";
-    let hosts = || fleet.rows.iter().map(|row| &row.host);
-    let is_earlier_leader = |row: &Row| row.vote() == Vote::Leader && !row.host.relay;
-    let leader = names(fleet, is_earlier_leader);
-    if !leader.is_empty() {
-        let detail = format!("the leader {leader} has no relay, {EFFECT}");
-        let advice =
-            format!("upgrade {leader}; until then, other hosts' upgrades are not recorded");
-        return Some(Finding::warning(CHECK, detail, advice));
+/// Names the hosts whose entry version 0.2 wrote last. This version shares no way for requests with it.
+pub(crate) fn missing(fleet: &Fleet) -> Option<Finding> {
+    let hosts = names(fleet, |row| !row.host.relay);
+    if hosts.is_empty() {
+        return None;
     }
-    if hop::has_earlier(hosts()) {
-        let earlier = names(fleet, |row| !row.host.relay);
-        let detail = format!("no relay is known on {earlier}, {EFFECT}");
-        let advice = format!("upgrade or remove {earlier}");
-        return Some(Finding::warning(CHECK, detail, advice));
-    }
-    hop::is_open(hosts()).then(|| {
-        let users = names(fleet, |row| row.host.uses_hop);
-        let detail = format!("the proxy on {users} may still send requests the way of version 0.2");
-        Finding {
-            advice: "its ports close when the earlier workers there have ended, within an hour"
-                .into(),
-            ..Finding::ok(CHECK, detail)
-        }
-    })
+    let detail = format!(
+        "no relay is known on {hosts}, as in version 0.2, so requests between the hosts reach only published ports"
+    );
+    Some(Finding::error(
+        "version",
+        detail,
+        format!("upgrade or remove {hosts}"),
+    ))
 }
 
 #[cfg(test)]
@@ -96,15 +80,13 @@ mod tests {
     }
 
     #[test]
-    fn the_hosts_that_keep_the_hop_open_are_named() {
+    fn the_hosts_without_a_relay_are_named() {
         let mut fleet = three();
-        assert_eq!(hop(&fleet), None);
-        let detail = |fleet: &Fleet| hop(fleet).unwrap().detail;
-        fleet.rows[1].host.uses_hop = true;
-        assert!(detail(&fleet).starts_with("the proxy on h2 may still"));
+        assert_eq!(missing(&fleet), None);
         (fleet.rows[1].host.relay, fleet.rows[2].host.relay) = (false, false);
-        assert!(detail(&fleet).starts_with("no relay is known on h2 and h3,"));
-        fleet.rows[0].host.relay = false;
-        assert!(detail(&fleet).starts_with("the leader h1 has no relay,"));
+        assert_eq!(
+            missing(&fleet).unwrap().advice,
+            "upgrade or remove h2 and h3"
+        );
     }
 }

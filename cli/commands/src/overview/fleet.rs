@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use catalog::fleet::{HOSTS_PREFIX, STATUS_PREFIX, hop};
+use catalog::fleet::{HOSTS_PREFIX, STATUS_PREFIX};
 use catalog::overrides::Target;
 use catalog::record::State;
 use futures::future::join_all;
@@ -123,15 +123,8 @@ pub(crate) async fn drained(connection: &Connection, globals: &Globals) -> BTree
 
 /// Probes the ports of all hosts at once.
 pub(crate) async fn probe(fleet: &mut Fleet) {
-    let has_earlier = hop::has_earlier(fleet.rows.iter().map(|row| &row.host));
-    let rows = fleet.rows.iter_mut();
-    join_all(rows.map(|row| probe_host(row, has_earlier))).await;
-}
-
-async fn probe_host(row: &mut Row, has_earlier: bool) {
-    let address = row.host.address;
-    let probe = |port| async move { (port, Port::probe(SocketAddr::new(address, port)).await) };
-    row.ports = join_all(hop::ports_in_use(&row.host, has_earlier).map(probe)).await;
+    let probe = async |row: &mut Row| row.port = Some(Port::probe(row.host.socket()).await);
+    join_all(fleet.rows.iter_mut().map(probe)).await;
 }
 
 /// The keys below a prefix.

@@ -31,8 +31,8 @@ pub(crate) struct Row {
     pub(crate) host: Host,
     /// `None` until the leader has asked the host once.
     pub(crate) status: Option<HostStatus>,
-    /// Its ports as seen from here. Empty unless they were probed.
-    pub(crate) ports: Vec<(u16, Port)>,
+    /// Its port as seen from here, if that was probed.
+    pub(crate) port: Option<Port>,
     /// The state that an override gives all its containers.
     pub(crate) drained: Option<State>,
     /// For a silent host: the TTL of its registrator's lease, if that has not ended.
@@ -82,7 +82,7 @@ pub(crate) fn rows<'a>(pairs: impl IntoIterator<Item = (&'a [u8], &'a [u8])>) ->
                 .collect(),
             ..status
         }),
-        ports: Vec::new(),
+        port: None,
         drained: None,
         lease_seconds: None,
     };
@@ -113,17 +113,10 @@ impl Row {
         self.status.as_ref()?.problem.as_deref()
     }
 
-    /// The state of the port for muster itself, if it was probed.
-    pub(crate) fn own_port(&self) -> Option<Port> {
-        self.ports.first().map(|(_, state)| *state)
-    }
-
     /// Such as `from here, port 4380 is closed`.
     pub(crate) fn port_problem(&self) -> Option<String> {
-        let failing = self.ports.iter().filter(|(_, state)| *state != Port::Open);
-        let failing = failing.map(|(port, state)| format!("port {port} {state}"));
-        let failing: Vec<String> = failing.collect();
-        (!failing.is_empty()).then(|| format!("from here, {}", failing.join(" and ")))
+        let state = self.port.filter(|state| *state != Port::Open)?;
+        Some(format!("from here, port {} {state}", self.host.port))
     }
 
     /// The leader's report and the failed probes, in one line.
@@ -155,8 +148,8 @@ impl Fleet {
     /// the probe counts.
     pub(crate) fn answers(&self, row: &Row) -> bool {
         match self.is_current {
-            true => row.silent_since().is_none() && row.own_port() != Some(Port::Closed),
-            false => row.own_port() == Some(Port::Open),
+            true => row.silent_since().is_none() && row.port != Some(Port::Closed),
+            false => row.port == Some(Port::Open),
         }
     }
 
@@ -262,7 +255,9 @@ impl Fleet {
         let rows = self.rows.iter();
         let drains = rows.filter_map(|row| Some(drain(&row.host.name, row.drained?)));
         let notes = drains.chain([quorum(self), versions(self)]);
-        let notes = notes.chain(relays::faults(self)).chain(relays::hop(self));
+        let notes = notes
+            .chain(relays::faults(self))
+            .chain(relays::missing(self));
         for note in notes.filter(|note| !note.advice.is_empty()) {
             // Writing to a string cannot fail.
             let _ = write!(text, "\nnote: {}\nhint: {}", note.detail, note.advice);
@@ -280,10 +275,11 @@ impl Fleet {
                 "id": row.host.id,
                 "address": row.host.address,
                 "port": row.host.port,
-                "hop_port": row.host.hop_port,
-                "tunnel_port": row.host.tunnel_port,
+                // Released fields that no longer have a meaning, like `uses_hop`.
+                "hop_port": null,
+                "tunnel_port": null,
                 "relay": row.host.relay,
-                "uses_hop": row.host.uses_hop,
+                "uses_hop": false,
                 "unreached": row.status.as_ref().map(|one| &one.unreached),
                 "role": row.host.role,
                 "leaving": row.host.leaving,

@@ -11,7 +11,7 @@ pub(crate) fn fleet(hosts: &[(&str, Value)]) -> Fleet {
     for (number, (role, status)) in (1..).zip(hosts) {
         let host = json!({
             "version": 1, "id": format!("{number:032}"), "name": format!("h{number}"), "role": role,
-            "address": format!("10.0.0.{number}"), "port": 4380, "hop_port": 4381, "relay": true, "certificate": "",
+            "address": format!("10.0.0.{number}"), "port": 4380, "relay": true, "certificate": "",
             "joined_at": "2026-11-20T04:00:00Z",
         });
         pairs.push((format!("{HOSTS_PREFIX}h{number}"), host.to_string()));
@@ -89,7 +89,7 @@ fn without_a_majority_the_probes_count_and_nobody_is_the_leader() {
         .iter_mut()
         .zip([Port::Closed, Port::Silent, Port::Open])
     {
-        row.ports = vec![(4380, state), (4381, Port::Open)];
+        row.port = Some(state);
     }
     assert_eq!(
         fleet.page(NOW, Style::default()),

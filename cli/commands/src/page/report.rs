@@ -70,7 +70,7 @@ pub(super) struct Keys {
     /// The fleet's hosts by name.
     pub(super) hosts: BTreeMap<String, hosts::Row>,
     /// The same for a trace.
-    pub(super) fleet: catalog::route::trace::hops::Fleet,
+    pub(super) fleet: catalog::route::trace::relays::Fleet,
     /// With the name of the host.
     pub(super) withheld: Vec<(String, Withheld)>,
     /// With the name of the host.

@@ -219,9 +219,9 @@ fn an_instance_on_a_host_without_a_proxy_is_reached_through_its_relay() {
 }
 
 #[test]
-fn a_workers_proxy_is_a_hop_and_no_front_end() {
+fn a_workers_proxy_is_no_front_end() {
     let host = json!({"version": 1, "id": "1", "name": "n1", "role": "worker", "address": "10.1.0.1", "port": 4380,
-        "hop_port": 4381, "certificate": "", "joined_at": ""});
+        "relay": true, "certificate": "", "joined_at": ""});
     let pairs = [
         record("web", 1, "up", &route("a.test")),
         front_end(json!({})),

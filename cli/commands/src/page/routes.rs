@@ -237,13 +237,8 @@ impl<'a> Routes<'a> {
         {
             let fault = row
                 .silent_since()
-                .map(|_| (row.host.port, "it does not answer the leader".to_owned()));
-            trace.hop(
-                (&self.keys.fleet, &row.host),
-                served,
-                &self.keys.proxies,
-                fault,
-            );
+                .map(|_| "it does not answer the leader".to_owned());
+            trace.hop(&self.keys.fleet, &row.host, fault);
         }
         if !self.keys.may_read(agent::PREFIX) {
             let text = format!("not checked: this user may not read {}", agent::PREFIX);

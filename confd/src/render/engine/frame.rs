@@ -15,8 +15,6 @@ pub(super) struct Frame {
     pub(super) globals: Globals,
     /// The value of `route_certificates()`, once `routes()` has been called.
     pub(super) certificates: Option<PortCertificates>,
-    /// The value of `route_hop()`.
-    pub(super) hop: Option<serde_json::Value>,
 }
 
 impl Frame {
@@ -41,7 +39,6 @@ impl FrameGuard {
             reader,
             globals,
             certificates: None,
-            hop: None,
         }));
         Self
     }

@@ -1,16 +1,12 @@
 //! Pure: Connects both engines with `crate::routing`: reads records, locks and certificates for it, and records its side
 //! files and notes in the render.
 
-use std::collections::BTreeMap;
-
 use catalog::fleet::Role;
 use catalog::record::Record;
 use catalog::route::{Claim, Table};
 
 use super::frame::Frame;
 use crate::render::fleet::Fleet;
-use crate::render::hop::Hop;
-use crate::render::interest::Interest;
 use crate::render::left_out;
 use crate::render::tree::Reader;
 use crate::routing::{
@@ -31,52 +27,45 @@ pub(super) struct Request<'a> {
     pub(super) map_folder: Option<&'a str>,
     pub(super) certificate_folder: Option<&'a str>,
     pub(super) format: Option<Format>,
-    /// The folder of the hop's Unix sockets. Only the built-in proxy has one.
-    pub(super) hop_sockets: Option<&'a str>,
+    /// Only the built-in proxy counts requests and has a guard.
+    pub(super) is_built_in: bool,
 }
 
 pub(super) struct Found {
     pub(super) routing: Routing,
     registrations: Vec<Registration>,
-    /// See [`crate::render::hop::Outcome::instances`].
-    pools: BTreeMap<String, serde_json::Value>,
 }
 
 impl Found {
     pub(super) fn instances(&self, route: &Route) -> impl Iterator<Item = &Registration> {
         route.instances.iter().map(|at| &self.registrations[*at])
     }
-
-    /// The servers that the templates of 0.2 expect among a route's instances.
-    pub(super) fn pools(&self, route: &Route) -> impl Iterator<Item = &serde_json::Value> {
-        let names = route.servers.iter().map(|one| &one.name);
-        names.filter_map(|name| self.pools.get(name))
-    }
 }
 
-/// Also sets the values of `route_certificates()` and `route_hop()`.
+/// Also sets the value of `route_certificates()`.
 pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
     let (reader, globals) = (&mut frame.reader, &frame.globals);
     let mut output = Output {
-        roster: request.hop_sockets.map(|_| routing::Roster::new()),
+        roster: request.is_built_in.then(routing::Roster::new),
         ..Output::default()
     };
     let fleet = reader.fleet();
-    let own = request
-        .hop_sockets
-        .and(fleet.as_deref())
-        .and_then(Fleet::own);
-    let worker = own.filter(|own| own.role == Role::Worker);
-    let mut hop = Hop::new(fleet.as_deref(), request.hop_sockets, &mut output);
-    // A worker's proxy connects to no other host, so it leaves none out.
-    let has_hop = hop.is_some() || worker.is_some();
-    let registrations = reader.registrations(request.root, None, has_hop);
+    let own = fleet
+        .as_deref()
+        .and_then(Fleet::own)
+        .filter(|_| request.is_built_in);
+    // A worker is no front end, also with a separate `muster confd --proxy`.
+    let is_worker = own.is_some_and(|own| own.role == Role::Worker);
+    let mut registrations = reader.services(request.root, None);
+    if is_worker {
+        registrations.clear();
+    }
     reader.record_routes(request.root);
     let mut table = Table::new(registrations.iter().map(|one| Claim {
         since: one.created,
         record: &one.record,
     }));
-    let locks = match request.held && worker.is_none() {
+    let locks = match request.held && !is_worker {
         true => reader.held_routes(request.root),
         false => Vec::new(),
     };
@@ -101,7 +90,7 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
 
     let hosts = fleet.as_deref().map(|fleet| fleet as &dyn Hosts);
     let registry = Registry::new(&registrations, &table, hosts);
-    let guarded = request.hop_sockets.map(|_| globals.host.place());
+    let guarded = request.is_built_in.then(|| globals.host.place());
     let selection = Selection {
         root: request.root,
         fixed: &fixed,
@@ -112,17 +101,8 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
         spans_hosts: own.is_some(),
         guarded: guarded.as_ref(),
     };
-    // A worker's proxy serves no route itself.
-    let no_routes = Table::default();
-    let empty = worker.map(|_| Registry::new(&[], &no_routes, hosts));
-    let claimed = empty.as_ref().unwrap_or(&registry);
-    let mut routing = routing::build(claimed, &https, selection, &mut hop, &mut output);
-    let hop = hop.map(|hop| hop.finish(&registry, &mut output));
-    let hop = hop.unwrap_or_default();
+    let mut routing = routing::build(&registry, &https, selection, &mut output);
 
-    if let Some(own) = worker {
-        reader.record_interest(Interest::new(&own.name, &registry.records));
-    }
     let private_networks = &globals.route_defaults.private_networks;
     if request.support.enforces_allow() {
         reader.record_private_networks(private_networks);
@@ -143,11 +123,10 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
         reader.side_files(&folder).extend(files);
     }
     output.notes.into_iter().for_each(|note| reader.note(note));
-    (frame.certificates, frame.hop) = (Some(routing.certificates.clone()), hop.view);
+    frame.certificates = Some(routing.certificates.clone());
     Found {
         routing,
         registrations,
-        pools: hop.instances,
     }
 }
 

@@ -85,11 +85,7 @@ fn entry(own: &Value, number: usize) -> (String, Value) {
     entry["name"] = format!("w{number}").into();
     entry["role"] = "worker".into();
     entry["address"] = format!("127.0.2.{}", number + 1).into();
-    for (field, port) in [("port", 1), ("hop_port", 2), ("tunnel_port", 3)] {
-        if !entry[field].is_null() {
-            entry[field] = port.into();
-        }
-    }
+    entry["port"] = 1.into();
     (format!("/muster/fleet/hosts/w{number}"), entry)
 }
 

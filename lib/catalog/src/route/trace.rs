@@ -2,7 +2,7 @@
 //! web page collect the facts.
 
 pub mod additions;
-pub mod hops;
+pub mod relays;
 mod traffic;
 
 use std::fmt::{Display, Write as _};
@@ -386,7 +386,7 @@ impl Trace {
                         "the login service or the service failed, or the front end cannot reach it; see their logs"
                     }
                     500 => "the service returned this error; see its log",
-                    _ if self.has_failed_hop() => hops::HINT_ABOVE,
+                    _ if self.has_failed_hop() => relays::HINT_ABOVE,
                     _ => {
                         "the service must listen on the registered port, not only on loopback, and the front end must reach its address"
                     }
@@ -414,7 +414,7 @@ impl Trace {
     pub fn timed_out(&mut self, limit: Duration) {
         self.status = Some(504);
         let hint = match self.has_failed_hop() {
-            true => hops::HINT_ABOVE,
+            true => relays::HINT_ABOVE,
             false => "check the firewall of the front end, and the service's log",
         };
         self.fail::<()>("response", format!("timed out after {limit:?}"), hint);

@@ -9,7 +9,7 @@ use catalog::certificate::order::{ORDER_PREFIX, Order};
 use catalog::certificate::{CHALLENGE_KEY, NO_CERTIFICATE_HINT, covers, names_for};
 use catalog::fleet;
 use catalog::record::Record;
-use catalog::route::trace::hops::Fleet;
+use catalog::route::trace::relays::Fleet;
 use catalog::route::trace::{Trace, request};
 use catalog::route::{ANY_HOST, Claim, Options, Route, Table, Tls, lock};
 use catalog::timestamp::format_millis;
@@ -23,7 +23,7 @@ use transport::tls::certificate::Certificate;
 use super::absent::Absent;
 use super::inspector::{Inspector, override_store, store};
 use super::{
-    EXIT_SUCCESS, FAILED, VerbResult, exit_code, fail, front_ends, hops, listeners, networks,
+    EXIT_SUCCESS, FAILED, VerbResult, exit_code, fail, front_ends, listeners, networks, relays,
     running_agent, show,
 };
 use crate::observe::probe;
@@ -143,7 +143,7 @@ async fn explain_address(config: &Config, requested: &Route, service: Option<&st
             (requested, service),
             (&table, &records),
             front_ends,
-            &hops::fleet(&mut kv).await,
+            &relays::fleet(&mut kv).await,
             &kv,
         )
         .await;
@@ -226,7 +226,7 @@ async fn trace_route(
             "grant the user read access to /muster/status/",
         )?,
     };
-    hops::trace(trace, fleet, served, &front_ends).await;
+    relays::trace(trace, fleet, served).await;
     let front_ends = fleet::front_ends(&fleet.hosts, front_ends);
     let mut statuses = Vec::new();
     for front_end in &front_ends {

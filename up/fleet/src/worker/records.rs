@@ -165,16 +165,12 @@ impl Rights<'_> {
             .as_ref()
             .is_some_and(|one| one.engine.is_some());
         let (address, own) = (record.address, self.host.address);
-        match (address == own, is_containers) {
-            (true, _) => Ok(()),
-            (_, true) if self.host.relay || self.host.hop_port.is_some() => Ok(()),
-            (_, true) => Err(format!(
-                "other hosts reach {address} only through this host's proxy; start it with --proxy, or publish the port"
-            )),
-            (_, false) => Err(format!(
-                "{address} is not this host's address in the fleet; use --ip {own}"
-            )),
+        if address == own || is_containers {
+            return Ok(());
         }
+        Err(format!(
+            "{address} is not this host's address in the fleet; use --ip {own}"
+        ))
     }
 
     pub(super) fn check_address(&self, address: IpAddr) -> Result<(), String> {

@@ -29,10 +29,7 @@ impl Fleet {
             role,
             address: [10, 0, 0, number].into(),
             port: 4380,
-            hop_port: Some(4381),
-            tunnel_port: Some(4382),
             relay: false,
-            uses_hop: false,
             certificate: String::new(),
             limits: Limits::default(),
             leaving: false,
@@ -413,25 +410,23 @@ fn a_write_depends_on_its_key_and_on_the_locks_of_its_routes() {
 }
 
 #[test]
-fn a_record_has_the_workers_address_or_one_behind_its_proxy() {
-    for (address, is_containers, has_proxy, expected) in [
-        ("10.0.0.2", false, false, ALLOWED),
-        ("172.17.0.2", true, true, ALLOWED),
-        ("172.17.0.2", true, false, "--proxy"),
-        ("10.0.0.99", false, true, "--ip 10.0.0.2"),
-        ("10.0.0.1", true, true, "address of host m"),
-        ("::ffff:10.0.0.3", true, true, "address of host w-2"),
-        ("127.0.0.1", true, true, "another machine"),
-        ("::ffff:127.0.0.1", true, true, "another machine"),
-        ("::1", true, true, "another machine"),
-        ("::", true, true, "another machine"),
-        ("0.0.0.0", true, true, "another machine"),
-        ("169.254.1.1", true, true, "another machine"),
-        ("fe80::1", true, true, "another machine"),
-        ("224.0.0.1", true, true, "another machine"),
+fn a_record_has_the_workers_address_or_a_containers() {
+    for (address, is_containers, expected) in [
+        ("10.0.0.2", false, ALLOWED),
+        ("172.17.0.2", true, ALLOWED),
+        ("10.0.0.99", false, "--ip 10.0.0.2"),
+        ("10.0.0.1", true, "address of host m"),
+        ("::ffff:10.0.0.3", true, "address of host w-2"),
+        ("127.0.0.1", true, "another machine"),
+        ("::ffff:127.0.0.1", true, "another machine"),
+        ("::1", true, "another machine"),
+        ("::", true, "another machine"),
+        ("0.0.0.0", true, "another machine"),
+        ("169.254.1.1", true, "another machine"),
+        ("fe80::1", true, "another machine"),
+        ("224.0.0.1", true, "another machine"),
     ] {
         let mut fleet = Fleet::new();
-        fleet.hosts[0].hop_port = has_proxy.then_some(4381);
         let mut web = record("w", "web", &[]);
         web.address = address.parse().unwrap();
         web.container = web.container.filter(|_| is_containers);

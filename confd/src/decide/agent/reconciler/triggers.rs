@@ -32,7 +32,7 @@ impl Reconciler {
             // The running render may be the first with the lock's route, so its reads decide.
             let is_undecided =
                 matches!(self.state, PassState::Rendering { .. }) && path.starts_with(lock::PREFIX);
-            if is_undecided || !reads.matches(path, kind) || reads.ignores(change) {
+            if is_undecided || !reads.matches(path, kind) {
                 let PassState::Rendering { buffered, .. } = &mut self.state else {
                     continue;
                 };

@@ -28,6 +28,7 @@ pub(super) fn routes(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
         "certificates",
         "certificate_folder",
         "https",
+        // Accepted for copies of released templates.
         "hop_sockets",
     ];
     check("routes", &kwargs, &[&ARGUMENTS[..], &own].concat())?;
@@ -36,7 +37,6 @@ pub(super) fn routes(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
         certificates: certificates(kwargs.get::<Value>("certificates")?.as_ref())?,
         certificate_folder: folder(kwargs.get("certificate_folder")?)?,
         format: format(&kwargs)?,
-        hop_sockets: kwargs.get::<&str>("hop_sockets")?.filter(is_given),
         ..request(&kwargs)?
     };
     let found = with_frame(|frame| Ok(find(frame, &request)))?;
@@ -44,8 +44,7 @@ pub(super) fn routes(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
         let mut map = Value::try_from_serializable(route)?
             .into_map()
             .unwrap_or_default();
-        let pools = found.pools(route).map(Value::try_from_serializable);
-        let instances = found.instances(route).map(service_value).chain(pools);
+        let instances = found.instances(route).map(service_value);
         let instances: Vec<Value> = instances.collect::<TeraResult<_>>()?;
         map.insert("instances".into(), instances.into());
         Ok(Value::from(map))
@@ -68,7 +67,7 @@ pub(super) fn routing(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
         certificates: certificates(vars.get_from_path("certificates"))?,
         certificate_folder: folder(format.map(|_| certificate_folder))?,
         format: format.filter(|_| !addresses.tls.is_empty()),
-        hop_sockets: text("hop_sockets").filter(is_given),
+        is_built_in: vars.get_from_path("built_in").and_then(Value::as_bool) == Some(true),
         ..request(&kwargs)?
     };
     let found = with_frame(|frame| Ok(find(frame, &request)))?;
@@ -92,10 +91,10 @@ pub(super) fn route_certificates(kwargs: Kwargs, _: &State) -> TeraResult<Value>
     Value::try_from_serializable(&found)
 }
 
-/// The relays, the listener and the pools that the last call of `routes()` or `routing()` found; none without a hop.
+/// Always none. Copies of the templates of version 0.2 call it.
 pub(super) fn route_hop(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("route_hop", &kwargs, &[])?;
-    with_frame(|frame| Value::try_from_serializable(&frame.hop))
+    Ok(Value::none())
 }
 
 /// Reads [`ARGUMENTS`].

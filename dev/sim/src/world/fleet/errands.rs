@@ -153,8 +153,6 @@ impl World {
             secret: secret.to_string(),
             name: self.fleet.nodes[node].name.clone(),
             socket: SocketAddr::from((address, PORT_DEFAULT)),
-            hop_port: None,
-            tunnel_port: None,
             relay: true,
             program: PROGRAM.to_owned(),
             now_ms: self.now / MS,

@@ -1,14 +1,12 @@
 //! The facts for the steps of `muster explain` in a fleet: its hosts, and whether their ports are open.
 //! `catalog::route::trace` judges them.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
-use catalog::agent::FrontEnd;
 use catalog::fleet::{HOSTS_PREFIX, Host, STATUS_PREFIX};
 use catalog::route::ServedRoute;
 use catalog::route::trace::Trace;
-use catalog::route::trace::hops::Fleet;
+use catalog::route::trace::relays::Fleet;
 use etcd_client::{GetOptions, KvClient};
 use futures::future::join_all;
 use tokio::time::timeout;
@@ -43,27 +41,18 @@ pub(super) async fn fleet(kv: &mut KvClient) -> Fleet {
 }
 
 /// Adds the steps for each host with an instance of the route.
-pub(super) async fn trace(
-    trace: &mut Trace,
-    fleet: &Fleet,
-    served: &ServedRoute<'_>,
-    proxies: &[FrontEnd],
-) {
+pub(super) async fn trace(trace: &mut Trace, fleet: &Fleet, served: &ServedRoute<'_>) {
     let has_instance = |host: &&Host| served.instances.iter().any(|one| one.node == host.name);
     let hosts = fleet.hosts.iter().filter(has_instance);
     let probes = hosts.map(|host| async move {
-        for port in fleet.ports(host, served) {
-            let at = SocketAddr::new(host.address, port);
-            match timeout(CONNECT_TIMEOUT, probe::connect(at)).await {
-                Ok(Ok(_)) => {}
-                Ok(Err(fault)) => return (host, Some((port, fault))),
-                Err(_) => return (host, Some((port, format!("connect to {at}: timed out")))),
-            }
-        }
-        (host, None)
+        let at = host.socket();
+        let fault = match timeout(CONNECT_TIMEOUT, probe::connect(at)).await {
+            Ok(connected) => connected.err(),
+            Err(_) => Some(format!("connect to {at}: timed out")),
+        };
+        (host, fault)
     });
-    trace.tunnels(&fleet.hosts, served);
     for (host, fault) in join_all(probes).await {
-        trace.hop((fleet, host), served, proxies, fault);
+        trace.hop(fleet, host, fault);
     }
 }
