@@ -76,10 +76,14 @@ fn imports_inside_large_crates_point_one_way() {
     let tree = Tree::read();
     let sources = Source::all(&tree);
     let faults = [
+        "cli/changes/src/",
         "confd/src/",
         "registrator/src/",
         "store/ctl/src/",
         "store/server/src/",
+        "up/fleet/src/",
+        "up/grants/src/",
+        "up/proxy/src/",
     ]
     .map(|folder| layers::faults(folder, tree.text(&format!("{folder}lib.rs")), &sources));
     expect_none(&faults.concat());

@@ -20,7 +20,7 @@ const KEPT_MS: u64 = 7 * 24 * 3_600_000;
 
 /// Executes the command here or on the first voter that answers.
 pub(crate) async fn submit(node: &Node, command: Command) -> Result<Outcome, Problem> {
-    if let Some(store) = node.copy.voter().await {
+    if let Some(store) = node.store.voter().await {
         return execute(node, &store.handle, command).await;
     }
     for host in node.members() {

@@ -15,12 +15,9 @@ use crate::folder::State;
 use crate::keys::no_majority;
 use crate::leader::ROUND_PAUSE;
 use crate::message::{Hello, Problem, Reply, Report, Request};
-use crate::node::{Node, lock};
+use crate::node::{Node, ORDER_AGE_MAX, lock};
 use crate::table::Version;
 use crate::wire;
-
-/// Two of the leader's rounds, each with a host that does not answer.
-pub(crate) const ORDER_AGE_MAX: Duration = Duration::from_secs(8);
 
 /// Members that are called at once: up to five voters, and some others at random.
 const CALLS_MAX: usize = 8;
@@ -125,7 +122,7 @@ fn diagnose(node: &Node, has_leader: bool, answers: &[Result<Report, String>]) -
         .hint("open that port in the firewall, or set the right address with --fleet-address");
     }
     match answers.first() {
-        Some(Err(error)) if node.copy.state().id.is_none() && !answers.iter().any(Result::is_ok) => {
+        Some(Err(error)) if node.store.state().id.is_none() && !answers.iter().any(Result::is_ok) => {
             Problem::new(format!("no member answers; {error}"))
                 .hint("if the members have all moved or been replaced, restart with --join and a new token")
         }

@@ -138,7 +138,7 @@ impl Folder {
     }
 
     /// The member id in the store's folder.
-    pub(crate) fn copy(&self) -> Result<Option<u64>, Failure> {
+    pub(crate) fn member_id(&self) -> Result<Option<u64>, Failure> {
         let found = Wal::identity(&RealDisk, &self.path(STORE));
         let found =
             found.map_err(|error| Failure::from_error(&error).maybe_hint(self.hint(&error)))?;

@@ -1,51 +1,45 @@
-//! Serves the store to a client of a grant's socket. The voter that has the connection reads the grant itself, so a
-//! worker gets no more than the grants that name it. `worker/granted.rs` has the rules.
+//! Leads a client of a grant's socket to a voter, on this host or another. There, the crate `grants` serves it.
 
-use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
-use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Duration, Instant};
+use std::net::Ipv4Addr;
+use std::sync::{Arc, OnceLock};
 
 use catalog::fleet::{Host, Limits, Role, VERSION};
-use catalog::grant::{self, Grant, RIGHTS_PREFIX};
-use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use serde::{Deserialize, Serialize};
-use store_machine::request::{Compare, KeyRange, RangeRequest, TxnOp};
-use store_machine::revision::{LeaseId, Revision};
-use store_server::clients::guard::{Guard, Rejection, Scope};
-use store_server::replica::handle::{Consistency, Failure, Handle};
-use store_watch::watcher::WatchSpec;
+use store_server::clients::entrance::Entrance;
+use store_server::replica::handle::Handle;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 use transport::{Socket, Stream};
 
-use crate::copy::{LocalCopy, Running};
-use crate::message::Request;
-use crate::node::{Node, lock};
-use crate::worker::{self, Granted};
-use crate::{keys, relay};
+use crate::client_port;
+use crate::local_store::LocalStore;
+use crate::message::{GrantCaller, Request};
+use crate::node::Node;
+use crate::wire;
 
-/// What the keys of one grant may take: a thirty-second of the store's quota.
-const BYTES_MAX: usize = 64 << 20;
-/// What a grant may write through one voter between two measurements. The store keeps at least a minute of history.
-const CREDIT_BYTES: usize = 4 << 20;
-const MEASUREMENT_PAUSE: Duration = Duration::from_secs(1);
-/// What a key takes in memory besides its name and value.
-const KEY_OVERHEAD_BYTES: usize = 256;
+/// A client of a grant's socket that has reached this host's voter.
+pub struct GrantConnection {
+    pub stream: Stream,
+    pub caller: GrantCaller,
+    /// The client's host.
+    pub host: Host,
+    /// The table of hosts; `None` outside a fleet.
+    pub hosts: Option<watch::Receiver<Arc<Vec<Host>>>>,
+    pub store: Handle,
+    pub entrance: Entrance,
+}
 
-/// A client of a grant's socket, as its host describes it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct GrantCaller {
-    pub grant: String,
-    /// Those of its network namespace, without loopback.
-    pub addresses: Vec<IpAddr>,
+/// Serves the store within a grant's rights.
+pub trait GrantServer: Send + Sync {
+    /// Completes when the connection ends. Dropping the future closes it.
+    fn serve(&self, connection: GrantConnection) -> BoxFuture<'_, ()>;
 }
 
 /// Leads this host's grants to the store.
 #[derive(Clone)]
 pub struct GrantPort {
-    pub(crate) copy: Arc<LocalCopy>,
+    pub(crate) server: Arc<dyn GrantServer>,
+    pub(crate) store: Arc<LocalStore>,
     pub(crate) node: Arc<OnceLock<Arc<Node>>>,
 }
 
@@ -60,34 +54,29 @@ impl GrantPort {
     /// Serves a connection until it ends. `own` is this host's name, which counts outside a fleet.
     pub async fn serve(&self, mut socket: UnixStream, caller: GrantCaller, own: &str) {
         let node = self.node.get();
-        if let Some(store) = self
-            .copy
-            .voter()
-            .await
-            .filter(|_| !self.copy.state().is_bypassed)
-        {
+        if let Some(store) = self.store.usable_voter().await {
             let host = node
                 .and_then(|node| node.host(&node.identity.id))
                 .unwrap_or_else(|| single_host(own));
-            let served = serve(
-                &self.copy,
-                &store,
-                node,
-                Socket::Unix(socket).into(),
-                &host,
-                &caller,
-            );
+            let connection = GrantConnection {
+                stream: Socket::Unix(socket).into(),
+                caller,
+                host,
+                hosts: node.map(|node| node.hosts.subscribe()),
+                store: store.handle,
+                entrance: store.entrance,
+            };
             tokio::select! {
                 // Cancelling it closes the connection, and the client comes again.
-                () = Box::pin(served) => {}
-                () = self.copy.bypassed() => {}
+                () = self.server.serve(connection) => {}
+                () = self.store.bypassed() => {}
             }
         } else if let Some(node) = node
             && let Some((mut voter, _)) =
-                Box::pin(relay::find_voter(node, &Request::Grant(caller))).await
+                Box::pin(client_port::find_voter(node, &Request::Grant(caller))).await
         {
             // The client notices a broken connection, and connects again.
-            let _ = relay::pipe(&mut socket, &mut voter).await;
+            let _ = wire::pipe(&mut socket, &mut voter).await;
         }
     }
 }
@@ -106,212 +95,5 @@ fn single_host(name: &str) -> Host {
         limits: Limits::default(),
         leaving: false,
         joined_at: String::new(),
-    }
-}
-
-/// Serves a client on `host` until the connection ends, or the grant loses a right to read. The client then connects
-/// again, and resumes the watches that are still allowed.
-pub(crate) async fn serve(
-    copy: &LocalCopy,
-    store: &Running,
-    node: Option<&Arc<Node>>,
-    stream: Stream,
-    host: &Host,
-    caller: &GrantCaller,
-) {
-    let (name, key) = (
-        &caller.grant,
-        keys::single(&format!("{RIGHTS_PREFIX}{}", caller.grant)),
-    );
-    let rights = |found| {
-        Arc::new(Granted::new(
-            name,
-            found,
-            host.clone(),
-            caller.addresses.clone(),
-        ))
-    };
-    let read = async |consistency| {
-        grant::check_name(name).ok()?;
-        let read = store
-            .handle
-            .range(RangeRequest::latest(key.clone()), consistency)
-            .await
-            .ok()?;
-        let pair = read.body.kvs.first();
-        Some(
-            pair.map(|pair| {
-                Grant::from_json(name, &pair.value).map(|grant| (grant, pair.create_revision.0))
-            })
-            .transpose(),
-        )
-    };
-    let Some(first) = read(Consistency::Linearizable).await else {
-        return;
-    };
-    let (latest, granted) = watch::channel(rights(first.unwrap_or_default()));
-    if host.role == Role::Worker && latest.borrow().check_exists().is_err() {
-        // Connections are counted for each name, of which a worker could invent any number.
-        return;
-    }
-    let follow = async {
-        let mut changes = store.handle.watch();
-        changes.create(WatchSpec::plain(key.clone(), Revision(0)));
-        while changes.next().await.is_some()
-            && let Some(found) = read(Consistency::Serializable).await
-        {
-            // A damaged value changes nothing. The hosts report it.
-            if let Ok(next) = found.map(rights)
-                && !next.continues(&latest.send_replace(Arc::clone(&next)))
-            {
-                break;
-            }
-        }
-    };
-    let hosts = node.map(|node| node.hosts.subscribe());
-    let guard = Arc::new(GrantGuard {
-        granted,
-        hosts,
-        credits: Arc::clone(&copy.credits),
-    });
-    tokio::select! {
-        biased;
-        // Safe to cancel: it only observes.
-        () = follow => {}
-        // Cancelling it closes the connection, which is the purpose.
-        () = store.entrance.serve_with(stream, false, Some(guard)) => {}
-    }
-}
-
-/// What each grant may write before its keys are measured again, by its name.
-pub(crate) type Credits = Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<Credit>>>>;
-
-#[derive(Default)]
-pub(crate) struct Credit {
-    bytes: usize,
-    /// When the keys were last measured, and their size.
-    measured: Option<(Instant, usize)>,
-}
-
-struct GrantGuard {
-    granted: watch::Receiver<Arc<Granted>>,
-    hosts: Option<watch::Receiver<Arc<Vec<Host>>>>,
-    credits: Arc<Credits>,
-}
-
-impl GrantGuard {
-    fn granted(&self) -> Arc<Granted> {
-        Arc::clone(&self.granted.borrow())
-    }
-
-    /// Keeps one container from filling the store of all.
-    async fn spend(
-        &self,
-        store: &Handle,
-        granted: &Granted,
-        bytes: usize,
-    ) -> Result<(), Rejection> {
-        let credit = Arc::clone(lock(&self.credits).entry(granted.name.clone()).or_default());
-        let mut credit = credit.lock().await;
-        if credit.bytes < bytes
-            && credit
-                .measured
-                .is_none_or(|(at, _)| at.elapsed() >= MEASUREMENT_PAUSE)
-        {
-            let stored = worker::read(store, granted.areas()).await?;
-            let pairs = granted
-                .areas()
-                .into_iter()
-                .flat_map(|area| stored.range(area));
-            let used = pairs.map(|pair| size(&pair.key, &pair.value)).sum();
-            *credit = Credit {
-                bytes: CREDIT_BYTES.min(BYTES_MAX.saturating_sub(used)),
-                measured: Some((Instant::now(), used)),
-            };
-        }
-        credit.bytes = match (credit.bytes.checked_sub(bytes), credit.measured) {
-            (Some(left), _) => left,
-            (None, Some((_, used))) if used + bytes > BYTES_MAX => {
-                return Err(format!(
-                    "the keys of the grant {} may take at most {} MiB; delete some",
-                    granted.name,
-                    BYTES_MAX >> 20
-                )
-                .into());
-            }
-            (None, _) => return Err(Failure::TooManyRequests.into()),
-        };
-        Ok(())
-    }
-}
-
-const fn size(key: &[u8], value: &[u8]) -> usize {
-    key.len() + value.len() + KEY_OVERHEAD_BYTES
-}
-
-impl Guard for GrantGuard {
-    fn scope(&self) -> Scope {
-        Scope::Application
-    }
-
-    fn read(&self, keys: &mut KeyRange) -> Result<(), Rejection> {
-        Ok(self.granted().check_read(keys)?)
-    }
-
-    fn write<'a>(
-        &'a self,
-        store: &'a Handle,
-        writes: &'a [&'a TxnOp],
-    ) -> BoxFuture<'a, Result<Vec<Compare>, Rejection>> {
-        async move {
-            let granted = self.granted();
-            let stored = worker::read(store, granted.ranges(writes)).await?;
-            let hosts = self
-                .hosts
-                .as_ref()
-                .map(|hosts| Arc::clone(&hosts.borrow()))
-                .unwrap_or_default();
-            let conditions = granted.check(writes, &hosts, &stored)?;
-            let cost = |write: &&TxnOp| match write {
-                TxnOp::Put(put) if put.ignore_value => {
-                    size(&put.key, stored.get(&put.key).map_or(&[], |old| &old.value))
-                }
-                TxnOp::Put(put) => size(&put.key, &put.value),
-                _ => 0,
-            };
-            self.spend(store, &granted, writes.iter().map(cost).sum())
-                .await?;
-            Ok(conditions)
-        }
-        .boxed()
-    }
-
-    fn own_lease(&self, id: LeaseId) -> LeaseId {
-        self.granted().leases.requested(id, rand::random())
-    }
-
-    fn grant<'a>(
-        &'a self,
-        store: &'a Handle,
-        ttl_seconds: i64,
-    ) -> BoxFuture<'a, Result<(), Rejection>> {
-        async move {
-            let granted = self.granted();
-            granted.check_exists()?;
-            Ok(granted
-                .leases
-                .check_grant(ttl_seconds, &store.leases().await?.body)?)
-        }
-        .boxed()
-    }
-
-    fn renew<'a>(&'a self, _: &'a Handle, id: LeaseId) -> BoxFuture<'a, Result<(), Rejection>> {
-        let is_own = self.granted().leases.contains(id).then_some(());
-        std::future::ready(is_own.ok_or_else(|| {
-            "the lease was not granted through this socket"
-                .to_owned()
-                .into()
-        }))
-        .boxed()
     }
 }

@@ -18,9 +18,10 @@ use transport::Listener;
 
 use crate::address::{self, Given};
 use crate::admission::Application;
+use crate::config::Config;
 use crate::folder::{FLEET, FORMAT, PENDING_TOKEN, REFUSED, SEALING_KEY, STORE, State};
 use crate::message::{Hello, Problem, Reply, Request};
-use crate::node::{Config, PROGRAM, SLOW_REPLY_TIMEOUT, now_ms};
+use crate::node::{PROGRAM, SLOW_REPLY_TIMEOUT, now_ms};
 use crate::table::{Table, Version};
 use crate::token::{Contact, Token};
 use crate::wire;
@@ -79,7 +80,7 @@ pub async fn enter(config: &Config) -> Result<Option<State>, Failure> {
     }
     check_no_data(config)?;
     // A host that cannot start must not get into the table.
-    crate::relay::bind(&config.store.listen_client)?;
+    crate::client_port::bind(&config.store.listen_client)?;
     let had_key = folder.path(FLEET).exists();
     let problem = match Box::pin(join(config, token)).await {
         Ok(state) => return Ok(Some(state)),
@@ -109,7 +110,7 @@ pub async fn enter(config: &Config) -> Result<Option<State>, Failure> {
 /// A store that holds only what agents write again is set aside. Anything else would be lost to its user.
 fn check_no_data(config: &Config) -> Result<(), Failure> {
     let path = config.folder.path(STORE);
-    if config.folder.copy()?.is_none() {
+    if config.folder.member_id()?.is_none() {
         return Ok(());
     }
     let read = store_server::replica::store::read(&path, None);

@@ -7,7 +7,7 @@ use catalog::fleet::{
     HOSTS_PREFIX, Host, HostStatus, INVITATIONS_PREFIX, PREFIX, Role, SETTINGS_KEY, STATUS_PREFIX,
     Settings,
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use store_machine::command::Command;
 use store_machine::reply::{KeyValue, Reply};
 use store_machine::request::{
@@ -19,9 +19,19 @@ use store_server::replica::handle::{Consistency, Failure, Handle};
 
 use crate::admission::Invitation;
 use crate::message::Problem;
-use crate::removal::{self, Removal};
 use crate::worker::Leases;
 pub(crate) use crate::worker::below;
+
+/// Followed by the host's name in lower case; the value is a [`Removal`]. Versions that do not know it leave it alone.
+pub(crate) const REMOVALS_PREFIX: &str = "/muster/fleet/removed/";
+
+/// Kept until a later removal finds none of its invitations in the store.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Removal {
+    pub(crate) version: u32,
+    /// The ids of the invitations that existed when the host was removed.
+    pub(crate) invitations: Vec<String>,
+}
 
 /// All of the fleet's keys at one revision.
 #[derive(Debug, Default)]
@@ -67,9 +77,10 @@ impl Stored {
                 stored
                     .invitations
                     .extend(serde_json::from_slice(&pair.value));
-            } else if key.starts_with(removal::PREFIX) {
-                let removal = serde_json::from_slice(&pair.value).ok();
-                stored.removals.extend(Some(key.clone()).zip(removal));
+            } else if key.starts_with(REMOVALS_PREFIX) {
+                if let Ok(removal) = serde_json::from_slice(&pair.value) {
+                    stored.removals.insert(key.clone(), removal);
+                }
             } else if key == SETTINGS_KEY {
                 let settings = serde_json::from_slice(&pair.value).ok();
                 let damaged = || {

@@ -15,10 +15,10 @@ use store_server::process::identity::added_member_id;
 use store_server::replica::handle::{Consistency, Handle};
 use tokio::time::{sleep, timeout};
 
-use crate::copy::adopt_stored;
 use crate::keys::{self, Stored};
 use crate::message::{Listed, Order, Problem, Report};
 use crate::node::{Node, lock, now_ms};
+use crate::orders::adopt_stored;
 use crate::removal;
 use crate::table::{id_in, peer_url};
 use crate::voters::{Candidate, Change, Contact, StoreMember, View};
@@ -40,11 +40,11 @@ const PROBLEM_CHARS_MAX: usize = 300;
 type Answer = Result<(Report, SocketAddr), String>;
 
 /// What the leader remembers of a host.
-struct Seen {
+struct HostMemory {
     answered: Instant,
-    /// When it last had no copy or a current one.
+    /// When it last had no store member or a current one.
     current: Instant,
-    copy: Option<u64>,
+    member_id: Option<u64>,
     /// Where and when a second host with its key last answered.
     second: Option<(IpAddr, Instant)>,
 }
@@ -56,14 +56,14 @@ struct Leader {
     term: u64,
     generation: u64,
     /// By host id. A host starts with the time at which this leader first saw it.
-    seen: BTreeMap<String, Seen>,
+    memory: BTreeMap<String, HostMemory>,
     /// The applied index at the start of the previous round.
     applied: u64,
     busy_until: Instant,
 }
 
 pub(crate) fn leading(node: &Node) -> Option<Handle> {
-    let handle = node.copy.state().running?.handle;
+    let handle = node.store.state().running?.handle;
     (handle.counters().leader.get() == handle.member_id()).then_some(handle)
 }
 
@@ -75,11 +75,11 @@ pub(crate) async fn run(node: Arc<Node>) {
         };
         let mut leader = Leader {
             term: handle.counters().term.get(),
-            generation: node.copy.state().generation,
+            generation: node.store.state().generation,
             applied: handle.counters().proposals_applied.get(),
             node: Arc::clone(&node),
             handle,
-            seen: BTreeMap::new(),
+            memory: BTreeMap::new(),
             busy_until: Instant::now(),
         };
         while leader.still_leads() {
@@ -111,7 +111,7 @@ impl Leader {
     fn still_leads(&self) -> bool {
         let is_same_term =
             leading(&self.node).is_some_and(|handle| handle.counters().term.get() == self.term);
-        is_same_term && self.node.copy.state().generation == self.generation
+        is_same_term && self.node.store.state().generation == self.generation
     }
 
     async fn round(&mut self) -> Result<(), Problem> {
@@ -177,12 +177,12 @@ impl Leader {
         hosts: &[Host],
         members: &[Listed],
     ) -> Result<Vec<Answer>, Problem> {
-        self.seen
+        self.memory
             .retain(|id, _| hosts.iter().any(|host| host.id == *id));
-        // The copy was reported before the members were read, so its member has been removed.
+        // The id was reported before the members were read, so that member has been removed.
         let gone = |host: &Host| {
-            let copy = self.seen.get(&host.id)?.copy;
-            copy.filter(|copy| members.iter().all(|member| member.id != *copy))
+            let member_id = self.memory.get(&host.id)?.member_id;
+            member_id.filter(|member_id| members.iter().all(|member| member.id != *member_id))
         };
         if hosts.iter().any(|host| gone(host).is_some()) {
             // Until a later entry is committed, a power cut could make the removed member's vote necessary again.
@@ -215,28 +215,28 @@ impl Leader {
         for ((host, answer), clone) in hosts.iter().zip(&answers).zip(clones) {
             let is_current = answer
                 .as_ref()
-                .is_ok_and(|(report, _)| report.copy.is_none() || self.has_caught_up(report));
-            let first = Seen {
+                .is_ok_and(|(report, _)| report.member_id.is_none() || self.has_caught_up(report));
+            let first = HostMemory {
                 answered: now,
                 current: now,
-                copy: None,
+                member_id: None,
                 second: None,
             };
-            let seen = self.seen.entry(host.id.clone()).or_insert(first);
+            let memory = self.memory.entry(host.id.clone()).or_insert(first);
             let report = answer.as_ref().ok().map(|(report, _)| report);
-            seen.copy = report
-                .and_then(|report| report.copy)
+            memory.member_id = report
+                .and_then(|report| report.member_id)
                 .filter(|_| host.role == Role::Member);
             if host.role == Role::Member {
                 let own = report.filter(|report| report.version.generation == self.generation);
                 node.note_working(own.and_then(|report| report.working_since_ms));
             }
-            seen.second = clone.map(|ip| (ip, now)).or(seen.second);
+            memory.second = clone.map(|ip| (ip, now)).or(memory.second);
             if report.is_some() {
-                seen.answered = now;
+                memory.answered = now;
             }
             if is_current {
-                seen.current = now;
+                memory.current = now;
             }
         }
         Ok(answers)
@@ -255,15 +255,15 @@ impl Leader {
             .filter(|(host, _)| host.role == Role::Member);
         let candidates = hosts.clone().map(|(host, answer)| {
             let behind = self
-                .seen
+                .memory
                 .get(&host.id)
-                .map(|seen| seen.current.elapsed())
+                .map(|memory| memory.current.elapsed())
                 .unwrap_or_default();
             let ms = u64::try_from(behind.as_millis()).unwrap_or(u64::MAX);
             let contact = match answer {
                 // A member that never catches up, as with a full disk, is replaced like a silent one.
                 Ok((report, _)) if ms < replace_after_ms => Contact::Answered {
-                    copy: report.copy,
+                    member_id: report.member_id,
                     caught_up: self.has_caught_up(report),
                 },
                 _ => Contact::Silent { ms },
@@ -356,11 +356,11 @@ impl Leader {
                 .collect()
         };
         let silence = self
-            .seen
+            .memory
             .get(&host.id)
-            .map(|seen| seen.answered.elapsed())
+            .map(|memory| memory.answered.elapsed())
             .unwrap_or_default();
-        let clone = self.seen.get(&host.id).and_then(|seen| seen.second);
+        let clone = self.memory.get(&host.id).and_then(|memory| memory.second);
         let clone = clone.filter(|(ip, at)| at.elapsed() < CLONE_SHOWN && *ip != host.address);
         let clone = clone
             .map(|(ip, _)| format!("a second host with its key runs at {ip}; stop one of the two"));

@@ -12,12 +12,16 @@ use certs::identity::Caller;
 use tokio::time::timeout;
 use transport::{Listener, Remote, Socket, Stream};
 
-use crate::grant_port::{self, GrantCaller};
-use crate::message::{Command, Hello, PROTOCOL, Problem, RESTORE_REFUSAL, Reply, Request};
+use crate::client_port;
+use crate::commands;
+use crate::grant_port::{GrantConnection, GrantServer};
+use crate::message::{
+    Command, GrantCaller, Hello, PROTOCOL, Problem, RESTORE_REFUSAL, Reply, Request,
+};
 use crate::node::{Node, PROGRAM, lock};
 use crate::welcome::Welcome;
+use crate::wire;
 use crate::worker::Worker;
-use crate::{commands, relay, wire};
 
 /// For the handshake and the first message, so that silent connections do not stay.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
@@ -60,15 +64,17 @@ impl Drop for Slot<'_> {
 struct Service {
     node: Arc<Node>,
     welcome: Welcome,
+    grant_server: Arc<dyn GrantServer>,
     handshakes: Connections,
     hosts: Connections,
     grants: Connections,
 }
 
-pub(crate) async fn run(node: Arc<Node>, listener: Listener) {
+pub(crate) async fn run(node: Arc<Node>, listener: Listener, grant_server: Arc<dyn GrantServer>) {
     let service = Arc::new(Service {
         node,
         welcome: Welcome::default(),
+        grant_server,
         handshakes: Connections::default(),
         hosts: Connections::default(),
         grants: Connections::default(),
@@ -81,7 +87,7 @@ pub(crate) async fn run(node: Arc<Node>, listener: Listener) {
             }
         }
     };
-    relay::accept(&listener, serve).await;
+    client_port::accept(&listener, serve).await;
 }
 
 impl Service {
@@ -91,7 +97,7 @@ impl Service {
             .handshakes
             .enter(address, HANDSHAKES_MAX)
             .ok_or(io::ErrorKind::ResourceBusy)?;
-        let Some(socket) = timeout(HELLO_TIMEOUT, self.node.relay.sort(socket)).await?? else {
+        let Some(socket) = timeout(HELLO_TIMEOUT, self.node.relay.divert(socket)).await?? else {
             return Ok(());
         };
         let (mut stream, caller, hello) = timeout(HELLO_TIMEOUT, self.open(socket)).await??;
@@ -161,7 +167,9 @@ impl Service {
         let reply = match hello.request {
             Request::Ping { table, order } => {
                 if is_member {
-                    table.into_iter().for_each(|table| node.adopt(table));
+                    if let Some(table) = table {
+                        node.adopt(table);
+                    }
                     match order {
                         Some(order) => node.receive_order(order),
                         None => node.wake_leader.notify_one(),
@@ -175,11 +183,11 @@ impl Service {
                 }
             }
             Request::Peer if is_member => {
-                let copy = node.copy.state();
-                if copy.running.is_some() && copy.generation == hello.version.generation {
+                let store = node.store.state();
+                if store.running.is_some() && store.generation == hello.version.generation {
                     wire::send(&mut stream, &Reply::Open { has_leader: false }).await?;
                     return self
-                        .while_listed(host, true, node.copy.tunnel.carry(stream, remote))
+                        .while_listed(host, true, node.store.tunnel.carry(stream, remote))
                         .await;
                 }
                 Reply::NoVote
@@ -216,7 +224,7 @@ impl Service {
     }
 
     async fn execute(&self, command: Command) -> Reply {
-        match self.node.copy.voter().await {
+        match self.node.store.voter().await {
             Some(store) => commands::execute(&self.node, &store.handle, command)
                 .await
                 .map_or_else(Reply::Refused, Reply::Done),
@@ -231,8 +239,7 @@ impl Service {
         loopback: bool,
         caller: Option<GrantCaller>,
     ) -> io::Result<()> {
-        let copy = &self.node.copy;
-        let Some(store) = copy.voter().await.filter(|_| !copy.state().is_bypassed) else {
+        let Some(store) = self.node.store.usable_voter().await else {
             return wire::send(&mut stream, &Reply::NoVote).await;
         };
         let has_leader = store.handle.counters().leader.get() != 0;
@@ -240,15 +247,15 @@ impl Service {
         let serve = async {
             match (caller, host.role) {
                 (Some(caller), _) => {
-                    Box::pin(grant_port::serve(
-                        copy,
-                        &store,
-                        Some(&self.node),
+                    let connection = GrantConnection {
                         stream,
-                        host,
-                        &caller,
-                    ))
-                    .await;
+                        caller,
+                        host: host.clone(),
+                        hosts: Some(self.node.hosts.subscribe()),
+                        store: store.handle,
+                        entrance: store.entrance,
+                    };
+                    self.grant_server.serve(connection).await;
                 }
                 (None, Role::Member) => store.entrance.serve(stream, loopback).await,
                 (None, Role::Worker) => {
@@ -264,7 +271,7 @@ impl Service {
         tokio::select! {
             // Cancelling it closes the connection, and the client's host finds another voter.
             served = self.while_listed(host, false, serve) => served,
-            () = copy.bypassed() => Ok(()),
+            () = self.node.store.bypassed() => Ok(()),
         }
     }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use agent::Failure;
 use catalog::fleet::{Limits, Settings};
@@ -68,7 +68,7 @@ pub(crate) enum Request {
         loopback: bool,
     },
     /// For a client that has connected to a grant's socket on the sender.
-    Grant(crate::GrantCaller),
+    Grant(GrantCaller),
     /// For the sender's member of the store.
     Peer,
     Command(Command),
@@ -110,12 +110,20 @@ pub(crate) enum Reply {
     Traffic(Option<Sample>),
 }
 
+/// A client of a grant's socket, as its host describes it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct GrantCaller {
+    pub grant: String,
+    /// Those of its network namespace, without loopback.
+    pub addresses: Vec<IpAddr>,
+}
+
 /// The store's members, as the leader has read them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Order {
     pub(crate) generation: u64,
     pub(crate) members: Vec<Listed>,
-    /// The id of the receiver's copy, if that member has been removed.
+    /// The id of the receiver's store member, if that has been removed.
     pub(crate) gone: Option<u64>,
     /// The leader's [`Report::working_since_ms`].
     pub(crate) working_since_ms: Option<u64>,
@@ -140,7 +148,8 @@ pub(crate) struct Report {
     /// See [`catalog::fleet::Host::relay`].
     pub(crate) relay: bool,
     /// The member id in its store's folder.
-    pub(crate) copy: Option<u64>,
+    #[serde(rename = "copy")]
+    pub(crate) member_id: Option<u64>,
     /// The id of a member that its store has given up. It never starts that one again.
     pub(crate) dismissed: Option<u64>,
     /// Its store's applied index; `None` unless it runs.

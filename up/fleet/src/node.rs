@@ -3,34 +3,35 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use catalog::fleet::{Host, Role};
-use catalog::traffic::{Query, Sample};
-use certs::SealingKey;
 use certs::identity::Identity;
+use futures::future::BoxFuture;
 use rand::seq::SliceRandom as _;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use transport::Stream;
 
-use crate::address::{self, Given};
+use crate::address;
 use crate::admission::is_reachable;
-use crate::contact::ORDER_AGE_MAX;
-use crate::copy::LocalCopy;
-use crate::folder::{Folder, SEALING_KEY, State};
+use crate::config::Config;
+use crate::folder::State;
+use crate::local_store::LocalStore;
 use crate::message::{Hello, Order, Problem, Reply, Report, Request};
 use crate::relay_port::RelayEnds;
-use crate::table::{Table, Version};
-use crate::token::{Contact, Token};
+use crate::table::{Table, Version, id_in};
+use crate::token::Contact;
+use crate::tunnel::{Dialer, NO_FLEET};
 use crate::wire;
 
 pub(crate) const PROGRAM: &str = env!("CARGO_PKG_VERSION");
 
+/// Two of the leader's rounds, each with a host that does not answer.
+pub(crate) const ORDER_AGE_MAX: Duration = Duration::from_secs(8);
 /// For a reply that needs no work of the store.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// For one that does: its request timeout, and the checks of a join.
@@ -39,41 +40,10 @@ pub(crate) const SLOW_REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 /// calls within one round and one connect timeout.
 const RESTORE_CALL_MS: u64 = 5000;
 
-#[derive(Clone, Debug)]
-pub struct Config {
-    pub folder: Folder,
-    /// As for a single host.
-    pub store: store_server::config::Config,
-    /// The name with which it would found or join a fleet.
-    pub name: String,
-    pub address: Option<Given>,
-    /// The token of `--join`.
-    pub token: Option<Token>,
-    /// See [`catalog::fleet::HostStatus::parts`].
-    pub parts: Vec<String>,
-    /// Asks this host's proxy for its counts, if it has one.
-    pub sampler: Option<fn(&Query) -> Sample>,
-    /// The file of `--sealing-key`.
-    pub sealing_key: Option<PathBuf>,
-}
-
-impl Config {
-    pub(crate) fn sealing_file(&self) -> PathBuf {
-        self.sealing_key
-            .clone()
-            .unwrap_or_else(|| self.folder.path(SEALING_KEY))
-    }
-
-    pub(crate) fn sealing_key(&self) -> Result<SealingKey, Problem> {
-        SealingKey::read(&self.sealing_file())
-            .map_err(|error| Problem::new(agent::chain(&error)).hint(error.hint()))
-    }
-}
-
 pub(crate) struct Node {
     pub(crate) config: Arc<Config>,
     pub(crate) identity: Identity,
-    pub(crate) copy: Arc<LocalCopy>,
+    pub(crate) store: Arc<LocalStore>,
     pub(crate) relay: Arc<RelayEnds>,
     state: Mutex<State>,
     /// The hosts of the table. Also signals a new generation.
@@ -97,7 +67,7 @@ pub(crate) struct Node {
     pub(crate) has_moved: CancellationToken,
     /// Whether another host has connected to this one since its start.
     pub(crate) was_reached: AtomicBool,
-    /// See [`crate::Fleet::own_address`].
+    /// See `Fleet::own_address`.
     own_address: watch::Sender<Option<IpAddr>>,
 }
 
@@ -105,7 +75,7 @@ impl Node {
     pub(crate) fn new(
         config: Arc<Config>,
         identity: Identity,
-        copy: Arc<LocalCopy>,
+        store: Arc<LocalStore>,
         relay: Arc<RelayEnds>,
         state: State,
         removed: CancellationToken,
@@ -114,7 +84,7 @@ impl Node {
         Self {
             config,
             identity,
-            copy,
+            store,
             relay,
             hosts: watch::Sender::new(Arc::new(state.table.hosts.clone())),
             state: Mutex::new(state),
@@ -322,21 +292,21 @@ impl Node {
     }
 
     pub(crate) fn report(&self) -> Report {
-        let copy = self.copy.state();
-        let counters = copy
+        let store = self.store.state();
+        let counters = store
             .running
             .as_ref()
             .map(|running| running.handle.counters());
         let socket = self.state().socket;
         let relay = self.relay.report.borrow().clone();
-        let problem = copy.fault().or_else(|| Some(self.unreached()?.message));
+        let problem = store.fault().or_else(|| Some(self.unreached()?.message));
         Report {
             version: self.version(),
             program: PROGRAM.to_owned(),
             parts: self.config.parts.clone(),
             relay: true,
-            copy: copy.id,
-            dismissed: copy.dismissed,
+            member_id: store.id,
+            dismissed: store.dismissed,
             applied: counters.map(|counters| counters.proposals_applied.get()),
             has_leader: counters
                 .is_some_and(|counters| counters.leader.get() != 0 && counters.learner.get() == 0),
@@ -399,7 +369,9 @@ impl Node {
                 self.removed.cancel();
             }
             Reply::Pong { table, .. } => {
-                table.take().into_iter().for_each(|table| self.adopt(table));
+                if let Some(table) = table.take() {
+                    self.adopt(table);
+                }
             }
             _ => {}
         }
@@ -476,6 +448,23 @@ impl Node {
         self.exchange(&mut stream, Role::Member, request)
             .await
             .map(drop)
+    }
+}
+
+impl Dialer for Node {
+    fn dial(&self, peer_url: String) -> BoxFuture<'_, io::Result<Stream>> {
+        Box::pin(async move {
+            if self.store.state().generation != self.version().generation {
+                return Err(io::Error::other(NO_FLEET));
+            }
+            let host = self
+                .host(id_in(&peer_url))
+                .ok_or_else(|| io::Error::other("its host is not in the fleet"))?;
+            match self.call(&host, Request::Peer).await? {
+                (Reply::Open { .. }, stream, _) => Ok(stream),
+                _ => Err(io::Error::other(format!("{} runs no store yet", host.name))),
+            }
+        })
     }
 }
 

@@ -12,13 +12,14 @@ use store_machine::request::RangeRequest;
 use store_server::replica::handle::{Consistency, MemberInfo};
 use tokio::time::timeout;
 
+use crate::address;
 use crate::folder::{Folder, STORE, State};
 use crate::keys::{self, Stored};
 use crate::message::{Hello, Outcome, Problem, RESTORE_REFUSAL, Reply, Report, Request};
 use crate::node::{Node, now_ms};
 use crate::table::{Table, Version, peer_url};
 use crate::voters::majority;
-use crate::{address, wire};
+use crate::wire;
 
 const RESTORING: &str = "store.restoring";
 
@@ -58,7 +59,7 @@ pub(crate) async fn recover(node: &Node, confirmed: bool) -> Result<Outcome, Pro
                 .hint(format!("run `muster recover` on {}", host.name)),
         );
     }
-    let Some(store) = node.copy.state().running.filter(|_| own.applied > Some(0)) else {
+    let Some(store) = node.store.state().running.filter(|_| own.applied > Some(0)) else {
         return Err(Problem::new("this host has no copy of the store, nor has any that answers")
             .hint("start a member that has one, or restore a backup with `muster recover --from FILE`"));
     };
@@ -67,10 +68,10 @@ pub(crate) async fn recover(node: &Node, confirmed: bool) -> Result<Outcome, Pro
     let is_present = |member: &&MemberInfo| {
         let runs = |(host, report): (&Host, &Report)| {
             member.peer_urls == [peer_url(&host.id)]
-                && report.copy == Some(member.id)
+                && report.member_id == Some(member.id)
                 && report.applied.is_some()
         };
-        own.copy == Some(member.id) || reports.clone().any(runs)
+        own.member_id == Some(member.id) || reports.clone().any(runs)
     };
     if voters.iter().filter(is_present).count() >= majority(voters.len()) {
         return Err(has_majority());
@@ -84,9 +85,7 @@ pub(crate) async fn recover(node: &Node, confirmed: bool) -> Result<Outcome, Pro
         revision: store.handle.counters().revision.get(),
     };
     if confirmed {
-        node.copy
-            .recover(node, next_generation(node.version()))
-            .await?;
+        crate::orders::recover(node, next_generation(node.version())).await?;
     }
     Ok(outcome)
 }

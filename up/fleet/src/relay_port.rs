@@ -4,13 +4,11 @@
 
 use std::collections::BTreeMap;
 use std::net::TcpStream;
-use std::sync::Arc;
 
+use catalog::fleet::Host;
 use catalog::relay::{GREETING, Hosts, Peer};
 use tokio::sync::{mpsc, watch};
 use transport::Socket;
-
-use crate::node::Node;
 
 /// Connections that wait to be passed to the relay. Further ones are closed, and their hosts dial again.
 const WAITING_MAX: usize = 256;
@@ -56,7 +54,7 @@ pub(crate) fn ends() -> (RelayEnds, RelayPort) {
 
 impl RelayEnds {
     /// Waits for a connection's first byte, and returns the connection unless it is for the relay.
-    pub(crate) async fn sort(&self, socket: Socket) -> std::io::Result<Option<Socket>> {
+    pub(crate) async fn divert(&self, socket: Socket) -> std::io::Result<Option<Socket>> {
         let mut first = [0];
         socket.peek(&mut first).await?;
         match socket {
@@ -67,35 +65,24 @@ impl RelayEnds {
             other => Ok(Some(other)),
         }
     }
-}
 
-/// Publishes the table of hosts at once, so that a host in a fleet never looks like a single one, and then forever.
-pub(crate) fn publish_hosts(node: Arc<Node>) -> impl Future<Output = ()> {
-    let mut table = node.hosts.subscribe();
-    publish(&node);
-    async move {
-        while table.changed().await.is_ok() {
-            publish(&node);
-        }
-    }
-}
-
-fn publish(node: &Node) {
-    let (listed, own) = (Arc::clone(&node.hosts.borrow()), &node.identity.id);
-    let others = listed
-        .iter()
-        .filter(|host| host.id != *own && !host.leaving);
-    let others = others.map(|host| {
-        let peer = Peer {
-            id: host.id.clone(),
-            role: host.role,
-            socket: host.socket(),
+    /// Gives the relay the table of hosts. `own_id` and `own_name` are this host's.
+    pub(crate) fn publish(&self, listed: &[Host], own_id: &str, own_name: String) {
+        let others = listed
+            .iter()
+            .filter(|host| host.id != own_id && !host.leaving);
+        let others = others.map(|host| {
+            let peer = Peer {
+                id: host.id.clone(),
+                role: host.role,
+                socket: host.socket(),
+            };
+            (host.name.clone(), peer)
+        });
+        let hosts = Hosts {
+            own: own_name,
+            others: others.collect(),
         };
-        (host.name.clone(), peer)
-    });
-    let hosts = Hosts {
-        own: node.state().name.clone(),
-        others: others.collect(),
-    };
-    node.relay.hosts.send_replace(Some((own.clone(), hosts)));
+        self.hosts.send_replace(Some((own_id.to_owned(), hosts)));
+    }
 }

@@ -6,28 +6,16 @@
 
 use catalog::fleet::{Host, Role, VERSION};
 use catalog::overrides::{self, Target};
-use serde::{Deserialize, Serialize};
 use store_machine::request::TxnOp;
 
 use crate::admission::Invitation;
-use crate::keys::{self, Stored};
-
-/// Followed by the host's name in lower case; the value is a [`Removal`]. Versions that do not know it leave it alone.
-pub(crate) const PREFIX: &str = "/muster/fleet/removed/";
+use crate::keys::{self, REMOVALS_PREFIX, Removal, Stored};
 
 /// The leader reads them all in each round. Beyond this number, the name that was removed first may join again.
 const REMOVALS_MAX: usize = 1000;
 
-/// Kept until a later removal finds none of its invitations in the store.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Removal {
-    version: u32,
-    /// The ids of the invitations that existed when the host was removed.
-    invitations: Vec<String>,
-}
-
 fn key(name: &str) -> String {
-    format!("{PREFIX}{}", name.to_ascii_lowercase())
+    format!("{REMOVALS_PREFIX}{}", name.to_ascii_lowercase())
 }
 
 /// Whether a host may know the secret of an invitation. A member can make one itself, and a worker knows the one that it used.

@@ -22,17 +22,26 @@ use transport::Listener;
 
 use crate::address::{self, Given};
 use crate::admission::{Refusal, is_name};
+use crate::client_port;
+use crate::commands;
+use crate::config::Config;
+use crate::contact;
 use crate::control::{self, Control};
-use crate::copy::LocalCopy;
 use crate::folder::{FORMAT, REFUSED, State};
+use crate::grant_port::{GrantPort, GrantServer};
 use crate::keys::{self, Stored};
+use crate::leader;
+use crate::listener;
+use crate::local_store::LocalStore;
 use crate::message::{Command, Outcome, Problem};
-use crate::node::{Config, Node, lock, now_ms};
+use crate::node::{Node, lock, now_ms};
+use crate::orders;
+use crate::recovery;
 use crate::relay_port::{self, RelayEnds, RelayPort};
 use crate::table::{Table, Version, peer_url};
 use crate::token::FLEET_ID_BYTES;
 use crate::traffic::Traffic;
-use crate::{commands, contact, copy, leader, listener, recovery, relay, wire};
+use crate::wire;
 
 /// How long a removal is awaited. Handing over a vote takes about five seconds.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -59,13 +68,14 @@ pub struct Status {
     pub problems: Vec<Failure>,
 }
 
-pub(crate) struct Service {
-    pub(crate) config: Arc<Config>,
-    pub(crate) copy: Arc<LocalCopy>,
+struct Service {
+    config: Arc<Config>,
+    store: Arc<LocalStore>,
     relay: Arc<RelayEnds>,
-    pub(crate) node: Arc<OnceLock<Arc<Node>>>,
+    grants: Arc<dyn GrantServer>,
+    node: Arc<OnceLock<Arc<Node>>>,
     /// The name that the registrator uses, once it is known.
-    pub(crate) registered: OnceLock<watch::Receiver<Option<String>>>,
+    registered: Arc<OnceLock<watch::Receiver<Option<String>>>>,
     founding: tokio::sync::Mutex<()>,
     tasks: Mutex<JoinSet<()>>,
     removed: CancellationToken,
@@ -74,25 +84,36 @@ pub(crate) struct Service {
 }
 
 impl Fleet {
-    /// `state` is the result of [`crate::enter`]. Outside a fleet, it returns once the store serves.
-    pub async fn start(mut config: Config, state: Option<State>) -> Result<Self, Failure> {
+    /// `state` is the result of `enter`. Outside a fleet, it returns once the store serves.
+    pub async fn start(
+        mut config: Config,
+        state: Option<State>,
+        grants: Arc<dyn GrantServer>,
+    ) -> Result<Self, Failure> {
         let listen = config.store.listen_client.iter();
         let addresses = listen
             .filter_map(|url| Some((url.bind_ip()?, url.port).into()))
             .collect();
         let (relay, relay_port) = relay_port::ends();
+        let (store, node) = (Arc::new(LocalStore::new()), Arc::default());
+        let registered = Arc::default();
+        config.store.computed = Some(Arc::new(Traffic {
+            store: Arc::downgrade(&store),
+            node: Arc::downgrade(&node),
+            registered: Arc::clone(&registered),
+            name: config.name.clone(),
+            sampler: config.sampler,
+        }));
         let mut fleet = Self {
             addresses,
             relay_port: Some(relay_port),
-            service: Arc::new_cyclic(|service| Service {
-                config: {
-                    config.store.computed = Some(Arc::new(Traffic(service.clone())));
-                    Arc::new(config)
-                },
-                copy: Arc::new(LocalCopy::new()),
+            service: Arc::new(Service {
+                config: Arc::new(config),
+                store,
                 relay: Arc::new(relay),
-                node: Arc::default(),
-                registered: OnceLock::new(),
+                grants,
+                node,
+                registered,
                 founding: tokio::sync::Mutex::default(),
                 tasks: Mutex::default(),
                 removed: CancellationToken::new(),
@@ -105,7 +126,7 @@ impl Fleet {
         let started = match state {
             Some(state) => service.resume(state).await,
             None => service
-                .copy
+                .store
                 .start_alone(&service.config)
                 .await
                 .map(|bound| fleet.addresses = bound),
@@ -125,9 +146,10 @@ impl Fleet {
     }
 
     #[must_use]
-    pub fn grant_port(&self) -> crate::GrantPort {
-        crate::GrantPort {
-            copy: Arc::clone(&self.service.copy),
+    pub fn grant_port(&self) -> GrantPort {
+        GrantPort {
+            server: Arc::clone(&self.service.grants),
+            store: Arc::clone(&self.service.store),
             node: Arc::clone(&self.service.node),
         }
     }
@@ -175,7 +197,7 @@ impl Fleet {
     /// This host's member of the store, if it runs one.
     #[must_use]
     pub fn store(&self) -> Option<Handle> {
-        Some(self.service.copy.state().running?.handle)
+        Some(self.service.store.state().running?.handle)
     }
 
     /// `None` outside a fleet.
@@ -195,7 +217,7 @@ impl Fleet {
             .unreached()
             .into_iter()
             .chain(problem)
-            .chain(node.copy.state().problem)
+            .chain(node.store.state().problem)
             .map(Failure::from)
             .collect();
         let state = node.state();
@@ -240,7 +262,7 @@ impl Fleet {
         let service = &self.service;
         self.requests.close();
         let _ = timeout(REPLY_GRACE, self.requests.wait()).await;
-        service.copy.close().await;
+        service.store.close().await;
         let mut tasks = std::mem::take(&mut *lock(&service.tasks));
         tasks.shutdown().await;
         if !service.removed.is_cancelled() {
@@ -288,25 +310,25 @@ impl Service {
         let wanted = wanted.filter(|_| given.is_some() || state.is_own_address);
         let (listener, clients) = (
             wire::listen(wanted.unwrap_or(state.socket))?,
-            relay::bind(&self.config.store.listen_client)?,
+            client_port::bind(&self.config.store.listen_client)?,
         );
         if let Some(socket) = wanted {
             (state.socket, state.is_own_address, state.home) = (socket, false, None);
             folder.save(&state)?;
         }
         let node = self.node(identity, state);
-        self.copy.resume(&node).await?;
+        orders::resume(&node).await?;
         self.run(&node, listener, clients);
         Ok(())
     }
 
     fn node(&self, identity: Identity, state: State) -> Arc<Node> {
-        let (config, copy) = (Arc::clone(&self.config), Arc::clone(&self.copy));
+        let (config, store) = (Arc::clone(&self.config), Arc::clone(&self.store));
         let node = self.node.get_or_init(|| {
             Arc::new(Node::new(
                 config,
                 identity,
-                copy,
+                store,
                 Arc::clone(&self.relay),
                 state,
                 self.removed.clone(),
@@ -314,21 +336,25 @@ impl Service {
             ))
         });
         node.publish_address();
-        self.copy.tunnel.attach(node);
+        self.store.tunnel.attach(Arc::<Node>::downgrade(node));
         Arc::clone(node)
     }
 
     fn run(&self, node: &Arc<Node>, listener: Listener, clients: Vec<Listener>) {
         let mut tasks = lock(&self.tasks);
-        tasks.spawn(listener::run(Arc::clone(node), listener));
-        tasks.spawn(relay::run(Arc::clone(node), clients));
-        tasks.spawn(relay::search_leader(Arc::clone(node)));
-        tasks.spawn(relay_port::publish_hosts(Arc::clone(node)));
+        tasks.spawn(listener::run(
+            Arc::clone(node),
+            listener,
+            Arc::clone(&self.grants),
+        ));
+        tasks.spawn(client_port::run(Arc::clone(node), clients));
+        tasks.spawn(client_port::search_leader(Arc::clone(node)));
+        tasks.spawn(publish_hosts(Arc::clone(node)));
         tasks.spawn(contact::run(Arc::clone(node)));
         tasks.spawn(node.await_relays(self.has_relays.clone()));
         if node.is_member() {
-            tasks.spawn(copy::follow_orders(Arc::clone(node)));
-            tasks.spawn(copy::follow_table(Arc::clone(node)));
+            tasks.spawn(orders::follow_orders(Arc::clone(node)));
+            tasks.spawn(orders::follow_table(Arc::clone(node)));
             tasks.spawn(leader::run(Arc::clone(node)));
         }
     }
@@ -408,7 +434,7 @@ impl Service {
         self.config.sealing_key()?;
         let listener = wire::listen(socket)?;
         let handle = self
-            .copy
+            .store
             .state()
             .running
             .ok_or_else(keys::no_majority)?
@@ -476,4 +502,20 @@ async fn await_removal(node: &Node, name: &str) -> Result<(), Problem> {
         Problem::new(format!("{name} is being removed, but still has its vote"))
             .hint("the removal finishes when the other members have caught up; `muster hosts` shows them")
     })
+}
+
+/// Gives the relay the table of hosts at once, so that a host in a fleet never looks like a single one, and then forever.
+fn publish_hosts(node: Arc<Node>) -> impl Future<Output = ()> {
+    let mut table = node.hosts.subscribe();
+    let publish = move || {
+        let listed = Arc::clone(&node.hosts.borrow());
+        let name = node.state().name.clone();
+        node.relay.publish(&listed, &node.identity.id, name);
+    };
+    publish();
+    async move {
+        while table.changed().await.is_ok() {
+            publish();
+        }
+    }
 }

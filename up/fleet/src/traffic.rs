@@ -2,7 +2,7 @@
 //! names each front end whose requests are missing.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Weak;
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,12 +13,12 @@ use futures::future::{BoxFuture, join_all};
 use store_machine::request::RangeRequest;
 use store_server::config::Computed;
 use store_server::replica::handle::{Consistency, Handle};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 
 use crate::keys::{Stored, below};
+use crate::local_store::LocalStore;
 use crate::message::{Reply, Request};
 use crate::node::Node;
-use crate::service::Service;
 
 /// Allows one lost SYN, and stays below the 3 s after which the page gives up.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -27,18 +27,26 @@ const QUERIES_MAX: usize = 16;
 
 static QUERIES: Semaphore = Semaphore::const_new(QUERIES_MAX);
 
-/// Weak, because the service owns the store that owns this.
 #[derive(Debug)]
-pub(crate) struct Traffic(pub(crate) Weak<Service>);
+pub(crate) struct Traffic {
+    /// Weak, like the next field, because the store owns this.
+    pub(crate) store: Weak<LocalStore>,
+    pub(crate) node: Weak<OnceLock<Arc<Node>>>,
+    /// The name that the registrator uses, once it is known. Until then, `name` counts outside a fleet.
+    pub(crate) registered: Arc<OnceLock<watch::Receiver<Option<String>>>>,
+    pub(crate) name: String,
+    pub(crate) sampler: Option<fn(&Query) -> Sample>,
+}
 
-impl Service {
-    async fn traffic(&self, store: &Handle, query: &Query) -> Summary {
+impl Traffic {
+    async fn summary(&self, store: &Handle, query: &Query) -> Summary {
         let stored = Stored::read(store, Consistency::Serializable)
             .await
             .unwrap_or_default();
         let mut answers = BTreeMap::new();
         let mut name = self.registered.get().and_then(|name| name.borrow().clone());
-        if let Some(node) = self.node.get() {
+        let node = self.node.upgrade();
+        if let Some(node) = node.as_deref().and_then(OnceLock::get) {
             name = Some(node.state().name.clone());
             let mut hosts = node.members();
             hosts.retain(|host| may_have_proxy(&stored, host));
@@ -47,9 +55,9 @@ impl Service {
             answers
                 .extend(named.filter_map(|(host, answer)| Some((host.name, answer.transpose()?))));
         }
-        if let Some(sampler) = self.config.sampler {
+        if let Some(sampler) = self.sampler {
             answers.insert(
-                name.unwrap_or_else(|| self.config.name.clone()),
+                name.unwrap_or_else(|| self.name.clone()),
                 Ok(sampler(query)),
             );
         }
@@ -68,9 +76,8 @@ impl Computed for Traffic {
         Box::pin(async move {
             let query = Query::from_key(key)?;
             let _turn = QUERIES.acquire().await;
-            let service = self.0.upgrade()?;
-            let store = service.copy.state().running?.handle;
-            let summary = service.traffic(&store, &query).await;
+            let store = self.store.upgrade()?.state().running?.handle;
+            let summary = self.summary(&store, &query).await;
             Some(serde_json::to_vec(&summary).ok()?.into())
         })
     }

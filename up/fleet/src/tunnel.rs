@@ -2,7 +2,7 @@
 //! tunnel too, so that it can get peers without a restart.
 
 use std::io;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{OnceLock, Weak};
 
 use futures::future::BoxFuture;
 use store_server::process::manager::Manager;
@@ -10,16 +10,21 @@ use tokio::net::UnixStream;
 use tokio::sync::{Mutex, mpsc, watch};
 use transport::{Remote, Socket, Stream};
 
-use crate::message::{Reply, Request};
-use crate::node::Node;
-use crate::table::id_in;
+use crate::wire;
 
 /// Connections that wait for the store's peer thread. Further ones are closed, and their members dial again.
 const WAITING_MAX: usize = 16;
+pub(crate) const NO_FLEET: &str = "this store is not part of a fleet";
+
+/// Connects to the store member of another host.
+pub(crate) trait Dialer: Send + Sync {
+    fn dial(&self, peer_url: String) -> BoxFuture<'_, io::Result<Stream>>;
+}
 
 #[derive(Debug)]
 pub(crate) struct Tunnel {
-    node: OnceLock<Weak<Node>>,
+    /// Set once the host is in a fleet. Weak, because it owns the store that owns this.
+    dialer: OnceLock<Weak<dyn Dialer>>,
     sender: mpsc::Sender<(Stream, Remote)>,
     waiting: Mutex<mpsc::Receiver<(Stream, Remote)>>,
     /// Why the running member has ended.
@@ -30,15 +35,15 @@ impl Tunnel {
     pub(crate) fn new() -> Self {
         let (sender, waiting) = mpsc::channel(WAITING_MAX);
         Self {
-            node: OnceLock::new(),
+            dialer: OnceLock::new(),
             sender,
             waiting: Mutex::new(waiting),
             dismissed: watch::Sender::default(),
         }
     }
 
-    pub(crate) fn attach(&self, node: &Arc<Node>) {
-        self.node.get_or_init(|| Arc::downgrade(node));
+    pub(crate) fn attach(&self, dialer: Weak<dyn Dialer>) {
+        self.dialer.get_or_init(|| dialer);
     }
 
     /// Passes a member's connection to the store. The bytes are copied, so that dropping the future closes it.
@@ -49,7 +54,7 @@ impl Tunnel {
             .try_send((Socket::Unix(far).into(), remote))
             .is_ok()
         {
-            crate::relay::pipe(&mut stream, &mut near).await?;
+            wire::pipe(&mut stream, &mut near).await?;
         }
         Ok(())
     }
@@ -58,16 +63,9 @@ impl Tunnel {
 impl Manager for Tunnel {
     fn dial(&self, host: String) -> BoxFuture<'_, io::Result<Stream>> {
         Box::pin(async move {
-            let node = self.node.get().and_then(Weak::upgrade);
-            let node =
-                node.filter(|node| node.copy.state().generation == node.version().generation);
-            let node = node.ok_or_else(|| io::Error::other("this store is not part of a fleet"))?;
-            let host = node
-                .host(id_in(&host))
-                .ok_or_else(|| io::Error::other("its host is not in the fleet"))?;
-            match node.call(&host, Request::Peer).await? {
-                (Reply::Open { .. }, stream, _) => Ok(stream),
-                _ => Err(io::Error::other(format!("{} runs no store yet", host.name))),
+            match self.dialer.get().and_then(Weak::upgrade) {
+                Some(dialer) => dialer.dial(host).await,
+                None => Err(io::Error::other(NO_FLEET)),
             }
         })
     }

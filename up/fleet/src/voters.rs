@@ -25,9 +25,12 @@ pub struct Candidate {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Contact {
-    /// `copy` is the member id in its store's folder. `caught_up` says that its store runs and has applied
+    /// `member_id` is the member id in its store's folder. `caught_up` says that its store runs and has applied
     /// what the leader had applied a round earlier.
-    Answered { copy: Option<u64>, caught_up: bool },
+    Answered {
+        member_id: Option<u64>,
+        caught_up: bool,
+    },
     /// Time since its last answer to this leader, or since this leader began.
     Silent { ms: u64 },
 }
@@ -100,7 +103,9 @@ impl View {
             return Health::Lost;
         };
         match host.contact {
-            Contact::Answered { copy, .. } if member.started && copy != Some(member.id) => {
+            Contact::Answered { member_id, .. }
+                if member.started && member_id != Some(member.id) =>
+            {
                 Health::Lost
             }
             _ if host.leaving => Health::Leaving,
@@ -114,7 +119,7 @@ impl View {
     /// Whether it takes part in a majority now.
     fn is_current(&self, member: &StoreMember) -> bool {
         let current = Contact::Answered {
-            copy: Some(member.id),
+            member_id: Some(member.id),
             caught_up: true,
         };
         member.started
@@ -134,7 +139,13 @@ impl View {
     /// Hosts that answer and keep no copy.
     fn spares(&self) -> impl Iterator<Item = &Candidate> {
         self.hosts.iter().filter(|host| {
-            let is_empty = matches!(host.contact, Contact::Answered { copy: None, .. });
+            let is_empty = matches!(
+                host.contact,
+                Contact::Answered {
+                    member_id: None,
+                    ..
+                }
+            );
             is_empty && !host.leaving && self.members.iter().all(|member| member.host != host.id)
         })
     }

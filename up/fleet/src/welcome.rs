@@ -13,12 +13,13 @@ use store_server::replica::handle::{Consistency, Handle};
 use transport::Remote;
 
 use crate::admission::{self, Application, Context, Decision, Refusal};
-use crate::copy::adopt_stored;
 use crate::keys::{self, Stored};
 use crate::message::{Problem, Reply};
 use crate::node::{Node, PROGRAM, lock, now_ms};
+use crate::orders::adopt_stored;
+use crate::removal;
 use crate::token::invitation_id;
-use crate::{removal, wire};
+use crate::wire;
 
 /// Wrong tokens from one address that cost no wait. Each further one doubles it, from a second up to a minute.
 const FREE_ATTEMPTS: u32 = 3;
@@ -53,7 +54,7 @@ impl Welcome {
         commit: bool,
     ) -> Result<Reply, Problem> {
         self.check_wait(remote)?;
-        let Some(store) = node.copy.voter().await else {
+        let Some(store) = node.store.voter().await else {
             return Ok(Reply::NoVote);
         };
         let certificate = caller
@@ -217,7 +218,7 @@ async fn write(handle: &Handle, stored: &Stored, decision: Decision) -> Result<(
 }
 
 fn joined(node: &Node, stored: &Stored, host: &Host) -> Result<Reply, Problem> {
-    adopt_stored(node, node.copy.state().generation, stored);
+    adopt_stored(node, node.store.state().generation, stored);
     let sealing_key = match host.role {
         Role::Member => {
             let read = std::fs::read(node.config.sealing_file()).ok();

@@ -21,6 +21,7 @@ pub(crate) const OTHER_BYTES_MAX: usize = 8 << 10;
 
 /// For TCP and TLS together. Allows one lost SYN, which is sent again after a second.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(1800);
+const BUFFER_BYTES: usize = 32 << 10;
 /// A connection to a host that has vanished or moved ends after this time.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
@@ -34,6 +35,16 @@ pub(crate) async fn send(
         .write_all(&[&length.to_be_bytes()[..], &json].concat())
         .await?;
     stream.flush().await
+}
+
+/// Copies bytes in both directions until both have ended.
+pub(crate) async fn pipe(
+    one: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    other: &mut (impl AsyncRead + AsyncWrite + Unpin),
+) -> io::Result<()> {
+    tokio::io::copy_bidirectional_with_sizes(one, other, BUFFER_BYTES, BUFFER_BYTES)
+        .await
+        .map(drop)
 }
 
 pub(crate) async fn receive<T: DeserializeOwned>(

@@ -1,12 +1,11 @@
 //! Restricts a worker's connections to the store, so that it speaks only for itself. This file reads what the rules in
 //! `worker/` need. Ownership follows from keys, values and lease ids, so the store keeps no state for it.
-//! `granted.rs` builds the rules for grants on the same parts.
+//! The crate `grants` builds its rules on the same parts.
 
-mod granted;
-mod keys;
-mod leases;
-mod records;
-mod rights;
+pub mod keys;
+pub mod leases;
+pub mod records;
+pub mod rights;
 #[cfg(test)]
 mod tests;
 
@@ -22,9 +21,8 @@ use store_server::clients::guard::{Guard, Rejection, Scope};
 use store_server::replica::handle::{Consistency, Failure, Handle};
 use tokio::sync::watch;
 
-pub(crate) use self::granted::Granted;
 use self::keys::Stored;
-pub use self::keys::below;
+pub(crate) use self::keys::below;
 pub(crate) use self::leases::Leases;
 use self::rights::Rights;
 
@@ -116,7 +114,7 @@ impl Guard for Worker {
 }
 
 /// Reads the ranges at one revision.
-pub(crate) async fn read(store: &Handle, ranges: Vec<KeyRange>) -> Result<Stored, Failure> {
+pub async fn read(store: &Handle, ranges: Vec<KeyRange>) -> Result<Stored, Failure> {
     if ranges.is_empty() {
         return Ok(Stored::default());
     }

@@ -13,11 +13,15 @@ use confd::render::engine::Sources;
 use confd::{BuiltIn, Roster};
 use tokio::sync::{mpsc, watch};
 
+use crate::old_workers;
+use crate::output;
 use crate::process::Process;
 use crate::proxy::NAME;
+use crate::refusals;
 use crate::setup::Service;
+use crate::sockets;
 use crate::supervisor::Supervisor;
-use crate::{old_workers, output, refusals, sockets, traffic};
+use crate::traffic;
 
 impl BuiltIn for Service {
     fn name(&self) -> &'static str {

@@ -13,9 +13,10 @@ use rustix::process::{getpid, getppid};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use crate::guard;
+use crate::output;
 use crate::process::{self, Process};
 use crate::proxy::{Front, STOP_TIMEOUT};
-use crate::{guard, output};
 
 /// The first restart is immediate. Further ones wait between these times, to avoid a busy loop.
 const RESTART: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(5));

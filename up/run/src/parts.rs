@@ -10,7 +10,7 @@ use catalog::layout;
 use confd::decide::own_containers::OwnContainers;
 use confd::render::reads::HttpsRead;
 use fleet::Fleet;
-use grants::{Grants, Keeper};
+use grants::{Grants, Keeper, StoreServer};
 use registrator::{Agent as Registrator, Status as RegistratorStatus};
 use tokio::sync::watch;
 
@@ -83,7 +83,12 @@ impl Parts {
         let mut grants = None;
         if let Some(store) = &settings.store {
             let data = store.config.store.data_dir.display().to_string();
-            let fleet = Box::pin(Fleet::start(store.config.clone(), store.state.clone())).await?;
+            let fleet = Box::pin(Fleet::start(
+                store.config.clone(),
+                store.state.clone(),
+                Arc::new(StoreServer::default()),
+            ))
+            .await?;
             grants = (settings.relay.clone()).map(|relay| {
                 Keeper::new(
                     relay.data_dir,

@@ -45,8 +45,11 @@ fn view(hosts: &[&str], voters_wanted: usize) -> View {
     view
 }
 
-const fn answered(copy: Option<u64>, caught_up: bool) -> Contact {
-    Contact::Answered { copy, caught_up }
+const fn answered(member_id: Option<u64>, caught_up: bool) -> Contact {
+    Contact::Answered {
+        member_id,
+        caught_up,
+    }
 }
 
 /// Voters wanted, the hosts, and the next change.
@@ -230,8 +233,8 @@ fn step(view: &mut View, change: &Change) {
 fn wait(view: &mut View, silent_return: bool) {
     for host in &mut view.hosts {
         let member = view.members.iter_mut().find(|it| it.host == host.id);
-        let copy = match host.contact {
-            Contact::Answered { copy, .. } => copy,
+        let member_id = match host.contact {
+            Contact::Answered { member_id, .. } => member_id,
             Contact::Silent { ms } if silent_return && ms < REPLACE_AFTER_MS => {
                 member.as_ref().map(|member| member.id)
             }
@@ -241,7 +244,7 @@ fn wait(view: &mut View, silent_return: bool) {
             }
         };
         host.contact = match member {
-            Some(member) if !member.started || copy == Some(member.id) => {
+            Some(member) if !member.started || member_id == Some(member.id) => {
                 member.started = true;
                 answered(Some(member.id), true)
             }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-pub(super) use catalog::grant::RECORDS;
+pub use catalog::grant::RECORDS;
 use catalog::record::Record;
 use catalog::route::lock::{self, Lock, Mark};
 use catalog::{agent, fleet, grant, overrides};
@@ -12,7 +12,7 @@ use store_machine::reply::KeyValue;
 use store_machine::request::{Compare, CompareTarget, KeyRange, RangeEnd, Relation};
 
 /// The locks of the routes in [`RECORDS`].
-pub(super) const LOCKS: &str = "/muster/routes/services/";
+pub const LOCKS: &str = "/muster/routes/services/";
 const PRESENCE: &str = "/muster/agents/";
 
 const READABLE: &[&str] = &[
@@ -36,7 +36,7 @@ const READABLE_KEYS: [&str; 4] = [
 ];
 
 /// Allows a range within one prefix of the catalogue.
-pub(super) fn check_read(keys: &mut KeyRange) -> Result<(), String> {
+pub fn check_read(keys: &mut KeyRange) -> Result<(), String> {
     let is_key = |key: &&str| keys.end == RangeEnd::Single && keys.start == key.as_bytes();
     if READABLE_KEYS.iter().any(is_key) || READABLE.iter().any(|prefix| narrow_into(keys, prefix)) {
         return Ok(());
@@ -48,7 +48,7 @@ pub(super) fn check_read(keys: &mut KeyRange) -> Result<(), String> {
 }
 
 /// Like [`is_inside`]. A template's `keys: [/services]` also spans `/services-old`, and is narrowed first.
-pub(super) fn narrow_into(keys: &mut KeyRange, prefix: &str) -> bool {
+pub fn narrow_into(keys: &mut KeyRange, prefix: &str) -> bool {
     let all = below(prefix);
     if keys.end == all.end && keys.start == prefix.trim_end_matches('/') {
         keys.start = all.start;
@@ -57,7 +57,7 @@ pub(super) fn narrow_into(keys: &mut KeyRange, prefix: &str) -> bool {
 }
 
 /// Whether all of the keys begin with `prefix`.
-pub(super) fn is_inside(keys: &KeyRange, prefix: &str) -> bool {
+pub fn is_inside(keys: &KeyRange, prefix: &str) -> bool {
     keys.start.starts_with(prefix.as_bytes())
         && match (&keys.end, below(prefix).end) {
             (RangeEnd::Before(end), RangeEnd::Before(limit)) => *end <= limit,
@@ -79,7 +79,7 @@ pub fn below(prefix: &str) -> KeyRange {
 }
 
 /// A key for a message.
-pub(super) fn shown(key: &[u8]) -> String {
+pub fn shown(key: &[u8]) -> String {
     agent::line(&key.escape_ascii().to_string())
 }
 
@@ -135,7 +135,7 @@ impl<'a> Kind<'a> {
 
 /// Some ranges of the store at one revision.
 #[derive(Debug, Default)]
-pub(crate) struct Stored(BTreeMap<Bytes, KeyValue>);
+pub struct Stored(BTreeMap<Bytes, KeyValue>);
 
 impl Stored {
     pub(super) fn new(pairs: impl IntoIterator<Item = KeyValue>) -> Self {
@@ -147,17 +147,17 @@ impl Stored {
         )
     }
 
-    pub(crate) fn get(&self, key: &[u8]) -> Option<&KeyValue> {
+    pub fn get(&self, key: &[u8]) -> Option<&KeyValue> {
         self.0.get(key)
     }
 
-    pub(crate) fn range(&self, keys: KeyRange) -> impl Iterator<Item = &KeyValue> {
+    pub fn range(&self, keys: KeyRange) -> impl Iterator<Item = &KeyValue> {
         let pairs = self.0.range(keys.start.clone()..).map(|(_, pair)| pair);
         pairs.take_while(move |pair| keys.contains(&pair.key))
     }
 
     /// The condition that a key is as it was read, or still absent.
-    pub(super) fn unchanged(&self, key: Bytes) -> Compare {
+    pub fn unchanged(&self, key: Bytes) -> Compare {
         Compare {
             target: CompareTarget::Mod(self.get(&key).map_or(0, |pair| pair.mod_revision.0)),
             relation: Relation::Equal,

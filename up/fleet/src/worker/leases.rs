@@ -13,7 +13,7 @@ const CHOSEN_BITS: i64 = 0xFFFF_FFFF;
 
 /// The lease ids of one worker, or of one grant on one host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Leases(i64);
+pub struct Leases(i64);
 
 impl Leases {
     pub(crate) fn of(host: &Host) -> Self {
@@ -22,16 +22,16 @@ impl Leases {
     }
 
     /// See [`catalog::grant::lease_block`].
-    pub(crate) fn of_grant(name: &str, created: i64, host: &str) -> Self {
+    pub fn of_grant(name: &str, created: i64, host: &str) -> Self {
         Self(catalog::grant::lease_block(name, created, host) << 32)
     }
 
     /// The id for a lease that a client requests as `id`, which may leave the choice to the store.
-    pub(crate) const fn requested(self, id: LeaseId, random: i64) -> LeaseId {
+    pub const fn requested(self, id: LeaseId, random: i64) -> LeaseId {
         self.id(if id.0 == 0 { random } else { id.0 })
     }
 
-    pub(crate) const fn contains(self, id: LeaseId) -> bool {
+    pub const fn contains(self, id: LeaseId) -> bool {
         id.0 & !CHOSEN_BITS == self.0
     }
 
@@ -39,7 +39,7 @@ impl Leases {
         LeaseId(self.0 | chosen & CHOSEN_BITS)
     }
 
-    pub(crate) fn check_grant(self, ttl_seconds: i64, all: &[LeaseId]) -> Result<(), String> {
+    pub fn check_grant(self, ttl_seconds: i64, all: &[LeaseId]) -> Result<(), String> {
         let holder = if self.0 < 0 { "worker" } else { "grant" };
         if ttl_seconds > TTL_SECONDS_MAX {
             return Err(format!("a {holder}'s lease may last at most 31 days"));

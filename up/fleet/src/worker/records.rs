@@ -40,7 +40,7 @@ impl Rights<'_> {
 
     /// Checks a record's service and routes against the records of other writers. Returns the keys of the locks that the
     /// decision rests on.
-    pub(super) fn check_claims(
+    pub fn check_claims(
         &self,
         put: &PutRequest,
         record: &Record,
@@ -133,7 +133,7 @@ impl Rights<'_> {
         }
     }
 
-    pub(super) fn check_node(&self, node: &str) -> Result<(), String> {
+    pub fn check_node(&self, node: &str) -> Result<(), String> {
         match node == self.host.name {
             true => Ok(()),
             false => Err(format!("its node must be {}", self.host.name)),
@@ -142,7 +142,7 @@ impl Rights<'_> {
 
     /// An instance begins with its host's name, so that no worker can occupy the key of another. `a-b-…` is of host `a-b`,
     /// not of host `a`.
-    pub(super) fn check_instance(&self, name: &str) -> Result<(), String> {
+    pub fn check_instance(&self, name: &str) -> Result<(), String> {
         let prefix = |node: &str| instance(node, "", "") + "-";
         let own = prefix(&self.host.name);
         let mut all = self.hosts.iter().map(|host| prefix(&host.name));
@@ -173,7 +173,7 @@ impl Rights<'_> {
         ))
     }
 
-    pub(super) fn check_address(&self, address: IpAddr) -> Result<(), String> {
+    pub fn check_address(&self, address: IpAddr) -> Result<(), String> {
         let address = address.to_canonical();
         if address == self.host.address.to_canonical() {
             return Ok(());
@@ -295,7 +295,7 @@ impl Rights<'_> {
 }
 
 /// Parses a record that every reader understands alike: one without unknown or repeated fields.
-pub(super) fn parse(put: &PutRequest) -> Result<Record, String> {
+pub fn parse(put: &PutRequest) -> Result<Record, String> {
     let key = String::from_utf8_lossy(&put.key);
     let layout = Layout::new(Kind::Native, RECORDS);
     let record =

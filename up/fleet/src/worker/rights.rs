@@ -18,10 +18,10 @@ use super::leases::Leases;
 const KEYS_MAX: usize = 4_096;
 const BYTES_MAX: usize = 4 << 20;
 
-pub(super) struct Rights<'a> {
-    pub(super) host: &'a Host,
-    pub(super) hosts: &'a [Host],
-    pub(super) leases: Leases,
+pub struct Rights<'a> {
+    pub host: &'a Host,
+    pub hosts: &'a [Host],
+    pub leases: Leases,
 }
 
 impl<'a> Rights<'a> {

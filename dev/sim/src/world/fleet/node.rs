@@ -1,4 +1,4 @@
-//! A host of the fleet: it starts and discards members as the leader's pings tell it. It follows `up/fleet/src/copy.rs`.
+//! A host of the fleet: it starts and discards members as the leader's pings tell it. It follows `up/fleet/src/orders.rs`.
 
 use std::collections::BTreeSet;
 

@@ -82,7 +82,7 @@ impl Lead {
         let behind = self.current.get(&node).map_or(0, |at| now - at);
         match report {
             Some(report) if behind < limit => Contact::Answered {
-                copy: report.copy,
+                member_id: report.copy,
                 caught_up: self.has_caught_up(report),
             },
             _ => Contact::Silent { ms: behind / MS },
@@ -270,7 +270,7 @@ impl World {
             }
             let contact = match report {
                 None if self.bug == Some(Bug::SilenceIsLoss) => Contact::Answered {
-                    copy: None,
+                    member_id: None,
                     caught_up: false,
                 },
                 _ => lead.contact(node, report, self.now, self.plan.replace_after),

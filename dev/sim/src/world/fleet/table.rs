@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use catalog::fleet::{HOSTS_PREFIX, Host, PREFIX, SETTINGS_KEY, Settings};
-use fleet::below;
+use fleet::worker::keys::below;
 use store_machine::command::Command;
 use store_machine::reply::KeyValue;
 use store_machine::request::{

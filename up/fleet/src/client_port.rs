@@ -9,13 +9,14 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use store_server::config::address::Address;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use transport::{Bound, Listener, Remote, Reuse, Socket, Stream};
 
 use crate::message::{Problem, Reply, Request};
 use crate::node::Node;
+use crate::orders;
+use crate::wire;
 
 /// After a failed accept, which is nearly always "too many open files".
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
@@ -25,11 +26,10 @@ const BIND_PAUSE: Duration = Duration::from_secs(1);
 const HEAD_START: Duration = Duration::from_millis(150);
 /// How long a client waits for a voter with a leader if there is something else to serve it. Commands wait 2 s.
 const FALLBACK_AFTER: Duration = Duration::from_millis(900);
-/// How long a client stays with a copy that has no vote. That is enough for a command, and agents try again.
-const COPY_TIME: Duration = Duration::from_secs(5);
+/// How long a client stays with a store member that has no vote. That is enough for a command, and agents try again.
+const LEARNER_TIME: Duration = Duration::from_secs(5);
 /// Between two searches for a leader by a voter that has none.
 const SEARCH_PAUSE: Duration = Duration::from_secs(1);
-const BUFFER_BYTES: usize = 32 << 10;
 
 pub(crate) fn bind(addresses: &[Address]) -> Result<Vec<Listener>, Problem> {
     let bind = |address: &Address| {
@@ -50,18 +50,18 @@ pub(crate) fn bind(addresses: &[Address]) -> Result<Vec<Listener>, Problem> {
 pub(crate) async fn run(node: Arc<Node>, mut listeners: Vec<Listener>) {
     while listeners.is_empty() {
         drop(
-            node.copy
+            node.store
                 .state
                 .subscribe()
-                .wait_for(|copy| !copy.has_ports)
+                .wait_for(|state| !state.has_ports)
                 .await,
         );
         match bind(&node.config.store.listen_client) {
             Ok(bound) => listeners = bound,
             Err(problem) => {
-                node.copy
+                node.store
                     .state
-                    .send_modify(|copy| copy.problem = Some(problem));
+                    .send_modify(|state| state.problem = Some(problem));
                 sleep(BIND_PAUSE).await;
             }
         }
@@ -96,23 +96,22 @@ async fn serve(node: Arc<Node>, mut socket: Socket) {
         if socket.local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback()));
     // Without it, replies are only later.
     let _ = socket.set_nodelay();
-    if let Some(store) = node
-        .copy
-        .voter()
-        .await
-        .filter(|_| !node.copy.state().is_bypassed)
-    {
+    if let Some(store) = node.store.usable_voter().await {
         return tokio::select! {
             // Cancelling it closes the connection, and the client comes again.
             () = store.entrance.serve(socket.into(), loopback) => {}
-            () = node.copy.bypassed() => {}
+            () = node.store.bypassed() => {}
         };
     }
     if let Some((mut voter, _)) = Box::pin(find_voter(&node, &Request::Store { loopback })).await {
         // The client notices a broken connection, and connects again.
-        let _ = pipe(&mut socket, &mut voter).await;
-    } else if let Some(copy) = node.copy.caught_up() {
-        let _ = timeout(COPY_TIME, copy.entrance.serve(socket.into(), loopback)).await;
+        let _ = wire::pipe(&mut socket, &mut voter).await;
+    } else if let Some(learner) = node.store.caught_up() {
+        let _ = timeout(
+            LEARNER_TIME,
+            learner.entrance.serve(socket.into(), loopback),
+        )
+        .await;
     }
 }
 
@@ -121,13 +120,13 @@ async fn serve(node: Arc<Node>, mut socket: Socket) {
 pub(crate) async fn search_leader(node: Arc<Node>) {
     loop {
         sleep(SEARCH_PAUSE).await;
-        let state = node.copy.state();
+        let state = node.store.state();
         let running = state.running.filter(|_| !state.is_bypassed);
         if running.is_some_and(|store| store.handle.counters().leader.get() == 0)
             && let Some((_, true)) =
                 Box::pin(find_voter(&node, &Request::Store { loopback: false })).await
         {
-            Box::pin(node.copy.hear_of_leader(&node)).await;
+            Box::pin(orders::hear_of_leader(&node)).await;
         }
     }
 }
@@ -137,12 +136,12 @@ pub(crate) async fn find_voter(node: &Node, request: &Request) -> Option<(Stream
     let mut members = node.members().into_iter();
     let mut calls = FuturesUnordered::new();
     let mut leaderless = None;
-    let mut patience = pin!(sleep(FALLBACK_AFTER));
+    let mut fallback_time = pin!(sleep(FALLBACK_AFTER));
     loop {
         if let Some(host) = members.next() {
             calls.push(async move { node.call(&host, request.clone()).await });
         }
-        let has_fallback = leaderless.is_some() || node.copy.caught_up().is_some();
+        let has_fallback = leaderless.is_some() || node.store.caught_up().is_some();
         tokio::select! {
             // All arms are safe to cancel: a call stays in the set until it is returned.
             call = calls.next() => match call {
@@ -152,16 +151,7 @@ pub(crate) async fn find_voter(node: &Node, request: &Request) -> Option<(Stream
                 None => return leaderless,
             },
             () = sleep(HEAD_START), if members.len() > 0 => {}
-            () = &mut patience, if has_fallback => return leaderless,
+            () = &mut fallback_time, if has_fallback => return leaderless,
         }
     }
-}
-
-pub(crate) async fn pipe(
-    one: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    other: &mut (impl AsyncRead + AsyncWrite + Unpin),
-) -> io::Result<()> {
-    tokio::io::copy_bidirectional_with_sizes(one, other, BUFFER_BYTES, BUFFER_BYTES)
-        .await
-        .map(drop)
 }

@@ -1,5 +1,5 @@
 //! [pure] Decides what a client of a grant's socket may read and write. Each refusal names the command that would allow
-//! the call. A record that it registers is also held to the rules for a worker's, in `records.rs`.
+//! the call. A record that it registers is also held to the rules for a worker's, in `fleet::worker`.
 
 use std::net::IpAddr;
 
@@ -15,10 +15,10 @@ use catalog::route::{Route, lock};
 use store_machine::request::{Compare, KeyRange, PutRequest, RangeEnd, TxnOp};
 use store_machine::revision::LeaseId;
 
-use super::keys::{self, LOCKS, RECORDS, Stored, below, is_inside, narrow_into, shown};
-use super::leases::Leases;
-use super::records::parse;
-use super::rights::Rights;
+use fleet::worker::keys::{self, LOCKS, RECORDS, Stored, below, is_inside, narrow_into, shown};
+use fleet::worker::leases::Leases;
+use fleet::worker::records::parse;
+use fleet::worker::rights::Rights;
 
 /// Records, and statuses, of one grant on one host. Every front end or command reads them all.
 const KEYS_MAX: usize = 256;

@@ -1,0 +1,42 @@
+//! The settings of a host's part in a fleet.
+
+use std::path::PathBuf;
+
+use catalog::traffic::{Query, Sample};
+use certs::SealingKey;
+
+use crate::address::Given;
+use crate::folder::{Folder, SEALING_KEY};
+use crate::message::Problem;
+use crate::token::Token;
+
+#[derive(Clone, Debug)]
+pub struct Config {
+    pub folder: Folder,
+    /// As for a single host.
+    pub store: store_server::config::Config,
+    /// The name with which it would found or join a fleet.
+    pub name: String,
+    pub address: Option<Given>,
+    /// The token of `--join`.
+    pub token: Option<Token>,
+    /// See [`catalog::fleet::HostStatus::parts`].
+    pub parts: Vec<String>,
+    /// Asks this host's proxy for its counts, if it has one.
+    pub sampler: Option<fn(&Query) -> Sample>,
+    /// The file of `--sealing-key`.
+    pub sealing_key: Option<PathBuf>,
+}
+
+impl Config {
+    pub(crate) fn sealing_file(&self) -> PathBuf {
+        self.sealing_key
+            .clone()
+            .unwrap_or_else(|| self.folder.path(SEALING_KEY))
+    }
+
+    pub(crate) fn sealing_key(&self) -> Result<SealingKey, Problem> {
+        SealingKey::read(&self.sealing_file())
+            .map_err(|error| Problem::new(agent::chain(&error)).hint(error.hint()))
+    }
+}
