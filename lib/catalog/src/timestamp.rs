@@ -1,123 +1,39 @@
 //! RFC 3339 timestamps. They are written in UTC with milliseconds at a fixed width, so a record's length is stable.
 //! They are parsed with up to nanoseconds, which Docker writes. Never reads a clock.
 
-/// Width of what [`format_millis`] writes for the years 0 to 9999.
+use jiff::Timestamp;
+
+/// Width of what [`format_millis`] writes.
 pub const WIDTH: usize = "2026-11-20T04:48:44.123Z".len();
 
-const MILLIS_PER_DAY: u64 = 86_400_000;
-/// Last millisecond of the year 9999: later instants would need a fifth digit.
-const MILLIS_MAX: u64 = 253_402_300_799_999;
+/// The digits of a fraction that [`Timestamp`] reads.
+const FRACTION_DIGITS_MAX: usize = 9;
 
-/// Writes milliseconds since 1970 as `YYYY-MM-DDTHH:MM:SS.mmmZ`. Later instants than the year 9999
-/// are written as its last millisecond.
+/// Writes milliseconds since 1970 as `YYYY-MM-DDTHH:MM:SS.mmmZ`. A time beyond the year 9999 is written as one at its end.
 #[must_use]
 pub fn format_millis(millis: u64) -> String {
-    let millis = millis.min(MILLIS_MAX);
-    let (year, month, day) = civil_from_days(millis / MILLIS_PER_DAY);
-    let millis_of_day = millis % MILLIS_PER_DAY;
-    format!(
-        "{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}.{:03}Z",
-        millis_of_day / 3_600_000,
-        millis_of_day / 60_000 % 60,
-        millis_of_day / 1_000 % 60,
-        millis_of_day % 1_000
-    )
+    let millis = i64::try_from(millis).unwrap_or(i64::MAX);
+    let time = Timestamp::from_millisecond(millis).unwrap_or(Timestamp::MAX);
+    format!("{time:.3}")
 }
 
 /// Parses an RFC 3339 timestamp to Unix nanoseconds. `None` if it is invalid, before 1970 (Docker writes year 1 for
 /// "never") or after 2262 (the limit of 64 bits).
 #[must_use]
 pub fn parse_nanos(text: &str) -> Option<i64> {
-    let bytes = text.as_bytes();
-    let number = |from: usize, to: usize| -> Option<u64> {
-        let part = bytes.get(from..to)?;
-        part.iter().try_fold(0_u64, |value, digit| {
-            digit
-                .is_ascii_digit()
-                .then(|| value * 10 + u64::from(digit - b'0'))
-        })
-    };
-    let separators = [(4, b'-'), (7, b'-'), (10, b'T'), (13, b':'), (16, b':')];
-    if separators
-        .iter()
-        .any(|&(at, expected)| bytes.get(at) != Some(&expected))
-    {
-        return None;
-    }
-    let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);
-    let (hour, minute, second) = (number(11, 13)?, number(14, 16)?, number(17, 19)?);
-    if !(1970..=2262).contains(&year)
-        || !(1..=12).contains(&month)
-        || !(1..=31).contains(&day)
-        || hour > 23
-        || minute > 59
-        || second > 60
-    {
-        return None;
-    }
-    let mut rest = &bytes[19..];
-    let mut nanos: u64 = 0;
-    if rest.first() == Some(&b'.') {
-        let digits = rest[1..].iter().take_while(|b| b.is_ascii_digit()).count();
-        for position in 0..9 {
-            let digit = if position < digits {
-                rest[1 + position] - b'0'
-            } else {
-                0
-            };
-            nanos = nanos * 10 + u64::from(digit);
+    let time: Timestamp = match text.split_once('.') {
+        Some((seconds, rest)) => {
+            let zone = rest.trim_start_matches(|one: char| one.is_ascii_digit());
+            let digits = (rest.len() - zone.len()).min(FRACTION_DIGITS_MAX);
+            format!("{seconds}.{}{zone}", &rest[..digits])
+                .parse()
+                .ok()?
         }
-        rest = &rest[1 + digits..];
-    }
-    let offset_seconds: i64 = match rest {
-        b"Z" | b"z" => 0,
-        [sign @ (b'+' | b'-'), h1, h2, b':', m1, m2] => {
-            let two = |a: &u8, b: &u8| {
-                (a.is_ascii_digit() && b.is_ascii_digit())
-                    .then(|| i64::from(a - b'0') * 10 + i64::from(b - b'0'))
-            };
-            let seconds = two(h1, h2)? * 3_600 + two(m1, m2)? * 60;
-            if *sign == b'+' { seconds } else { -seconds }
-        }
-        _ => return None,
+        None => text.parse().ok()?,
     };
-    let days = days_from_civil(year, month, day);
-    let seconds = i64::try_from(days * 86_400 + hour * 3_600 + minute * 60 + second).ok()?;
-    (seconds - offset_seconds)
-        .checked_mul(1_000_000_000)?
-        .checked_add(i64::try_from(nanos).ok()?)
+    i64::try_from(time.as_nanosecond())
+        .ok()
         .filter(|nanos| *nanos >= 0)
-}
-
-/// Year, month, day of a day count since 1970 (Hinnant, "chrono-compatible low-level date
-/// algorithms": years begin in March so that the leap day comes last).
-fn civil_from_days(days: u64) -> (u64, u64, u64) {
-    let shifted = days + 719_468;
-    let era = shifted / 146_097;
-    let day_of_era = shifted % 146_097;
-    let year_of_era =
-        (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let march_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * march_month + 2) / 5 + 1;
-    let month = if march_month < 10 {
-        march_month + 3
-    } else {
-        march_month - 9
-    };
-    let year = year_of_era + era * 400 + u64::from(month <= 2);
-    (year, month, day)
-}
-
-/// The inverse of [`civil_from_days`], for years from 1970.
-fn days_from_civil(year: u64, month: u64, day: u64) -> u64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let era = year / 400;
-    let year_of_era = year % 400;
-    let march_month = if month > 2 { month - 3 } else { month + 9 };
-    let day_of_year = (153 * march_month + 2) / 5 + day - 1;
-    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    era * 146_097 + day_of_era - 719_468
 }
 
 #[cfg(test)]
