@@ -20,7 +20,8 @@ impl std::fmt::Display for PortOwner {
     }
 }
 
-/// Returns the process that listens on this TCP port, if this user may inspect it.
+/// Returns the process that listens on this TCP port, if this user may inspect it. Of a server with workers, that is
+/// the oldest process, its master.
 #[must_use]
 pub fn find(port: u16) -> Option<PortOwner> {
     let inode = ["/proc/net/tcp", "/proc/net/tcp6"]
@@ -28,10 +29,10 @@ pub fn find(port: u16) -> Option<PortOwner> {
         .filter_map(|table| File::open(table).ok())
         .find_map(|table| inode_of_listener(BufReader::new(table), port))?;
     let socket = format!("socket:[{inode}]");
-    fs::read_dir("/proc")
-        .ok()?
-        .flatten()
-        .find_map(|process| owner(&process.path(), &socket))
+    let processes = fs::read_dir("/proc").ok()?.flatten();
+    let owners = processes.filter_map(|process| owner(&process.path(), &socket));
+    let (_, oldest) = owners.min_by_key(|(started, _)| *started)?;
+    Some(oldest)
 }
 
 /// Finds the socket's inode in a table such as `/proc/net/tcp`:
@@ -52,8 +53,8 @@ fn inode_of_listener(table: impl BufRead, port: u16) -> Option<String> {
         })
 }
 
-/// Returns the process if it holds the socket.
-fn owner(process: &Path, socket: &str) -> Option<PortOwner> {
+/// Returns the process with its start time, if it holds the socket.
+fn owner(process: &Path, socket: &str) -> Option<(u64, PortOwner)> {
     let pid = process.file_name()?.to_str()?.parse().ok()?;
     let holds = fs::read_dir(process.join("fd"))
         .ok()?
@@ -63,11 +64,12 @@ fn owner(process: &Path, socket: &str) -> Option<PortOwner> {
     if !holds {
         return None;
     }
-    let name = fs::read_to_string(process.join("comm")).ok()?;
-    Some(PortOwner {
-        name: name.trim().to_owned(),
-        pid,
-    })
+    // `PID (NAME) STATE …`, with the start time as the 22nd field (proc_pid_stat(5)).
+    let stat = fs::read_to_string(process.join("stat")).ok()?;
+    let (name, rest) = stat.split_once('(')?.1.rsplit_once(')')?;
+    let started = rest.split_ascii_whitespace().nth(19)?.parse().ok()?;
+    let name = name.replace(char::is_control, "?");
+    Some((started, PortOwner { name, pid }))
 }
 
 #[cfg(test)]

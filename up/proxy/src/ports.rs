@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use crate::owner;
+use transport::port_owner::{self, PortOwner};
 
 /// File name in the state directory.
 const NAME: &str = "proxy-ports.json";
@@ -160,7 +160,7 @@ impl Ports {
         match default {
             Err((_, error)) => self.reasons.push(match error.kind() {
                 ErrorKind::PermissionDenied => format!("port {port} needs root's rights"),
-                ErrorKind::AddrInUse => owner::taken(port),
+                ErrorKind::AddrInUse => taken(port),
                 _ => format!("port {port}: {error}"),
             }),
             Ok(_) if found.port() != port => self
@@ -196,6 +196,14 @@ impl Ports {
 
 fn any(port: u16) -> SocketAddr {
     (Ipv4Addr::UNSPECIFIED, port).into()
+}
+
+/// `port 80 is taken by nginx, pid 712`. Without the right to inspect the owner, it names a command that does.
+pub(crate) fn taken(port: u16) -> String {
+    match port_owner::find(port) {
+        Some(PortOwner { pid, name }) => format!("port {port} is taken by {name}, pid {pid}"),
+        None => format!("port {port} is taken; `sudo ss -ltnp sport = {port}` names its owner"),
+    }
 }
 
 #[cfg(test)]

@@ -15,8 +15,7 @@ use confd::deliver::accounts;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 
 use crate::folder::{Folder, FolderError};
-use crate::owner;
-use crate::ports::{ACME_HINT, ACME_PORT, Listen, Ports, Scheme};
+use crate::ports::{ACME_HINT, ACME_PORT, Listen, Ports, Scheme, taken};
 use crate::process::Process;
 use crate::proxy::{Front, Proxy, ProxyOptions, STOP_TIMEOUT};
 use crate::requests::Requests;
@@ -71,7 +70,7 @@ impl FrontError {
                 };
                 format!(
                     "{}; stop that program, or choose another address with --proxy-listen{other}",
-                    owner::taken(address.port())
+                    taken(address.port())
                 )
             }
             Self::Listen { .. } => {
