@@ -163,7 +163,7 @@ fn a_socket_whose_folder_comes_late_is_open_when_confd_asks() {
     let table = Listeners {
         listeners: vec![Listener {
             address: Address::Unix(sockets.join("a")),
-            target: Target::of(&record("h2", loopback())),
+            destination: Target::of(&record("h2", loopback())).into(),
             group: None,
             has_alternative: false,
         }],

@@ -78,7 +78,7 @@ pub(crate) fn listen(host: &Host, targets: &[&Target]) -> SocketAddr {
     let name = address.to_string();
     let listener = Listener {
         address: Address::Tcp(address),
-        target: targets[0].clone(),
+        destination: targets[0].clone().into(),
         group: Some(name.clone()),
         has_alternative: targets.len() > 1,
     };

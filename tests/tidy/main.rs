@@ -84,6 +84,7 @@ fn imports_inside_large_crates_point_one_way() {
         "up/fleet/src/",
         "up/grants/src/",
         "up/proxy/src/",
+        "up/relay/src/",
     ]
     .map(|folder| layers::faults(folder, tree.text(&format!("{folder}lib.rs")), &sources));
     expect_none(&faults.concat());

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use catalog::fleet::Role;
 use catalog::record::{Proto, Record, State};
-use catalog::relay::{Address, Listener, Listeners, Target, logins_of};
+use catalog::relay::{Address, Destination, Listener, Listeners, Target, logins_of};
 
 use crate::render::engine::Host;
 use crate::render::fleet::Fleet;
@@ -224,7 +224,7 @@ impl Relayed {
         };
         let listener = Listener {
             address: address.clone(),
-            target,
+            destination: Destination::Instance(target),
             group,
             has_alternative,
         };

@@ -159,7 +159,7 @@ fn every_function_shows_another_host_s_instance_at_its_loopback_address() {
         assert_eq!(rendered.text(), Ok(&*expected), "{source}");
         let listener = Listener {
             address: Address::Tcp(at),
-            target: Target::of(&records[1]),
+            destination: Target::of(&records[1]).into(),
             group: None,
             has_alternative: true,
         };
@@ -174,7 +174,7 @@ fn only_the_instances_that_a_resource_reads_get_a_listener() {
     let rendered = Machine::new().render(&Way::Loopback, source, &records);
     let found = listeners(&rendered);
     assert_eq!(found.len(), 1);
-    assert_eq!(found[0].target, Target::of(&records[0]));
+    assert_eq!(found[0].target(), Some(&Target::of(&records[0])));
     assert!(!found[0].has_alternative);
     let prefixes = &rendered.reads.relay.unwrap().prefixes;
     assert_eq!(Vec::from_iter(prefixes), ["/services/db/"]);
@@ -292,12 +292,12 @@ fn the_built_in_proxy_falls_back_only_to_instances_with_the_same_routes() {
     let mut lines = Vec::from_iter(table.listeners.iter().map(|one| {
         assert_eq!(
             one.address.to_string(),
-            format!("unix:/run/relay/{}", one.target.instance)
+            format!("unix:/run/relay/{}", one.target().unwrap().instance)
         );
         let group = one.group.iter().flat_map(|group| &table.groups[group]);
         format!(
             "{}: {}",
-            name(&one.target),
+            name(one.target().unwrap()),
             Vec::from_iter(group.map(name)).join(" ")
         )
     }));

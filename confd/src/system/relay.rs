@@ -273,10 +273,11 @@ mod tests {
     fn table(ports: &[u16]) -> Listeners {
         let listener = |port: &u16| Listener {
             address: Address::Tcp(([127, 0, 0, 1], *port).into()),
-            target: Target {
+            destination: Target {
                 host: "there".to_owned(),
                 instance: port.to_string(),
-            },
+            }
+            .into(),
             group: None,
             has_alternative: false,
         };
@@ -291,7 +292,7 @@ mod tests {
         let files = fs::read_dir(data.join(relay::FOLDER)).unwrap();
         let read = |path| serde_json::from_slice::<Listeners>(&fs::read(path).unwrap()).unwrap();
         let all = files.flat_map(|file| read(file.unwrap().path()).listeners);
-        let mut ports = Vec::from_iter(all.map(|one| one.target.instance));
+        let mut ports = Vec::from_iter(all.map(|one| one.target().unwrap().instance.clone()));
         ports.sort();
         ports.join(" ")
     }

@@ -85,8 +85,8 @@ pub struct Listeners {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listener {
     pub address: Address,
-    /// Empty for the socket of a whole service; see [`services::Services::entrances`].
-    pub target: Target,
+    #[serde(rename = "target")]
+    pub destination: Destination,
     /// The group that gets a connection which the target has not taken. Without one, such a connection is reset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group: Option<String>,
@@ -94,6 +94,15 @@ pub struct Listener {
     /// connections to a silent host end early.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_alternative: bool,
+}
+
+/// In JSON, a whole service is a target with empty fields.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Target", into = "Target")]
+pub enum Destination {
+    Instance(Target),
+    /// Any instance of the service that [`services::Services::sockets`] has for the listener's address.
+    Service,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -125,6 +134,35 @@ pub struct State {
     pub sockets: u64,
     /// The hosts that it needs and does not reach, by name, each with the reason.
     pub unreached: BTreeMap<String, String>,
+}
+
+impl Listener {
+    /// `None` for the socket of a whole service.
+    #[must_use]
+    pub const fn target(&self) -> Option<&Target> {
+        match &self.destination {
+            Destination::Instance(target) => Some(target),
+            Destination::Service => None,
+        }
+    }
+}
+
+impl From<Target> for Destination {
+    fn from(target: Target) -> Self {
+        match target.host.is_empty() {
+            true => Self::Service,
+            false => Self::Instance(target),
+        }
+    }
+}
+
+impl From<Destination> for Target {
+    fn from(destination: Destination) -> Self {
+        match destination {
+            Destination::Instance(target) => target,
+            Destination::Service => Self::default(),
+        }
+    }
 }
 
 impl fmt::Display for Address {

@@ -10,7 +10,7 @@ use catalog::fleet::Role;
 use catalog::grant::usage::{Notice, Usage, Use};
 use catalog::grant::{FOLDER, Grant, SOCKETS_FOLDER, USAGE_PREFIX, VERSION};
 use catalog::relay::State;
-use catalog::relay::services::{Counts, Entrance, socket_file};
+use catalog::relay::services::{Counts, ServiceSocket, socket_file};
 use fleet::{Fleet, GrantPort};
 use store_client::announce::{self, Announcer, StatusValue};
 use store_client::connect;
@@ -255,14 +255,14 @@ impl Keeper {
         }
         for service in &grant.connect {
             let calls = found.services.entry(service.clone()).or_default();
-            let entrance = Entrance {
+            let socket = ServiceSocket {
                 grant: name.to_owned(),
                 service: service.clone(),
             };
             match relay {
                 Ok((state, counts)) => {
                     *calls = self.plan.as_ref().unwrap_or(&Plan::default()).calls(
-                        &entrance,
+                        &socket,
                         counts,
                         &state.unreached,
                     );

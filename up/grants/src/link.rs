@@ -65,7 +65,7 @@ pub struct Args {
 }
 
 /// Where the connections go.
-struct Way {
+struct Destination {
     service: Service,
     folder: PathBuf,
     socket: PathBuf,
@@ -79,8 +79,8 @@ pub fn run(args: &Args) -> Result<ExitCode, Failure> {
     limit.current = limit.maximum;
     // With the lower limit, further connections wait in the backlog.
     let _ = setrlimit(Resource::Nofile, limit);
-    let way = Arc::new(Way::of(args)?);
-    let _request = way.request()?;
+    let destination = Arc::new(Destination::of(args)?);
+    let _request = destination.request()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
@@ -93,7 +93,7 @@ pub fn run(args: &Args) -> Result<ExitCode, Failure> {
                 tokio::select! {
                     // Both are safe to cancel.
                     accepted = listener.accept() => match accepted {
-                        Ok((client, _)) => drop(open.spawn(Arc::clone(&way).carry(client))),
+                        Ok((client, _)) => drop(open.spawn(Arc::clone(&destination).carry(client))),
                         Err(_) => sleep(RETRY_PAUSE).await,
                     },
                     Some(_) = open.join_next() => {}
@@ -103,11 +103,11 @@ pub fn run(args: &Args) -> Result<ExitCode, Failure> {
         tokio::select! {
             // Safe to cancel: the connections are tasks of their own.
             () = accept => {}
-            () = way.report(&args.listen) => {}
+            () = destination.report(&args.listen) => {}
             () = signals.requested() => {}
         }
         for client in close(listener) {
-            open.spawn(Arc::clone(&way).carry(client));
+            open.spawn(Arc::clone(&destination).carry(client));
         }
         if !open.is_empty() {
             tracing::info!(
@@ -142,7 +142,7 @@ pub fn failure(mut words: Vec<OsString>) -> Option<String> {
     logging::Logging::extract(&mut words, |_| None).ok()?;
     let matches =
         Args::augment_args(clap::Command::new("link")).try_get_matches_from(words.get(1..)?);
-    Way::of(&Args::from_arg_matches(&matches.ok()?).ok()?)
+    Destination::of(&Args::from_arg_matches(&matches.ok()?).ok()?)
         .ok()?
         .problem()
 }
@@ -185,7 +185,7 @@ async fn listen(text: &str) -> Result<TcpListener, Failure> {
     })
 }
 
-impl Way {
+impl Destination {
     fn of(args: &Args) -> Result<Self, Failure> {
         let service = args.service.clone();
         let mounted = || {

@@ -10,7 +10,7 @@ use catalog::grant::service::Service;
 use catalog::grant::usage::Calls;
 use catalog::grant::{Grants, RECORDS};
 use catalog::record::{Record, State};
-use catalog::relay::services::{Choice, Counts, Entrance, Services, socket_file};
+use catalog::relay::services::{Choice, Counts, ServiceSocket, Services, socket_file};
 use catalog::relay::{Target, instance_id};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,13 +53,13 @@ impl Plan {
                 if !grant.is_on(own, role) {
                     continue;
                 }
-                let entrance = Entrance {
+                let socket = ServiceSocket {
                     grant: name.clone(),
                     service: service.clone(),
                 };
-                plan.table.entrances.insert(
+                plan.table.sockets.insert(
                     sockets.join(socket_file(name, &service.to_string())),
-                    entrance,
+                    socket,
                 );
                 let choice = |one: &Record| Choice {
                     target: Target::of(one),
@@ -69,8 +69,9 @@ impl Plan {
                 plan.table
                     .choices
                     .insert(service.clone(), usable.map(choice).collect());
-                plan.problems
-                    .extend(Some(service.clone()).zip(service.problem(&verdicts)));
+                if let Some(problem) = service.problem(&verdicts) {
+                    plan.problems.insert(service.clone(), problem);
+                }
                 for (record, _) in &verdicts {
                     plan.note_drain(record);
                 }
@@ -91,14 +92,14 @@ impl Plan {
     /// The state of one socket. For `unreached`, see [`catalog::relay::State`].
     pub(crate) fn calls(
         &self,
-        entrance: &Entrance,
+        socket: &ServiceSocket,
         counts: &Counts,
         unreached: &BTreeMap<String, String>,
     ) -> Calls {
         let choices = self
             .table
             .choices
-            .get(&entrance.service)
+            .get(&socket.service)
             .into_iter()
             .flatten();
         let silent: Option<Vec<_>> = choices
@@ -108,10 +109,10 @@ impl Plan {
             all.first()
                 .map(|(host, reason)| format!("the instance on {host} is not reached: {reason}"))
         });
-        let name = entrance.to_string();
+        let name = socket.to_string();
         Calls {
-            open: counts.by_entrance.get(&name).copied().unwrap_or(0),
-            problem: self.problems.get(&entrance.service).cloned().or(silent),
+            open: counts.by_socket.get(&name).copied().unwrap_or(0),
+            problem: self.problems.get(&socket.service).cloned().or(silent),
             failure: counts.failures.get(&name).cloned(),
         }
     }

@@ -86,7 +86,7 @@ impl Budget {
         self.take(FILES_RESERVED.0, true)
     }
 
-    /// For a listener or a link.
+    /// For a listener or a peer connection.
     pub(crate) fn fixture(self: &Rc<Self>) -> Option<File> {
         self.take(FILES_RESERVED.1, false)
     }
@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn connections_leave_file_descriptors_to_listeners_and_links() {
+    fn connections_leave_file_descriptors_to_listeners_and_connections() {
         let budget = Budget::new(100);
         let connections = Vec::from_iter(std::iter::from_fn(|| budget.connection()));
         let fixtures = Vec::from_iter(std::iter::from_fn(|| budget.fixture()));

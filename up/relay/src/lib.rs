@@ -2,19 +2,18 @@
 //! It copies bytes, and knows neither the store nor the engine. [`catalog::relay`] describes its table.
 //!
 //! ```text
-//!   program ─► listener ─► link ══ mutual TLS, one HTTP/2 stream for each connection ══► receiver ─► instance
+//!   program ─► listener ─► sender ══ mutual TLS, one HTTP/2 stream for each connection ══► receiver ─► instance
 //! ```
 //! The relay is a process of its own with one thread (`process`), and outlives the `muster up` that runs its `supervisor`.
 //!
-//! Each module imports only from those before it: `limits`, `budget`, `table`, `control`, `wire`, `pipe`, `link_socket`,
-//! `link`, `peer`, `instances`, `entrances`, `receiver`, `sender`, `listeners`, `process`, `supervisor`.
+//! Each module imports only from those before it: `limits`, `budget`, `table`, `control`, `wire`, `pipe`, `link_socket`, `instances`, `choice`, `connection`, `peer`, `service_sockets`, `receiver`, `sender`, `listeners`, `process`, `supervisor`.
 
 mod budget;
+mod choice;
+mod connection;
 mod control;
-mod entrances;
 mod instances;
 mod limits;
-mod link;
 mod link_socket;
 mod listeners;
 mod peer;
@@ -22,6 +21,7 @@ mod pipe;
 mod process;
 mod receiver;
 mod sender;
+mod service_sockets;
 mod supervisor;
 mod table;
 mod wire;

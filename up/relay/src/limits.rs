@@ -4,14 +4,14 @@ use std::time::Duration;
 
 /// Times of silence are counted in ticks, so that a standstill of this process is not taken for another host's.
 pub(crate) const TICK: Duration = Duration::from_millis(250);
-/// Each end of a link sends a byte this often, whatever it has received.
+/// Each end of a peer connection sends a byte this often, whatever it has received.
 pub(crate) const HEARTBEAT_TICKS: u32 = 2;
 /// 3 s without a byte: the host's addresses refuse connections. TCP has then repeated a lost packet three times.
 pub(crate) const SILENT_TICKS: u32 = 12;
 /// 10 s without a byte end the connections of a proxy that has nowhere else to go.
-pub(crate) const PATIENCE_TICKS: u32 = 40;
-/// 60 s without a byte end a link.
-pub(crate) const LINK_SILENCE_TICKS_MAX: u32 = 240;
+pub(crate) const SOLE_HOST_SILENCE_TICKS_MAX: u32 = 40;
+/// 60 s without a byte end a peer connection.
+pub(crate) const SILENCE_TICKS_MAX: u32 = 240;
 
 /// For TCP, TLS and the first answer together. Allows one lost SYN, which is sent again after a second.
 pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_millis(2500);
@@ -46,21 +46,22 @@ pub(crate) const FRAME_BYTES_MAX: usize = (64 << 10) - 9;
 pub(crate) const WINDOW_BYTES: u32 = 1 << 20;
 /// The same for a stream whose reader is slow.
 pub(crate) const SLOW_WINDOW_BYTES: u32 = 128 << 10;
-/// The windows of all streams fill half of a link's window, so a stalled stream never holds up another. A further
-/// stream gets a further link.
-pub(crate) const STREAMS_PER_LINK_MAX: usize = 1024;
+/// The windows of all streams fill half of a peer connection's window, so a stalled stream never holds up another. A further
+/// stream gets a further peer connection.
+pub(crate) const STREAMS_PER_CONNECTION_MAX: usize = 1024;
 /// Received data that readers have not taken. Beyond it, the stream that has been stalled longest is reset.
 pub(crate) const BACKLOG_BYTES_MAX: usize = 256 << 20;
 
-/// From this round trip on, a lost packet holds up a link noticeably, so streams are spread over several.
+/// From this round trip on, a lost packet holds up a peer connection noticeably, so streams are spread over several.
 pub(crate) const FAR_ROUND_TRIP: Duration = Duration::from_millis(5);
-pub(crate) const FAR_LINKS: usize = 8;
+pub(crate) const FAR_CONNECTIONS: usize = 8;
 /// Links that one host may open; further ones are closed.
-pub(crate) const LINKS_PER_HOST_MAX: usize = 128;
+pub(crate) const CONNECTIONS_PER_HOST_MAX: usize = 128;
 /// Handshakes under way from one address, and from all; further connections are closed.
 pub(crate) const HANDSHAKES_MAX: (usize, usize) = (32, 512);
 
-/// File descriptors that connections leave to listeners and links, and that those leave to the table and the control socket.
+/// File descriptors that connections leave to listeners and peer connections, and that those leave to the table and the
+/// control socket.
 pub(crate) const FILES_RESERVED: (usize, usize) = (64, 24);
 
 /// Open connections of one grant, or from one worker. Each also gets at most an eighth of the file descriptors, of which a

@@ -22,7 +22,7 @@ use transport::Socket;
 use crate::budget::File;
 use crate::limits::{LINGER, TICK};
 use crate::link_socket::LinkSocket;
-use crate::sender::{Sender, Way};
+use crate::sender::{ListenerState, Sender};
 
 /// The kernel lowers it to `somaxconn`.
 const BACKLOG: i32 = 4096;
@@ -41,7 +41,7 @@ struct Entry {
 
 /// What a listener's task shares with the set.
 struct Port {
-    way: Rc<Way>,
+    state: Rc<ListenerState>,
     /// `None` while it refuses connections.
     socket: RefCell<Option<Rc<Bound>>>,
     /// Why the last attempt to listen failed.
@@ -78,16 +78,16 @@ impl Listeners {
             wanted.entry(&listener.address).or_insert(listener);
         }
         for (address, entry) in &mut self.all {
-            let way = &entry.port.way;
+            let state = &entry.port.state;
             match wanted.remove(address) {
-                Some(listener) if *listener == *way.entry.borrow() => entry.left = None,
+                Some(listener) if *listener == *state.entry.borrow() => entry.left = None,
                 Some(listener) => {
-                    way.entry.replace(listener.clone());
+                    state.entry.replace(listener.clone());
                     entry.left = None;
                 }
                 None => drop(entry.left.get_or_insert_with(Instant::now)),
             }
-            way.is_lingering.set(entry.left.is_some());
+            state.is_lingering.set(entry.left.is_some());
         }
         for listener in wanted.into_values() {
             self.add(listener.clone(), None);
@@ -97,11 +97,11 @@ impl Listeners {
         self.follow();
     }
 
-    /// Brings the links in line with the listeners and the hosts.
+    /// Brings the peer connections in line with the listeners and the hosts.
     pub(crate) fn follow(&self) {
-        let entries = Vec::from_iter(self.all.values().map(|one| one.port.way.entry.borrow()));
+        let entries = Vec::from_iter(self.all.values().map(|one| one.port.state.entry.borrow()));
         let groups = self.sender.groups.borrow();
-        let targets = entries.iter().map(|entry| &entry.target);
+        let targets = entries.iter().filter_map(|entry| entry.target());
         self.sender.follow(targets.chain(groups.values().flatten()));
     }
 
@@ -109,7 +109,7 @@ impl Listeners {
     pub(crate) fn add(&mut self, listener: Listener, socket: Option<OwnedFd>) {
         let address = listener.address.clone();
         let port = Rc::new(Port {
-            way: Rc::new(Way {
+            state: Rc::new(ListenerState {
                 entry: RefCell::new(listener),
                 refused: Notify::new(),
                 is_lingering: Cell::default(),
@@ -131,7 +131,7 @@ impl Listeners {
         let failed = Vec::from_iter(self.all.extract_if(.., |_, entry| has_failed(entry)));
         for (_, entry) in failed {
             entry.task.abort();
-            self.add(entry.port.way.entry.borrow().clone(), None);
+            self.add(entry.port.state.entry.borrow().clone(), None);
         }
     }
 
@@ -160,7 +160,7 @@ impl Listeners {
     pub(crate) fn open(&self) -> impl Iterator<Item = (Listener, Rc<Bound>)> {
         self.all.values().filter_map(|Entry { port, .. }| {
             Some((
-                port.way.entry.borrow().clone(),
+                port.state.entry.borrow().clone(),
                 port.socket.borrow().clone()?,
             ))
         })
@@ -194,8 +194,8 @@ impl Listeners {
 
 impl Port {
     async fn run(self: Rc<Self>, sender: Rc<Sender>) {
-        // An entrance keeps its socket, which the folders of grants link to.
-        while self.way.is_entrance() {
+        // The socket of a service stays, because the folders of grants have hard links to it.
+        while self.state.serves_service() {
             let socket = self.socket.borrow().clone();
             if let Some(socket) = socket {
                 self.accept_all(&socket, &sender).await;
@@ -217,7 +217,9 @@ impl Port {
             self.refuse(&sender);
             loop {
                 sleep(TICK).await;
-                let target = self.way.entry.borrow().target.clone();
+                let Some(target) = self.state.target() else {
+                    continue;
+                };
                 match sender.peer(&target.host) {
                     Some(peer) => peer.until_dead(false).await,
                     None => continue,
@@ -235,12 +237,12 @@ impl Port {
 
     /// A proxy that has not reloaded yet may know no other instance than one that has left.
     fn has_only_stand_ins(&self) -> bool {
-        self.way.is_lingering.get() && self.way.entry.borrow().group.is_some()
+        self.state.is_lingering.get() && self.state.entry.borrow().group.is_some()
     }
 
     async fn until_refused(&self) {
         loop {
-            self.way.refused.notified().await;
+            self.state.refused.notified().await;
             if !self.has_only_stand_ins() {
                 return;
             }
@@ -249,8 +251,7 @@ impl Port {
 
     /// A host that is not in the table counts as dead.
     async fn until_dead(&self, sender: &Sender) {
-        let host = self.way.entry.borrow().target.host.clone();
-        if let Some(peer) = sender.peer(&host) {
+        if let Some(peer) = self.state.target().and_then(|one| sender.peer(&one.host)) {
             peer.until_dead(true).await;
         }
     }
@@ -271,16 +272,18 @@ impl Port {
     }
 
     fn carry(&self, socket: Socket, file: File, sender: &Rc<Sender>) {
-        let (sender, way) = (Rc::clone(sender), Rc::clone(&self.way));
+        let (sender, state) = (Rc::clone(sender), Rc::clone(&self.state));
         match socket {
-            Socket::Unix(stream) if way.is_entrance() => {
-                let address = way.entry.borrow().address.clone();
+            Socket::Unix(stream) if state.serves_service() => {
+                let address = state.entry.borrow().address.clone();
                 drop(match LinkSocket::accept(stream) {
-                    Ok(link) => spawn_local(sender.enter(link, address, file)),
-                    Err(stream) => spawn_local(sender.enter(Socket::Unix(stream), address, file)),
+                    Ok(link) => spawn_local(sender.carry_to_service(link, address, file)),
+                    Err(stream) => {
+                        spawn_local(sender.carry_to_service(Socket::Unix(stream), address, file))
+                    }
                 });
             }
-            socket => drop(spawn_local(sender.carry(socket, way, file))),
+            socket => drop(spawn_local(sender.carry(socket, state, file))),
         }
     }
 
@@ -304,7 +307,7 @@ impl Port {
     }
 
     fn listen(&self, sender: &Sender, inherited: Option<OwnedFd>) {
-        let address = self.way.entry.borrow().address.clone();
+        let address = self.state.entry.borrow().address.clone();
         let listen = || {
             let file = sender.budget.fixture();
             let file = file.ok_or_else(|| io::Error::other("no free file descriptor"))?;

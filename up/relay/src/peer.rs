@@ -1,4 +1,5 @@
-//! Another host as a caller sees it: its links, and whether it answers. This needs no store, so it holds without a majority.
+//! Another host as a caller sees it: its peer connections, and whether it answers. This needs no store, so it holds without
+//! a majority.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -10,17 +11,19 @@ use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 
 use crate::budget::Budget;
-use crate::limits::{DIAL_PAUSE, FAR_LINKS, FAR_ROUND_TRIP, SILENT_TICKS, STREAMS_PER_LINK_MAX};
-use crate::link::{self, Link, Seat};
+use crate::connection::{self, PeerConnection, StreamPermit};
+use crate::limits::{
+    DIAL_PAUSE, FAR_CONNECTIONS, FAR_ROUND_TRIP, SILENT_TICKS, STREAMS_PER_CONNECTION_MAX,
+};
 use crate::wire::ticker;
 
 pub(crate) struct Peer {
     name: String,
     pub(crate) entry: RefCell<relay::Peer>,
-    links: RefCell<Vec<Rc<Link>>>,
+    connections: RefCell<Vec<Rc<PeerConnection>>>,
     /// Why it is taken for dead.
     problem: watch::Sender<Option<String>>,
-    /// Wakes the connections that wait for a link.
+    /// Wakes the connections that wait for a peer connection.
     checked: Notify,
     /// Why the last dial failed, unless one has succeeded since.
     dial_error: RefCell<Option<String>>,
@@ -30,7 +33,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Keeps links to the host until [`Peer::close`].
+    /// Keeps peer connections to the host until [`Peer::close`].
     pub(crate) fn start(
         name: &str,
         entry: relay::Peer,
@@ -40,7 +43,7 @@ impl Peer {
         let peer = Rc::new(Self {
             name: name.to_owned(),
             entry: RefCell::new(entry),
-            links: RefCell::default(),
+            connections: RefCell::default(),
             problem: watch::Sender::default(),
             dial_error: RefCell::default(),
             changed: Notify::new(),
@@ -52,16 +55,19 @@ impl Peer {
             let mut drivers = JoinSet::new();
             tokio::select! {
                 // Cancelling it abandons a dial.
-                () = own.keep_links(&identity, &budget, &mut drivers) => {}
+                () = own.keep_connections(&identity, &budget, &mut drivers) => {}
                 () = own.judge() => {}
             }
-            own.links.borrow().iter().for_each(|link| link.close());
+            own.connections
+                .borrow()
+                .iter()
+                .for_each(|connection| connection.close());
             drivers.detach_all();
         });
         peer
     }
 
-    /// Its links end with their last streams.
+    /// Its peer connections end with their last streams.
     pub(crate) fn close(&self) {
         self.is_closed.set(true);
     }
@@ -69,15 +75,18 @@ impl Peer {
     /// Ends its streams at once.
     pub(crate) fn remove(&self) {
         self.close();
-        self.links.borrow().iter().for_each(|link| link.cut());
+        self.connections
+            .borrow()
+            .iter()
+            .for_each(|connection| connection.cut());
         self.problem
             .send_replace(Some("it has left the fleet".to_owned()));
         self.checked.notify_waiters();
     }
 
-    /// Whether it is closed and has no link left.
+    /// Whether it is closed and has no peer connection left.
     pub(crate) fn has_ended(&self) -> bool {
-        self.is_closed.get() && self.links.borrow().is_empty()
+        self.is_closed.get() && self.connections.borrow().is_empty()
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -94,18 +103,18 @@ impl Peer {
 
     /// Whether a first dial has had a result.
     pub(crate) fn is_settled(&self) -> bool {
-        self.best_link().is_some() || self.dial_error.borrow().is_some()
+        self.best_connection().is_some() || self.dial_error.borrow().is_some()
     }
 
-    /// Waits for a link with room for a stream; `None` if the host is taken for dead.
-    pub(crate) async fn seat(&self) -> Option<Seat> {
+    /// Waits for a peer connection with room for a stream; `None` if the host is taken for dead.
+    pub(crate) async fn permit(&self) -> Option<StreamPermit> {
         while !self.is_dead() {
-            let seat = self.best_link().map(|link| link.seat());
-            if self.lacks_links() {
+            let permit = self.best_connection().map(|connection| connection.permit());
+            if self.lacks_connections() {
                 self.changed.notify_one();
             }
-            if seat.is_some() || self.is_closed() {
-                return seat;
+            if permit.is_some() || self.is_closed() {
+                return permit;
             }
             self.checked.notified().await;
         }
@@ -119,21 +128,24 @@ impl Peer {
         let _ = problem.wait_for(|one| one.is_some() == is_dead).await;
     }
 
-    fn best_link(&self) -> Option<Rc<Link>> {
-        let links = self.links.borrow();
-        let usable = links.iter().filter(|link| has_room(link));
-        usable.min_by_key(|link| link.streams()).cloned()
+    fn best_connection(&self) -> Option<Rc<PeerConnection>> {
+        let connections = self.connections.borrow();
+        let usable = connections.iter().filter(|connection| has_room(connection));
+        usable
+            .min_by_key(|connection| connection.streams())
+            .cloned()
     }
 
-    fn lacks_links(&self) -> bool {
-        let links = self.links.borrow();
-        let usable = links.iter().filter(|link| has_room(link));
-        let is_busy_and_far =
-            |link: &Rc<Link>| link.streams() > 0 && link.round_trip >= FAR_ROUND_TRIP;
-        usable.clone().count() < FAR_LINKS && usable.clone().all(is_busy_and_far)
+    fn lacks_connections(&self) -> bool {
+        let connections = self.connections.borrow();
+        let usable = connections.iter().filter(|connection| has_room(connection));
+        let is_busy_and_far = |connection: &Rc<PeerConnection>| {
+            connection.streams() > 0 && connection.round_trip >= FAR_ROUND_TRIP
+        };
+        usable.clone().count() < FAR_CONNECTIONS && usable.clone().all(is_busy_and_far)
     }
 
-    async fn keep_links(
+    async fn keep_connections(
         self: &Rc<Self>,
         identity: &Identity,
         budget: &Rc<Budget>,
@@ -141,27 +153,29 @@ impl Peer {
     ) {
         let mut pause = DIAL_PAUSE.0;
         loop {
-            while !self.lacks_links() {
+            while !self.lacks_connections() {
                 self.changed.notified().await;
             }
             while drivers.try_join_next().is_some() {}
             let entry = self.entry.borrow().clone();
             let dialled = match budget.fixture() {
-                Some(file) => link::dial(identity, &entry).await.map(|link| (link, file)),
+                Some(file) => connection::dial(identity, &entry)
+                    .await
+                    .map(|connection| (connection, file)),
                 None => Err("this host's relay has no free file descriptor".to_owned()),
             };
             match dialled {
-                Ok(((link, driver), file)) => {
-                    self.links.borrow_mut().push(Rc::clone(&link));
+                Ok(((connection, driver), file)) => {
+                    self.connections.borrow_mut().push(Rc::clone(&connection));
                     self.dial_error.take();
                     self.set_problem(None);
                     pause = DIAL_PAUSE.0;
                     let peer = Rc::clone(self);
                     drivers.spawn_local(async move {
-                        driver.run(|| peer.check_links()).await;
-                        peer.links
+                        driver.run(|| peer.check_connections()).await;
+                        peer.connections
                             .borrow_mut()
-                            .retain(|one| !Rc::ptr_eq(one, &link));
+                            .retain(|one| !Rc::ptr_eq(one, &connection));
                         drop(file);
                     });
                 }
@@ -174,17 +188,22 @@ impl Peer {
         }
     }
 
-    /// Takes the host for dead as soon as its links are silent, and for alive when one answers again.
-    fn check_links(&self) {
+    /// Takes the host for dead as soon as its peer connections are silent, and for alive when one answers again.
+    fn check_connections(&self) {
         if self.is_closed() {
             return;
         }
-        if self.has_live_link() {
+        if self.has_live_connection() {
             self.set_problem(None);
-        } else if self.links.borrow().iter().all(|link| link.is_silent()) {
+        } else if self
+            .connections
+            .borrow()
+            .iter()
+            .all(|connection| connection.is_silent())
+        {
             self.give_up();
         }
-        if self.lacks_links() {
+        if self.lacks_connections() {
             self.changed.notify_one();
         }
     }
@@ -194,16 +213,22 @@ impl Peer {
         let (mut ticker, mut ticks) = (ticker(), 0);
         while !self.is_closed() {
             ticker.tick().await;
-            ticks = if self.has_live_link() { 0 } else { ticks + 1 };
+            ticks = if self.has_live_connection() {
+                0
+            } else {
+                ticks + 1
+            };
             if ticks >= SILENT_TICKS && !self.is_closed() {
                 self.give_up();
             }
         }
     }
 
-    fn has_live_link(&self) -> bool {
-        let links = self.links.borrow();
-        links.iter().any(|link| link.is_open() && !link.is_silent())
+    fn has_live_connection(&self) -> bool {
+        let connections = self.connections.borrow();
+        connections
+            .iter()
+            .any(|connection| connection.is_open() && !connection.is_silent())
     }
 
     fn give_up(&self) {
@@ -232,6 +257,8 @@ impl Peer {
     }
 }
 
-fn has_room(link: &Link) -> bool {
-    link.is_open() && !link.is_silent() && link.streams() < STREAMS_PER_LINK_MAX
+fn has_room(connection: &PeerConnection) -> bool {
+    connection.is_open()
+        && !connection.is_silent()
+        && connection.streams() < STREAMS_PER_CONNECTION_MAX
 }

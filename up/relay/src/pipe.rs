@@ -1,5 +1,5 @@
-//! Copies bytes between a local socket and a stream of a link, so that both ends see what they would see of each other:
-//! an end of input in either direction, and a reset after the data that came before it. An idle pipe holds no buffer.
+//! Copies bytes between a local socket and a stream of a peer connection, so that both ends see what they would see of each
+//! other: an end of input in either direction, and a reset after the data that came before it. An idle pipe holds no buffer.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -21,7 +21,7 @@ use crate::limits::{FRAME_BYTES_MAX, RESET_DELAY_MAX, SLOW_WINDOW_BYTES, WINDOW_
 use crate::wire::Chunk;
 
 /// The size of a read unless the last one was large. Shorter frames are copied when they must wait, because each keeps
-/// the link's whole read buffer alive.
+/// the peer connection's whole read buffer alive.
 const SMALL_BYTES: usize = 4096;
 /// A reader that takes nothing for the first time counts as slow for the second.
 const SLOW: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
@@ -34,7 +34,7 @@ enum End {
     Clean,
     /// The local socket has failed.
     Local,
-    /// The stream was reset, or its link is lost.
+    /// The stream was reset, or its peer connection is lost.
     Remote,
 }
 

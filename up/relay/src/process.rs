@@ -108,7 +108,7 @@ impl Relay {
             Rc::clone(&instances),
             budget,
             hosts.subscribe(),
-            sender.entrances.table.subscribe(),
+            sender.service_sockets.table.subscribe(),
         );
         Ok(Self {
             folder: Folder::open(&args.data_dir)?,
@@ -156,14 +156,14 @@ impl Relay {
         }
     }
 
-    /// Takes the place of the running relay, once the links that it will need are open, or else starts alone.
+    /// Takes the place of the running relay, once the peer connections that it will need are open, or else starts alone.
     async fn start(&mut self) -> io::Result<()> {
         let path = self.folder.control_socket();
         let mut inherited = None;
         if UnixStream::connect(&path).await.is_ok() {
             self.read_table()?;
             let listeners = self.table.listeners().flat_map(|one| &one.listeners);
-            let targets = Vec::from_iter(listeners.map(|one| &one.target));
+            let targets = Vec::from_iter(listeners.filter_map(|one| one.target()));
             self.sender.follow(targets.into_iter());
             let settle = async {
                 while !self.sender.peers().iter().all(|(_, one)| one.is_settled()) {
@@ -218,10 +218,10 @@ impl Relay {
         if services {
             let found = self.table.services.values().next();
             self.sender
-                .entrances
+                .service_sockets
                 .table
                 .send_replace(found.cloned().unwrap_or_default());
-            self.sender.entrances.failures.take();
+            self.sender.service_sockets.failures.take();
         }
         if instances {
             self.instances.set(self.table.instances.values().flatten());
@@ -242,7 +242,7 @@ impl Relay {
                 // The next tick tries again.
                 let _ = self.read_table();
                 self.listeners.retry();
-                self.sender.entrances.write_counts(&self.folder);
+                self.sender.service_sockets.write_counts(&self.folder);
                 let json = serde_json::to_vec(&self.state()).unwrap_or_default();
                 spawn_local(timeout(COMMAND_TIMEOUT, async move {
                     stream.write_all(&json).await
@@ -295,11 +295,11 @@ impl Relay {
         }
     }
 
-    /// Takes no further connections. Other hosts open their next streams on new links.
+    /// Takes no further connections. Other hosts open their next streams on new peer connections.
     fn retire(&mut self) {
         self.control = None;
         self.listeners.abandon();
-        self.sender.entrances.failures.take();
+        self.sender.service_sockets.failures.take();
         self.receiver.is_retiring.set(true);
         self.retired.get_or_insert_with(Instant::now);
     }
@@ -322,9 +322,9 @@ impl Relay {
             return true;
         }
         self.listeners.expire(false);
-        self.sender.entrances.write_counts(&self.folder);
+        self.sender.service_sockets.write_counts(&self.folder);
         let is_idle = self.sender.budget.connections() == 0;
-        let is_unused = is_idle && !self.receiver.has_links();
+        let is_unused = is_idle && !self.receiver.has_connections();
         let is_orphan = self.listeners.is_empty() && self.last_sync.elapsed() >= ORPHAN_TIMEOUT;
         match (fs::metadata(self.folder.control_socket()), &self.control) {
             (Err(error), _) if is_missing(&error) => self.stop(),

@@ -1,4 +1,4 @@
-//! The links that other hosts open. The receiver decides: it knows each caller by its key, delivers for a worker only
+//! The peer connections that other hosts open. The receiver decides: it knows each caller by its key, delivers for a worker only
 //! what a grant gives it, and ends a host's streams when the host or its grant leaves the table.
 
 use std::cell::Cell;
@@ -23,14 +23,14 @@ use tokio::time::timeout;
 use crate::budget::{Budget, Tally};
 use crate::instances::{BUSY, Instances};
 use crate::limits::{
-    ADMISSION_WAIT, DIAL_TIMEOUT, HANDSHAKES_MAX, LINK_SILENCE_TICKS_MAX, LINKS_PER_HOST_MAX,
-    STREAMS_PER_LINK_MAX,
+    ADMISSION_WAIT, CONNECTIONS_PER_HOST_MAX, DIAL_TIMEOUT, HANDSHAKES_MAX, SILENCE_TICKS_MAX,
+    STREAMS_PER_CONNECTION_MAX,
 };
 use crate::pipe::Pipe;
-use crate::wire::{self, Chunk, HEARTBEAT, Pulse, Wire, configured};
+use crate::wire::{self, Chunk, HEARTBEAT, Heartbeat, Wire, configured};
 
 /// Twice what a caller opens, since it may count a stream as closed before this end does.
-const STREAMS_MAX: u32 = 2 * STREAMS_PER_LINK_MAX as u32;
+const STREAMS_MAX: u32 = 2 * STREAMS_PER_CONNECTION_MAX as u32;
 
 type Call = (Request<RecvStream>, SendResponse<Chunk>);
 
@@ -39,7 +39,7 @@ pub(crate) struct Receiver {
     instances: Rc<Instances>,
     budget: Rc<Budget>,
     hosts: watch::Receiver<Hosts>,
-    /// Handshakes by address, all handshakes under the empty name, and links by host.
+    /// Handshakes by address, all handshakes under the empty name, and peer connections by host.
     counts: Tally,
     /// The streams of each worker.
     streams: Tally,
@@ -67,7 +67,7 @@ impl Receiver {
         }
     }
 
-    pub(crate) fn has_links(&self) -> bool {
+    pub(crate) fn has_connections(&self) -> bool {
         !self.counts.0.borrow().is_empty()
     }
 
@@ -90,12 +90,12 @@ impl Receiver {
             ));
             return Ok(());
         };
-        let _link = self.counts.count(id.clone(), LINKS_PER_HOST_MAX)?;
+        let _connection = self.counts.count(id.clone(), CONNECTIONS_PER_HOST_MAX)?;
         drop(handshake);
         let mut hosts = self.hosts.clone();
         tokio::select! {
             // Cancelling it resets the streams, which is the purpose.
-            served = self.serve_link(wire, &caller) => served?,
+            served = self.serve_connection(wire, &caller) => served?,
             // Safe to cancel: it only observes.
             _ = hosts.wait_for(|hosts| find(hosts).as_ref() != Some(&caller)) => {}
         }
@@ -113,7 +113,11 @@ impl Receiver {
         Ok((caller.id, Wire::new(tls)))
     }
 
-    async fn serve_link(self: &Rc<Self>, wire: Wire, caller: &(String, Role)) -> io::Result<()> {
+    async fn serve_connection(
+        self: &Rc<Self>,
+        wire: Wire,
+        caller: &(String, Role),
+    ) -> io::Result<()> {
         let mut builder = configured!(h2::server::Builder::new());
         let handshake = builder
             .max_concurrent_streams(STREAMS_MAX)
@@ -121,23 +125,23 @@ impl Receiver {
         let mut connection = timeout(DIAL_TIMEOUT, handshake)
             .await?
             .map_err(io::Error::other)?;
-        let (mut pulse, mut streams) = (Pulse::new(wire.clone()), JoinSet::new());
+        let (mut heartbeat, mut streams) = (Heartbeat::new(wire.clone()), JoinSet::new());
         loop {
             tokio::select! {
                 // All arms are safe to cancel.
                 call = accept(&mut connection, &wire) => match call {
                     Some((request, mut respond)) if authority(&request) == Some(HEARTBEAT) => {
                         let send = respond.send_response(Response::new(()), false);
-                        pulse.stream = send.ok().map(|send| (send, request.into_body()));
+                        heartbeat.stream = send.ok().map(|send| (send, request.into_body()));
                     }
                     Some(call) if caller.1 == Role::Member => drop(streams.spawn_local(Rc::clone(self).deliver(call))),
                     Some(call) => drop(streams.spawn_local(Rc::clone(self).deliver_granted(call, caller.0.clone()))),
                     None => break,
                 },
-                silent_ticks = pulse.tick(self.is_retiring.get()) => {
-                    pulse.is_other_retiring();
+                silent_ticks = heartbeat.tick(self.is_retiring.get()) => {
+                    heartbeat.is_other_retiring();
                     while streams.try_join_next().is_some() {}
-                    if silent_ticks >= LINK_SILENCE_TICKS_MAX {
+                    if silent_ticks >= SILENCE_TICKS_MAX {
                         return Err(io::ErrorKind::TimedOut.into());
                     }
                 }
@@ -197,7 +201,7 @@ impl Receiver {
     }
 }
 
-/// `None` when the link has ended.
+/// `None` when the peer connection has ended.
 async fn accept(connection: &mut Connection<Wire, Chunk>, wire: &Wire) -> Option<Call> {
     poll_fn(|cx| {
         let call = connection.poll_accept(cx).map(|call| call?.ok());

@@ -10,25 +10,25 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::rc::Rc;
 
 use catalog::grant::service::Service;
-use catalog::relay::{Address, Hosts, Listener, Target};
+use catalog::relay::{Address, Destination, Hosts, Listener, Target};
 use certs::identity::Identity;
 use h2::{RecvStream, SendStream};
-use http::StatusCode;
 use tokio::io::{copy, copy_bidirectional};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use transport::Socket;
 
 use crate::budget::{Budget, Counted, File};
-use crate::entrances::Entrances;
+use crate::choice::{Offers, Refusal};
+use crate::connection::StreamPermit;
 use crate::instances::{BUSY, Instances};
 use crate::limits::{
-    ANSWER_TIMEOUT, LINK_SILENCE_TICKS_MAX, OFFER_TIMEOUT, OFFERS_MAX, PATIENCE_TICKS,
-    RESET_DELAY_MAX, SILENT_TICKS,
+    ANSWER_TIMEOUT, OFFER_TIMEOUT, RESET_DELAY_MAX, SILENCE_TICKS_MAX, SILENT_TICKS,
+    SOLE_HOST_SILENCE_TICKS_MAX,
 };
-use crate::link::Seat;
 use crate::peer::Peer;
 use crate::pipe::{Pipe, Resettable};
+use crate::service_sockets::ServiceSockets;
 use crate::wire::Chunk;
 
 pub(crate) struct Sender {
@@ -36,16 +36,16 @@ pub(crate) struct Sender {
     instances: Rc<Instances>,
     pub(crate) budget: Rc<Budget>,
     hosts: watch::Receiver<Hosts>,
-    /// The hosts that listeners lead to, and closed ones that still have links, each with its name.
+    /// The hosts that listeners lead to, and closed ones that still have peer connections, each with its name.
     peers: RefCell<Vec<(String, Rc<Peer>)>>,
     pub(crate) groups: RefCell<BTreeMap<String, Vec<Target>>>,
     /// The instances that did not accept when they were last asked.
     refusing: RefCell<BTreeSet<String>>,
-    pub(crate) entrances: Entrances,
+    pub(crate) service_sockets: ServiceSockets,
 }
 
 /// A listener's entry, which its connections follow.
-pub(crate) struct Way {
+pub(crate) struct ListenerState {
     pub(crate) entry: RefCell<Listener>,
     /// Notified when the target has refused a connection.
     pub(crate) refused: Notify,
@@ -53,18 +53,24 @@ pub(crate) struct Way {
     pub(crate) is_lingering: Cell<bool>,
 }
 
-impl Way {
+impl ListenerState {
+    /// `None` if it leads to a whole service.
+    pub(crate) fn target(&self) -> Option<Target> {
+        self.entry.borrow().target().cloned()
+    }
+
     /// Whether it leads to a whole service instead of one instance.
-    pub(crate) fn is_entrance(&self) -> bool {
-        self.entry.borrow().target.host.is_empty()
+    pub(crate) fn serves_service(&self) -> bool {
+        self.entry.borrow().destination == Destination::Service
     }
 }
 
 /// A connection to an instance.
 enum Opened {
-    /// With whether the instance has reset the connection already.
-    Here((Socket, bool), File),
-    There(Seat, (SendStream<Chunk>, RecvStream)),
+    Here(Socket, File),
+    /// The instance on this host has reset the connection already, perhaps after some data.
+    Reset(Socket, File),
+    There(StreamPermit, (SendStream<Chunk>, RecvStream)),
 }
 
 impl Sender {
@@ -82,7 +88,7 @@ impl Sender {
             peers: RefCell::default(),
             groups: RefCell::default(),
             refusing: RefCell::default(),
-            entrances: Entrances::default(),
+            service_sockets: ServiceSockets::default(),
         }
     }
 
@@ -98,7 +104,7 @@ impl Sender {
         }
     }
 
-    /// Keeps links to the hosts of these targets.
+    /// Keeps peer connections to the hosts of these targets.
     pub(crate) fn follow<'a>(&self, targets: impl Iterator<Item = &'a Target> + Clone) {
         self.cut_removed();
         let (hosts, mut peers) = (self.hosts.borrow(), self.peers.borrow_mut());
@@ -129,7 +135,7 @@ impl Sender {
         Some(Rc::clone(peer))
     }
 
-    /// The hosts with links, or to which it wants one.
+    /// The hosts with peer connections, or to which it wants one.
     pub(crate) fn peers(&self) -> Vec<(String, Rc<Peer>)> {
         let mut peers = self.peers.borrow_mut();
         peers.retain(|(_, peer)| !peer.has_ended());
@@ -137,163 +143,167 @@ impl Sender {
     }
 
     /// Carries a connection until it ends. One that no instance accepts is reset.
-    pub(crate) async fn carry(self: Rc<Self>, socket: Socket, way: Rc<Way>, _file: File) {
+    pub(crate) async fn carry(
+        self: Rc<Self>,
+        socket: Socket,
+        state: Rc<ListenerState>,
+        _file: File,
+    ) {
         // Without it, replies are only later.
         let _ = socket.set_nodelay();
         socket.set_resets(true);
-        let Ok(Some(opened)) = Box::pin(timeout(OFFER_TIMEOUT, self.offer(&way))).await else {
+        let Ok(Some(opened)) = Box::pin(timeout(OFFER_TIMEOUT, self.offer(&state))).await else {
             return;
         };
         // A proxy would go on sending requests over a connection that it keeps.
-        let patience = || match way.entry.borrow().has_alternative {
+        let silence_limit = || match state.entry.borrow().has_alternative {
             true => SILENT_TICKS,
-            false => PATIENCE_TICKS,
+            false => SOLE_HOST_SILENCE_TICKS_MAX,
         };
-        self.copy(socket, opened, patience).await;
+        self.copy(socket, opened, silence_limit).await;
     }
 
-    /// Carries a connection to any instance of an entrance's service, until it ends or the entrance leaves the table.
-    pub(crate) async fn enter(
+    /// Carries a connection to any instance of a service, until it ends or the service's socket leaves the table.
+    pub(crate) async fn carry_to_service(
         self: Rc<Self>,
         socket: impl Resettable,
         address: Address,
         _file: File,
-    ) -> Option<()> {
-        let (all, Address::Unix(path)) = (&self.entrances, address) else {
-            return None;
+    ) {
+        let (all, Address::Unix(path)) = (&self.service_sockets, address) else {
+            return;
         };
-        let entrance = all.table.borrow().entrances.get(&path)?.clone();
-        let (name, count_max) = (entrance.to_string(), self.budget.grant_connections_max());
+        let Some(entry) = all.table.borrow().sockets.get(&path).cloned() else {
+            return;
+        };
+        let (name, count_max) = (entry.to_string(), self.budget.grant_connections_max());
         let fail = |reason: String| {
             self.budget.warn(format!(
                 "the relay closed a connection through the grant {name}: {reason}"
             ));
             all.failures.borrow_mut().insert(name.clone(), reason);
         };
-        let counted = all.by_grant.count(entrance.grant.clone(), count_max);
-        let _grant = counted
-            .map_err(|_| {
-                fail(format!(
-                    "a grant may have {count_max} open connections on a host"
-                ));
-            })
-            .ok()?;
+        let Ok(_grant) = all.by_grant.count(entry.grant.clone(), count_max) else {
+            return fail(format!(
+                "a grant may have {count_max} open connections on a host"
+            ));
+        };
         let carry = async {
-            let offered =
-                Box::pin(timeout(OFFER_TIMEOUT, self.offer_to_any(&entrance.service))).await;
-            match offered.unwrap_or_else(|_| Err(Some("no instance answered in time".to_owned()))) {
-                Ok((opened, _instance)) => {
+            match Box::pin(timeout(
+                OFFER_TIMEOUT,
+                self.offer_to_service(&entry.service),
+            ))
+            .await
+            {
+                Ok(Ok((opened, _instance))) => {
                     all.failures.borrow_mut().remove(&name);
-                    let _entrance = all.by_entrance.count(name.clone(), usize::MAX);
+                    let _socket = all.by_socket.count(name.clone(), usize::MAX);
                     // A database session outlasts a short gap in the network.
-                    self.copy(socket, opened, || LINK_SILENCE_TICKS_MAX).await;
+                    self.copy(socket, opened, || SILENCE_TICKS_MAX).await;
                 }
-                Err(reason) => reason.into_iter().for_each(fail),
+                Ok(Err(offers)) => {
+                    if let Some(reason) = offers.failure() {
+                        fail(reason);
+                    }
+                }
+                Err(_) => fail("no instance answered in time".to_owned()),
             }
         };
         let mut table = all.table.subscribe();
         tokio::select! {
             // Cancelling it resets both ends, which is the purpose.
-            () = carry => Some(()),
-            _ = table.wait_for(|table| !table.entrances.contains_key(&path)) => None,
+            () = carry => {}
+            _ = table.wait_for(|table| !table.sockets.contains_key(&path)) => {}
         }
     }
 
-    /// The error describes the last refusal; `None` if there was no instance to ask.
-    async fn offer_to_any(
+    /// The error has the offers that were refused.
+    async fn offer_to_service(
         &self,
         service: &Service,
-    ) -> Result<(Opened, Option<Counted<'_>>), Option<String>> {
-        let (mut tried, mut failure) = (Vec::new(), None);
-        loop {
-            let is_usable = |one: &Target| !tried.contains(one) && self.is_alive(&one.host);
-            let random = RandomState::new().hash_one(());
-            let chosen = self
-                .entrances
-                .table
-                .borrow()
-                .choose(service, &self.hosts.borrow().own, is_usable, random)
-                .cloned();
-            let target = chosen.ok_or(failure)?;
+    ) -> Result<(Opened, Option<Counted<'_>>), Offers> {
+        let mut offers = Offers::default();
+        while let Some(target) = self.next_of_service(service, &offers) {
             let counted = self
-                .entrances
+                .service_sockets
                 .by_instance
-                .count(target.instance.clone(), usize::MAX)
-                .ok();
-            let cause = match self.open(&target).await {
-                Ok(opened) => return Ok((opened, counted)),
-                Err(Some(StatusCode::BAD_GATEWAY)) => {
-                    "did not accept it; check that it listens on all addresses of its container"
-                }
-                Err(Some(StatusCode::FORBIDDEN)) => "is not granted to this worker",
-                Err(Some(BUSY)) => "has too many connections",
-                Err(Some(_)) => "has stopped",
-                Err(None) => "was not reached",
-            };
-            failure = Some(format!("the instance on {} {cause}", target.host));
-            tried.push(target);
+                .count(target.instance.clone(), usize::MAX);
+            match self.open(&target).await {
+                Ok(opened) => return Ok((opened, counted.ok())),
+                Err(refusal) => offers.add(target, refusal),
+            }
         }
+        Err(offers)
+    }
+
+    fn next_of_service(&self, service: &Service, offers: &Offers) -> Option<Target> {
+        let (table, hosts) = (self.service_sockets.table.borrow(), self.hosts.borrow());
+        let random = RandomState::new().hash_one(());
+        let is_alive = |host: &str| self.is_alive(host);
+        offers
+            .next_of_service(table.choices.get(service)?, &hosts.own, is_alive, random)
+            .cloned()
     }
 
     fn is_alive(&self, host: &str) -> bool {
         *host == self.hosts.borrow().own || self.peer(host).is_some_and(|one| !one.is_dead())
     }
 
-    /// `patience` gives the ticks of silence after which a connection to another host ends.
-    async fn copy(&self, mut socket: impl Resettable, opened: Opened, patience: impl Fn() -> u32) {
+    /// `silence_limit` gives the ticks of silence after which a connection to another host ends.
+    async fn copy(
+        &self,
+        mut socket: impl Resettable,
+        opened: Opened,
+        silence_limit: impl Fn() -> u32,
+    ) {
         match opened {
-            Opened::Here((mut instance, true), _file) => {
+            Opened::Reset(mut instance, _file) => {
                 // The reset follows the data that came before it.
                 let _ = Box::pin(timeout(RESET_DELAY_MAX, copy(&mut instance, &mut socket))).await;
             }
-            Opened::Here((mut instance, false), _file) => {
+            Opened::Here(mut instance, _file) => {
                 let copied = Box::pin(copy_bidirectional(&mut socket, &mut instance)).await;
                 socket.set_resets(copied.is_err());
                 instance.set_resets(copied.is_err());
             }
-            Opened::There(seat, stream) => {
+            Opened::There(permit, stream) => {
                 let mut pipe = Pipe::new((socket, false), stream, self.budget.share());
                 tokio::select! {
                     // Cancelling it resets both ends, which is the purpose.
                     () = pipe.run() => {}
-                    () = seat.silent_for(patience) => {}
+                    () = permit.silent_for(silence_limit) => {}
                 }
             }
         }
     }
 
-    async fn offer(&self, way: &Way) -> Option<Opened> {
-        let mut target = way.entry.borrow().target.clone();
-        let mut tried = Vec::new();
+    async fn offer(&self, state: &ListenerState) -> Option<Opened> {
+        let mut target = state.target()?;
+        let mut offers = Offers::default();
         loop {
             match self.open(&target).await {
                 Ok(opened) => return Some(opened),
-                Err(Some(status)) if status != BUSY && tried.is_empty() => {
-                    way.refused.notify_waiters();
-                }
-                Err(_) => {}
+                Err(refusal) => offers.add(target, refusal),
             }
-            tried.push(target);
-            target = self
-                .stand_in(way, &tried)
-                .filter(|_| tried.len() < OFFERS_MAX)?;
+            if offers.closes_listener() {
+                state.refused.notify_waiters();
+            }
+            target = self.stand_in(state, &offers)?;
         }
     }
 
-    /// The first of the group that is not known to fail, or else the first on a live host.
-    fn stand_in(&self, way: &Way, tried: &[Target]) -> Option<Target> {
+    fn stand_in(&self, state: &ListenerState, offers: &Offers) -> Option<Target> {
         let (groups, refusing) = (self.groups.borrow(), self.refusing.borrow());
-        let group = groups.get(way.entry.borrow().group.as_ref()?)?.iter();
-        let usable = group.filter(|one| !tried.contains(one) && self.is_alive(&one.host));
-        usable
-            .min_by_key(|one| refusing.contains(&one.instance))
+        let group = groups.get(state.entry.borrow().group.as_ref()?)?;
+        offers
+            .stand_in(group, &refusing, |host| self.is_alive(host))
             .cloned()
     }
 
     /// Whether the instance accepts a connection.
     pub(crate) async fn probe(&self, target: &Target) -> bool {
         match self.open(target).await {
-            Ok(Opened::There(_seat, stream)) => {
+            Ok(Opened::There(_permit, stream)) => {
                 // An ordinary end, because a server may log a reset.
                 let (mut send, mut receive) = stream;
                 let (bytes, _sender) = Default::default();
@@ -308,14 +318,14 @@ impl Sender {
         }
     }
 
-    /// The error is the refusal's status, or `None` if the host gave no answer.
-    async fn open(&self, target: &Target) -> Result<Opened, Option<StatusCode>> {
+    async fn open(&self, target: &Target) -> Result<Opened, Refusal> {
         let opened = if target.host == self.hosts.borrow().own {
-            let file = self.budget.connection().ok_or(Some(BUSY))?;
-            let socket = self.instances.connect(&target.instance).await;
-            socket
-                .map(|socket| Opened::Here(socket, file))
-                .map_err(Some)
+            let file = self.budget.connection().ok_or(Refusal::Status(BUSY))?;
+            match self.instances.connect(&target.instance).await {
+                Ok((socket, false)) => Ok(Opened::Here(socket, file)),
+                Ok((socket, true)) => Ok(Opened::Reset(socket, file)),
+                Err(status) => Err(Refusal::Status(status)),
+            }
         } else {
             self.open_there(target).await
         };
@@ -327,18 +337,18 @@ impl Sender {
         opened
     }
 
-    async fn open_there(&self, target: &Target) -> Result<Opened, Option<StatusCode>> {
-        let peer = self.peer(&target.host).ok_or(None)?;
-        // A link may end while it is asked, as when the other relay is killed. Its successor is asked once more.
+    async fn open_there(&self, target: &Target) -> Result<Opened, Refusal> {
+        let peer = self.peer(&target.host).ok_or(Refusal::Silent)?;
+        // A peer connection may end while it is asked, as when the other relay is killed. Its successor is asked once more.
         for _ in 0..2 {
-            let seat = peer.seat().await.ok_or(None)?;
-            match timeout(ANSWER_TIMEOUT, seat.open(&target.instance)).await {
-                Ok(Ok(stream)) => return Ok(Opened::There(seat, stream)),
-                Ok(Err(None)) => {}
-                Ok(Err(status)) => return Err(status),
+            let permit = peer.permit().await.ok_or(Refusal::Silent)?;
+            match timeout(ANSWER_TIMEOUT, permit.open(&target.instance)).await {
+                Ok(Ok(stream)) => return Ok(Opened::There(permit, stream)),
+                Ok(Err(Refusal::Silent)) => {}
+                Ok(Err(refusal)) => return Err(refusal),
                 Err(_) => break,
             }
         }
-        Err(None)
+        Err(Refusal::Silent)
     }
 }

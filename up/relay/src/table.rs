@@ -84,8 +84,8 @@ pub(crate) struct Table {
     pub(crate) instances: Files<Instances>,
     listeners: Files<Listeners>,
     pub(crate) services: Files<Services>,
-    /// The entrances of `services`.
-    entrances: Option<Listeners>,
+    /// The sockets of `services`.
+    service_sockets: Option<Listeners>,
 }
 
 impl Table {
@@ -95,7 +95,7 @@ impl Table {
         let named = |prefix| names.iter().filter(move |name| name.starts_with(prefix));
         let services = self.services.read(folder, named(services::FILE));
         if services {
-            self.entrances = self.services.values().next().map(Services::listeners);
+            self.service_sockets = self.services.values().next().map(Services::listeners);
         }
         Ok([
             self.hosts.read(folder, named(HOSTS_FILE)),
@@ -106,7 +106,7 @@ impl Table {
     }
 
     pub(crate) fn listeners(&self) -> impl Iterator<Item = &Listeners> + Clone {
-        self.listeners.values().chain(&self.entrances)
+        self.listeners.values().chain(&self.service_sockets)
     }
 }
 

@@ -24,7 +24,8 @@ use tokio_rustls::TlsStream;
 use crate::limits::{HEARTBEAT_TICKS, TICK};
 
 pub(crate) const HEARTBEAT: &str = "heartbeat";
-/// The receiver's heartbeat once another process has taken its place. The caller then opens further streams on a new link.
+/// The receiver's heartbeat once another process has taken its place. The caller then opens further streams on a new peer
+/// connection.
 pub(crate) const RETIRING: u8 = 1;
 
 /// Small frames are collected up to the size of a TLS record.
@@ -33,10 +34,10 @@ const BATCH_BYTES_MAX: usize = 16 << 10;
 const READ_BYTES: usize = 64 << 10;
 /// What may wait in the kernel unsent. A small response waits behind at most this much of a large one.
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
-/// How long the other end has to take the last bytes of a link.
+/// How long the other end has to take the last bytes of a peer connection.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The HTTP/2 settings, for both builders of `h2`. Its limits on resets would close a link with all its streams.
+/// The HTTP/2 settings, for both builders of `h2`. Its limits on resets would close a peer connection with all its streams.
 macro_rules! configured {
     ($builder:expr) => {{
         let mut builder = $builder;
@@ -47,7 +48,7 @@ macro_rules! configured {
             .max_header_list_size(1024)
             .max_send_buffer_size(2 * $crate::limits::FRAME_BYTES_MAX)
             .max_local_error_reset_streams(None)
-            .max_pending_accept_reset_streams(2 * $crate::limits::STREAMS_PER_LINK_MAX);
+            .max_pending_accept_reset_streams(2 * $crate::limits::STREAMS_PER_CONNECTION_MAX);
         builder
     }};
 }
@@ -75,14 +76,14 @@ impl Buf for Chunk {
 
 /// Prepares a socket for [`Wire::new`].
 pub(crate) fn buffered(socket: TcpStream) -> BufReader<TcpStream> {
-    // Without these options a link only works more slowly.
+    // Without these options a peer connection only works more slowly.
     let _ = socket.set_nodelay(true);
     let _ = SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
     BufReader::with_capacity(READ_BYTES, socket)
 }
 
-/// A link's TLS connection. `h2` flushes after each frame; this ignores that, so that the frames of many streams share one
-/// record and one system call. The owner calls [`Wire::poll_send`] after each poll of `h2`.
+/// A peer connection's TLS connection. `h2` flushes after each frame; this ignores that, so that the frames of many streams
+/// share one record and one system call. The owner calls [`Wire::poll_send`] after each poll of `h2`.
 #[derive(Clone)]
 pub(crate) struct Wire(Rc<RefCell<Inner>>);
 
@@ -114,7 +115,7 @@ impl Wire {
             poll_fn(|cx| Pin::new(&mut self.0.borrow_mut().tls).poll_shutdown(cx)).await?;
             tokio::io::copy(&mut self, &mut tokio::io::sink()).await
         };
-        // The link is over either way.
+        // The peer connection is over either way.
         let _ = timeout(CLOSE_TIMEOUT, close).await;
     }
 }
@@ -185,8 +186,8 @@ impl AsyncWrite for Wire {
     }
 }
 
-/// Counts how long the other end of a link has been silent, and keeps it from counting.
-pub(crate) struct Pulse {
+/// Counts how long the other end of a peer connection has been silent, and keeps it from counting.
+pub(crate) struct Heartbeat {
     wire: Wire,
     ticker: Interval,
     ticks: u32,
@@ -195,7 +196,7 @@ pub(crate) struct Pulse {
     pub(crate) stream: Option<(SendStream<Chunk>, RecvStream)>,
 }
 
-impl Pulse {
+impl Heartbeat {
     pub(crate) fn new(wire: Wire) -> Self {
         Self {
             wire,
@@ -215,7 +216,7 @@ impl Pulse {
         {
             let bytes = Bytes::from_static(if is_retiring { &[RETIRING] } else { &[0] });
             let _sender = None;
-            // Fails only if the link is ending.
+            // Fails only if the peer connection is ending.
             let _ = send.send_data(Chunk { bytes, _sender }, false);
         }
         self.silent_ticks = match std::mem::take(&mut self.wire.0.borrow_mut().has_heard) {
@@ -233,7 +234,7 @@ impl Pulse {
         let (mut cx, mut is_retiring) = (Context::from_waker(std::task::Waker::noop()), false);
         while let Poll::Ready(Some(Ok(bytes))) = receive.poll_data(&mut cx) {
             is_retiring |= bytes.contains(&RETIRING);
-            // Fails only if the link is ending.
+            // Fails only if the peer connection is ending.
             let _ = receive.flow_control().release_capacity(bytes.len());
         }
         is_retiring

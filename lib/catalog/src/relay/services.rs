@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Address, Listener, Listeners, Target, short_hash};
+use super::{Address, Destination, Listener, Listeners, Target, short_hash};
 use crate::grant::service::Service;
 
 pub const FILE: &str = "services.json";
@@ -18,7 +18,8 @@ pub const COUNTS_PREFIX: &str = "counts-";
 #[serde(default)]
 pub struct Services {
     /// By the path of the socket. The connections of one that leaves the table are ended.
-    pub entrances: BTreeMap<PathBuf, Entrance>,
+    #[serde(rename = "entrances")]
+    pub sockets: BTreeMap<PathBuf, ServiceSocket>,
     /// The instances that get new connections.
     pub choices: BTreeMap<Service, Vec<Choice>>,
     pub callers: BTreeMap<Service, Callers>,
@@ -26,7 +27,7 @@ pub struct Services {
 
 /// One grant's socket for one service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Entrance {
+pub struct ServiceSocket {
     /// Empty for the links of the host's operator.
     pub grant: String,
     pub service: Service,
@@ -48,16 +49,17 @@ pub struct Callers {
     pub instances: BTreeSet<String>,
 }
 
-/// The open connections through the entrances of one relay process. One that was replaced may still have some.
+/// The open connections through the sockets of one relay process. One that was replaced may still have some.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Counts {
     /// Names the run of the process.
     pub run: String,
-    /// By the text form of the [`Entrance`].
-    pub by_entrance: BTreeMap<String, usize>,
+    /// By the text form of the [`ServiceSocket`].
+    #[serde(rename = "by_entrance")]
+    pub by_socket: BTreeMap<String, usize>,
     pub by_instance: BTreeMap<String, usize>,
-    /// Why an entrance's last connection reached no instance.
+    /// Why a socket's last connection reached no instance.
     pub failures: BTreeMap<String, String>,
 }
 
@@ -68,12 +70,12 @@ pub fn socket_file(grant: &str, purpose: &str) -> String {
 }
 
 impl Services {
-    /// The entrances as listeners, with the instances that the relay keeps links to.
+    /// The sockets as listeners, with the instances that the relay stays connected to.
     #[must_use]
     pub fn listeners(&self) -> Listeners {
         let listener = |path: &PathBuf| Listener {
             address: Address::Unix(path.clone()),
-            target: Target::default(),
+            destination: Destination::Service,
             group: None,
             has_alternative: false,
         };
@@ -83,34 +85,9 @@ impl Services {
             .flatten()
             .map(|one| one.target.clone());
         Listeners {
-            listeners: self.entrances.keys().map(listener).collect(),
+            listeners: self.sockets.keys().map(listener).collect(),
             groups: BTreeMap::from([(FILE.to_owned(), targets.collect())]),
         }
-    }
-
-    /// Chooses among the instances that are `usable`: the lowest priority, then those on the host `own`, then by weight.
-    pub fn choose(
-        &self,
-        service: &Service,
-        own: &str,
-        usable: impl Fn(&Target) -> bool,
-        random: u64,
-    ) -> Option<&Target> {
-        let all = self
-            .choices
-            .get(service)?
-            .iter()
-            .filter(|one| usable(&one.target));
-        let rank = |one: &Choice| (one.priority, one.target.host != own);
-        let best = all.clone().map(rank).min()?;
-        let mut equal = all.filter(|one| rank(one) == best);
-        let point = random.checked_rem(equal.clone().map(|one| u64::from(one.weight)).sum())?;
-        let mut end = 0;
-        let chosen = equal.find(|one| {
-            end += u64::from(one.weight);
-            point < end
-        });
-        chosen.map(|one| &one.target)
     }
 
     /// The services by which a worker may call an instance of this host.
@@ -129,7 +106,7 @@ impl Counts {
     /// Adds those of another process.
     pub fn add(&mut self, other: Self) {
         for (sums, counts) in [
-            (&mut self.by_entrance, other.by_entrance),
+            (&mut self.by_socket, other.by_socket),
             (&mut self.by_instance, other.by_instance),
         ] {
             for (name, count) in counts {
@@ -140,48 +117,8 @@ impl Counts {
     }
 }
 
-impl fmt::Display for Entrance {
+impl fmt::Display for ServiceSocket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.grant, self.service)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn priority_comes_before_the_own_host_and_that_before_weights() {
-        let service: Service = "db".parse().unwrap();
-        let choice = |(host, priority, weight): (&str, u32, u32)| {
-            let target = Target {
-                host: host.to_owned(),
-                instance: String::new(),
-            };
-            Choice {
-                target,
-                priority,
-                weight,
-            }
-        };
-        let choices = [("a", 10, 1), ("b", 10, 3), ("c", 20, 9)]
-            .map(choice)
-            .to_vec();
-        let table = Services {
-            choices: [(service.clone(), choices)].into(),
-            ..Services::default()
-        };
-        for (own, failed, expected) in [
-            ("c", "", "abbb"),
-            ("a", "", "aaaa"),
-            ("a", "a", "bbbb"),
-            ("a", "ab", "cccc"),
-            ("a", "abc", ""),
-        ] {
-            let chosen = (0..4).filter_map(|random| {
-                table.choose(&service, own, |one| !failed.contains(&one.host), random)
-            });
-            assert_eq!(String::from_iter(chosen.map(|one| &*one.host)), expected);
-        }
     }
 }

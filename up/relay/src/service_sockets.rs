@@ -11,10 +11,10 @@ use crate::budget::Tally;
 use crate::table::Folder;
 
 #[derive(Default)]
-pub(crate) struct Entrances {
+pub(crate) struct ServiceSockets {
     pub(crate) table: watch::Sender<Services>,
     pub(crate) by_grant: Tally,
-    pub(crate) by_entrance: Tally,
+    pub(crate) by_socket: Tally,
     /// Includes the connections that are being offered, so that a drain misses none.
     pub(crate) by_instance: Tally,
     /// See [`Counts::failures`].
@@ -22,12 +22,12 @@ pub(crate) struct Entrances {
     written: RefCell<Counts>,
 }
 
-impl Entrances {
+impl ServiceSockets {
     /// Writes the counts if they have changed. After a failure, the next call tries again.
     pub(crate) fn write_counts(&self, folder: &Folder) {
         let counts = Counts {
             run: String::new(),
-            by_entrance: self.by_entrance.0.borrow().clone(),
+            by_socket: self.by_socket.0.borrow().clone(),
             by_instance: self.by_instance.0.borrow().clone(),
             failures: self.failures.borrow().clone(),
         };

@@ -1,4 +1,5 @@
-//! One connection to another host's relay, on the caller's side. `peer.rs` decides how many there are.
+//! A peer connection: one HTTP/2 connection to another host's relay, on the caller's side.
+//! `peer.rs` decides how many there are.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -10,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use catalog::relay::{GREETING, Peer};
 use certs::identity::Identity;
-use h2::client::{Connection, ResponseFuture, SendRequest};
+use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use http::{Request, StatusCode};
 use tokio::io::AsyncWriteExt as _;
@@ -18,10 +19,11 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::limits::{DIAL_TIMEOUT, LINK_SILENCE_TICKS_MAX, SILENT_TICKS};
-use crate::wire::{self, Chunk, HEARTBEAT, Pulse, Wire, configured};
+use crate::choice::Refusal;
+use crate::limits::{DIAL_TIMEOUT, SILENCE_TICKS_MAX, SILENT_TICKS};
+use crate::wire::{self, Chunk, HEARTBEAT, Heartbeat, Wire, configured};
 
-pub(crate) struct Link {
+pub(crate) struct PeerConnection {
     /// `None` once it takes no further streams.
     sender: RefCell<Option<SendRequest<Chunk>>>,
     streams: Cell<usize>,
@@ -30,19 +32,22 @@ pub(crate) struct Link {
     pub(crate) round_trip: Duration,
 }
 
-/// A stream's place on a link.
-pub(crate) struct Seat(Rc<Link>);
+/// A stream's place on a peer connection.
+pub(crate) struct StreamPermit(Rc<PeerConnection>);
 
-/// Moves a link's bytes.
+/// Moves a peer connection's bytes.
 pub(crate) struct Driver {
-    link: Rc<Link>,
-    connection: Connection<Wire, Chunk>,
+    connection: Rc<PeerConnection>,
+    h2: h2::client::Connection<Wire, Chunk>,
     wire: Wire,
-    pulse: Pulse,
+    heartbeat: Heartbeat,
 }
 
 /// Returns once the other relay has accepted this host. The error says what an operator can look for.
-pub(crate) async fn dial(identity: &Identity, peer: &Peer) -> Result<(Rc<Link>, Driver), String> {
+pub(crate) async fn dial(
+    identity: &Identity,
+    peer: &Peer,
+) -> Result<(Rc<PeerConnection>, Driver), String> {
     let mut has_connected = false;
     let dial = async {
         let began = Instant::now();
@@ -54,7 +59,7 @@ pub(crate) async fn dial(identity: &Identity, peer: &Peer) -> Result<(Rc<Link>, 
         greet(Wire::new(tls), round_trip).await
     };
     let error = match timeout(DIAL_TIMEOUT, Box::pin(dial)).await {
-        Ok(Ok(driver)) => return Ok((Rc::clone(&driver.link), driver)),
+        Ok(Ok(driver)) => return Ok((Rc::clone(&driver.connection), driver)),
         Ok(Err(error)) => error,
         Err(elapsed) => elapsed.into(),
     };
@@ -77,33 +82,35 @@ pub(crate) async fn dial(identity: &Identity, peer: &Peer) -> Result<(Rc<Link>, 
 
 async fn greet(wire: Wire, round_trip: Duration) -> io::Result<Driver> {
     let handshake = configured!(h2::client::Builder::new()).handshake(wire.clone());
-    let (sender, connection) = handshake.await.map_err(io::Error::other)?;
-    let link = Rc::new(Link {
+    let (sender, h2) = handshake.await.map_err(io::Error::other)?;
+    let connection = Rc::new(PeerConnection {
         sender: RefCell::new(Some(sender)),
         streams: Cell::default(),
         silence: watch::Sender::default(),
         round_trip,
     });
-    let (response, send) = link.request(HEARTBEAT).ok_or(io::ErrorKind::BrokenPipe)?;
+    let (response, send) = connection
+        .request(HEARTBEAT)
+        .ok_or(io::ErrorKind::BrokenPipe)?;
     let mut driver = Driver {
-        link,
         connection,
-        pulse: Pulse::new(wire.clone()),
+        h2,
+        heartbeat: Heartbeat::new(wire.clone()),
         wire,
     };
     let response = tokio::select! {
         // Safe to cancel: it keeps its state in the connection.
-        () = drive(&mut driver.connection, &driver.wire) => return Err(io::ErrorKind::BrokenPipe.into()),
+        () = drive(&mut driver.h2, &driver.wire) => return Err(io::ErrorKind::BrokenPipe.into()),
         response = response => response.map_err(io::Error::other)?,
     };
-    driver.pulse.stream = Some((send, response.into_body()));
+    driver.heartbeat.stream = Some((send, response.into_body()));
     Ok(driver)
 }
 
 /// Completes when the connection has ended.
-async fn drive(connection: &mut Connection<Wire, Chunk>, wire: &Wire) {
+async fn drive(h2: &mut h2::client::Connection<Wire, Chunk>, wire: &Wire) {
     poll_fn(|cx| {
-        let has_ended = Pin::new(&mut *connection).poll(cx).is_ready();
+        let has_ended = Pin::new(&mut *h2).poll(cx).is_ready();
         match has_ended || matches!(wire.poll_send(cx), Poll::Ready(Err(_))) {
             true => Poll::Ready(()),
             false => Poll::Pending,
@@ -112,7 +119,7 @@ async fn drive(connection: &mut Connection<Wire, Chunk>, wire: &Wire) {
     .await;
 }
 
-impl Link {
+impl PeerConnection {
     pub(crate) fn is_open(&self) -> bool {
         self.sender.borrow().is_some()
     }
@@ -125,20 +132,20 @@ impl Link {
         self.streams.get()
     }
 
-    /// The link ends with its last stream.
+    /// The peer connection ends with its last stream.
     pub(crate) fn close(&self) {
         self.sender.take();
     }
 
-    /// Ends the link and its streams at once.
+    /// Ends the peer connection and its streams at once.
     pub(crate) fn cut(&self) {
         self.close();
         self.silence.send_replace(u32::MAX);
     }
 
-    pub(crate) fn seat(self: &Rc<Self>) -> Seat {
+    pub(crate) fn permit(self: &Rc<Self>) -> StreamPermit {
         self.streams.update(|streams| streams + 1);
-        Seat(Rc::clone(self))
+        StreamPermit(Rc::clone(self))
     }
 
     fn request(&self, authority: &str) -> Option<(ResponseFuture, SendStream<Chunk>)> {
@@ -149,50 +156,50 @@ impl Link {
     }
 }
 
-impl Seat {
-    /// Asks for an instance. The error is the refusal's status, or `None` if the link gave no answer.
+impl StreamPermit {
+    /// Asks for an instance.
     pub(crate) async fn open(
         &self,
         instance: &str,
-    ) -> Result<(SendStream<Chunk>, RecvStream), Option<StatusCode>> {
-        let (response, send) = self.0.request(instance).ok_or(None)?;
+    ) -> Result<(SendStream<Chunk>, RecvStream), Refusal> {
+        let (response, send) = self.0.request(instance).ok_or(Refusal::Silent)?;
         let response = tokio::select! {
             // Dropping the response resets the stream, on which nothing was sent.
-            response = response => response.map_err(|_| None)?,
-            () = self.silent_for(|| SILENT_TICKS) => return Err(None),
+            response = response => response.map_err(|_| Refusal::Silent)?,
+            () = self.silent_for(|| SILENT_TICKS) => return Err(Refusal::Silent),
         };
         match response.status() {
             StatusCode::OK => Ok((send, response.into_body())),
-            status => Err(Some(status)),
+            status => Err(Refusal::Status(status)),
         }
     }
 
-    /// Completes when the other end has been silent for the ticks that `patience` gives.
-    pub(crate) async fn silent_for(&self, patience: impl Fn() -> u32) {
+    /// Completes when the other end has been silent for the ticks that `silence_limit` gives.
+    pub(crate) async fn silent_for(&self, silence_limit: impl Fn() -> u32) {
         let mut silence = self.0.silence.subscribe();
-        // Cannot fail: the link has the sender.
-        let _ = silence.wait_for(|ticks| *ticks >= patience()).await;
+        // Cannot fail: the peer connection has the sender.
+        let _ = silence.wait_for(|ticks| *ticks >= silence_limit()).await;
     }
 }
 
-impl Drop for Seat {
+impl Drop for StreamPermit {
     fn drop(&mut self) {
         self.0.streams.update(|streams| streams - 1);
     }
 }
 
 impl Driver {
-    /// Runs until the link ends. Calls `on_tick` after it has looked at the link's state.
+    /// Runs until the peer connection ends. Calls `on_tick` after it has looked at the peer connection's state.
     pub(crate) async fn run(mut self, on_tick: impl Fn()) {
-        let link = &self.link;
+        let connection = &self.connection;
         let has_ended = loop {
             let silent_ticks = tokio::select! {
                 // Both are safe to cancel.
-                () = drive(&mut self.connection, &self.wire) => break true,
-                ticks = self.pulse.tick(false) => ticks,
+                () = drive(&mut self.h2, &self.wire) => break true,
+                ticks = self.heartbeat.tick(false) => ticks,
             };
-            if silent_ticks >= LINK_SILENCE_TICKS_MAX || *link.silence.borrow() == u32::MAX {
-                link.cut();
+            if silent_ticks >= SILENCE_TICKS_MAX || *connection.silence.borrow() == u32::MAX {
+                connection.cut();
                 break false;
             }
             let shown = if silent_ticks < SILENT_TICKS {
@@ -200,20 +207,23 @@ impl Driver {
             } else {
                 silent_ticks
             };
-            link.silence
+            connection
+                .silence
                 .send_if_modified(|ticks| std::mem::replace(ticks, shown) != shown);
-            if self.pulse.is_other_retiring() || (link.is_silent() && link.streams() == 0) {
-                link.close();
+            if self.heartbeat.is_other_retiring()
+                || (connection.is_silent() && connection.streams() == 0)
+            {
+                connection.close();
             }
-            if !link.is_open() && link.streams() == 0 {
+            if !connection.is_open() && connection.streams() == 0 {
                 // Without streams and senders, the connection sends what is left and ends.
-                self.pulse.stream = None;
+                self.heartbeat.stream = None;
             }
             on_tick();
         };
-        link.close();
+        connection.close();
         on_tick();
-        drop(self.connection);
+        drop(self.h2);
         if has_ended {
             self.wire.close().await;
         }
