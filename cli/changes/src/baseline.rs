@@ -5,17 +5,17 @@ use tokio::time::sleep;
 use crate::errors::{Routed, SETTLE};
 
 /// 10 s in all, like the default watch. An instance that fails steadily is then unlikely to show errors only in the watch.
-const LOOKS_MAX: usize = 5;
+const OBSERVATIONS_MAX: usize = 5;
 
-/// If the `first` look shows errors, looks again until it is clear whether they still go on.
-pub(crate) async fn complete(first: &mut Routed, mut look: impl AsyncFnMut() -> Routed) {
+/// If the `first` observation shows errors, observes again until it is clear whether they still go on.
+pub(crate) async fn complete(first: &mut Routed, mut observe: impl AsyncFnMut() -> Routed) {
     if !first.has_errors() {
         return;
     }
     let mut later = Routed::default();
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..OBSERVATIONS_MAX {
         sleep(SETTLE).await;
-        later = look().await;
+        later = observe().await;
         let had_gap = first.front_ends != later.front_ends;
         first.skip_gap(&later);
         if !had_gap && !first.is_unclear(&later) {

@@ -13,12 +13,12 @@ pub(crate) const SETTLE: Duration = Duration::from_secs(2);
 const TOLERANCE: f64 = 0.05;
 /// Fewer errors count only at the end, and only if they are most of the requests.
 pub(crate) const ERRORS_MIN: u64 = 5;
-/// Standard deviations that are put down to chance. Four, because the counts are judged at every look.
+/// Standard deviations that are put down to chance. Four, because the counts are judged at every observation.
 const DEVIATIONS: f64 = 4.0;
 /// This many requests show a share of errors to within about 10 points.
 const SAMPLE: u64 = 100;
 
-/// One look at the requests of the routed instances.
+/// One observation of the requests of the routed instances.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Routed {
     /// The front ends that have answered. The counts are their sum.
@@ -56,14 +56,14 @@ impl Routed {
         }
     }
 
-    /// Counts from a `later` look on, if other front ends have answered that one. Their sums cannot be compared.
+    /// Counts from a `later` observation on, if other front ends have answered that one. Their sums cannot be compared.
     pub(crate) fn skip_gap(&mut self, later: &Self) {
         if self.front_ends != later.front_ends {
             self.clone_from(later);
         }
     }
 
-    /// The requests of each instance since an earlier look.
+    /// The requests of each instance since an earlier observation.
     pub(crate) fn since<'a>(
         &'a self,
         earlier: &'a Self,
@@ -72,7 +72,7 @@ impl Routed {
         all.map(|(name, one)| (name, difference(one.total, earlier.of_instance(name).total)))
     }
 
-    /// An instance that a look lacks has no requests there, so nothing excuses its errors.
+    /// An instance that an observation lacks has no requests there, so nothing excuses its errors.
     fn of_instance(&self, name: &str) -> Requests {
         self.instances.get(name).copied().unwrap_or_default()
     }
@@ -81,7 +81,7 @@ impl Routed {
         self.instances.values().any(|one| one.recent.errors > 0)
     }
 
-    /// Whether an instance that has been failing had some requests until a `later` look, but too few to show its share.
+    /// Whether an instance that has been failing had some requests until a `later` observation, but too few to show its share.
     pub(crate) fn is_unclear(&self, later: &Self) -> bool {
         later.since(self).any(|(name, now)| {
             self.of_instance(name).recent.errors >= ERRORS_MIN
@@ -89,7 +89,7 @@ impl Routed {
         })
     }
 
-    /// Takes an instance's requests until a `later` look as its usual ones, if it had any. The last minute understates an
+    /// Takes an instance's requests until a `later` observation as its usual ones, if it had any. The last minute understates an
     /// outage that began within it, so its repair would get the blame. And an outage that ended within it would excuse a bad
     /// change.
     pub(crate) fn adopt_present(&mut self, later: &Self) {
@@ -101,7 +101,7 @@ impl Routed {
         }
     }
 
-    /// Describes an instance whose share of 5xx since an `earlier` look is clearly above its share `before` the change.
+    /// Describes an instance whose share of 5xx since an `earlier` observation is clearly above its share `before` the change.
     pub(crate) fn failing(&self, earlier: &Self, before: &Self) -> Option<String> {
         self.since(earlier).find_map(|(name, now)| {
             let usual = before.of_instance(name).recent;
@@ -122,13 +122,13 @@ pub(crate) const fn difference(later: Tally, earlier: Tally) -> Tally {
     }
 }
 
-pub(crate) fn is_worse(new: &Tally, old: &Tally, is_last_look: bool) -> bool {
+pub(crate) fn is_worse(new: &Tally, old: &Tally, is_last: bool) -> bool {
     let number = |count: u64| f64::from(u32::try_from(count).unwrap_or(u32::MAX));
     let (requests, earlier) = (number(new.requests), number(old.requests.max(1)));
     let share = number(old.errors) / earlier;
     // Both shares are samples, so both add to the variance.
     let chance =
         DEVIATIONS * (requests * share * (1.0 - share) * (1.0 + requests / earlier)).sqrt();
-    let is_enough = new.errors >= ERRORS_MIN || (is_last_look && new.errors * 2 > new.requests);
+    let is_enough = new.errors >= ERRORS_MIN || (is_last && new.errors * 2 > new.requests);
     is_enough && number(new.errors) > requests * (share + TOLERANCE) + chance
 }

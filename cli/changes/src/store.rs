@@ -9,7 +9,7 @@ use store_client::error::{DEADLINE_EXCEEDED, Error};
 pub(crate) const TTL_SECONDS: i64 = 10;
 /// The lease of a killed run has expired by then.
 pub(crate) const LEASE_WAIT: Duration = Duration::from_secs(TTL_SECONDS.unsigned_abs() + 3);
-/// 250 ms between looks: the front ends' counts are about that old.
+/// 250 ms between observations: the front ends' counts are about that old.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) fn unreachable(error: Error) -> Failure {

@@ -206,7 +206,7 @@ pub(crate) fn is_lost(order: &Order, fault: &Fault, own: Option<Validity>, now: 
         (Scope::Doubt, Some(pending)) => {
             let span = pending
                 .finalized_at
-                .map_or(DOUBT_MAX, |_| patience(own, now));
+                .map_or(DOUBT_MAX, |_| wait_max(own, now));
             pending
                 .doubted_since
                 .is_some_and(|since| now - since >= span)
@@ -216,7 +216,7 @@ pub(crate) fn is_lost(order: &Order, fault: &Fault, own: Option<Validity>, now: 
 }
 
 /// The longest wait of our own. A certificate that is about to end shortens it.
-fn patience(own: Option<Validity>, now: i64) -> i64 {
+fn wait_max(own: Option<Validity>, now: i64) -> i64 {
     let left = own.map(|own| own.not_after - now).filter(|left| *left > 0);
     left.map_or(DAY, |left| (left / 8).clamp(30 * MINUTE, DAY))
 }
@@ -246,7 +246,7 @@ pub(crate) fn record_failure(order: &mut Order, fault: &Fault, own: Option<Valid
         set_aside(order);
         order.pending = None;
         push(&mut order.failed_at, now);
-        nth(&ORDER_RETRIES, count).min(patience(own, now))
+        nth(&ORDER_RETRIES, count).min(wait_max(own, now))
     } else {
         if let Some(pending) = &mut order.pending {
             let since = pending.doubted_since.unwrap_or(now).min(now);

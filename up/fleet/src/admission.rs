@@ -21,7 +21,7 @@ const NAME_BYTES_MAX: usize = 253;
 
 /// What an invitation grants.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Terms {
+pub struct InvitationOptions {
     pub role: Role,
     #[serde(flatten)]
     pub limits: Limits,
@@ -35,7 +35,7 @@ pub struct Terms {
 pub struct Invitation {
     pub version: u32,
     pub id: String,
-    pub terms: Terms,
+    pub terms: InvitationOptions,
     /// `None` for any number.
     pub uses_max: Option<u32>,
     pub uses: u32,
@@ -46,7 +46,7 @@ pub struct Invitation {
 
 impl Invitation {
     #[must_use]
-    pub fn new(secret: &str, terms: Terms, uses_max: Option<u32>, key: &[u8]) -> Self {
+    pub fn new(secret: &str, terms: InvitationOptions, uses_max: Option<u32>, key: &[u8]) -> Self {
         let key = hmac::Key::new(hmac::HMAC_SHA256, key);
         Self {
             version: VERSION,
@@ -70,8 +70,8 @@ impl Invitation {
 }
 
 /// Names each field, so that a later version can add one without voiding open invitations.
-fn signed(secret: &str, terms: &Terms) -> Vec<u8> {
-    let Terms {
+fn signed(secret: &str, terms: &InvitationOptions) -> Vec<u8> {
+    let InvitationOptions {
         role,
         limits,
         replace,

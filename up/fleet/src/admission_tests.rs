@@ -15,10 +15,10 @@ struct Case {
     now_ms: u64,
 }
 
-fn terms() -> Terms {
-    Terms {
+fn terms() -> InvitationOptions {
+    InvitationOptions {
         expires_at_ms: NOW + 1,
-        ..Terms::default()
+        ..InvitationOptions::default()
     }
 }
 
@@ -79,7 +79,7 @@ impl Case {
         let replace = Some(name.to_owned());
         self.invitation = Some(Invitation::new(
             "secret",
-            Terms { replace, ..terms() },
+            InvitationOptions { replace, ..terms() },
             None,
             KEY,
         ));

@@ -4,7 +4,7 @@ use catalog::fleet::{Host, Role, SETTINGS_KEY, Vote};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use store_server::replica::handle::{Consistency, Handle};
 
-use crate::admission::{Invitation, Terms};
+use crate::admission::{Invitation, InvitationOptions};
 use crate::keys::{self, Stored};
 use crate::message::{Command, Invite, Outcome, Problem, Reply, Request};
 use crate::node::{Node, now_ms};
@@ -131,7 +131,7 @@ async fn invite(
         Some(old) => (old.role, old.limits.clone()),
         None => (Role::Member, catalog::fleet::Limits::default()),
     };
-    let terms = Terms {
+    let terms = InvitationOptions {
         role,
         limits,
         replace: replaced.map(|old| old.name.clone()),

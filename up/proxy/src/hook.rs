@@ -95,7 +95,7 @@ impl BuiltIn for Service {
             &self.front.file(),
             self.front.requests.count_mark.as_deref(),
         );
-        output::relay(&self.front.folder);
+        output::forward(&self.front.folder);
         self.ports.save();
         let folder = self.relay_sockets();
         if let Err(error) = sockets::create(&folder, self.front.user) {

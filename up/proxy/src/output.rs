@@ -58,7 +58,7 @@ pub fn show_errors(folder: &Path) {
 }
 
 /// Starts a thread for each pipe. They run until muster exits.
-pub(crate) fn relay(folder: &Path) {
+pub(crate) fn forward(folder: &Path) {
     let started = relay_to(&folder.join(STDOUT), io::stdout())
         .and_then(|()| relay_to(&folder.join(STDERR), io::stderr()));
     if let Err(error) = started {

@@ -105,12 +105,13 @@ impl Stale {
     /// Call this as soon as a process has ended, because the next container's interface must be new to it.
     pub(crate) fn note_exits(&mut self, exits: &Exits) {
         let earlier = self.earlier.iter().map(|(one, _)| one);
-        match earlier
+        if earlier
             .chain(&self.current)
             .any(|one| exits.has_ended(&one.run))
         {
-            true => _ = self.interfaces.get_or_insert_with(Interfaces::now),
-            false => self.interfaces = None,
+            self.interfaces.get_or_insert_with(Interfaces::now);
+        } else {
+            self.interfaces = None;
         }
     }
 

@@ -58,10 +58,9 @@ impl Peer {
                 () = own.keep_connections(&identity, &budget, &mut drivers) => {}
                 () = own.judge() => {}
             }
-            own.connections
-                .borrow()
-                .iter()
-                .for_each(|connection| connection.close());
+            for connection in &*own.connections.borrow() {
+                connection.close();
+            }
             drivers.detach_all();
         });
         peer
@@ -75,10 +74,9 @@ impl Peer {
     /// Ends its streams at once.
     pub(crate) fn remove(&self) {
         self.close();
-        self.connections
-            .borrow()
-            .iter()
-            .for_each(|connection| connection.cut());
+        for connection in &*self.connections.borrow() {
+            connection.cut();
+        }
         self.problem
             .send_replace(Some("it has left the fleet".to_owned()));
         self.checked.notify_waiters();

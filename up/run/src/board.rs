@@ -15,7 +15,7 @@ pub(crate) struct StatusBoard {
     /// Instances that a check keeps out of the registry, by service name.
     pub(crate) withheld: BTreeMap<String, Vec<Instance>>,
     /// What is behind each URL.
-    pub(crate) routes: BTreeMap<String, Link>,
+    pub(crate) routes: BTreeMap<String, RouteUrl>,
     /// URL of the web page.
     pub(crate) page: Option<String>,
     /// An example command that starts a first service.
@@ -46,7 +46,7 @@ pub(crate) struct Instance {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Link {
+pub(crate) struct RouteUrl {
     pub(crate) service: String,
     /// Of a route's two URLs, the one for HTTPS. A terminal shows only that one.
     pub(crate) is_preferred: bool,
@@ -106,8 +106,8 @@ impl fmt::Display for StatusBoard {
             writeln!(out, "routes")?;
             let width = self.routes.keys().map(|url| url.chars().count()).max();
             let width = width.unwrap_or(0);
-            for (url, link) in &self.routes {
-                writeln!(out, "  {url:width$}  {}", link.service)?;
+            for (url, route_url) in &self.routes {
+                writeln!(out, "  {url:width$}  {}", route_url.service)?;
             }
         }
         if !self.resources.is_empty() {
@@ -186,8 +186,8 @@ pub(crate) fn changes(before: &StatusBoard, now: &StatusBoard) -> Vec<String> {
     {
         lines.push(format!("service {service}: gone"));
     }
-    for (url, Link { service, .. }) in &now.routes {
-        if before.routes.get(url).map(|link| &link.service) != Some(service) {
+    for (url, RouteUrl { service, .. }) in &now.routes {
+        if before.routes.get(url).map(|route_url| &route_url.service) != Some(service) {
             lines.push(format!("route {url}: {service}"));
         }
     }
@@ -260,7 +260,7 @@ pub(crate) mod tests {
             withheld: BTreeMap::new(),
             routes: BTreeMap::from([(
                 "http://web.test/".into(),
-                Link {
+                RouteUrl {
                     service: "web".into(),
                     is_preferred: true,
                 },

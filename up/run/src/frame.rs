@@ -110,8 +110,12 @@ impl Frame {
         });
         let mut problems = Section::new("problems", "", 4, problems.collect());
         problems.title.0 = Tone::Bad;
-        let routes = board.routes.iter().filter(|(_, link)| link.is_preferred);
-        let routes = routes.map(|(url, link)| (Tone::Plain, url.as_str(), link.service.clone()));
+        let routes = board
+            .routes
+            .iter()
+            .filter(|(_, route_url)| route_url.is_preferred);
+        let routes =
+            routes.map(|(url, route_url)| (Tone::Plain, url.as_str(), route_url.service.clone()));
         let files = board.resources.iter().filter(|one| !one.is_built_in);
         let files = files.map(|one| match one.state.as_str() {
             "current" => (Tone::Plain, one.file.as_str(), one.state.clone()),
@@ -268,7 +272,7 @@ fn cut(text: &str, columns: usize) -> String {
 mod tests {
     use super::*;
     use crate::board::tests::board;
-    use crate::board::{Link, Problem};
+    use crate::board::{Problem, RouteUrl};
 
     fn lines(board: &StatusBoard, columns: usize, rows: usize) -> Vec<String> {
         let frame = Frame {
@@ -285,13 +289,13 @@ mod tests {
             board
                 .services
                 .insert(service.clone(), board.services["web"][..1].to_vec());
-            let link = Link {
+            let route_url = RouteUrl {
                 service,
                 is_preferred: true,
             };
             board
                 .routes
-                .insert(format!("https://app-{number:03}.test/"), link);
+                .insert(format!("https://app-{number:03}.test/"), route_url);
         }
         board.problems.push(Problem {
             message: "web: its health check fails".into(),
@@ -303,11 +307,11 @@ mod tests {
     #[test]
     fn a_board_with_room_shows_everything_but_internals() {
         let mut board = board();
-        let link = Link {
+        let route_url = RouteUrl {
             service: "web".into(),
             is_preferred: false,
         };
-        board.routes.insert("https://web.test/".into(), link);
+        board.routes.insert("https://web.test/".into(), route_url);
         board.resources.push(crate::board::Resource {
             is_built_in: true,
             file: "/run/nginx.cfg".into(),

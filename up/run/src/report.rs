@@ -11,7 +11,7 @@ use confd::render::reads::HttpsRead;
 use registrator::Status as RegistratorStatus;
 use registrator::decide::status::ANY_HOST;
 
-use crate::board::{Instance, Link, Part, Problem, Resource, StatusBoard};
+use crate::board::{Instance, Part, Problem, Resource, RouteUrl, StatusBoard};
 
 pub(crate) async fn add_store(board: &mut StatusBoard, fleet: &fleet::Fleet, data: &str) {
     let addresses: Vec<String> = fleet
@@ -102,7 +102,7 @@ pub(crate) fn addresses(
     status: &RegistratorStatus,
     port: u16,
     https: Option<&(u16, Arc<HttpsRead>)>,
-) -> BTreeMap<String, Link> {
+) -> BTreeMap<String, RouteUrl> {
     let mut all = BTreeMap::new();
     for (route, service) in status.routes() {
         let host = match route.host.as_str() {
@@ -119,15 +119,15 @@ pub(crate) fn addresses(
             Tls::Optional => false,
             Tls::Required => true,
         });
-        let link = |is_preferred| Link {
+        let route_url = |is_preferred| RouteUrl {
             service: service.clone(),
             is_preferred,
         };
         if let Some((port, _)) = secure {
-            all.insert(url("https", port, 443), link(true));
+            all.insert(url("https", port, 443), route_url(true));
         }
         if !redirects {
-            all.insert(url("http", port, 80), link(secure.is_none()));
+            all.insert(url("http", port, 80), route_url(secure.is_none()));
         }
     }
     all
@@ -401,7 +401,10 @@ mod tests {
         };
         let all = addresses(&status, 80, Some(&(443, Arc::new(https))));
         assert_eq!(
-            Vec::from_iter(all.iter().map(|(url, link)| (&**url, link.is_preferred))),
+            Vec::from_iter(
+                all.iter()
+                    .map(|(url, route_url)| (&**url, route_url.is_preferred))
+            ),
             [
                 ("http://a.localhost/", false),
                 ("http://bare.example.com/", true),

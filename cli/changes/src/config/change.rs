@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::args::Manner;
 use super::decide::log;
-use super::decide::proposal::{Proposal, Standing};
+use super::decide::proposal::{Proposal, TxnOutcome};
 use super::decide::rollout::{Pace, Rollout};
 use super::decide::traffic::Traffic;
 use super::history;
@@ -148,21 +148,20 @@ impl Change<'_> {
             if let Some((traffic, since)) = traffic.as_mut().zip(rollout.watched_since())
                 && counted_at.elapsed() >= POLL_INTERVAL
             {
-                let look = self.routed(&survey, report).await;
+                let routed = self.routed(&survey, report).await;
                 counted_at = Instant::now();
-                if let Some(failure) =
-                    look.and_then(|look| traffic.judge(started.elapsed(), since, look))
+                if let Some(routed) = routed
+                    && let Some(failure) = traffic.judge(started.elapsed(), since, routed)
                 {
                     rollout.abort(started.elapsed(), failure);
                 }
             }
-            let verdict = rollout.step(started.elapsed(), &survey.sight);
-            rollout
-                .news
-                .drain(..)
-                .for_each(|news| report.progress(news));
-            (self.proposal.entry.tried, self.proposal.entry.agents) = rollout.progress();
-            let standing = match verdict {
+            let verdict = rollout.step(started.elapsed(), &survey.observation);
+            for line in rollout.progress.drain(..) {
+                report.progress(line);
+            }
+            (self.proposal.entry.tried, self.proposal.entry.agents) = rollout.counts();
+            let accepted = match verdict {
                 Some(Err(failure)) => return Err(failure),
                 Some(Ok(())) if manner.dry_run => return Ok(Outcome::Checked),
                 Some(Ok(())) => match self.commit().await? {
@@ -178,7 +177,7 @@ impl Change<'_> {
                 }
                 None => Ok(()),
             };
-            if let Err(failure) = standing.and(self.drain(&rollout.drained).await) {
+            if let Err(failure) = accepted.and(self.drain(&rollout.drained).await) {
                 rollout.abort(started.elapsed(), failure);
             }
             tokio::select! {
@@ -200,8 +199,8 @@ impl Change<'_> {
     /// The responses before any agent has the values.
     async fn baseline(&mut self, survey: &Survey, report: &mut Report) -> Option<Routed> {
         let mut before = self.routed(survey, report).await?;
-        let look = async || self.routed(survey, report).await.unwrap_or_default();
-        baseline::complete(&mut before, look).await;
+        let observe = async || self.routed(survey, report).await.unwrap_or_default();
+        baseline::complete(&mut before, observe).await;
         Some(before)
     }
 
@@ -221,21 +220,21 @@ impl Change<'_> {
     }
 
     async fn direct(&mut self, rollout: &Rollout) -> Result<Result<(), Failure>, Failure> {
-        let standing = self
+        let accepted = self
             .send(|proposal| proposal.direct(&rollout.order, rollout.is_advancing()))
             .await?;
-        self.order = standing.is_ok().then(|| rollout.order.clone());
-        Ok(standing)
+        self.order = accepted.is_ok().then(|| rollout.order.clone());
+        Ok(accepted)
     }
 
     async fn commit(&mut self) -> Result<Result<Outcome, Failure>, Failure> {
-        let standing = self.send(Proposal::commit).await.map_err(|failure| {
+        let accepted = self.send(Proposal::commit).await.map_err(|failure| {
             failure.with_status(UNKNOWN).hint("either all keys were written or none; `muster config log` shows which, once the store answers")
         })?;
-        if standing.is_ok() {
+        if accepted.is_ok() {
             history::trim(self.store, self.proposal.entry.number).await;
         }
-        Ok(standing
+        Ok(accepted
             .map(|()| Outcome::Written(self.proposal.entry.number, self.proposal.entry.tried)))
     }
 
@@ -253,12 +252,12 @@ impl Change<'_> {
                 )
                 .await?;
             return Ok(match self.proposal.judge(&response) {
-                Standing::Repeat => continue,
-                Standing::Accepted | Standing::Written => Ok(()),
-                Standing::Lost => Err(lost()),
-                Standing::Overtaken(key) => Err(Failure::new(format!("{key} was written some other way meanwhile"))
+                TxnOutcome::Repeat => continue,
+                TxnOutcome::Accepted | TxnOutcome::Written => Ok(()),
+                TxnOutcome::Lost => Err(lost()),
+                TxnOutcome::Overtaken(key) => Err(Failure::new(format!("{key} was written some other way meanwhile"))
                     .hint("that value stays, and no other key was changed; run the command again if it still applies")),
-                Standing::Busy(other) => Err(Failure::new(format!("{}@{} began another change at {}", other.user, other.host, other.time))
+                TxnOutcome::Busy(other) => Err(Failure::new(format!("{}@{} began another change at {}", other.user, other.host, other.time))
                     .hint(format!("no key was changed; try again when it has ended, which takes {TTL_SECONDS} s if its command was killed"))),
             });
         }

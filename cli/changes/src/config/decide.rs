@@ -1,13 +1,13 @@
 //! [pure] The decisions of `muster config`.
 //! The simulator runs `rollout` and `proposal` too.
 
-mod copy;
+mod agent_state;
 pub(super) mod input;
 mod lists;
 pub mod log;
+pub mod observation;
 pub mod proposal;
 pub mod rollout;
-pub mod sight;
 pub(super) mod traffic;
 
 #[cfg(test)]

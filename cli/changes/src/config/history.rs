@@ -65,7 +65,9 @@ pub(super) async fn print(store: &Store, prefix: &str, is_json: bool) -> Result<
     } else if lines.is_empty() {
         lines.push(format!("the log has no change below {prefix}"));
     }
-    lines.iter().for_each(|line| report::print(line.trim_end()));
+    for line in &lines {
+        report::print(line.trim_end());
+    }
     Ok(())
 }
 

@@ -9,7 +9,7 @@ use registrator::node::printable;
 use serde_json::{Value, json};
 
 use super::decide::log::{Edit, Edits};
-use super::decide::rollout::News;
+use super::decide::rollout::Progress;
 
 /// The exit status when the store has not answered the last transaction.
 pub(super) const UNKNOWN: u8 = 3;
@@ -25,7 +25,7 @@ pub(super) enum Outcome {
 pub(super) struct Report {
     is_json: bool,
     difference: Vec<Value>,
-    progress: Vec<News>,
+    progress: Vec<Progress>,
     notes: Vec<String>,
 }
 
@@ -45,12 +45,12 @@ impl Report {
         }
     }
 
-    pub(super) fn progress(&mut self, news: News) {
+    pub(super) fn progress(&mut self, line: Progress) {
         self.say(&format!(
             "{:10} {} ({}): {}",
-            news.state, news.host, news.confdir, news.detail
+            line.state, line.host, line.confdir, line.detail
         ));
-        self.progress.push(news);
+        self.progress.push(line);
     }
 
     pub(super) fn note(&mut self, text: String) {

@@ -11,12 +11,12 @@ use catalog::record::{Record, State};
 use registrator::node::in_flight;
 use store_client::mirror::{Event, Follow, KeyRange, Snapshot};
 
-use super::decide::sight::{Seen, Sight};
+use super::decide::observation::{AgentStatus, Observation};
 use super::report::Report;
 use super::store::{Store, failure};
 
 pub(super) struct Survey {
-    pub(super) sight: Sight,
+    pub(super) observation: Observation,
     keys: Vec<String>,
     grants: Grants,
     workers: BTreeSet<String>,
@@ -35,7 +35,7 @@ impl Survey {
     ) -> Result<Self, Failure> {
         let hosts = store.all::<Host>(HOSTS_PREFIX).await?.into_values();
         let mut survey = Self {
-            sight: Sight::default(),
+            observation: Observation::default(),
             keys,
             grants: store.all(RIGHTS_PREFIX).await?,
             workers: hosts
@@ -74,11 +74,11 @@ impl Survey {
         Ok(())
     }
 
-    /// Updates [`Sight::idle`].
+    /// Updates [`Observation::idle`].
     pub(super) async fn count(&mut self, store: &Store, drained: &BTreeMap<String, Record>) {
         let out = drained
             .keys()
-            .filter_map(|key| self.sight.records.get_key_value(key))
+            .filter_map(|key| self.observation.records.get_key_value(key))
             .filter(|(_, record)| record.state != State::Up);
         let out = BTreeMap::from_iter(
             out.map(|(key, record)| (key.clone(), (record.address, record.port).into())),
@@ -96,7 +96,7 @@ impl Survey {
                 })
             });
         }
-        self.sight.idle = out.keys().filter(|_| is_idle).cloned().collect();
+        self.observation.idle = out.keys().filter(|_| is_idle).cloned().collect();
     }
 
     pub(super) fn has_front_end(&self) -> bool {
@@ -123,9 +123,9 @@ impl Survey {
             let [before, after] = [&change.before, &change.after]
                 .map(|state| self.reader(&key, &state.as_ref()?.value));
             if let Some((run, _)) = before {
-                self.sight.agents.remove(&run);
+                self.observation.agents.remove(&run);
             }
-            self.sight.agents.extend(after);
+            self.observation.agents.extend(after);
         }
         self.latest = event.snapshot().clone();
     }
@@ -138,14 +138,14 @@ impl Survey {
                 .as_ref()
                 .and_then(|state| Record::from_json(&state.value).ok())
             {
-                Some(record) => self.sight.records.insert(key, record),
-                None => self.sight.records.remove(&key),
+                Some(record) => self.observation.records.insert(key, record),
+                None => self.observation.records.remove(&key),
             };
         }
     }
 
     /// The agent of a status, if it may read a changed key.
-    fn reader(&self, key: &str, status: &[u8]) -> Option<(String, Seen)> {
+    fn reader(&self, key: &str, status: &[u8]) -> Option<(String, AgentStatus)> {
         let Agent::Confd(confd) = Agent::from_json(status)? else {
             return None;
         };
@@ -169,7 +169,7 @@ impl Survey {
         let run = reader.as_ref().map_or(key, |reader| &reader.run).to_owned();
         Some((
             run,
-            Seen {
+            AgentStatus {
                 host: confd.node,
                 confdir: confd.confdir,
                 is_granted: grant.is_some(),

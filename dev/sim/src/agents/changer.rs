@@ -9,9 +9,9 @@ use agent::Failure;
 use catalog::agent::CONFD_PREFIX;
 use catalog::change::{ORDER_KEY, Order, Reader};
 use changes::config::decide::log::{ENTRIES_PREFIX, Edit};
-use changes::config::decide::proposal::{Proposal, Standing};
+use changes::config::decide::observation::{AgentStatus, Observation};
+use changes::config::decide::proposal::{Proposal, TxnOutcome};
 use changes::config::decide::rollout::{Pace, Rollout};
-use changes::config::decide::sight::{Seen, Sight};
 use store_client::ops;
 use store_machine::reply::{KeyValue, Reply};
 use store_machine::revision::LeaseId;
@@ -130,7 +130,7 @@ impl Command {
         pairs: &[KeyValue],
     ) -> Option<Self> {
         // Without an agent, any value would be written.
-        sight(pairs).agents.first_key_value()?;
+        observation(pairs).agents.first_key_value()?;
         let value = format!(
             "{}{ask}",
             ["good", "good", REJECTED, FATAL][context.rng.place(4)]
@@ -196,18 +196,18 @@ impl Command {
             Body::KeepAlive(..=0) => return false,
             Body::Range(found) => match self
                 .rollout
-                .step(Duration::from_micros(now), &sight(&found.kvs))
+                .step(Duration::from_micros(now), &observation(&found.kvs))
             {
                 Some(Err(_)) => return false,
                 verdict => self.may_commit = verdict.is_some(),
             },
             Body::Applied(Reply::Txn(reply)) => {
                 match self.proposal.judge(&wire::response(&reply)) {
-                    Standing::Accepted if !self.may_commit => {
+                    TxnOutcome::Accepted if !self.may_commit => {
                         self.written = Some(self.rollout.order.clone());
                     }
-                    Standing::Repeat => self.written = None,
-                    Standing::Overtaken(key) => {
+                    TxnOutcome::Repeat => self.written = None,
+                    TxnOutcome::Overtaken(key) => {
                         self.may_commit = false;
                         self.rollout
                             .abort(Duration::from_micros(now), Failure::new(key));
@@ -221,23 +221,23 @@ impl Command {
     }
 }
 
-fn sight(pairs: &[KeyValue]) -> Sight {
+fn observation(pairs: &[KeyValue]) -> Observation {
     let statuses = pairs
         .iter()
         .filter(|pair| pair.key.starts_with(CONFD_PREFIX.as_bytes()));
     let readers = statuses.filter_map(|pair| serde_json::from_slice::<Reader>(&pair.value).ok());
-    Sight {
+    Observation {
         agents: readers
             .map(|reader| {
                 (
                     reader.run.clone(),
-                    Seen {
+                    AgentStatus {
                         reader: Some(reader),
-                        ..Seen::default()
+                        ..AgentStatus::default()
                     },
                 )
             })
             .collect(),
-        ..Sight::default()
+        ..Observation::default()
     }
 }

@@ -27,7 +27,7 @@ pub struct Proposal {
 
 /// What the response to a transaction shows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum TxnOutcome {
     /// The transaction was applied.
     Accepted,
     /// An earlier attempt was applied although its response was lost. Send the request again.
@@ -147,7 +147,7 @@ impl Proposal {
     }
 
     /// Takes the response to one of the transactions above.
-    pub fn judge(&mut self, response: &TxnResponse) -> Standing {
+    pub fn judge(&mut self, response: &TxnResponse) -> TxnOutcome {
         if response.succeeded {
             if !response.responses.is_empty() {
                 self.order_revision = ops::revision_of(response);
@@ -155,19 +155,19 @@ impl Proposal {
             if self.locked_at == 0 {
                 self.locked_at = self.order_revision;
             }
-            return Standing::Accepted;
+            return TxnOutcome::Accepted;
         }
         let entry = |at| {
             ops::key_of(response, at)
                 .map(|pair| serde_json::from_slice::<Entry>(&pair.value).unwrap_or_default())
         };
         match (entry(2), ops::key_of(response, 0)) {
-            (Some(logged), _) if logged == self.entry => return Standing::Written,
+            (Some(logged), _) if logged == self.entry => return TxnOutcome::Written,
             (None, Some(lock)) if lock.lease == self.lease => self.locked_at = lock.create_revision,
-            _ if self.locked_at != 0 => return Standing::Lost,
+            _ if self.locked_at != 0 => return TxnOutcome::Lost,
             (None, None) => {}
             (logged, _) => {
-                return Standing::Busy(Box::new(entry(0).or(logged).unwrap_or_default()));
+                return TxnOutcome::Busy(Box::new(entry(0).or(logged).unwrap_or_default()));
             }
         }
         let revision = |at| ops::key_of(response, at).map_or(0, |pair| pair.mod_revision);
@@ -175,8 +175,8 @@ impl Proposal {
         let changed = (3..)
             .zip(&self.edits)
             .find(|(at, (_, edit))| revision(*at) != edit.revision);
-        changed.map_or(Standing::Repeat, |(_, (key, _))| {
-            Standing::Overtaken(key.clone())
+        changed.map_or(TxnOutcome::Repeat, |(_, (key, _))| {
+            TxnOutcome::Overtaken(key.clone())
         })
     }
 

@@ -1,4 +1,4 @@
-//! [pure] Gives the agents their turns, as a state machine over looks at their replies.
+//! [pure] Gives the agents their turns, as a state machine over observations of their replies.
 //!
 //! ```text
 //!   all check ─► a group: draining ─► applying ─► watching ─► the next group … ─► write
@@ -13,13 +13,13 @@ use agent::Failure;
 use catalog::change::{ORDER_KEY, Order, Step, Turn};
 use catalog::record::{Proto, Record};
 
-use super::copy::{Agent, State};
-use super::sight::{Seen, Sight};
+use super::agent_state::{Agent, State};
+use super::observation::{AgentStatus, Observation};
 
 /// The wait for requests in flight. A front end confirms within 3 s, and a WebSocket never ends.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
 /// After this time the agents that the change waits for are named.
-const PATIENCE: Duration = Duration::from_secs(5);
+const NAMING_DELAY: Duration = Duration::from_secs(5);
 /// Added to the time that a restart took, for the pause between the groups after the command's death. The proxies try a
 /// failed instance again by then.
 const LINGER_MARGIN: Duration = Duration::from_secs(2);
@@ -34,7 +34,7 @@ pub struct Pace {
 
 /// A line of progress.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
-pub struct News {
+pub struct Progress {
     pub host: String,
     pub confdir: String,
     /// `checked`, `unaffected`, `skipped`, `waiting`, `undrained`, `applied`, `failed` or `returned`.
@@ -48,7 +48,7 @@ pub struct Rollout {
     pub order: Order,
     /// The instances that are to be out of traffic, by key.
     pub drained: BTreeMap<String, Record>,
-    pub news: Vec<News>,
+    pub progress: Vec<Progress>,
     agents: BTreeMap<String, Agent>,
     /// The groups that have had their turn, and last the one that has it.
     groups: Vec<Vec<String>>,
@@ -79,7 +79,7 @@ impl Rollout {
                 ..Order::default()
             },
             drained: BTreeMap::new(),
-            news: Vec::new(),
+            progress: Vec::new(),
             agents: BTreeMap::new(),
             groups: Vec::new(),
             phase: Phase::Choosing,
@@ -90,7 +90,7 @@ impl Rollout {
     }
 
     /// The number of agents that have run on the values, and of all whose files change.
-    pub fn progress(&self) -> (usize, usize) {
+    pub fn counts(&self) -> (usize, usize) {
         (
             self.count(State::Passed),
             self.count(State::Passed) + self.count(State::Checked),
@@ -127,18 +127,22 @@ impl Rollout {
     }
 
     /// Returns the verdict once there is one: whether the keys may be written.
-    pub fn step(&mut self, now: Duration, sight: &Sight) -> Option<Result<(), Failure>> {
-        self.observe(now, sight);
+    pub fn step(
+        &mut self,
+        now: Duration,
+        observation: &Observation,
+    ) -> Option<Result<(), Failure>> {
+        self.observe(now, observation);
         loop {
             let before = (self.phase, self.is_advancing());
             match self.phase {
                 Phase::Choosing => {
-                    if let Some(verdict) = self.choose(now, sight) {
+                    if let Some(verdict) = self.choose(now, observation) {
                         return Some(verdict);
                     }
                 }
-                Phase::Draining => self.await_drain(now, sight),
-                Phase::Restarting | Phase::Watching(_) => self.await_group(now, sight),
+                Phase::Draining => self.await_drain(now, observation),
+                Phase::Restarting | Phase::Watching(_) => self.await_group(now, observation),
             }
             if before == (self.phase, self.is_advancing()) {
                 return None;
@@ -161,10 +165,10 @@ impl Rollout {
         self.groups.last().cloned().unwrap_or_default()
     }
 
-    fn observe(&mut self, now: Duration, sight: &Sight) {
-        for (run, seen) in &sight.agents {
+    fn observe(&mut self, now: Duration, observation: &Observation) {
+        for (run, status) in &observation.agents {
             if self.is_advancing() && !self.agents.contains_key(run) {
-                self.admit(now, run, seen);
+                self.admit(now, run, status);
             }
         }
         let mut failures = Vec::new();
@@ -174,7 +178,11 @@ impl Rollout {
             .filter(|(_, agent)| !matches!(agent.state, State::Skipped | State::Unaffected))
         {
             let has_turn = self.order.apply.contains_key(run);
-            let Some(reader) = sight.agents.get(run).and_then(|seen| seen.reader.as_ref()) else {
+            let Some(reader) = observation
+                .agents
+                .get(run)
+                .and_then(|status| status.reader.as_ref())
+            else {
                 agent.state = State::Skipped;
                 match has_turn {
                     true => failures.push((
@@ -182,14 +190,14 @@ impl Rollout {
                         "the agent has stopped while it used the values".to_owned(),
                     )),
                     false => self
-                        .news
-                        .push(agent.news("skipped", "the agent has stopped")),
+                        .progress
+                        .push(agent.progress("skipped", "the agent has stopped")),
                 }
                 continue;
             };
             if reader.denied && agent.state == State::Asked {
                 agent.state = State::Skipped;
-                self.news.push(agent.news("skipped", &format!("it may not read the order: run `muster ctl role grant-permission ROLE read {ORDER_KEY}`")));
+                self.progress.push(agent.progress("skipped", &format!("it may not read the order: run `muster ctl role grant-permission ROLE read {ORDER_KEY}`")));
             }
             let Some(reply) = reader
                 .reply
@@ -207,7 +215,7 @@ impl Rollout {
                     run.clone(),
                     "the agent was cut off from the store".to_owned(),
                 )),
-                (None, State::Asked) => self.news.push(agent.checked(sight)),
+                (None, State::Asked) => self.progress.push(agent.checked(observation)),
                 (None, _) => {}
             }
         }
@@ -216,15 +224,15 @@ impl Rollout {
         }
     }
 
-    fn admit(&mut self, now: Duration, run: &str, seen: &Seen) {
+    fn admit(&mut self, now: Duration, run: &str, status: &AgentStatus) {
         let mut agent = Agent {
-            seen: seen.clone(),
+            status: status.clone(),
             asked_at: now,
             ..Agent::default()
         };
-        if seen.reader.is_none() {
+        if status.reader.is_none() {
             agent.state = State::Skipped;
-            self.news.push(agent.news(
+            self.progress.push(agent.progress(
                 "skipped",
                 "it is older than this command, and may read these keys",
             ));
@@ -234,7 +242,7 @@ impl Rollout {
         self.agents.insert(run.to_owned(), agent);
     }
 
-    /// A copy that was failing before does not stop a change that has passed on another copy.
+    /// An agent that was failing before does not stop a change that has passed on another.
     fn fail(&mut self, now: Duration, run: &str, error: &str) {
         let passed = BTreeSet::from_iter(
             self.agents
@@ -248,21 +256,21 @@ impl Rollout {
         if agent.state == State::Checked && agent.reply.was_failing && passed.contains(&agent.kind)
         {
             agent.state = State::Skipped;
-            self.news
-                .push(agent.news("skipped", &format!("it was failing before: {error}")));
+            self.progress
+                .push(agent.progress("skipped", &format!("it was failing before: {error}")));
             self.order.apply.remove(run);
             return;
         }
         if agent.state != State::Skipped {
             agent.state = State::Failed;
         }
-        self.news.push(agent.news("failed", error));
+        self.progress.push(agent.progress("failed", error));
         let hint = if agent.reply.was_failing {
             "no key was changed; this agent was failing before, and --now writes the values untried"
         } else {
             "no key was changed"
         };
-        let failure = Failure::new(format!("{}: {error}", agent.seen.host)).hint(hint);
+        let failure = Failure::new(format!("{}: {error}", agent.status.host)).hint(hint);
         self.abort(now, failure);
     }
 
@@ -283,12 +291,12 @@ impl Rollout {
                     syntax::duration::format(self.pace.timeout)
                 ),
             );
-        } else if waited >= PATIENCE && !std::mem::replace(&mut agent.is_named, true) {
-            self.news.push(agent.news("waiting", reason));
+        } else if waited >= NAMING_DELAY && !std::mem::replace(&mut agent.is_named, true) {
+            self.progress.push(agent.progress("waiting", reason));
         }
     }
 
-    fn choose(&mut self, now: Duration, sight: &Sight) -> Option<Result<(), Failure>> {
+    fn choose(&mut self, now: Duration, observation: &Observation) -> Option<Result<(), Failure>> {
         if self.is_advancing() {
             let asked = self
                 .agents
@@ -304,7 +312,7 @@ impl Rollout {
                 return None;
             }
             let group = self.next_group();
-            if self.progress().1 == 0 && self.count(State::Skipped) > 0 {
+            if self.counts().1 == 0 && self.count(State::Skipped) > 0 {
                 return Some(Err(
                     Failure::new("no agent could try the change").hint(UNTRIED_HINT)
                 ));
@@ -313,10 +321,12 @@ impl Rollout {
                 return Some(Ok(()));
             }
             self.groups.push(group);
-        } else if self.groups.is_empty() {
-            return self.failure.clone().map(Err);
+        } else if let Some(failure) = &self.failure
+            && self.groups.is_empty()
+        {
+            return Some(Err(failure.clone()));
         }
-        self.drain(sight);
+        self.drain(observation);
         self.enter(now, Phase::Draining);
         None
     }
@@ -328,12 +338,10 @@ impl Rollout {
         for (run, agent) in &self.agents {
             let (passed, waiting) = kinds.entry(&agent.kind).or_default();
             *passed += usize::from(agent.state == State::Passed);
-            waiting.extend((agent.state == State::Checked).then_some((
-                agent.reply.was_failing,
-                &agent.seen.host,
-                &agent.seen.confdir,
-                run,
-            )));
+            if agent.state == State::Checked {
+                let status = &agent.status;
+                waiting.push((agent.reply.was_failing, &status.host, &status.confdir, run));
+            }
         }
         let open = kinds
             .into_values()
@@ -350,13 +358,13 @@ impl Rollout {
 
     /// Takes the group's instances out of traffic. The last instances of a service stay in, since a drain would only make
     /// their gap longer.
-    fn drain(&mut self, sight: &Sight) {
+    fn drain(&mut self, observation: &Observation) {
         let group = Vec::from_iter(self.group().iter().filter_map(|run| self.agents.get(run)));
         let is_inside = |key: &String| group.iter().any(|agent| agent.instances.contains_key(key));
-        let others = sight
+        let others = observation
             .records
             .iter()
-            .filter(|(key, _)| sight.is_up(key) && !is_inside(key));
+            .filter(|(key, _)| observation.is_up(key) && !is_inside(key));
         let served = BTreeSet::from_iter(others.map(|(_, record)| &record.name));
         for agent in &group {
             match agent
@@ -364,7 +372,7 @@ impl Rollout {
                 .values()
                 .find(|record| !served.contains(&record.name))
             {
-                Some(last) => self.news.push(agent.news(
+                Some(last) => self.progress.push(agent.progress(
                     "undrained",
                     &format!("{} has no other instance to take its requests", last.name),
                 )),
@@ -373,24 +381,24 @@ impl Rollout {
         }
     }
 
-    fn await_drain(&mut self, now: Duration, sight: &Sight) {
+    fn await_drain(&mut self, now: Duration, observation: &Observation) {
         let is_busy = |key: &String| {
             self.drained.contains_key(key)
-                && sight.records.contains_key(key)
-                && !sight.idle.contains(key)
+                && observation.records.contains_key(key)
+                && !observation.idle.contains(key)
         };
-        // A copy that has failed must return at once.
+        // An agent that has failed must return at once.
         let busy = self
             .agents
             .values()
             .filter(|agent| agent.state != State::Failed && agent.instances.keys().any(is_busy));
         let late = Vec::from_iter(busy.map(|agent| {
-            agent.news(
+            agent.progress(
                 "undrained",
                 "requests are still in flight, or a front end has not confirmed the drain",
             )
         }));
-        // An earlier copy that has failed late is restarting, so this group must not restart beside it.
+        // An earlier agent that has failed late is restarting, so this group must not restart beside it.
         let group = self.group();
         let must_wait = self.agents.iter().any(|(run, agent)| {
             agent.state == State::Failed
@@ -398,7 +406,7 @@ impl Rollout {
                 && !group.contains(run)
         });
         if (late.is_empty() && !must_wait) || now >= self.since + DRAIN_MAX {
-            self.news.extend(late);
+            self.progress.extend(late);
             self.switch(now);
         }
     }
@@ -447,7 +455,7 @@ impl Rollout {
         self.enter(now, Phase::Restarting);
     }
 
-    fn await_group(&mut self, now: Duration, sight: &Sight) {
+    fn await_group(&mut self, now: Duration, observation: &Observation) {
         let (goal, watch) = if self.is_advancing() {
             (Step::Applied, self.pace.watch)
         } else {
@@ -455,12 +463,12 @@ impl Rollout {
         };
         let mut group = self.group();
         group.retain(|run| self.agents[run].state != State::Skipped);
-        let in_traffic = Some(sight).filter(|_| self.phase != Phase::Restarting);
-        let lack = group
+        let in_traffic = Some(observation).filter(|_| self.phase != Phase::Restarting);
+        let shortfall = group
             .iter()
-            .find_map(|run| Some((run, self.agents[run].lack(goal, in_traffic)?)));
+            .find_map(|run| Some((run, self.agents[run].shortfall(goal, in_traffic)?)));
         let waited = now.saturating_sub(self.since);
-        match (self.phase, lack) {
+        match (self.phase, shortfall) {
             (Phase::Watching(Some(_)), Some(_)) => self.phase = Phase::Watching(None),
             (_, Some((run, reason))) => self.wait_for(now, run, waited, &reason),
             (Phase::Watching(None), None) => self.phase = Phase::Watching(Some(now)),
@@ -488,9 +496,9 @@ impl Rollout {
                 .unwrap_or_else(|| agent.reply.files.join(", "));
             if self.failure.is_none() {
                 agent.state = State::Passed;
-                self.news.push(agent.news("applied", &detail));
+                self.progress.push(agent.progress("applied", &detail));
             } else if agent.reply.step == Step::Returned {
-                self.news.push(agent.news("returned", &detail));
+                self.progress.push(agent.progress("returned", &detail));
             }
         }
         if self.failure.is_some() {

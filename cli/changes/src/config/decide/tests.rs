@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use catalog::change::{Reader, Reply, Step};
 
+use super::observation::{AgentStatus, Observation};
 use super::rollout::{Pace, Rollout};
-use super::sight::{Seen, Sight};
 use super::{input, log};
 
 /// Runs a change on agents that obey within a second, one for each letter, which is its kind. An agent in `fatal` fails at
@@ -16,8 +16,8 @@ fn turns(kinds: &str, fatal: &[usize]) -> (Vec<usize>, Option<String>) {
         timeout: Duration::from_secs(60),
         is_dry_run: false,
     };
-    let (mut rollout, mut sight, mut counts) =
-        (Rollout::new(7, pace), Sight::default(), Vec::new());
+    let (mut rollout, mut observation, mut counts) =
+        (Rollout::new(7, pace), Observation::default(), Vec::new());
     let reply = |kind: char| Reply {
         change: 7,
         files: vec!["f".into()],
@@ -41,16 +41,16 @@ fn turns(kinds: &str, fatal: &[usize]) -> (Vec<usize>, Option<String>) {
                 reply: Some(reply.clone()),
                 ..Reader::default()
             });
-            sight.agents.insert(
+            observation.agents.insert(
                 run.clone(),
-                Seen {
+                AgentStatus {
                     host: run,
                     reader,
-                    ..Seen::default()
+                    ..AgentStatus::default()
                 },
             );
         }
-        let verdict = rollout.step(Duration::from_secs(second), &sight);
+        let verdict = rollout.step(Duration::from_secs(second), &observation);
         counts.push(rollout.order.apply.len());
         counts.dedup();
         if let Some(verdict) = verdict {

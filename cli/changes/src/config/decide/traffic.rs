@@ -12,7 +12,7 @@ const HINT: &str = "no key was changed; if those errors have another cause, run 
 pub(crate) struct Traffic {
     /// From before any agent had the values.
     before: Routed,
-    /// The start of a group's watch, and the look after which its requests count.
+    /// The start of a group's watch, and the observation after which its requests count.
     earlier: Option<(Duration, Routed)>,
 }
 
@@ -29,16 +29,16 @@ impl Traffic {
         &mut self,
         now: Duration,
         since: Duration,
-        look: Routed,
+        routed: Routed,
     ) -> Option<Failure> {
         match &mut self.earlier {
             Some((start, earlier)) if *start == since && now >= since + SETTLE => {
-                earlier.skip_gap(&look);
-                let text = look.failing(earlier, &self.before)?;
+                earlier.skip_gap(&routed);
+                let text = routed.failing(earlier, &self.before)?;
                 Some(Failure::new(text).hint(HINT))
             }
             _ => {
-                self.earlier = Some((since, look));
+                self.earlier = Some((since, routed));
                 None
             }
         }
@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn only_errors_after_the_restart_and_above_the_usual_share_fail_a_change() {
-        let look = |requests, errors| {
+        let routed = |requests, errors| {
             let total = Tally { requests, errors };
             let recent = total;
             Routed {
@@ -69,13 +69,13 @@ mod tests {
             (0, [0, 0, 0, 90], Some(3)),
             (50, [100, 150, 200, 250], None),
         ] {
-            let mut traffic = Traffic::new(look(100, usual));
+            let mut traffic = Traffic::new(routed(100, usual));
             let found = (0..).zip(errors).find_map(|(second, errors)| {
-                let (now, look) = (
+                let (now, routed) = (
                     Duration::from_secs(second),
-                    look(200 + 100 * second, errors),
+                    routed(200 + 100 * second, errors),
                 );
-                traffic.judge(now, Duration::ZERO, look).map(|_| second)
+                traffic.judge(now, Duration::ZERO, routed).map(|_| second)
             });
             assert_eq!(found, failed_at, "{errors:?}");
         }

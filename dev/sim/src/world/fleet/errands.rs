@@ -4,7 +4,9 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use catalog::fleet::{Host, INVITATIONS_PREFIX, PORT_DEFAULT, Role, SETTINGS_KEY, Settings};
-use fleet::admission::{self, Application, Context, Decision, Invitation, Refusal, Terms};
+use fleet::admission::{
+    self, Application, Context, Decision, Invitation, InvitationOptions, Refusal,
+};
 use store_machine::reply::Reply;
 use store_machine::request::{Compare, TxnOp};
 use store_member::response::Body;
@@ -221,12 +223,12 @@ impl World {
     }
 }
 
-fn terms(replace: Option<String>) -> Terms {
-    Terms {
+fn terms(replace: Option<String>) -> InvitationOptions {
+    InvitationOptions {
         role: Role::Member,
         replace,
         expires_at_ms: u64::MAX,
-        ..Terms::default()
+        ..InvitationOptions::default()
     }
 }
 

@@ -7,12 +7,12 @@ use std::time::Duration;
 use catalog::change::{Reply, Step};
 use catalog::record::Record;
 
-use super::rollout::News;
-use super::sight::{Seen, Sight};
+use super::observation::{AgentStatus, Observation};
+use super::rollout::Progress;
 
 #[derive(Debug, Default)]
 pub(super) struct Agent {
-    pub(super) seen: Seen,
+    pub(super) status: AgentStatus,
     pub(super) state: State,
     pub(super) asked_at: Duration,
     /// Whether a line has said that the change waits for it.
@@ -36,18 +36,18 @@ pub(super) enum State {
 }
 
 impl Agent {
-    pub(super) fn news(&self, state: &'static str, detail: &str) -> News {
-        News {
-            host: self.seen.host.clone(),
-            confdir: self.seen.confdir.clone(),
+    pub(super) fn progress(&self, state: &'static str, detail: &str) -> Progress {
+        Progress {
+            host: self.status.host.clone(),
+            confdir: self.status.confdir.clone(),
             state,
             detail: detail.to_owned(),
         }
     }
 
     /// Takes the answer to the check.
-    pub(super) fn checked(&mut self, sight: &Sight) -> News {
-        self.instances = sight.instances(&self.seen, &self.reply.restarts);
+    pub(super) fn checked(&mut self, observation: &Observation) -> Progress {
+        self.instances = observation.instances(&self.status, &self.reply.restarts);
         self.kind = (
             self.reply.kind.clone(),
             self.instances
@@ -66,11 +66,15 @@ impl Agent {
             (files, None) => (State::Checked, "checked", files),
         };
         self.state = state;
-        self.news(word, &detail)
+        self.progress(word, &detail)
     }
 
     /// Why it is not yet at the `goal` of its turn.
-    pub(super) fn lack(&self, goal: Step, sight: Option<&Sight>) -> Option<String> {
+    pub(super) fn shortfall(
+        &self,
+        goal: Step,
+        observation: Option<&Observation>,
+    ) -> Option<String> {
         // An agent that has missed its whole turn has nothing to return from.
         let is_there =
             self.reply.step == goal || (goal, self.reply.step) == (Step::Returned, Step::Checked);
@@ -82,10 +86,10 @@ impl Agent {
                 .unwrap_or("its reload or verification has not ended");
             return Some(format!("{}: {reason}", self.reply.files.join(", ")));
         }
-        let sight = sight?;
+        let observation = observation?;
         self.instances
             .keys()
-            .find(|key| !sight.is_up(key))
+            .find(|key| !observation.is_up(key))
             .map(|key| format!("the instance {key} is not up"))
     }
 }

@@ -1,4 +1,4 @@
-//! [pure] One look at the agents and the registry during a change,
+//! [pure] One observation of the agents and the registry during a change,
 //! and the records that belong to an agent's service.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,9 +7,9 @@ use catalog::change::{Reader, Restarts};
 use catalog::record::{Record, State};
 
 #[derive(Clone, Debug, Default)]
-pub struct Sight {
+pub struct Observation {
     /// The agents that may read a changed key, by [`Reader::run`]. An older agent has the key of its status instead.
-    pub agents: BTreeMap<String, Seen>,
+    pub agents: BTreeMap<String, AgentStatus>,
     /// By key.
     pub records: BTreeMap<String, Record>,
     /// The drained records to which no front end has a request in flight.
@@ -17,7 +17,7 @@ pub struct Sight {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Seen {
+pub struct AgentStatus {
     pub host: String,
     pub confdir: String,
     /// It writes its status through a grant, so it speaks only for its own host.
@@ -26,9 +26,13 @@ pub struct Seen {
     pub reader: Option<Reader>,
 }
 
-impl Sight {
+impl Observation {
     /// The instances that are up, and that this agent would restart.
-    pub(super) fn instances(&self, agent: &Seen, restarts: &Restarts) -> BTreeMap<String, Record> {
+    pub(super) fn instances(
+        &self,
+        agent: &AgentStatus,
+        restarts: &Restarts,
+    ) -> BTreeMap<String, Record> {
         let is_own = |record: &Record| match &record.container {
             Some(container) => {
                 restarts.containers.contains(&container.id)
