@@ -1,11 +1,14 @@
 //! Pure: Reads an nginx configuration into a tree of directives, and prints one. Words keep their quotes and escapes, and
-//! comments are dropped. The rules follow nginx's tokenizer; it knows no directive's meaning.
+//! comments are dropped, except a [`MARK`]. The rules follow nginx's tokenizer; it knows no directive's meaning.
 
 use std::fmt::Write as _;
 use std::sync::Arc;
 
 /// Real files have five levels. The limit bounds the recursion of every walk over the tree.
 const DEPTH_MAX: usize = 100;
+
+/// A comment with this start tells the additions what the next directive is for.
+const MARK: &str = "# Additions: ";
 
 /// A line and what is wrong there.
 pub(crate) type Fault = (usize, String);
@@ -18,12 +21,16 @@ pub(crate) struct Directive {
     pub(crate) line: usize,
     /// The file that it was copied from, which is printed in a comment with the line.
     pub(crate) file: Option<Arc<str>>,
+    /// The rest of the [`MARK`] before it. Only a template sets one.
+    pub(crate) mark: Option<Arc<str>>,
 }
 
 struct Reader<'a> {
     rest: &'a str,
     line: usize,
     file: Option<Arc<str>>,
+    /// For the next directive.
+    mark: Option<&'a str>,
 }
 
 impl Directive {
@@ -55,6 +62,10 @@ impl Directive {
         self.block.as_deref().unwrap_or_default()
     }
 
+    pub(crate) fn has_mark(&self, mark: &str) -> bool {
+        self.mark.as_deref() == Some(mark)
+    }
+
     /// For a message. One about an addition goes into the store, and its arguments may be secret.
     fn quote(&self) -> String {
         match self.file {
@@ -78,6 +89,7 @@ pub(crate) fn parse(text: &str, file: Option<&str>) -> Result<Vec<Directive>, Fa
         rest: text,
         line: 1,
         file: file.map(Arc::from),
+        mark: None,
     };
     reader.block(None, 0)
 }
@@ -130,6 +142,7 @@ impl<'a> Reader<'a> {
                 (word, _) => {
                     if is_empty {
                         (one.line, one.file) = (line, self.file.clone());
+                        one.mark = self.mark.take().map(Arc::from);
                     }
                     one.words.push(word.to_owned());
                     continue;
@@ -153,7 +166,10 @@ impl<'a> Reader<'a> {
             let bytes = match self.rest.bytes().next() {
                 None => 0,
                 Some(b'#') => {
-                    self.take(self.rest.find('\n').unwrap_or(self.rest.len()));
+                    let comment = self.take(self.rest.find('\n').unwrap_or(self.rest.len()));
+                    if let Some(mark) = comment.strip_prefix(MARK).filter(|_| self.file.is_none()) {
+                        self.mark = Some(mark);
+                    }
                     continue;
                 }
                 Some(b';' | b'{' | b'}') => 1,
@@ -194,11 +210,22 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The rest of a block of Lua, with its closing brace.
+    /// The rest of a block of Lua, with its closing brace. Braces in its quotes and line comments do not count.
     fn lua(&mut self) -> Result<&'a str, Fault> {
-        let mut depth = 1;
+        let (mut depth, mut closer, mut before) = (1, None, b' ');
         let end = self.rest.bytes().position(|byte| {
-            depth += i32::from(byte == b'{') - i32::from(byte == b'}');
+            match (closer, before, byte) {
+                (Some(b'"' | b'\''), b'\\', _) => {
+                    before = b' ';
+                    return false;
+                }
+                (Some(end), ..) if byte == end || byte == b'\n' => closer = None,
+                (Some(_), ..) => {}
+                (None, _, b'"' | b'\'') => closer = Some(byte),
+                (None, b'-', b'-') => closer = Some(b'\n'),
+                (None, ..) => depth += i32::from(byte == b'{') - i32::from(byte == b'}'),
+            }
+            before = byte;
             depth == 0
         });
         Ok(self.take(end.ok_or_else(|| (self.line, "a block is not closed".to_owned()))? + 1))

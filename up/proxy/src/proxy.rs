@@ -249,6 +249,7 @@ impl Front {
         self.requests.set_vars(vars, &self.folder);
         vars["listen"] = self.listen.to_json();
         vars["built_in"] = json!(true);
+        vars["additions"] = json!(true);
         vars["routes"] = json!([]);
         vars["trusted_proxies"] = self
             .trusted_proxies
@@ -289,7 +290,6 @@ impl Front {
                 vars["user"] = json!(self.user.unwrap_or_default());
                 vars["group"] = json!(self.user.unwrap_or_default());
                 vars["skip_system_ca"] = json!(self.has_http_client);
-                vars["additions"] = json!(true);
                 vars["guarded"] = json!(true);
                 vars["stats_socket"] = json!(socket);
                 resource["check_cmd"] = json!(format!("{} -c -f {{{{src}}}}", self.program()));

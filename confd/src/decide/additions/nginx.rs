@@ -21,6 +21,12 @@ use crate::render::directives::{self, Directive, Fault, find};
 /// The start of the paths of muster's internal locations, and of those that ask a login service.
 const INTERNAL: &str = "/.muster/";
 const LOGIN: &str = "/.muster/login-";
+/// The marks that the template sets: on the answer for paths without a route, on the test of a route's address list and of
+/// that for internal names, and on the log that counts requests.
+const UNROUTED: &str = "unrouted";
+const ADDRESS_LIST: &str = "address list";
+const INTERNAL_LIST: &str = "internal list";
+const COUNTER: &str = "counter";
 /// nginx's default lacks the host, so the hosts of a wildcard route would share their responses. The user matters behind
 /// a password from an addition.
 const CACHE_KEY: &str = "proxy_cache_key $remote_user:$scheme$host$proxy_host$request_uri";
@@ -84,7 +90,7 @@ impl Configuration for Nginx {
 }
 
 fn is_counter(one: &Directive) -> bool {
-    one.name() == "access_log" && one.word(2) == "muster_count"
+    one.has_mark(COUNTER)
 }
 
 /// A block with an `access_log` inherits none, and `off` cancels the others. Neither may end the counting of requests.
@@ -184,6 +190,7 @@ fn contains(block: &[Directive], test: &impl Fn(&Directive) -> bool) -> bool {
 }
 
 fn merge_http(http: &mut Block, chosen: &Chosen<Block>, refused: &mut Refused) {
+    let is_counted = http.iter().any(is_counter);
     let has_new_spellings = conflicts::admits_underscores(http, chosen);
     let caches = chosen
         .files
@@ -227,7 +234,7 @@ fn merge_http(http: &mut Block, chosen: &Chosen<Block>, refused: &mut Refused) {
         .at(Place::Global, ANY_HOST)
         .for_each(|file| blocks::replace(http, file));
     http.extend(servers);
-    conflicts::resolve(http, refused);
+    conflicts::resolve(http, is_counted, refused);
     blocks::inherit(http, &[]);
 }
 
@@ -248,4 +255,41 @@ fn merge_server(server: &mut Block, host: &str, chosen: &Chosen<Block>) {
     let places = [Place::Global, Place::Host, Place::Route].into_iter();
     let all = Vec::from_iter(places.flat_map(|place| chosen.at(place, host)).flatten());
     locations::add(server, added, &all);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The location that an addition's `location /files/ { root /srv; }` gets in a server with these locations.
+    fn added_to(locations: &str) -> String {
+        let mut server = directives::parse(locations, None).unwrap();
+        let added =
+            directives::parse("location /files/ { root /srv; }", Some("server.conf")).unwrap();
+        locations::add(&mut server, added, &[]);
+        let lines = server.last().unwrap().children().iter();
+        Vec::from_iter(lines.map(|one| one.words.join(" "))).join("; ")
+    }
+
+    #[test]
+    fn the_marks_of_the_template_decide_and_not_its_words() {
+        let unrouted = "location / {\n# Additions: unrouted\nreturn 404 'no route';\n}";
+        assert_eq!(added_to(unrouted), "root /srv");
+        assert_eq!(
+            added_to("location / { return 404; }"),
+            "return 404; root /srv"
+        );
+        let internal =
+            "location /a {\n# Additions: internal list\nif ($outside) { return 403; }\n}";
+        assert_eq!(
+            added_to(&format!("{internal}{unrouted}")),
+            "if ($outside); root /srv"
+        );
+    }
+
+    #[test]
+    fn an_addition_sets_no_mark() {
+        let block = directives::parse("# Additions: unrouted\nreturn 404;", Some("server.conf"));
+        assert!(!block.unwrap()[0].has_mark(UNROUTED));
+    }
 }

@@ -53,7 +53,7 @@ pub(super) fn remove_spellings(route: &mut Block) {
 }
 
 /// Call this once all additions are in the block.
-pub(super) fn resolve(http: &mut Block, refused: &mut Refused) {
+pub(super) fn resolve(http: &mut Block, is_counted: bool, refused: &mut Refused) {
     let has_socket = |one: &&Directive| {
         one.name() == "upstream"
             && one.file.is_none()
@@ -69,9 +69,6 @@ pub(super) fn resolve(http: &mut Block, refused: &mut Refused) {
         let id = id.and_then(|rest| rest.get(..rest.len().checked_sub(16)?));
         sockets.insert(id.map_or_else(|| name.to_owned(), |id| format!("$muster_upstream_{id}")));
     }
-    let is_counted = http
-        .iter()
-        .any(|one| one.name() == "log_format" && one.word(1) == "muster_count");
     resolve_in(http, &[], (&sockets, is_counted), refused);
 }
 

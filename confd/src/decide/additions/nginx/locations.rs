@@ -7,7 +7,9 @@
 //!   location ~ [.]css$ { expires 1h; }   a copy inside each location, since a pattern may match below any of them
 //! ```
 
-use super::{Block, INTERNAL, blocks, logins};
+use std::cmp::Reverse;
+
+use super::{Block, INTERNAL, INTERNAL_LIST, UNROUTED, blocks, logins};
 use crate::render::directives::{Directive, find};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -52,7 +54,7 @@ pub(super) fn body(location: &mut Directive) -> &mut Block {
 
 /// Whether it is the template's answer for the paths that have no route.
 fn is_unrouted(one: &Directive) -> bool {
-    one.file.is_none() && one.words == ["return", "404"]
+    one.has_mark(UNROUTED)
 }
 
 pub(super) fn public(server: &mut Block) -> impl Iterator<Item = &mut Directive> {
@@ -94,9 +96,10 @@ pub(super) fn add(server: &mut Block, mut added: Block, additions: &[&Directive]
     let pages = additions.iter().filter(|one| one.name() == "error_page");
     let pages = Vec::from_iter(pages.map(|one| one.word(one.words.len() - 1)));
     // A longer path is derived from the route alone, and then gets the settings of the shorter ones.
+    // Patterns come last, in the operator's order.
     added.sort_by_key(|one| match matcher(one) {
-        (Kind::Pattern, _) => usize::MAX,
-        (kind, path) => usize::MAX - 2 - 2 * path.len() - usize::from(kind == Kind::Exact),
+        (Kind::Pattern, _) => (true, Reverse((0, false))),
+        (kind, path) => (false, Reverse((path.len(), kind == Kind::Exact))),
     });
     for (number, mut own) in added.into_iter().enumerate() {
         // An error page is needed just when the route refuses or fails.
@@ -179,7 +182,7 @@ fn defer_return(own: &mut Directive, number: usize) -> Option<Directive> {
 
 /// Gives the paths without a route the address list of an internal name.
 fn limit_unrouted(server: &mut Block) {
-    let is_list = |one: &&mut Directive| one.word(1).contains("$muster_denied_internal");
+    let is_list = |one: &&mut Directive| one.has_mark(INTERNAL_LIST);
     let list = of_routes(server).flatten().find(is_list).cloned();
     for unrouted in of_routes(server).filter(|block| block.iter().any(is_unrouted)) {
         unrouted.splice(..0, list.clone());

@@ -10,7 +10,7 @@
 use std::collections::BTreeSet;
 
 use super::locations::{Kind, body, matcher, public};
-use super::{Block, Chosen, Refused, contains, refuse};
+use super::{ADDRESS_LIST, Block, Chosen, INTERNAL_LIST, Refused, contains, refuse};
 use crate::render::additions::{Place, target};
 use crate::render::directives::Directive;
 
@@ -255,7 +255,7 @@ fn own_url<'a>(one: &'a Directive, host: &str) -> Option<(&'a str, &'a str)> {
 fn is_guard(one: &Directive) -> bool {
     match one.name() {
         "auth_basic_user_file" | "auth_request" | "deny" | "limit_req" => true,
-        "if" => one.word(1).contains("$muster_denied"),
+        "if" => one.has_mark(ADDRESS_LIST) || one.has_mark(INTERNAL_LIST),
         "return" => matches!(one.word(1), "403" | "503"),
         _ => false,
     }
