@@ -6,6 +6,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::decide::reload::haproxy::{is_section, split_words};
+use crate::render::directives::{self, Directive};
+
 /// How much a group may lose at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Guard {
@@ -64,47 +67,49 @@ impl Guard {
     }
 }
 
-/// The number of servers in each group of a file.
+/// The number of servers in each group of a file that has any.
 fn groups(text: &str) -> BTreeMap<String, usize> {
     let mut found = BTreeMap::new();
-    let mut group: Option<String> = None;
-    for line in text.lines() {
-        let line = line.split('#').next().unwrap_or_default();
-        // nginx may have a whole group in one line.
-        for piece in line.split_inclusive([';', '{', '}']) {
-            let piece = piece.trim();
-            let mut words = piece.split_whitespace();
-            match words.next() {
-                Some(word @ ("upstream" | "backend" | "listen")) => {
-                    let name = words.next().unwrap_or_default().trim_end_matches('{');
-                    // `listen 80;` is a directive of nginx.
-                    if !name.is_empty() && !piece.ends_with(';') {
-                        let name = format!("{word} {name}");
-                        found.entry(name.clone()).or_insert(0);
-                        group = Some(name);
-                    }
-                }
-                Some("server") if words.next().is_some_and(|word| word != "{") => {
-                    let Some(group) = &group else { continue };
-                    // In haproxy `down` is the value of another option.
-                    let off = match group.starts_with("upstream ") {
-                        true => "down",
-                        false => "disabled",
-                    };
-                    if words.any(|word| word.trim_end_matches(';') == off) {
-                        continue;
-                    }
-                    if let Some(count) = found.get_mut(group) {
-                        *count += 1;
-                    }
-                }
-                Some("frontend" | "defaults" | "global" | "}") => group = None,
-                _ => {}
+    match directives::parse(text, None) {
+        Ok(block) => count_upstreams(&block, &mut found),
+        // Its lines do not end in a semicolon.
+        Err(_) => count_backends(text, &mut found),
+    }
+    found
+}
+
+fn count_upstreams(block: &[Directive], found: &mut BTreeMap<String, usize>) {
+    for one in block {
+        if one.name() != "upstream" {
+            count_upstreams(one.children(), found);
+            continue;
+        }
+        for server in one.children().iter().filter(|one| one.name() == "server") {
+            if !server.words.iter().skip(2).any(|word| word == "down") {
+                *found
+                    .entry(format!("upstream {}", one.word(1)))
+                    .or_default() += 1;
             }
         }
     }
-    found.retain(|_, count| *count > 0);
-    found
+}
+
+fn count_backends(text: &str, found: &mut BTreeMap<String, usize>) {
+    let mut group = None;
+    for words in text.lines().flat_map(split_words) {
+        match (&words[..], &group) {
+            ([kind, name, ..], _) if kind == "backend" || kind == "listen" => {
+                group = Some(format!("{kind} {name}"));
+            }
+            ([kind, ..], _) if is_section(kind) => group = None,
+            ([server, _, options @ ..], Some(group))
+                if server == "server" && !options.iter().any(|word| word == "disabled") =>
+            {
+                *found.entry(group.clone()).or_default() += 1;
+            }
+            _ => {}
+        }
+    }
 }
 
 #[cfg(test)]
@@ -213,6 +218,10 @@ mod tests {
             ("upstream a { server 127.0.0.1:1 down; }", None),
             (
                 "upstream a {\n  server x:1 weight=2 down;\n  server y:1 backup;\n}",
+                Some(1),
+            ),
+            (
+                "a_by_lua_block { say('}') -- {\n}\nupstream a { server x:1; }",
                 Some(1),
             ),
             ("backend a\n  server down 10.0.0.1:80 check\n", Some(1)),
