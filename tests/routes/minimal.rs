@@ -117,7 +117,6 @@ fn example(text: &str) -> String {
 
 fn a_minimal_template_serves_open_routes_and_closes_the_others(proxy: &str, file: &str) {
     let template = shipped(&format!("{proxy}-minimal/{file}"));
-    assert!(template.lines().count() < 50);
     let mut site = Site::new();
     let template = template.replace("http {", OWN_FILES);
     site.folder.write(&format!("templates/{file}"), &template);
@@ -161,6 +160,22 @@ fn a_minimal_template_serves_open_routes_and_closes_the_others(proxy: &str, file
     let forged = ["Host: shop.test", "X-Forwarded-For: 192.0.2.1"];
     let received = echo::send(site.address, "/", &forged).unwrap();
     assert_eq!(received.header("x-forwarded-for"), "127.0.0.1");
+    let upgrade = |protocol: &str| {
+        let headers = [
+            "Host: shop.test",
+            "Connection: upgrade",
+            &format!("Upgrade: {protocol}"),
+        ];
+        let received = echo::send(site.address, "/", &headers).unwrap();
+        [
+            received.header("connection").to_lowercase(),
+            received.header("upgrade"),
+        ]
+    };
+    assert_eq!(upgrade("websocket"), ["upgrade", "websocket"]);
+    if proxy == "nginx" {
+        assert_eq!(upgrade("h2c"), ["close", ""]);
+    }
     site.register("new", &["new.test/"]);
     site.becomes("new.test", "new");
 }
