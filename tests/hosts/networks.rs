@@ -72,6 +72,27 @@ fn a_bridge_replaces_macvlan_only_once_a_proxy_runs_on_the_host() {
 }
 
 #[test]
+fn a_proxy_in_a_container_of_the_host_gets_the_bridge_too() {
+    let net = Net::new(1);
+    let [mut host] = hosts_in(&net);
+    let engine = engine(&mut host, "macvlan", &json!({}));
+    run(&engine, 2, "shop", true);
+    host.start("muster up --without registrator");
+    let _registrator = host.spawn("muster registrator --internal");
+    // The name that it has in the container 3, which does not run here yet.
+    let mut confd =
+        host.spawn("muster confd --proxy nginx --state-dir state --status-name 030303030303");
+    wait::until("the proxy's status", wait::LONG, || {
+        host.try_run("muster agents | grep 030303030303")
+    });
+    await_records(&host, &["shop 10.9.0.2"]);
+    run(&engine, 3, "proxy", false);
+    await_records(&host, &["shop 172.17.0.2", "proxy 10.9.0.3"]);
+    confd.signal(Signal::TERM);
+    confd.wait_exit(wait::LONG);
+}
+
+#[test]
 fn a_bridge_without_an_address_of_the_host_gets_no_route() {
     let net = Net::new(1);
     let [mut host] = hosts_in(&net);

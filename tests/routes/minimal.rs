@@ -167,14 +167,14 @@ fn a_minimal_template_serves_open_routes_and_closes_the_others(proxy: &str, file
             &format!("Upgrade: {protocol}"),
         ];
         let received = echo::send(site.address, "/", &headers).unwrap();
-        [
-            received.header("connection").to_lowercase(),
+        (
+            received.header("connection").contains("upgrade"),
             received.header("upgrade"),
-        ]
+        )
     };
-    assert_eq!(upgrade("websocket"), ["upgrade", "websocket"]);
+    assert_eq!(upgrade("websocket"), (true, "websocket".into()));
     if proxy == "nginx" {
-        assert_eq!(upgrade("h2c"), ["close", ""]);
+        assert_eq!(upgrade("h2c"), (false, String::new()));
     }
     site.register("new", &["new.test/"]);
     site.becomes("new.test", "new");

@@ -167,7 +167,7 @@ pub(crate) fn put(store: &str, (service, node): (&str, &str), port: u16, fields:
         "address": address, "addresses": [{"address": address, "family": "ipv4"}], "port": port, "proto": "tcp",
         "port_name": "80", "weight": 100, "priority": 10, "state": "up", "tags": [], "meta": {}, "updated_at": "",
         "protected_routes": [route]});
-    for (name, value) in fields.as_object().unwrap() {
+    for (name, value) in fields.as_object().expect("an object") {
         record[name] = value.clone();
     }
     super::echo::put_value(store, &format!("/services/{service}/{instance}"), &record);

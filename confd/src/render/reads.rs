@@ -11,7 +11,7 @@ use std::sync::Arc;
 use catalog::certificate::SERVED_PREFIX;
 use catalog::fleet::HOSTS_PREFIX;
 use catalog::route::lock;
-use store_client::mirror::{Change, ChangeKind};
+use store_client::mirror::ChangeKind;
 
 use crate::render::additions::AdditionsRead;
 use crate::render::glob::Glob;

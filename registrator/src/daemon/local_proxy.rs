@@ -1,6 +1,7 @@
 //! Finds out whether a separate confd serves routes on this host. That decides a container's network only in rare cases
 //! (`rules/address.rs`), so the statuses of confd are read only once such a container runs.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use catalog::agent::{Agent, CONFD_PREFIX};
@@ -8,7 +9,7 @@ use store_client::connect::Options;
 use store_client::mirror::{Feed, FeedOptions, KeyRange};
 use tokio::sync::{mpsc, watch};
 
-use crate::decide::agent::{Input, Inspected};
+use crate::decide::agent::{Action, Input, Inspected};
 use crate::rules::address::has_better_bridge;
 use crate::settings::config::{Config, Registry};
 use crate::system::clock::rand_seed;
@@ -16,10 +17,14 @@ use crate::system::clock::rand_seed;
 /// How long such a container waits for the first read. Without the wait, each restart would change its address twice.
 const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The engine names a container's host after this many characters of its id.
+const HOST_NAME_CHARS: usize = 12;
+
 pub(super) struct LocalProxy {
     /// `None` if the answer cannot matter.
     store: Option<Options>,
-    node: String,
+    /// The node names of a confd that runs here: that of this host, and the default of each container.
+    names: watch::Sender<BTreeSet<String>>,
     inputs: mpsc::Sender<Input>,
     /// True after the first read; `None` until it begins.
     is_read: Option<watch::Receiver<bool>>,
@@ -31,7 +36,7 @@ impl LocalProxy {
         let matters = rules.internal && !rules.has_proxy && config.registry == Registry::Etcd;
         Self {
             store: matters.then(|| config.store.clone()),
-            node: node.to_owned(),
+            names: watch::Sender::new([node.to_owned()].into()),
             inputs,
             is_read: None,
         }
@@ -39,6 +44,7 @@ impl LocalProxy {
 
     /// Returns the input, unless it must wait for the first read. It then comes again through the queue.
     pub(super) fn pass(&mut self, input: Input) -> Option<Input> {
+        self.note_container(&input);
         let depends = matches!(&input, Input::Inspected { result: Inspected::Found(container), .. } if has_better_bridge(container));
         let Some(store) = self.store.as_ref().filter(|_| depends) else {
             return Some(input);
@@ -48,7 +54,7 @@ impl LocalProxy {
             let (sender, receiver) = watch::channel(false);
             tokio::spawn(follow(
                 store.clone(),
-                self.node.clone(),
+                self.names.subscribe(),
                 inputs.clone(),
                 sender,
             ));
@@ -66,12 +72,34 @@ impl LocalProxy {
         });
         None
     }
+
+    fn note_container(&self, input: &Input) {
+        let (id, exists) = match input {
+            _ if self.store.is_none() => return,
+            Input::Inspected {
+                id,
+                result: Inspected::Found(_),
+                ..
+            } => (id, true),
+            Input::Event(event) if event.action == Action::Destroy => (&event.id, false),
+            _ => return,
+        };
+        self.names.send_if_modified(|names| match exists {
+            true => names.insert(host_name(id).to_owned()),
+            false => names.remove(host_name(id)),
+        });
+    }
+}
+
+/// The default host name of the container with this id.
+pub(crate) fn host_name(id: &str) -> &str {
+    id.get(..HOST_NAME_CHARS).unwrap_or(id)
 }
 
 /// Ends with the first front end on this host, so that a restart of that changes no record.
 async fn follow(
     connect: Options,
-    node: String,
+    mut names: watch::Receiver<BTreeSet<String>>,
     inputs: mpsc::Sender<Input>,
     is_read: watch::Sender<bool>,
 ) {
@@ -80,19 +108,21 @@ async fn follow(
         ranges: vec![KeyRange::prefix(CONFD_PREFIX.as_bytes())],
         seed: rand_seed(),
     });
-    let mut is_found = false;
+    let (mut proxies, mut is_found) = (BTreeSet::new(), false);
     while !is_found {
         let is_first = !*is_read.borrow();
         tokio::select! {
             // All are safe to cancel.
             event = feed.next() => {
                 let Some(event) = event else { return };
-                let mut values = event.changes().iter().filter_map(|one| one.after.as_ref());
-                is_found = values.any(|one| is_proxy_on(&node, &one.value));
+                let statuses = event.snapshot().values();
+                proxies = statuses.filter_map(|(_, status)| node_of_proxy(status)).collect();
             }
+            Ok(()) = names.changed(), if !is_first => {}
             () = tokio::time::sleep(FIRST_READ_TIMEOUT), if is_first => {}
             () = inputs.closed() => return,
         }
+        is_found = !proxies.is_disjoint(&names.borrow_and_update());
         if is_found {
             // Fails only during shutdown.
             let _ = inputs.send(Input::LocalProxy).await;
@@ -101,8 +131,12 @@ async fn follow(
     }
 }
 
-/// Whether a status is that of a confd that serves routes on this host.
-pub(crate) fn is_proxy_on(node: &str, status: &[u8]) -> bool {
-    matches!(Agent::from_json(status), Some(Agent::Confd(confd))
-        if confd.node == node && confd.resources.iter().any(|one| one.proxy.is_some()))
+/// The node in the status of a confd that serves routes.
+pub(crate) fn node_of_proxy(status: &[u8]) -> Option<String> {
+    match Agent::from_json(status)? {
+        Agent::Confd(confd) if confd.resources.iter().any(|one| one.proxy.is_some()) => {
+            Some(confd.node)
+        }
+        _ => None,
+    }
 }

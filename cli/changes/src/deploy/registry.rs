@@ -13,7 +13,6 @@ use catalog::overrides::{Override, Stage, Stages, Target};
 use catalog::traffic::{Query, Summary};
 use registrator::node::Node;
 use store_client::channel::Connection;
-use store_client::error::Error;
 use store_client::link::{Link, Retry};
 use store_client::mirror::KeyRange;
 use store_client::ops::{self, Operation};
@@ -22,7 +21,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::deploy::decide::container::Container;
 use crate::deploy::terminal::{Interrupt, say};
-use crate::store::{LEASE_WAIT, POLL_INTERVAL, TTL_SECONDS, unreachable};
+use crate::store::{POLL_INTERVAL, TTL_SECONDS, unreachable};
 
 /// A run that waits for the project's key tries four times in this span.
 const HEAD_START: Duration = Duration::from_secs(1);

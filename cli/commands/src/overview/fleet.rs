@@ -1,7 +1,6 @@
 //! Reads a fleet's table of hosts and probes their ports. Needs no majority, and no permission that a worker lacks.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use catalog::fleet::{HOSTS_PREFIX, STATUS_PREFIX};

@@ -426,7 +426,7 @@ fn a_record_has_the_workers_address_or_a_containers() {
         ("fe80::1", true, "another machine"),
         ("224.0.0.1", true, "another machine"),
     ] {
-        let mut fleet = Fleet::new();
+        let fleet = Fleet::new();
         let mut web = record("w", "web", &[]);
         web.address = address.parse().unwrap();
         web.container = web.container.filter(|_| is_containers);

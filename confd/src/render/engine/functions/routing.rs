@@ -121,7 +121,3 @@ fn format(kwargs: &Kwargs) -> TeraResult<Option<Format>> {
 fn folder(name: Option<&str>) -> TeraResult<Option<&str>> {
     name.map(folder_name).transpose().map_err(Error::message)
 }
-
-fn is_given(text: &&str) -> bool {
-    !text.is_empty()
-}
