@@ -129,7 +129,7 @@ fn differences_from_releases_are_no_broken_promises() {
     );
 }
 
-/// The entries in a list of differences whose reason `CONTRIBUTING.md` does not allow.
+/// The entries in a list of differences whose reason `tests/README.md` does not allow.
 fn unexcused(list: &str) -> Vec<String> {
     let is_excused = |line: &&str| {
         let reason = line.split_once("  ").unwrap_or_default().1;
