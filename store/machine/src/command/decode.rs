@@ -27,10 +27,10 @@ impl Command {
         Ok(command)
     }
 
-    /// Whether these bytes encode a [`Command::MemberPublish`]. Reads only the first byte.
+    /// Whether these bytes encode a [`Command::MemberPublish`]. Reads only the format and the kind.
     #[must_use]
     pub fn is_member_publish(bytes: &[u8]) -> bool {
-        bytes.first() == Some(&tag::MEMBER_PUBLISH)
+        bytes.starts_with(&[FORMAT, tag::MEMBER_PUBLISH])
     }
 }
 

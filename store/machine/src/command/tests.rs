@@ -271,6 +271,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
     #[test]
     fn commands_round_trip(command in command()) {
+        let is_publication = matches!(command, Command::MemberPublish { .. });
+        prop_assert_eq!(Command::is_member_publish(&encoded(&command)), is_publication);
         prop_assert_eq!(Command::decode(Bytes::from(encoded(&command))), Ok(command));
     }
 
