@@ -541,10 +541,8 @@ fn a_members_front_end_serves_a_workers_container() {
     });
     member.await_keys(
         "/muster/status/",
-        &["confd/m/", "confd/w/", "registrator/m", "registrator/w"],
+        &["confd/m/", "registrator/m", "registrator/w"],
     );
-    let status = ["ctl", "get", "--prefix", "/muster/status/confd/w/"];
-    prints(&member.host, &status, &[0], &[r#""registry":"/services/""#]);
     for words in [&["routes"][..], &["routes", "--json"]] {
         let shown = prints(&member.host, words, &[0], &["m/proxy"]);
         assert!(

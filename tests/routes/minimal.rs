@@ -164,6 +164,7 @@ fn a_minimal_template_serves_open_routes_and_closes_the_others(proxy: &str, file
         let headers = [
             "Host: shop.test",
             "Connection: upgrade",
+            "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==",
             &format!("Upgrade: {protocol}"),
         ];
         let received = echo::send(site.address, "/", &headers).unwrap();
