@@ -133,6 +133,9 @@ impl Engine {
     /// # Errors
     /// Returns the builder's output if the build fails.
     pub fn build_web_image(&self) -> Result<String, String> {
+        // In containerd's image store, two first builds fail when both set the tag.
+        static BUILD: std::sync::Mutex<()> = std::sync::Mutex::new(());
+        let _turn = BUILD.lock();
         let context =
             tempfile::tempdir().map_err(|cause| format!("make a build folder: {cause}"))?;
         let dockerfile = programs::source().join("dev/demo/Dockerfile");
