@@ -27,7 +27,7 @@ const RELAYS_SINCE: Version = Version(0, 3, 0);
                   Replace the program of one member, start it, wait until it is healthy, then continue with the \
                   next. Upgrade the leader last, after `muster ctl move-leader`. The global flags and their \
                   ETCDCTL_… variables are those of `muster ctl`.\n\nExamples:\n  muster upgrade --check\n  muster \
-                  upgrade --check --to 0.2.0 --endpoints http://10.0.0.5:2379",
+                  upgrade --check --to 0.4.0 --endpoints http://10.0.0.5:2379",
     max_term_width = 100
 )]
 pub struct Args {

@@ -144,7 +144,7 @@ impl Caller {
     }
 }
 
-/// A tunnel between proxies names its instance in the label before the host's name.
+/// The wildcard is part of the stored certificates' format. Only the proxies of version 0.3 and earlier use it.
 fn names_of(id: &str) -> [String; 2] {
     let name = server_name(id);
     let below = format!("*.{name}");

@@ -55,7 +55,7 @@ pub(crate) const BACKLOG_BYTES_MAX: usize = 256 << 20;
 /// From this round trip on, a lost packet holds up a peer connection noticeably, so streams are spread over several.
 pub(crate) const FAR_ROUND_TRIP: Duration = Duration::from_millis(5);
 pub(crate) const FAR_CONNECTIONS: usize = 8;
-/// Links that one host may open; further ones are closed.
+/// Peer connections that one host may open; further ones are closed.
 pub(crate) const CONNECTIONS_PER_HOST_MAX: usize = 128;
 /// Handshakes under way from one address, and from all; further connections are closed.
 pub(crate) const HANDSHAKES_MAX: (usize, usize) = (32, 512);

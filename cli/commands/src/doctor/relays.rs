@@ -43,7 +43,7 @@ pub(crate) fn missing(fleet: &Fleet) -> Option<Finding> {
     Some(Finding::error(
         "version",
         detail,
-        format!("upgrade or remove {hosts}"),
+        format!("upgrade {hosts} to 0.3.0 first, or remove them"),
     ))
 }
 
@@ -86,7 +86,7 @@ mod tests {
         (fleet.rows[1].host.relay, fleet.rows[2].host.relay) = (false, false);
         assert_eq!(
             missing(&fleet).unwrap().advice,
-            "upgrade or remove h2 and h3"
+            "upgrade h2 and h3 to 0.3.0 first, or remove them"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! A fleet in network namespaces. Each host runs a real `muster up --proxy` and nginx; only the engines are mocks.
+//! A fleet in network namespaces. Each host runs a real `muster up`, and each member nginx; only the engines are mocks.
 //! All hosts share this machine's cores, so the case also reports each host's CPU time for one change, without its idle share.
 
 use std::time::{Duration, Instant};

@@ -54,7 +54,7 @@ impl Trace {
             return self.fail(
                 "hop",
                 text,
-                format!("upgrade {name}, or remove it from the fleet"),
+                format!("upgrade {name} to 0.3.0 first, or remove it from the fleet"),
             );
         }
         if let Some(fault) = fault {
@@ -207,7 +207,7 @@ mod tests {
         assert_eq!(outdated, open);
         assert_eq!(
             steps(None, |fleet| fleet.hosts[1].relay = false),
-            "FAILED hop h2 last ran version 0.2, which has no relay hint upgrade h2, or remove it from the fleet"
+            "FAILED hop h2 last ran version 0.2, which has no relay hint upgrade h2 to 0.3.0 first, or remove it from the fleet"
         );
     }
 }
