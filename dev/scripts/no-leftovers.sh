@@ -6,7 +6,7 @@
 # The command's processes inherit a mark: a soft limit on file locks, which Linux does not enforce. A variable would not do,
 # because tests clear the environment and nginx overwrites its own. sudo may reset the limit, so only a run as root sees all.
 set -uo pipefail
-# A process that was told to end may need a moment. The deputy of a killed `muster deploy` waits 13 s for a lease.
+# A process that was told to end may need a moment. The watchdog of a killed `muster deploy` waits 13 s for a lease.
 readonly GRACE_SECONDS=${MUSTER_LEFTOVER_SECONDS:-30}
 readonly MARK=$(($$ * 32768 + RANDOM))
 

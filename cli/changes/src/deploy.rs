@@ -1,19 +1,31 @@
-//! `muster deploy`: updates the services of a Compose project on this host, and takes a bad version back.
+//! `muster deploy`: brings a Compose project on this host into the state that `docker compose up` would leave, without the
+//! gap, and takes a bad version back.
 //!
-//! `decide` chooses the way for each service and judges the new containers. `update` performs that with the user's Compose,
-//! the engine and the store. Start reading at `command.rs` and `decide/trial.rs`.
+//! `planner.rs` gets the images and plans the whole project. `run.rs` performs the steps, `update.rs` one update, and `undo.rs`
+//! the way back. The decisions are in `decide`. Start reading at `command.rs` and `decide/trial.rs`.
 
 mod args;
+mod callers;
 mod command;
 mod compose;
+mod context;
 mod decide;
-mod deputy;
 mod engine;
+mod files;
+mod images;
+mod job;
+mod judge;
+mod networks;
+mod observer;
+mod planner;
+mod prober;
 mod registry;
-mod spares;
+mod restore_point;
+mod run;
 mod terminal;
+mod undo;
 mod update;
-mod watch;
+mod watchdog;
 
 pub use self::args::Args;
 pub use self::command::run;

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use catalog::traffic::{Summary, Tally};
-use serde::{Deserialize, Serialize};
 
 /// 2 s: enough for a change to reach the front ends, and for their counts to come back.
 pub(crate) const SETTLE: Duration = Duration::from_secs(2);
@@ -19,7 +18,7 @@ const DEVIATIONS: f64 = 4.0;
 const SAMPLE: u64 = 100;
 
 /// One observation of the requests of the routed instances.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Routed {
     /// The front ends that have answered. The counts are their sum.
     pub(crate) front_ends: Vec<String>,
@@ -27,7 +26,7 @@ pub(crate) struct Routed {
     pub(crate) instances: BTreeMap<String, Requests>,
 }
 
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Requests {
     /// Since the front ends started.
     pub(crate) total: Tally,
@@ -103,13 +102,26 @@ impl Routed {
 
     /// Describes an instance whose share of 5xx since an `earlier` observation is clearly above its share `before` the change.
     pub(crate) fn failing(&self, earlier: &Self, before: &Self) -> Option<String> {
-        self.since(earlier).find_map(|(name, now)| {
-            let usual = before.of_instance(name).recent;
+        let usual = |name: &str| before.of_instance(name).recent;
+        self.all_failing(earlier, usual)
+            .next()
+            .map(|(_, text)| text)
+    }
+
+    /// The names and descriptions of all such instances. `usual` gives an instance's requests before the change.
+    pub(crate) fn all_failing<'a>(
+        &'a self,
+        earlier: &'a Self,
+        usual: impl Fn(&str) -> Tally,
+    ) -> impl Iterator<Item = (&'a String, String)> {
+        self.since(earlier).filter_map(move |(name, now)| {
+            let usual = usual(name);
             is_worse(&now, &usual, false).then(|| {
-                format!(
+                let text = format!(
                     "{name} answered {} of {} requests with 5xx, and {} of {} before the change",
                     now.errors, now.requests, usual.errors, usual.requests
-                )
+                );
+                (name, text)
             })
         })
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use agent::Failure;
 use store_client::error::{DEADLINE_EXCEEDED, Error};
+use tokio::time::{Instant, sleep};
 
 /// 10 s: outlasts an election, and bounds the time for which a killed run leaves the traffic with an unproven version.
 pub(crate) const TTL_SECONDS: i64 = 10;
@@ -23,5 +24,16 @@ pub(crate) fn unreachable(error: Error) -> Failure {
             hint.as_deref()
                 .unwrap_or("`muster status` shows the store's state"),
         ),
+    }
+}
+
+/// Repeats a call while the store or the engine is away, as during an election. Fails once the run's lease must have ended.
+pub(crate) async fn patiently<T>(call: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
+    let started = Instant::now();
+    loop {
+        match Box::pin(call()).await {
+            Err(_) if started.elapsed() < LEASE_WAIT => sleep(POLL_INTERVAL).await,
+            result => return result,
+        }
     }
 }

@@ -185,6 +185,14 @@ pub struct HostStatus {
     pub relay_fault: Option<String>,
 }
 
+impl HostStatus {
+    /// Also true for a status that lists no parts.
+    #[must_use]
+    pub fn may_have_proxy(&self) -> bool {
+        self.parts.is_empty() || self.parts.iter().any(|part| part == "proxy")
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     /// Format version; writers set [`VERSION`].

@@ -4,6 +4,7 @@
 pub mod agent;
 pub mod certificate;
 pub mod change;
+pub mod drain;
 pub mod fleet;
 pub mod grant;
 pub mod hash;

@@ -85,7 +85,7 @@ impl Computed for Traffic {
 
 fn may_have_proxy(stored: &Stored, host: &Host) -> bool {
     let status = stored.statuses.get(&host.name);
-    status.is_none_or(|one| one.parts.is_empty() || one.parts.iter().any(|part| part == "proxy"))
+    status.is_none_or(catalog::fleet::HostStatus::may_have_proxy)
 }
 
 /// `None` if the host has no proxy.

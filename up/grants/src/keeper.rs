@@ -183,6 +183,8 @@ impl Keeper {
             .map(|plan| plan.drains(relay.as_ref().map_or(&Counts::default(), |one| &one.1)))
             .unwrap_or_default();
         drains.open.retain(|_, _| relay.is_ok());
+        let idle = self.plan.as_ref().zip(relay.as_ref().ok());
+        let idle = idle.map(|(plan, (_, counts))| plan.idle(counts));
         let is_in_force = self.sources.registry.is_some() && relay.is_ok();
         let revision = if is_in_force {
             self.sources.revision
@@ -195,6 +197,7 @@ impl Keeper {
             folder: self.root.display().to_string(),
             grants,
             drains,
+            idle: idle.unwrap_or_default(),
         });
     }
 
@@ -281,11 +284,17 @@ impl Keeper {
             return;
         }
         let value = serde_json::to_string(usage).unwrap_or_default();
+        let drained = usage.drains.open.iter();
+        let has_calls = drained.map(|(key, open)| (key, open > usage.idle.get(key).unwrap_or(&0)));
         let status = StatusValue {
             stable_part: value.clone(),
             value,
-            // A drain does not wait for a host that names no prefix of the instance.
-            urgent_part: format!("{:?}", usage.drains.prefixes),
+            // A drain does not wait for a host that names no prefix of the instance, nor for idle connections.
+            urgent_part: format!(
+                "{:?} {:?}",
+                usage.drains.prefixes,
+                Vec::from_iter(has_calls)
+            ),
             drained: usage.drains.open.keys().cloned().collect(),
         };
         let (latest, _) = self.announced.get_or_insert_with(|| {

@@ -117,6 +117,14 @@ impl Plan {
         }
     }
 
+    /// See [`catalog::grant::usage::Usage::idle`].
+    pub(crate) fn idle(&self, counts: &Counts) -> BTreeMap<String, usize> {
+        let drained = self.drained.iter();
+        drained
+            .filter_map(|(key, id)| Some((key.clone(), *counts.idle.get(id)?)))
+            .collect()
+    }
+
     pub(crate) fn drains(&self, counts: &Counts) -> Drains {
         let open = |(key, id): (&String, &String)| {
             (

@@ -6,9 +6,10 @@
 //! ```
 //! The relay is a process of its own with one thread (`process`), and outlives the `muster up` that runs its `supervisor`.
 //!
-//! Each module imports only from those before it: `limits`, `budget`, `table`, `control`, `wire`, `pipe`, `link_socket`, `instances`, `choice`, `connection`, `peer`, `service_sockets`, `receiver`, `sender`, `listeners`, `process`, `supervisor`.
+//! Each module imports only from those before it: `limits`, `budget`, `table`, `control`, `wire`, `pipe`, `calls`, `link_socket`, `instances`, `choice`, `connection`, `peer`, `service_sockets`, `receiver`, `sender`, `listeners`, `process`, `supervisor`.
 
 mod budget;
+mod calls;
 mod choice;
 mod connection;
 mod control;

@@ -195,7 +195,8 @@ impl Sender {
             ))
             .await
             {
-                Ok(Ok((opened, _instance))) => {
+                Ok(Ok((opened, instance, _counted))) => {
+                    let socket = all.follow(instance, socket);
                     all.failures.borrow_mut().remove(&name);
                     let _socket = all.by_socket.count(name.clone(), usize::MAX);
                     // A database session outlasts a short gap in the network.
@@ -217,11 +218,11 @@ impl Sender {
         }
     }
 
-    /// The error has the offers that were refused.
+    /// Also returns the id of the instance. The error has the offers that were refused.
     async fn offer_to_service(
         &self,
         service: &Service,
-    ) -> Result<(Opened, Option<Counted<'_>>), Offers> {
+    ) -> Result<(Opened, String, Option<Counted<'_>>), Offers> {
         let mut offers = Offers::default();
         while let Some(target) = self.next_of_service(service, &offers) {
             let counted = self
@@ -229,7 +230,7 @@ impl Sender {
                 .by_instance
                 .count(target.instance.clone(), usize::MAX);
             match self.open(&target).await {
-                Ok(opened) => return Ok((opened, counted.ok())),
+                Ok(opened) => return Ok((opened, target.instance, counted.ok())),
                 Err(refusal) => offers.add(target, refusal),
             }
         }

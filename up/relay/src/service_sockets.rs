@@ -1,13 +1,16 @@
 //! What the relay knows of the sockets that lead to whole services: their table, and their open connections.
 //! Each process writes its counts to a file, because one that has been replaced has no control socket.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::{Rc, Weak};
+use std::time::Instant;
 
 use catalog::relay::services::{COUNTS_PREFIX, Counts, Services};
 use tokio::sync::watch;
 
 use crate::budget::Tally;
+use crate::calls::{Call, CallerSocket};
 use crate::table::Folder;
 
 #[derive(Default)]
@@ -19,16 +22,41 @@ pub(crate) struct ServiceSockets {
     pub(crate) by_instance: Tally,
     /// See [`Counts::failures`].
     pub(crate) failures: RefCell<BTreeMap<String, String>>,
+    /// The calls of the connections, each with the id of its instance. An entry is dead once its connection has ended.
+    calls: RefCell<Vec<(String, Weak<Cell<Call>>)>>,
     written: RefCell<Counts>,
 }
 
 impl ServiceSockets {
+    /// Follows the calls on a connection to an instance.
+    pub(crate) fn follow<S>(&self, instance: String, socket: S) -> CallerSocket<S> {
+        let call = Rc::default();
+        (self.calls.borrow_mut()).push((instance, Rc::downgrade(&call)));
+        CallerSocket { socket, call }
+    }
+
+    /// Counts only for the instances that get no new connections, so that ordinary traffic does not rewrite the file.
+    fn count_idle(&self) -> BTreeMap<String, usize> {
+        let (table, mut calls) = (self.table.borrow(), self.calls.borrow_mut());
+        calls.retain(|(_, call)| call.strong_count() > 0);
+        let choices = table.choices.values().flatten();
+        let offered = BTreeSet::from_iter(choices.map(|one| &one.target.instance));
+        let (now, mut counts) = (Instant::now(), BTreeMap::new());
+        for (instance, call) in calls.iter().filter(|(id, _)| !offered.contains(id)) {
+            if call.upgrade().is_some_and(|call| call.get().is_idle(now)) {
+                *counts.entry(instance.clone()).or_default() += 1;
+            }
+        }
+        counts
+    }
+
     /// Writes the counts if they have changed. After a failure, the next call tries again.
     pub(crate) fn write_counts(&self, folder: &Folder) {
         let counts = Counts {
             run: String::new(),
             by_socket: self.by_socket.0.borrow().clone(),
             by_instance: self.by_instance.0.borrow().clone(),
+            idle: self.count_idle(),
             failures: self.failures.borrow().clone(),
         };
         if counts == *self.written.borrow() {

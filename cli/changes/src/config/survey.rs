@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use agent::Failure;
 use catalog::agent::{Agent, CONFD_PREFIX, FrontEnd};
 use catalog::fleet::{HOSTS_PREFIX, Host, Role};
-use catalog::grant::{Grants, RECORDS, RIGHTS_PREFIX, USAGE_PREFIX, usage};
+use catalog::grant::{Grants, RECORDS, RIGHTS_PREFIX, usage};
 use catalog::record::{Record, State};
-use registrator::node::in_flight;
+use registrator::node::{drain_waits, reports};
 use store_client::mirror::{Event, Follow, KeyRange, Snapshot};
 
 use super::decide::observation::{AgentStatus, Observation};
@@ -80,21 +80,20 @@ impl Survey {
             .keys()
             .filter_map(|key| self.observation.records.get_key_value(key))
             .filter(|(_, record)| record.state != State::Up);
-        let out = BTreeMap::from_iter(
-            out.map(|(key, record)| (key.clone(), (record.address, record.port).into())),
-        );
-        let mut counts = self
-            .latest
-            .values()
-            .flat_map(|(_, status)| in_flight(status, &self.registry, &out).into_values());
-        let mut is_idle = !out.is_empty() && counts.all(|count| count == Some(0));
-        if is_idle {
-            let usages = store.read(&KeyRange::prefix(USAGE_PREFIX.as_bytes())).await;
-            is_idle = usages.is_ok_and(|all| {
-                all.iter().flatten().all(|pair| {
-                    usage::pending_drain(USAGE_PREFIX, &pair.value, out.keys()).is_none()
-                })
+        let out = BTreeMap::from_iter(out.map(|(key, record)| (key.clone(), record.clone())));
+        let below = async |prefix: &str| {
+            let pairs = store.read(&KeyRange::prefix(prefix.as_bytes())).await?;
+            let pairs = pairs.into_iter().flatten().map(|pair| {
+                let key = String::from_utf8_lossy(&pair.key).into_owned();
+                (key, pair.value.to_vec())
             });
+            Ok::<_, Failure>(pairs.collect())
+        };
+        let mut is_idle = false;
+        if !out.is_empty()
+            && let Ok(reports) = reports(&self.registry, &below).await
+        {
+            is_idle = drain_waits(&reports, &out, &below).await.is_empty();
         }
         self.observation.idle = out.keys().filter(|_| is_idle).cloned().collect();
     }

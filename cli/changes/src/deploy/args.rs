@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use store_client::access::ConnectionArgs;
 
-use crate::deploy::decide::plan::Pull;
+use crate::deploy::decide::image::Pull;
 
 /// Flags of `muster deploy`.
 #[derive(Clone, Debug, clap::Args)]
@@ -15,11 +15,12 @@ Examples:
   muster deploy                  update each service that has changed
   VERSION=2 muster deploy web    update one service
   muster deploy --dry-run        print the plan
+  muster deploy --yes --build    build, and accept a gap where there is no other way
 
 Run it in the folder of a Compose project, on the host of its containers.
 A service's deploy.update_config sets `order` and `monitor` (10s).
 
-Exit statuses: 0 all services are up to date, 1 a service was refused or taken back, 2 usage error.")]
+Exit statuses: 0 the project is up to date and its routes answer, 1 a step was refused or has failed, 2 usage error.")]
 pub struct Args {
     /// Services to update, without their dependencies [default: all]
     #[arg(value_name = "SERVICE")]
@@ -39,18 +40,30 @@ pub struct Args {
     /// File with variables, in place of .env; may be repeated
     #[arg(long, value_name = "FILE")]
     env_file: Vec<OsString>,
-    /// Print the plan; pull and change nothing
+    /// Print the plan; build, pull and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Which images to pull [default: by pull_policy, or else all that were not built or loaded here]
+    /// Accept a gap for the services that cannot run twice
+    #[arg(short, long)]
+    pub(crate) yes: bool,
+    /// Build the images first
+    #[arg(long)]
+    pub(crate) build: bool,
+    /// Drain and remove the containers of services that have left the file
+    #[arg(long)]
+    pub(crate) remove_orphans: bool,
+    /// Which images to pull [default: by pull_policy, or else all but local ones and those that would need --yes]
     #[arg(long, value_name = "WHEN")]
     pub(crate) pull: Option<Pull>,
-    /// How long a new container may take to become ready; 0 for no limit
-    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = syntax::duration::limit)]
-    pub(crate) timeout: Duration,
-    /// How long connections through links may stay open before the old version is stopped
+    /// How long a new container may take to become ready, and a job to end; 0 for no limit [default: 60s or what its health check needs; no limit for a job]
+    #[arg(long, value_name = "DURATION", value_parser = syntax::duration::limit)]
+    pub(crate) timeout: Option<Duration>,
+    /// How long requests in flight may delay the stop of the old version
     #[arg(long, value_name = "DURATION", default_value = "90s", value_parser = syntax::duration::parse)]
-    pub(crate) link_wait: Duration,
+    pub(crate) drain_timeout: Duration,
+    /// How long connections through links may stay open before the old version is stopped [default: as --drain-timeout, but only while they carry a call]
+    #[arg(long, value_name = "DURATION", value_parser = syntax::duration::parse)]
+    pub(crate) link_wait: Option<Duration>,
     /// Accept a new version that lacks a route of the old one
     #[arg(long)]
     pub(crate) drop_routes: bool,

@@ -1,318 +1,142 @@
-//! One run of `muster deploy`: cleans up, pulls, prints the plan, and updates the services in the order of their dependencies.
-//! A service that fails stops only those that depend on it.
+//! One run of `muster deploy`: it claims the project, cleans up after a killed run, plans, and performs the plan.
+//! A watchdog is the same command, and only ends the update of one service.
 
-use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use agent::Failure;
 use registrator::node::Node;
+use tokio::time::{Instant, sleep};
 
 use crate::deploy::args::Args;
 use crate::deploy::compose::Compose;
-use crate::deploy::decide::plan::{Action, Facts, Image, Plan, pulls};
-use crate::deploy::decide::project::Project;
-use crate::deploy::deputy;
-use crate::deploy::engine::Engine;
+use crate::deploy::context::{Context, Deployer};
+use crate::deploy::planner;
 use crate::deploy::registry::{Claim, Registry};
-use crate::deploy::spares::Spares;
-use crate::deploy::terminal::{self, Interrupt, report, say};
-use crate::deploy::update::Update;
-use crate::store::LEASE_WAIT;
+use crate::deploy::run::{Run, unfinished};
+use crate::deploy::terminal::{self, say};
+use crate::deploy::watchdog;
+use crate::store::{LEASE_WAIT, POLL_INTERVAL};
 
-struct Run<'a> {
-    args: &'a Args,
-    compose: Compose,
-    node: Node,
-    project: &'a Project,
-    interrupt: Interrupt,
-    failed: BTreeSet<&'a str>,
-}
+/// A boot script starts `muster up` and this command together.
+const START_WAIT: Duration = Duration::from_secs(8);
 
 /// Runs the command.
 pub async fn run(args: &Args) -> Result<ExitCode, Failure> {
     let node = Box::pin(Node::open(&args.for_registrator())).await?;
     let compose = Compose::find(args, &node.config.docker_host).await?;
     let project = &compose.project(&args.services).await?;
-    let mut names = project.in_order(&args.services);
+    let all = project.services.keys().map(String::as_str);
+    let is_named =
+        |name: &&str| args.services.is_empty() || args.services.iter().any(|one| one == name);
+    let mut names = project.in_order(all.filter(is_named).collect(), |_| 0);
     if names.is_empty() {
         return Err(
             Failure::new("the project has no active service").hint("name one, or pass --profile")
         );
     }
-    let has_none = |name: &mut &str| {
-        project.services[*name].replicas() == 0 || project.services[*name].provider.is_some()
-    };
-    for name in names.extract_if(.., has_none) {
-        say(
-            name,
-            "left as it is, because the file asks for no container",
-        );
+    for name in names.extract_if(.., |name| project.services[*name].provider.is_some()) {
+        say(name, "left as it is, because a provider runs it");
     }
-    let abandoned = deputy::await_duty().await;
-    let registry = match args.dry_run {
-        true => None,
-        false => Some(Box::pin(Registry::open(&node)).await?),
+    let abandoned = watchdog::wait_for_parent_exit().await;
+    let (node, registry) = match args.dry_run {
+        true => (node, None),
+        false => {
+            let (node, registry) = Box::pin(connect(args, node)).await?;
+            (node, Some(registry))
+        }
     };
-    let mut run = Run {
+    let mut context = Context {
         args,
         compose,
         node,
         project,
         interrupt: terminal::listen()?,
-        failed: BTreeSet::new(),
     };
-    match (registry, &abandoned) {
-        (Some(registry), Some(name)) => Box::pin(run.deputise(name, registry)).await?,
+    let has_passed = match (registry, abandoned) {
+        (None, _) => Box::pin(planner::plan(&context, &names, None))
+            .await?
+            .is_some(),
+        (Some(registry), Some(name)) => Box::pin(take_over(&mut context, &name, registry)).await?,
         (Some(registry), None) => {
-            let mut claim = registry
-                .claim(&project.name, LEASE_WAIT, &run.interrupt)
+            let claim = registry
+                .claim(&project.name, LEASE_WAIT, &context.interrupt)
                 .await?;
-            let done = Box::pin(run.deploy(&names, &mut claim)).await;
+            let done = Box::pin(deploy(&mut context, &names, &claim)).await;
             claim.release().await;
-            done?;
+            done?
         }
-        (None, _) => run.prepare(&names).await?,
-    }
-    Ok(if run.failed.is_empty() {
+    };
+    Ok(if has_passed {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
     })
 }
 
-impl<'a> Run<'a> {
-    /// Ends the update that a dead command has left, unless the user's next run has done so.
-    async fn deputise(&mut self, name: &'a str, registry: Registry) -> Result<(), Failure> {
-        let project = &self.project.name;
-        registry.give_way(project).await?;
-        if !self.is_resumable(name).await? && registry.unproven(project, name).await?.is_empty() {
-            return Ok(());
+/// Waits for this host's agent. The returned node has that agent's settings.
+async fn connect(args: &Args, mut node: Node) -> Result<(Node, Registry), Failure> {
+    let started = Instant::now();
+    loop {
+        let opened = Box::pin(Registry::open(&node)).await;
+        if opened.is_ok() || started.elapsed() < START_WAIT {
+            node = Box::pin(Node::open(&args.for_registrator())).await?;
         }
-        // Nobody would repeat this run, so it outwaits any other.
-        let mut claim = registry
-            .claim(project, Duration::MAX, &self.interrupt)
-            .await?;
-        let work = async {
-            self.recover(&[name], &mut claim).await?;
-            self.update(name, &mut claim).finish_trial().await?
-        };
-        let done = Box::pin(work).await;
-        claim.release().await;
-        done
-    }
-
-    async fn is_resumable(&self, name: &str) -> Result<bool, Failure> {
-        let (engine, project) = (Engine(&self.node), &self.project.name);
-        let spares = Spares::find(engine, project, name).await?;
-        Ok(spares.are_restoring() || spares.are_needed(&engine.of_service(project, name).await?))
-    }
-
-    async fn recover(&mut self, names: &[&str], claim: &mut Claim) -> Result<(), Failure> {
-        self.node.refresh().await.map_err(Failure::new)?;
-        for name in names {
-            self.update(name, claim)
-                .recover()
-                .await
-                .map_err(|failure| unfinished(name, failure))?;
-        }
-        Ok(())
-    }
-
-    async fn deploy(&mut self, names: &[&'a str], claim: &mut Claim) -> Result<(), Failure> {
-        self.recover(names, claim).await?;
-        self.prepare(names).await?;
-        for name in names {
-            if self.failed.contains(name) {
-                continue;
-            }
-            self.check_interrupt()?;
-            // The earlier updates took time, so the plan is made again.
-            let verdict = match self.plan(name).await {
-                Ok((plan, _)) => {
-                    if !matches!(plan.action, Action::Keep) {
-                        self.node.refresh().await.map_err(Failure::new)?;
-                    }
-                    let done = Box::pin(self.update(name, claim).perform(&plan)).await;
-                    done.map_err(|failure| unfinished(name, failure))?
-                }
-                Err(refusal) => Err(refusal),
-            };
-            self.note(name, verdict);
-        }
-        Ok(())
-    }
-
-    /// Pulls the images, and prints the plan of each service.
-    async fn prepare(&mut self, names: &[&'a str]) -> Result<(), Failure> {
-        for name in names {
-            let pulled = self.pull(name).await;
-            self.check_interrupt()?;
-            self.note(name, pulled);
-        }
-        for name in names {
-            if !self.failed.contains(name) {
-                let told = self
-                    .plan(name)
-                    .await
-                    .map(|(plan, facts)| self.tell(&plan, &facts));
-                self.note(name, told);
-            }
-        }
-        Ok(())
-    }
-
-    async fn pull(&self, name: &str) -> Result<(), Failure> {
-        let (service, image) = (&self.project.services[name], self.project.image(name));
-        let (mut found, _) = Engine(&self.node).image(&image).await?;
-        let is_pulled = pulls(service, found, self.args.pull);
-        if self.args.dry_run {
-            if is_pulled {
-                say(name, &format!("would pull {image}"));
-            } else if found == Image::Absent {
-                say(
-                    name,
-                    &format!("needs the image {image}, which is not on this host"),
-                );
-            }
-            return Ok(());
-        }
-        if is_pulled {
-            say(name, &format!("pulling {image}"));
-            if !self.compose.pull(name, self.interrupt.clone()).await {
-                return Err(Failure::new(format!("{image} cannot be pulled; the service is left as it is"))
-                    .hint("check its name and `docker login`; --pull missing uses an image that is already here"));
-            }
-            (found, _) = Engine(&self.node).image(&image).await?;
-        }
-        let verb = if service.build.is_some() {
-            "build"
-        } else {
-            "pull"
-        };
-        match found {
-            Image::Absent => Err(
-                Failure::new(format!("the image {image} is not on this host"))
-                    .hint(format!("run `docker compose {verb} {name}` first")),
-            ),
-            Image::Local | Image::Pulled => Ok(()),
-        }
-    }
-
-    async fn plan(&self, name: &'a str) -> Result<(Plan, Facts<'a>), Failure> {
-        let (project, engine) = (self.project, Engine(&self.node));
-        let service = &project.services[name];
-        let containers = engine.of_service(&project.name, name).await?;
-        let count = if service.container_name.is_some() {
-            1
-        } else {
-            containers.len().max(1)
-        };
-        let rehearsal = match engine.image(&project.image(name)).await?.0 {
-            Image::Absent => None,
-            _ => match self
-                .compose
-                .up(name, count, &["--dry-run", "--no-start"])
-                .await
-            {
-                // It may refer to a container that this run has yet to start.
-                Err(_) if containers.is_empty() => None,
-                output => Some(output?),
-            },
-        };
-        let has_route = self.node.wants_route(&service.labels, &service.env())
-            || containers
-                .iter()
-                .any(|one| self.node.wants_route(&one.labels(), &one.env()));
-        let facts = Facts {
-            project,
-            name,
-            containers,
-            rehearsal,
-            has_route,
-        };
-        let plan = facts.plan().map_err(|refusal| Failure {
-            message: format!("not updated: {}", refusal.message),
-            ..refusal
-        })?;
-        match service
-            .depends_on
-            .keys()
-            .find(|other| self.failed.contains(other.as_str()))
-        {
-            Some(other) if !matches!(plan.action, Action::Keep) => {
-                Err(Failure::new(format!("not updated: it depends on {other}"))
-                    .hint(format!("mend {other} first; if {name} does not need it, `muster deploy {name}` updates it alone")))
-            }
-            _ => Ok((plan, facts)),
-        }
-    }
-
-    /// A dry run also tells how a service that needs no update now would get one.
-    fn tell(&self, plan: &Plan, facts: &Facts<'_>) {
-        let outlook = match facts.order() {
-            _ if !self.args.dry_run
-                || matches!(plan.action, Action::Update(_))
-                || self.project.is_job(facts.name) =>
-            {
-                String::new()
-            }
-            Ok(order) => format!("; it can be updated {order}"),
-            Err(refusal) => format!(
-                "; an update would be refused: {} ({})",
-                refusal.message,
-                refusal.hint.unwrap_or_default()
-            ),
-        };
-        say(facts.name, &format!("{plan}{outlook}"));
-    }
-
-    fn update<'b>(&'b self, name: &'b str, claim: &'b mut Claim) -> Update<'b> {
-        let Self {
-            args,
-            compose,
-            node,
-            project,
-            interrupt,
-            ..
-        } = self;
-        Update {
-            args,
-            compose,
-            node,
-            claim,
-            interrupt,
-            project,
-            name,
-        }
-    }
-
-    fn note(&mut self, name: &'a str, outcome: Result<(), Failure>) {
-        if let Err(failure) = outcome {
-            report(name, &failure);
-            self.failed.insert(name);
-        }
-    }
-
-    fn check_interrupt(&self) -> Result<(), Failure> {
-        match *self.interrupt.borrow() {
-            true => Err(Failure::new("the command was interrupted")
-                .hint("run it again to update the remaining services")),
-            false => Ok(()),
+        match opened {
+            Ok(registry) => return Ok((node, registry)),
+            Err(failure) if started.elapsed() >= START_WAIT => return Err(failure),
+            Err(_) => sleep(POLL_INTERVAL).await,
         }
     }
 }
 
-fn unfinished(service: &str, failure: Failure) -> Failure {
-    let first = failure
-        .hint
-        .map(|hint| format!("{hint}; then "))
-        .unwrap_or_default();
-    Failure::new(format!(
-        "{service}: the update is unfinished: {}",
-        failure.message
-    ))
-    .hint(format!(
-        "{first}run `muster deploy` again, which finishes or undoes it"
-    ))
+/// Returns whether the project is in the state that its file describes.
+async fn deploy(context: &mut Context<'_>, names: &[&str], claim: &Claim) -> Result<bool, Failure> {
+    recover(context, names, claim).await?;
+    let Some(plan) = Box::pin(planner::plan(context, names, Some(&claim.registry))).await? else {
+        return Ok(false);
+    };
+    Box::pin(Run::new(context, claim, &plan).perform()).await
+}
+
+async fn recover(context: &mut Context<'_>, names: &[&str], claim: &Claim) -> Result<(), Failure> {
+    context.node.refresh().await.map_err(Failure::new)?;
+    for name in names.iter().rev() {
+        let recovered = Box::pin(Deployer { context, claim }.recover(name)).await;
+        recovered.map_err(|failure| unfinished(name, failure))?;
+    }
+    Ok(())
+}
+
+/// Ends the update that a dead command has left, unless the user's next run has done so.
+async fn take_over(
+    context: &mut Context<'_>,
+    name: &str,
+    registry: Registry,
+) -> Result<bool, Failure> {
+    let project = &context.project.name;
+    registry.give_way(project).await?;
+    let point = context.restore_point(name).await?;
+    let is_open = point.is_restoring()
+        || point.is_needed(&context.of_group(name).await?)
+        || !registry.unproven(project, name).await?.is_empty();
+    if !is_open {
+        return Ok(true);
+    }
+    // No later run is certain to come, so this one waits for any other.
+    let claim = registry
+        .claim(project, Duration::MAX, &context.interrupt)
+        .await?;
+    let work = async {
+        recover(context, &[name], &claim).await?;
+        Deployer {
+            context,
+            claim: &claim,
+        }
+        .finish_trial(name)
+        .await
+    };
+    let done = Box::pin(work).await;
+    claim.release().await;
+    done.map(|()| true)
 }

@@ -1,10 +1,17 @@
-//! [pure] The decisions of an update: its plan, and the trial of the new containers.
+//! [pure] The decisions of a run: its plan, the trial of new containers, and the end of a drain.
 //! They know neither Compose's command line, nor the engine, nor the store.
 
+pub(crate) mod baseline;
 pub(crate) mod container;
+pub(crate) mod copy;
+pub(crate) mod drain;
+pub(crate) mod image;
+pub(crate) mod observation;
+pub(crate) mod options;
+pub(crate) mod order;
 pub(crate) mod plan;
+pub(crate) mod probe;
 pub(crate) mod project;
-pub(crate) mod sight;
 pub(crate) mod trial;
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The calls to the engine that Compose has no command for, because they concern single containers.
 //! None of them removes a volume.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use agent::Failure;
@@ -10,7 +11,7 @@ use syntax::percent::component;
 use tokio::time::timeout;
 
 use crate::deploy::decide::container::Container;
-use crate::deploy::decide::plan::Image;
+use crate::deploy::decide::image::split_tag;
 
 /// 2 minutes: removing a container that has written many files is slow. A stop also gets the container's own timeout.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -21,19 +22,21 @@ const LOG_LINES: usize = 20;
 pub(crate) struct Engine<'a>(pub(crate) &'a Node);
 
 impl Engine<'_> {
-    /// The containers of a service, without those of `compose run`.
-    pub(crate) async fn of_service(
+    /// The containers of a project or of one of its services, without those of `compose run`.
+    pub(crate) async fn of_project(
         self,
         project: &str,
-        service: &str,
+        service: Option<&str>,
     ) -> Result<Vec<Container>, Failure> {
         let labels = [
-            ("project", project),
+            ("project", Some(project)),
             ("service", service),
-            ("oneoff", "False"),
+            ("oneoff", Some("False")),
         ];
-        self.labelled(&labels.map(|(key, value)| format!("com.docker.compose.{key}={value}")))
-            .await
+        let labels = labels
+            .iter()
+            .filter_map(|(key, value)| Some(format!("com.docker.compose.{key}={}", (*value)?)));
+        self.labelled(&Vec::from_iter(labels)).await
     }
 
     /// The containers with all these labels, oldest first.
@@ -62,15 +65,143 @@ impl Engine<'_> {
             .map(Container))
     }
 
-    /// Where an image is from, and its id.
-    pub(crate) async fn image(self, name: &str) -> Result<(Image, Value), Failure> {
-        let path =
-            Vec::from_iter(name.split('/').map(|part| component(part).to_string())).join("/");
-        Ok(match self.get(&format!("/images/{path}/json")).await? {
-            None => (Image::Absent, Value::Null),
-            Some(image) if image["RepoDigests"][0].is_null() => (Image::Local, image["Id"].clone()),
-            Some(image) => (Image::Pulled, image["Id"].clone()),
+    pub(crate) async fn image(self, name: &str) -> Result<Option<Value>, Failure> {
+        self.get(&format!("/images/{}/json", image_path(name)))
+            .await
+    }
+
+    pub(crate) async fn tag(self, id: &str, name: &str) -> Result<(), Failure> {
+        let (repository, tag) = split_tag(name);
+        let path = format!(
+            "/images/{id}/tag?repo={}&tag={}",
+            component(repository),
+            component(tag)
+        );
+        self.post(&path, None).await.map(drop)
+    }
+
+    pub(crate) async fn untag(self, name: &str) -> Result<(), Failure> {
+        let path = format!("/images/{}?noprune=true", image_path(name));
+        self.call("DELETE", &path, Vec::new()).await.map(drop)
+    }
+
+    /// Whether it is Docker with its own image store, in which only an image from a registry has a digest.
+    pub(crate) async fn has_classic_store(self) -> Result<bool, Failure> {
+        let info = self.get("/info").await?.unwrap_or_default();
+        Ok(!self.is_podman().await?
+            && !info["DriverStatus"]
+                .to_string()
+                .contains("io.containerd.snapshotter"))
+    }
+
+    async fn is_podman(self) -> Result<bool, Failure> {
+        let version = self.get("/version").await?.unwrap_or_default();
+        Ok(version["Components"].to_string().contains("Podman"))
+    }
+
+    /// `None` if the registry wants a login or does not answer, and for Podman, which cannot ask.
+    pub(crate) async fn is_in_registry(self, image: &str) -> Option<bool> {
+        if self.is_podman().await.ok()? {
+            return None;
+        }
+        match self
+            .get(&format!("/distribution/{}/json", image_path(image)))
+            .await
+        {
+            Ok(found) => Some(found.is_some()),
+            Err(failure) => ["manifest unknown", "name unknown"]
+                .iter()
+                .any(|text| failure.message.contains(text))
+                .then_some(false),
+        }
+    }
+
+    /// The names of a network's running containers, by id.
+    pub(crate) async fn attached_to(
+        self,
+        network: &str,
+    ) -> Result<BTreeMap<String, String>, Failure> {
+        let found = self
+            .get(&format!("/networks/{}", component(network)))
+            .await?
+            .unwrap_or_default();
+        let all = found["Containers"].as_object().into_iter().flatten();
+        Ok(all
+            .map(|(id, one)| (id.clone(), one["Name"].as_str().unwrap_or(id).to_owned()))
+            .collect())
+    }
+
+    pub(crate) async fn connect(
+        self,
+        id: &str,
+        network: &str,
+        settings: &Value,
+    ) -> Result<(), Failure> {
+        let body = json!({"Container": id, "EndpointConfig": settings});
+        self.post(
+            &format!("/networks/{}/connect", component(network)),
+            Some(&body),
+        )
+        .await
+        .map(drop)
+    }
+
+    /// Changes the settings of a stopped container on a network.
+    pub(crate) async fn reconnect(
+        self,
+        id: &str,
+        network: &str,
+        settings: &Value,
+    ) -> Result<(), Failure> {
+        let path = format!("/networks/{}/disconnect", component(network));
+        self.post(&path, Some(&json!({"Container": id}))).await?;
+        self.connect(id, network, settings).await
+    }
+
+    /// Returns the id.
+    pub(crate) async fn create(self, name: &str, body: &Value) -> Result<String, Failure> {
+        let created = self
+            .post(
+                &format!("/containers/create?name={}", component(name)),
+                Some(body),
+            )
+            .await?;
+        Ok(Container(created).id().to_owned())
+    }
+
+    pub(crate) async fn rename(self, id: &str, name: &str) -> Result<(), Failure> {
+        self.post(
+            &format!("/containers/{id}/rename?name={}", component(name)),
+            None,
+        )
+        .await
+        .map(drop)
+    }
+
+    /// Whether the command line of one of its processes has this text. False if the engine cannot tell.
+    pub(crate) async fn runs(self, container: &Container, text: &str) -> bool {
+        let top = self
+            .get(&format!("/containers/{}/top", container.id()))
+            .await;
+        top.is_ok_and(|top| {
+            top.unwrap_or_default()["Processes"]
+                .to_string()
+                .contains(text)
         })
+    }
+
+    /// Starts a command in a container, and does not wait for it.
+    pub(crate) async fn exec(self, container: &Container, words: &Value) -> Result<(), Failure> {
+        let created = self
+            .post(
+                &format!("/containers/{}/exec", container.id()),
+                Some(&json!({"Cmd": words})),
+            )
+            .await?;
+        let path = format!("/exec/{}/start", Container(created).id());
+        self.post(&path, Some(&json!({"Detach": true})))
+            .await
+            .map(drop)
     }
 
     /// Stops each container with its own signal and timeout.
@@ -78,9 +209,24 @@ impl Engine<'_> {
         for one in containers {
             let grace = Duration::from_secs(one.0["Config"]["StopTimeout"].as_u64().unwrap_or(0));
             let path = format!("/containers/{}/stop", one.id());
-            self.call("POST", &path, None, grace).await?;
+            self.call_within(
+                "POST",
+                &path,
+                Vec::new(),
+                CALL_TIMEOUT.saturating_add(grace),
+            )
+            .await?;
         }
         Ok(())
+    }
+
+    pub(crate) async fn stop_within(
+        self,
+        container: &Container,
+        seconds: u32,
+    ) -> Result<(), Failure> {
+        let path = format!("/containers/{}/stop?t={seconds}", container.id());
+        self.call("POST", &path, Vec::new()).await.map(drop)
     }
 
     pub(crate) async fn start(self, containers: &[Container]) -> Result<(), Failure> {
@@ -96,7 +242,7 @@ impl Engine<'_> {
         for one in containers {
             self.stop(std::slice::from_ref(one)).await?;
             let path = format!("/containers/{}?force=true", one.id());
-            self.call("DELETE", &path, None, Duration::ZERO).await?;
+            self.call("DELETE", &path, Vec::new()).await?;
         }
         Ok(())
     }
@@ -108,7 +254,7 @@ impl Engine<'_> {
             container.id()
         );
         let body = self
-            .call("GET", &path, None, Duration::ZERO)
+            .call("GET", &path, Vec::new())
             .await
             .ok()
             .flatten()
@@ -128,32 +274,45 @@ impl Engine<'_> {
         String::from_utf8_lossy(&text).into_owned()
     }
 
-    pub(crate) async fn post(self, path: &str, body: Option<&Value>) -> Result<(), Failure> {
-        let found = self.call("POST", path, body, Duration::ZERO).await?;
-        found
-            .map(drop)
-            .ok_or_else(|| Failure::new(format!("ask the engine for POST {path}: not found")))
+    /// Null if the response has no JSON.
+    async fn post(self, path: &str, body: Option<&Value>) -> Result<Value, Failure> {
+        let body = body.map(Value::to_string).unwrap_or_default();
+        let found = self.call("POST", path, body.into_bytes()).await?;
+        let found = found
+            .ok_or_else(|| Failure::new(format!("ask the engine for POST {path}: not found")))?;
+        Ok(serde_json::from_slice(&found).unwrap_or_default())
     }
 
-    async fn get(self, path: &str) -> Result<Option<Value>, Failure> {
-        let body = self.call("GET", path, None, Duration::ZERO).await?;
+    pub(super) async fn get(self, path: &str) -> Result<Option<Value>, Failure> {
+        let body = self.call("GET", path, Vec::new()).await?;
         let parsed = body.map(|body| serde_json::from_slice(&body)).transpose();
         parsed.map_err(|error| Failure::during("read the engine's response", &error))
     }
 
-    async fn call(
+    /// `None` if the engine does not know the object.
+    pub(super) async fn call(
         self,
         method: &str,
         path: &str,
-        body: Option<&Value>,
-        grace: Duration,
+        body: Vec<u8>,
     ) -> Result<Option<Vec<u8>>, Failure> {
-        let request = self
-            .0
-            .request(method, path, body.map(Value::to_string).unwrap_or_default());
-        let response = timeout(CALL_TIMEOUT.saturating_add(grace), request).await;
+        self.call_within(method, path, body, CALL_TIMEOUT).await
+    }
+
+    async fn call_within(
+        self,
+        method: &str,
+        path: &str,
+        body: Vec<u8>,
+        limit: Duration,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let response = timeout(limit, Box::pin(self.0.request(method, path, body))).await;
         let response = response.unwrap_or_else(|_| Err("it does not answer".to_owned()));
         response
             .map_err(|reason| Failure::new(format!("ask the engine for {method} {path}: {reason}")))
     }
+}
+
+fn image_path(name: &str) -> String {
+    Vec::from_iter(name.split('/').map(|part| component(part).to_string())).join("/")
 }

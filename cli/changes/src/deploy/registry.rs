@@ -4,14 +4,15 @@
 //! and puts the unproven containers on standby. It applies once the lease is gone, so a killed run returns the traffic by
 //! itself. A lasting drain would cause an outage if `docker compose up` then removed the old containers.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use agent::Failure;
-use catalog::agent::{Agent, Registrator, registrator_key};
+use catalog::agent::{Agent, FrontEnd, Registrator, registrator_key};
 use catalog::overrides::{Override, Stage, Stages, Target};
 use catalog::traffic::{Query, Summary};
-use registrator::node::Node;
+use registrator::node::{Node, reports};
 use store_client::channel::Connection;
 use store_client::link::{Link, Retry};
 use store_client::mirror::KeyRange;
@@ -21,7 +22,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::deploy::decide::container::Container;
 use crate::deploy::terminal::{Interrupt, say};
-use crate::store::{POLL_INTERVAL, TTL_SECONDS, unreachable};
+use crate::store::{POLL_INTERVAL, TTL_SECONDS, patiently, unreachable};
 
 /// A run that waits for the project's key tries four times in this span.
 const HEAD_START: Duration = Duration::from_secs(1);
@@ -40,7 +41,9 @@ pub(crate) struct Claim {
     /// The create revision of the project's key. Every write depends on it.
     revision: i64,
     /// The stages in the store; `None` after a write with an unknown outcome.
-    written: Option<Stages>,
+    written: RefCell<Option<Stages>>,
+    /// The stages that the run wants, by service.
+    wanted: RefCell<BTreeMap<String, Stages>>,
 }
 
 impl Registry {
@@ -78,6 +81,11 @@ impl Registry {
 
     pub(crate) async fn below(&self, prefix: &str) -> Result<BTreeMap<String, Vec<u8>>, Failure> {
         self.read(&KeyRange::prefix(prefix.as_bytes())).await
+    }
+
+    pub(crate) async fn front_ends(&self, node: &Node) -> Result<Vec<FrontEnd>, Failure> {
+        let reports = reports(&node.registry, async |prefix| self.below(prefix).await).await?;
+        Ok(reports.front_ends().collect())
     }
 
     pub(crate) async fn traffic(&self, services: Vec<String>) -> Result<Summary, String> {
@@ -174,7 +182,8 @@ impl Registry {
                     project,
                     session,
                     revision,
-                    written: Some(Stages::new()),
+                    written: RefCell::new(Some(Stages::new())),
+                    wanted: RefCell::default(),
                 });
             }
             let since = waits_since.get_or_insert_with(|| {
@@ -194,16 +203,46 @@ impl Registry {
 }
 
 impl Claim {
-    pub(crate) async fn stage(&mut self, stages: Stages) -> Result<(), Failure> {
-        if self.written.take().as_ref() != Some(&stages) {
-            self.write(ops::put(
-                self.key(),
-                running(stages.clone()),
-                self.session.lease(),
-            ))
-            .await?;
+    /// Replaces the stages of a service's containers.
+    pub(crate) async fn stage(
+        &self,
+        service: &str,
+        groups: &[(&[Container], Stage)],
+    ) -> Result<(), Failure> {
+        self.set_stages(service, stages(groups)).await
+    }
+
+    /// Keeps these containers drained, and holds back the next ones of their names.
+    pub(crate) async fn hold_successors(
+        &self,
+        service: &str,
+        containers: &[Container],
+    ) -> Result<(), Failure> {
+        let mut all = stages(&[(containers, Stage::Draining)]);
+        all.extend(
+            containers
+                .iter()
+                .map(|one| (one.name().to_owned(), Stage::Held)),
+        );
+        self.set_stages(service, all).await
+    }
+
+    /// Whether this run keeps containers of a service without a record.
+    pub(crate) fn holds(&self, service: &str) -> bool {
+        let wanted = self.wanted.borrow();
+        wanted
+            .get(service)
+            .is_some_and(|stages| stages.values().any(|stage| *stage == Stage::Held))
+    }
+
+    async fn set_stages(&self, service: &str, stages: Stages) -> Result<(), Failure> {
+        self.wanted.borrow_mut().insert(service.to_owned(), stages);
+        let all = Stages::from_iter(self.wanted.borrow().values().flat_map(Stages::clone));
+        if self.written.take().as_ref() != Some(&all) {
+            let put = ops::put(self.key(), running(all.clone()), self.session.lease());
+            patiently(async || self.write(put.clone()).await).await?;
         }
-        self.written = Some(stages);
+        self.written.replace(Some(all));
         Ok(())
     }
 
@@ -253,7 +292,7 @@ impl Claim {
     }
 }
 
-pub(crate) fn stages(groups: &[(&[Container], Stage)]) -> Stages {
+fn stages(groups: &[(&[Container], Stage)]) -> Stages {
     let all = groups.iter();
     all.flat_map(|(containers, stage)| containers.iter().map(|one| (one.id().to_owned(), *stage)))
         .collect()

@@ -1,13 +1,13 @@
 //! The user's side of a run: lines of progress, and Ctrl-C.
 //! A closed terminal must not end an update half way, so write errors are ignored.
 
-use std::io::Write as _;
+use std::io::{IsTerminal as _, Write as _};
 
 use agent::Failure;
 use agent::shutdown::{FORCED, Shutdown};
 use registrator::node::printable;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 /// Becomes true at the first Ctrl-C or SIGTERM.
 pub(crate) type Interrupt = watch::Receiver<bool>;
@@ -39,6 +39,23 @@ pub(crate) fn report(service: &str, failure: &Failure) {
     );
     if let Some(hint) = &failure.hint {
         let _ = writeln!(std::io::stderr(), "hint: {}", printable(hint));
+    }
+}
+
+/// Prints the lines and asks the question, if a person can answer. Anything but "yes" declines.
+pub(crate) async fn confirm(lines: Vec<String>, question: &str, mut interrupt: Interrupt) -> bool {
+    if !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+        return false;
+    }
+    let text = String::from_iter(lines.iter().map(|line| printable(line) + "\n"));
+    let _ = write!(std::io::stderr(), "{text}{question} [y/N] ");
+    let (sender, answer) = oneshot::channel();
+    // The runtime would wait for a blocking task at its end.
+    std::thread::spawn(|| sender.send(std::io::stdin().lines().next()));
+    tokio::select! {
+        // The command ends after an interrupt, so no input is lost.
+        line = answer => matches!(line, Ok(Some(Ok(line))) if ["y", "yes"].contains(&line.trim().to_lowercase().as_str())),
+        _ = interrupt.wait_for(|is_set| *is_set) => false,
     }
 }
 

@@ -26,6 +26,9 @@ pub struct Usage {
     /// By name. The empty name stands for the links of the host's operator.
     pub grants: BTreeMap<String, Use>,
     pub drains: Drains,
+    /// How many of the open connections in `drains` carry no call, by the same keys.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub idle: BTreeMap<String, usize>,
 }
 
 /// One grant on one host.
@@ -66,41 +69,6 @@ pub fn has_link_to(value: &[u8], record: &Record) -> bool {
     let usage = serde_json::from_slice::<Usage>(value).unwrap_or_default();
     let mut services = usage.grants.values().flat_map(|one| one.services.keys());
     services.any(|service| service.names(record))
-}
-
-/// A host's name, and its open connections to drained instances, which are given by the keys of their records. The count is
-/// `None` until the host has confirmed the drain. `key` and `value` are those of its [`Usage`].
-pub fn in_flight<'a, 'k>(
-    key: &'k str,
-    value: &[u8],
-    drained: impl Iterator<Item = &'a String>,
-) -> Option<(&'k str, Option<usize>)> {
-    let drains = serde_json::from_slice::<Usage>(value).ok()?.drains;
-    let mut open = drained
-        .filter(|key| drains.covers(key))
-        .map(|key| drains.open.get(key));
-    Some((
-        key.strip_prefix(super::USAGE_PREFIX)?,
-        open.try_fold(0, |sum: usize, count| Some(sum.saturating_add(*count?))),
-    ))
-}
-
-/// The same as a line, if the host has not finished with those instances.
-pub fn pending_drain<'a>(
-    key: &str,
-    value: &[u8],
-    drained: impl Iterator<Item = &'a String>,
-) -> Option<String> {
-    let (host, open) = in_flight(key, value, drained)?;
-    match open {
-        Some(0) => None,
-        Some(count) => Some(format!(
-            "{host} has {count} open connection(s) through grants, which end when the container stops"
-        )),
-        None => Some(format!(
-            "{host} has not confirmed the drain for its grants; see `muster grant list`"
-        )),
-    }
 }
 
 /// The start of the status keys that the agents of one `kind` may write through a grant on a host. No other status key

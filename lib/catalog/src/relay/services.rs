@@ -59,6 +59,9 @@ pub struct Counts {
     #[serde(rename = "by_entrance")]
     pub by_socket: BTreeMap<String, usize>,
     pub by_instance: BTreeMap<String, usize>,
+    /// Those of `by_instance` that carry no call, for the instances that get no new connections.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub idle: BTreeMap<String, usize>,
     /// Why a socket's last connection reached no instance.
     pub failures: BTreeMap<String, String>,
 }
@@ -108,6 +111,7 @@ impl Counts {
         for (sums, counts) in [
             (&mut self.by_socket, other.by_socket),
             (&mut self.by_instance, other.by_instance),
+            (&mut self.idle, other.idle),
         ] {
             for (name, count) in counts {
                 *sums.entry(name).or_default() += count;

@@ -376,10 +376,7 @@ async fn await_requests(
         .filter_map(|(key, value)| Some((key, Record::from_json(&value).ok()?)));
     let drained =
         records.filter(|(_, record)| matches_target(record, target) && record.state != State::Down);
-    let instances = drained
-        .map(|(key, record)| (key, (record.address, record.port).into()))
-        .collect();
-    Ok(front_ends::await_idle(store, &registry, &instances, limit).await)
+    Ok(front_ends::await_idle(store, &registry, &drained.collect(), limit).await)
 }
 
 /// Returns warnings: the target matches no instance, or a service is left without one. Only layouts with full records

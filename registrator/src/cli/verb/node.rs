@@ -9,11 +9,13 @@ use catalog::record::{Proto, Record, State};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-pub use super::front_ends::in_flight;
-use super::inspector::Inspector;
+pub use super::front_ends::{drain_waits, reports};
+use super::inspector::{Inspector, override_store};
 pub use super::show::printable;
 use super::{front_ends, running_agent, with_etcdctl_env};
 use crate::daemon::run::rules;
+use crate::observe::probe;
+use crate::registry::override_store::read_active;
 use crate::rules::container::Container;
 use crate::rules::routes::Claims;
 use crate::rules::scheme::Scheme;
@@ -44,6 +46,8 @@ pub struct Forecast {
     /// Whether one of its routed ports has a connection.
     pub is_called: bool,
     pub drain_delay: Duration,
+    /// The time after its start by which the agent's own checks have had two chances to pass.
+    pub check_time: Duration,
 }
 
 impl Node {
@@ -78,9 +82,9 @@ impl Node {
         &self,
         method: &str,
         path: &str,
-        json: String,
+        body: Vec<u8>,
     ) -> Result<Option<Vec<u8>>, String> {
-        self.inspector.engine.request(method, path, json).await
+        self.inspector.engine.request(method, path, body).await
     }
 
     /// Whether these labels or variables ask for a route.
@@ -98,6 +102,13 @@ impl Node {
         Ok(())
     }
 
+    /// The state that an operator has given to this whole host. `None` also if the store does not answer.
+    pub async fn overridden_state(&self) -> Option<State> {
+        let stored = override_store(&self.config).await.ok()?.read().await.ok()?;
+        let (overrides, _) = read_active(&stored);
+        overrides.for_instance(self.name(), ("", ""), "").0.state
+    }
+
     /// `None` if the container does not exist.
     pub async fn forecast(&self, id: &str) -> Result<Option<Forecast>, String> {
         let Some(container) = self.inspector.engine.inspect_now(id).await? else {
@@ -111,6 +122,11 @@ impl Node {
             .evaluate(&container, wall_nanos())
             .state;
         let evaluation = self.inspector.evaluate_healthy(&container);
+        let check_ms = evaluation.checks.iter().map(|check| {
+            let rounds = 2 * u64::from(check.spec.rise);
+            (check.spec.interval_ms.saturating_mul(rounds)).saturating_add(check.spec.grace_ms)
+        });
+        let check_time = Duration::from_millis(check_ms.max().unwrap_or(0));
         let native = evaluation
             .wanted
             .into_iter()
@@ -140,9 +156,30 @@ impl Node {
             unrouted: evaluation.unrouted,
             open_ports,
             is_called,
+            check_time,
             drain_delay: Duration::from_millis(delay_ms.unwrap_or(0)),
         }))
     }
+}
+
+/// Sends a GET to an instance as a proxy would, and returns the status.
+pub async fn get(at: SocketAddr, is_tls: bool, host: &str, path: &str) -> Result<u16, String> {
+    let request = hyper::Request::get(path)
+        .header("host", host)
+        .header("user-agent", "muster-deploy")
+        // Otherwise many applications only redirect to HTTPS.
+        .header("x-forwarded-proto", "https")
+        .header("connection", "close")
+        .body(http_body_util::Full::default())
+        .map_err(|error| error.to_string())?;
+    let response = match is_tls {
+        true => http_client::send_once(probe::connect_tls(at, Some(host)).await?, request).await,
+        false => http_client::send_once(probe::connect(at).await?, request).await,
+    };
+    Ok(response
+        .map_err(|error| error.to_string())?
+        .status()
+        .as_u16())
 }
 
 /// The connection to the store, from these flags and the variables that `muster ctl` reads.

@@ -67,29 +67,39 @@ impl Client {
     /// Has no timeout. A path without a version gets the engine's own.
     async fn open(&self, path: &str) -> Result<Incoming, Error> {
         let request = Request::get(format!("{}{path}", self.origin));
-        self.send(request.body(bollard::body_full(Bytes::new()))?)
-            .await
+        let response = self.send(request.body(bollard::body_full(Bytes::new()))?);
+        Ok(response.await?.into_body())
     }
 
+    /// For HEAD, it returns the header in which the engine describes a container's file.
     pub(super) async fn request(
         &self,
         method: &str,
         path: &str,
-        json: Bytes,
+        body: Bytes,
     ) -> Result<Bytes, Error> {
         let request = Request::builder()
             .method(method)
             .uri(format!("{}{path}", self.origin));
-        let request = request.header("content-type", "application/json");
-        collect(self.send(request.body(bollard::body_full(json))?).await?).await
+        // Only the content of archives is uploaded with PUT.
+        let kind = match method {
+            "PUT" => "application/x-tar",
+            _ => "application/json",
+        };
+        let request = request.header("content-type", kind);
+        let response = self.send(request.body(bollard::body_full(body))?).await?;
+        match response.headers().get("x-docker-container-path-stat") {
+            Some(stat) if method == "HEAD" => Ok(Bytes::copy_from_slice(stat.as_bytes())),
+            _ => collect(response.into_body()).await,
+        }
     }
 
-    async fn send(&self, request: BollardRequest) -> Result<Incoming, Error> {
+    async fn send(&self, request: BollardRequest) -> Result<Response<Incoming>, Error> {
         let response = (self.transport)(request).await?;
         let status = response.status();
         // 304: the container is already started or stopped.
         if status.is_success() || status == hyper::StatusCode::NOT_MODIFIED {
-            return Ok(response.into_body());
+            return Ok(response);
         }
         let body = collect(response.into_body()).await?;
         let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();

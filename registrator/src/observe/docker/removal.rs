@@ -15,11 +15,11 @@ impl Engine {
         &self,
         method: &str,
         path: &str,
-        json: String,
+        body: Vec<u8>,
     ) -> Result<Option<Vec<u8>>, String> {
         let client = self.call(async |client| Ok(client.clone())).await;
         let client = client.map_err(|failure| failure.reason)?;
-        match client.request(method, path, json.into()).await {
+        match client.request(method, path, body.into()).await {
             Ok(body) => Ok(Some(body.into())),
             Err(error) if errors::is_not_found(&error) => Ok(None),
             Err(error) => Err(one_line(&error)),

@@ -1,14 +1,19 @@
-//! [pure] A container as the engine describes it, and the request that creates it again.
+//! [pure] A container as the engine describes it.
 //! The description stays JSON, so that a copy keeps the settings that muster does not know.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 /// The engine names an anonymous volume with 64 hex digits.
 const ANONYMOUS_DIGITS: usize = 64;
+/// The engine's default for the interval and the timeout of a health check.
+const CHECK_SPAN_DEFAULT: Duration = Duration::from_secs(30);
+const CHECK_RETRIES_DEFAULT: u32 = 3;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Container(pub(crate) Value);
 
 impl Container {
@@ -20,12 +25,27 @@ impl Container {
             .unwrap_or_default()
     }
 
+    /// The list at a JSON pointer; empty if there is none.
+    pub(crate) fn list(&self, pointer: &str) -> &[Value] {
+        let found = self.0.pointer(pointer).and_then(Value::as_array);
+        found.map_or(&[], Vec::as_slice)
+    }
+
     pub(crate) fn id(&self) -> &str {
         self.text("/Id")
     }
 
+    pub(crate) fn is_among(&self, others: &[Self]) -> bool {
+        others.iter().any(|other| other.id() == self.id())
+    }
+
     pub(crate) fn name(&self) -> &str {
         self.text("/Name").trim_start_matches('/')
+    }
+
+    /// Its service in the Compose project.
+    pub(crate) fn service(&self) -> &str {
+        self.text("/Config/Labels/com.docker.compose.service")
     }
 
     pub(crate) fn labels(&self) -> BTreeMap<String, String> {
@@ -40,6 +60,10 @@ impl Container {
         self.text("/State/Status") == "running"
     }
 
+    pub(crate) fn is_restarting(&self) -> bool {
+        self.text("/State/Status") == "restarting"
+    }
+
     pub(crate) fn is_paused(&self) -> bool {
         self.text("/State/Status") == "paused"
     }
@@ -52,13 +76,11 @@ impl Container {
         self.0["RestartCount"].as_u64().unwrap_or(0)
     }
 
-    /// How it ended, unless it runs and has had no more than `restarts`.
-    pub(crate) fn end(&self, restarts: u64) -> Option<String> {
+    /// How it ended, unless it runs.
+    pub(crate) fn end(&self) -> Option<String> {
         let state = &self.0["State"];
         match self.text("/State/Status") {
-            "running" => {
-                (self.restarts() > restarts).then(|| "exited and was restarted".to_owned())
-            }
+            "running" => None,
             _ if state["OOMKilled"] == true => Some("ran out of memory".to_owned()),
             "exited" | "restarting" => Some(format!("exited with status {}", state["ExitCode"])),
             "created" => Some("did not start".to_owned()),
@@ -66,74 +88,71 @@ impl Container {
         }
     }
 
-    /// The path and name of each anonymous volume, which includes those of the image's `VOLUME` lines.
+    /// The time after its start by which the engine's health check has a verdict.
+    pub(crate) fn check_time(&self) -> Duration {
+        let check = &self.0["Config"]["Healthcheck"];
+        if matches!(check["Test"][0].as_str(), None | Some("NONE")) {
+            return Duration::ZERO;
+        }
+        let number = |key: &str| check[key].as_u64().filter(|number| *number > 0);
+        let span = |key: &str| number(key).map(Duration::from_nanos);
+        let round = span("Interval").unwrap_or(CHECK_SPAN_DEFAULT)
+            + span("Timeout").unwrap_or(CHECK_SPAN_DEFAULT);
+        let retries = number("Retries").and_then(|count| count.try_into().ok());
+        let rounds = round.saturating_mul(retries.unwrap_or(CHECK_RETRIES_DEFAULT));
+        rounds.saturating_add(span("StartPeriod").unwrap_or_default())
+    }
+
+    /// The path and name of each volume.
+    pub(crate) fn volumes(&self) -> impl Iterator<Item = (&str, &str)> {
+        let mounts = self.list("/Mounts").iter();
+        let named = mounts.filter_map(|one| one["Destination"].as_str().zip(one["Name"].as_str()));
+        named.filter(|(_, name)| !name.is_empty())
+    }
+
+    /// These include the volumes of the image's `VOLUME` lines.
     pub(crate) fn anonymous_volumes(&self) -> impl Iterator<Item = (&str, &str)> {
-        let mounts = self.0["Mounts"].as_array().into_iter().flatten();
-        mounts
-            .filter_map(|mount| mount["Destination"].as_str().zip(mount["Name"].as_str()))
-            .filter(|(_, name)| {
-                name.len() == ANONYMOUS_DIGITS && name.bytes().all(|byte| byte.is_ascii_hexdigit())
-            })
+        self.volumes().filter(|(_, name)| {
+            name.len() == ANONYMOUS_DIGITS && name.bytes().all(|byte| byte.is_ascii_hexdigit())
+        })
     }
 
-    /// The body that creates a container with the same settings and volumes, and the bodies that connect it to its further
-    /// networks. Before API 1.44, a container is created with one network only.
-    pub(crate) fn copy(&self, image: &str) -> (Value, BTreeMap<String, Value>) {
-        let mut body = Value::Object(self.0["Config"].as_object().cloned().unwrap_or_default());
-        body["Image"] = image.into();
-        let mode = self.text("/HostConfig/NetworkMode");
-        if self.id().get(..12) == Some(self.text("/Config/Hostname"))
-            || mode.starts_with("container:")
-        {
-            body["Hostname"] = Value::Null;
-        }
-        if mode.starts_with("container:") {
-            body["ExposedPorts"] = Value::Null;
-        }
-        body["HostConfig"] = Value::Object(
-            self.0["HostConfig"]
-                .as_object()
-                .cloned()
-                .unwrap_or_default(),
-        );
-        body["HostConfig"]["Mounts"] = self.pinned_mounts().into();
-        let mut further = BTreeMap::new();
-        for (name, old) in self.0["NetworkSettings"]["Networks"]
-            .as_object()
-            .into_iter()
+    /// Its settings on each network, by the network's name.
+    pub(crate) fn networks(&self) -> impl Iterator<Item = (&String, &Value)> {
+        let networks = self.0["NetworkSettings"]["Networks"].as_object();
+        networks.into_iter().flatten()
+    }
+
+    /// The names of the containers that its `links` led to when it was created.
+    pub(crate) fn link_targets(&self) -> BTreeSet<&str> {
+        let links = self
+            .networks()
+            .filter_map(|(_, one)| one["Links"].as_array());
+        links
             .flatten()
-        {
-            let kept = ["Aliases", "IPAMConfig", "Links", "DriverOpts", "GwPriority"];
-            let endpoint = Value::from_iter(kept.map(|key| (key, old[key].clone())));
-            if name == mode || old["NetworkID"] == mode || mode == "default" && name == "bridge" {
-                body["NetworkingConfig"] = json!({"EndpointsConfig": {name: endpoint}});
-            } else {
-                further.insert(
-                    name.clone(),
-                    json!({"Container": self.name(), "EndpointConfig": endpoint}),
-                );
-            }
-        }
-        (body, further)
+            .filter_map(|link| link.as_str()?.split(':').next())
+            .collect()
     }
 
-    /// Its mounts, with the anonymous volumes given by name.
-    fn pinned_mounts(&self) -> Vec<Value> {
-        let host = &self.0["HostConfig"];
-        let mut mounts = host["Mounts"].as_array().cloned().unwrap_or_default();
-        for (path, name) in self.anonymous_volumes() {
-            let mut binds = host["Binds"]
-                .as_array()
-                .into_iter()
-                .flatten()
-                .filter_map(Value::as_str);
-            match mounts.iter_mut().find(|mount| mount["Target"] == path) {
-                Some(mount) => mount["Source"] = name.into(),
-                None if binds.any(|bind| bind.starts_with(name)) => {}
-                None => mounts.push(json!({"Type": "volume", "Source": name, "Target": path})),
-            }
-        }
-        mounts
+    /// The arguments, if its program is muster.
+    pub(crate) fn muster_arguments(&self) -> Option<Vec<&str>> {
+        let arguments = self.list("/Args").iter().filter_map(Value::as_str);
+        let is_muster = self.text("/Path").rsplit('/').next() == Some("muster");
+        is_muster.then(|| arguments.collect())
+    }
+
+    /// Whether its successor may need something that only one container can have: a host port, data, an address or a name.
+    pub(crate) fn holds_resources(&self) -> bool {
+        let ports = self.0["HostConfig"]["PortBindings"].as_object();
+        let number = self.text("/Config/Labels/com.docker.compose.container-number");
+        ports.is_some_and(|ports| !ports.is_empty())
+            || self.list("/Mounts").iter().any(|one| one["RW"] == true)
+            || self.text("/HostConfig/NetworkMode") == "host"
+            || self.networks().any(|(_, one)| {
+                let address = one["IPAMConfig"]["IPv4Address"].as_str();
+                address.is_some_and(|address| !address.is_empty())
+            })
+            || !self.name().ends_with(number)
     }
 }
 
@@ -141,49 +160,26 @@ pub(crate) fn names(containers: &[Container]) -> String {
     Vec::from_iter(containers.iter().map(Container::name)).join(", ")
 }
 
-/// An image's name without its tag and digest.
-pub(crate) fn repository(image: &str) -> &str {
-    let name = image.split('@').next().unwrap_or(image);
-    let tagged = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'));
-    tagged.map_or(name, |(repository, _)| repository)
-}
-
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
 
     #[test]
-    fn a_registrys_port_is_not_a_tag() {
-        for (image, name) in [
-            ("app", "app"),
-            ("app:2@sha256:1", "app"),
-            ("r:5000/app", "r:5000/app"),
-            ("r:5000/app:2", "r:5000/app"),
+    fn the_time_for_a_verdict_follows_the_health_check() {
+        let second = 1_000_000_000_u64;
+        for (check, seconds) in [
+            (Value::Null, 0),
+            (json!({"Test": ["NONE"]}), 0),
+            (json!({"Test": ["CMD"]}), 180),
+            (
+                json!({"Test": ["CMD"], "Interval": 90 * second, "Timeout": second, "Retries": 1, "StartPeriod": 9 * second}),
+                100,
+            ),
         ] {
-            assert_eq!(repository(image), name);
+            let container = Container(json!({"Config": {"Healthcheck": check}}));
+            assert_eq!(container.check_time().as_secs(), seconds);
         }
-    }
-
-    #[test]
-    fn a_copy_has_the_same_anonymous_volumes_and_networks() {
-        let [declared, of_image] = ["a", "b"].map(|digit| digit.repeat(ANONYMOUS_DIGITS));
-        let old = Container(
-            json!({"Id": "0123456789abcdef", "Name": "/db", "Config": {"Hostname": "0123456789ab", "User": "7"},
-            "HostConfig": {"NetworkMode": "front", "Mounts": [{"Type": "volume", "Target": "/a"}]},
-            "Mounts": [{"Name": declared, "Destination": "/a"}, {"Name": of_image, "Destination": "/b"}, {"Name": "named", "Destination": "/c"}],
-            "NetworkSettings": {"Networks": {"back": {"Aliases": ["sql"]}, "front": {"Aliases": ["db"]}}}}),
-        );
-        let (body, further) = old.copy("app:1");
-        let mounts = json!([{"Type": "volume", "Target": "/a", "Source": declared}, {"Type": "volume", "Target": "/b", "Source": of_image}]);
-        assert_eq!(body["HostConfig"]["Mounts"], mounts);
-        assert_eq!(
-            (&body["User"], &body["Hostname"]),
-            (&json!("7"), &Value::Null)
-        );
-        assert_eq!(
-            body["NetworkingConfig"]["EndpointsConfig"]["front"]["Aliases"][0],
-            "db"
-        );
-        assert_eq!(further["back"]["EndpointConfig"]["Aliases"][0], "sql");
     }
 }

@@ -1,33 +1,60 @@
-//! Tables for the plan of a service:
-//! its order, the containers that go, and its image.
+//! Tables for the plan: the order of an update, the containers that go, and the sequence of the steps.
 
 use serde_json::{Value, json};
 
 use super::container::Container;
-use super::plan::{Facts, Image, Pull, pulls};
+use super::order::Subject;
+use super::plan::{Facts, Step, schedule};
 use super::project::Project;
 
 fn project(services: &Value) -> Project {
     serde_json::from_value(json!({"name": "shop", "services": services})).unwrap()
 }
 
+/// One of `web`.
 fn container(name: &str, status: &str) -> Container {
-    Container(json!({"Id": name, "Name": name, "State": {"Status": status, "ExitCode": 0}}))
+    of_service("web", name, status)
 }
 
-fn plan(services: &Value, containers: Vec<Container>, rehearsal: &str) -> String {
-    let (project, rehearsal) = (&project(services), Some(rehearsal.to_owned()));
-    let has_route = services["web"]["routed"] != false;
-    let facts = Facts {
-        project,
-        name: "web",
-        containers,
-        rehearsal,
-        has_route,
+fn of_service(service: &str, name: &str, status: &str) -> Container {
+    Container(
+        json!({"Id": name, "Name": name, "Image": "same", "State": {"Status": status, "ExitCode": 0},
+        "Config": {"Labels": {"com.docker.compose.service": service}}}),
+    )
+}
+
+/// Every service has a route unless it says `routed: false`.
+fn steps(services: &Value, containers: &[Container], rehearsal: &str) -> Result<Vec<Step>, String> {
+    let (project, mut steps) = (&project(services), Vec::new());
+    for name in project.in_order(project.services.keys().map(String::as_str).collect(), |_| 0) {
+        let has_route = services[name]["routed"] != false;
+        let subject = Subject {
+            project,
+            name,
+            containers,
+            has_route,
+        };
+        let facts = Facts {
+            subject,
+            rehearsal: Some(rehearsal.to_owned()),
+            earlier: &steps,
+        };
+        let step = facts.plan().map_err(|refusal| refusal.message)?;
+        steps.push(step);
+    }
+    Ok(schedule(project, steps))
+}
+
+/// The step of `web`, or why it needs consent.
+fn plan(services: &Value, containers: &[Container], rehearsal: &str) -> String {
+    let all = match steps(services, containers, rehearsal) {
+        Ok(all) => all,
+        Err(refusal) => return refusal,
     };
-    facts
-        .plan()
-        .map_or_else(|refusal| refusal.message, |plan| plan.to_string())
+    let step = all.into_iter().find(|step| step.name == "web").unwrap();
+    step.gap
+        .clone()
+        .map_or_else(|| step.to_string(), |gap| gap.message)
 }
 
 #[test]
@@ -86,7 +113,7 @@ fn a_gap_or_a_second_writer_must_be_asked_for() {
             services["web"]["deploy"] = json!({"update_config": {"order": order}});
             let found = plan(
                 &services,
-                vec![container("a", "running")],
+                &[container("a", "running")],
                 " Container a Recreate",
             );
             assert!(found.contains(expected), "{services}: {found}");
@@ -98,7 +125,7 @@ fn a_gap_or_a_second_writer_must_be_asked_for() {
 fn a_volume_that_only_the_image_declares_counts_too() {
     let mut old = container("a", "running");
     old.0["Mounts"] = json!([{"Name": "f".repeat(64), "Destination": "/data"}]);
-    let found = plan(&json!({"web": {}}), vec![old], " Container a Recreate");
+    let found = plan(&json!({"web": {}}), &[old], " Container a Recreate");
     assert_eq!(found, "it has the writable volume /data");
 }
 
@@ -153,16 +180,27 @@ fn composes_dry_run_decides_which_containers_go() {
             "Container a Running",
             "add 2 new",
         ),
-        (&job, "exited", "", "unchanged"),
+        (&job, "exited", "", "unchanged; run it again"),
+        (&job, "running", "Container a Running", "still runs"),
+        (
+            &job,
+            "running",
+            "Container a Recreate",
+            "a still runs an earlier version",
+        ),
+        (
+            &json!({"web": {"routed": false, "scale": 2}}),
+            "running",
+            "Container a Running",
+            "add 1 new",
+        ),
         (&job, "exited", "Container a Recreate", "start"),
         (&tied, "running", "Container a Recreate", "vpn shares"),
     ] {
         let containers = ["a", "b"].into_iter().zip(states.split_whitespace());
         let found = plan(
             services,
-            containers
-                .map(|(name, state)| container(name, state))
-                .collect(),
+            &Vec::from_iter(containers.map(|(name, state)| container(name, state))),
             rehearsal,
         );
         assert!(
@@ -173,39 +211,106 @@ fn composes_dry_run_decides_which_containers_go() {
 }
 
 #[test]
+fn a_volume_is_safe_for_two_copies_if_a_running_service_of_the_same_image_shares_it() {
+    let data = json!({"volumes": [{"type": "volume", "source": "data", "target": "/d"}]});
+    for (image, status, expected) in [
+        ("same", "running", "without a gap"),
+        ("other", "running", "writable volume"),
+        ("same", "exited", "writable volume"),
+    ] {
+        let mut worker = of_service("worker", "w", status);
+        worker.0["Image"] = image.into();
+        let containers = [container("a", "running"), worker];
+        let found = plan(
+            &json!({"web": data, "worker": data}),
+            &containers,
+            "Container a Recreate\nContainer w Running",
+        );
+        assert!(found.contains(expected), "{image} {status}: {found}");
+    }
+}
+
+#[test]
+fn muster_knows_the_order_of_its_own_links_and_sidecars() {
+    let services = json!({"web": {"routed": false}});
+    for (arguments, expected) in [
+        (json!(["link", "db"]), "without a gap"),
+        (json!(["confd", "--watch"]), "with a gap"),
+        (json!(["confd", "--exec", "app"]), "has no route"),
+    ] {
+        let mut old = container("a", "running");
+        (old.0["Path"], old.0["Args"]) = ("/usr/bin/muster".into(), arguments);
+        let found = plan(&services, &[old], "Container a Recreate");
+        assert!(found.contains(expected), "{found}");
+    }
+}
+
+#[test]
+fn an_unchanged_service_is_renewed_only_for_what_it_refers_to() {
+    let needs = |restart| json!({"api": {"restart": restart}});
+    for (web, expected) in [
+        (json!({"depends_on": needs(false)}), "unchanged"),
+        (
+            json!({"depends_on": needs(true)}),
+            "replace a with 1 new container, without a gap, because it depends on api",
+        ),
+        (
+            json!({"depends_on": needs(true), "routed": false}),
+            "restart a, with a gap",
+        ),
+        (
+            json!({"depends_on": needs(false), "links": ["api"]}),
+            "unchanged",
+        ),
+        (
+            json!({"depends_on": needs(false), "links": ["api:backend"]}),
+            "replace a with 1 new container, without a gap, because its `links`",
+        ),
+        (
+            json!({"depends_on": needs(false), "pid": "service:api"}),
+            "replace together with api",
+        ),
+    ] {
+        let mut linking = container("a", "running");
+        linking.0["NetworkSettings"] = json!({"Networks": {"n": {"Links": ["b:backend"]}}});
+        let containers = [linking, of_service("api", "b", "running")];
+        let found = plan(
+            &json!({"web": web, "api": {}}),
+            &containers,
+            "Container a Running\nContainer b Recreate",
+        );
+        assert!(found.starts_with(expected), "{web}: {found}");
+    }
+}
+
+#[test]
 fn dependencies_come_first_even_through_a_service_that_is_not_named() {
     let project = project(
         &json!({"a": {"depends_on": {"b": {}}}, "b": {"depends_on": {"c": {}, "off": {}}}, "c": {}}),
     );
-    assert_eq!(project.in_order(&[]), ["c", "b", "a"]);
-    assert_eq!(project.in_order(&["a".into(), "c".into()]), ["c", "a"]);
+    assert_eq!(
+        project.in_order(vec!["a", "b", "c"], |_| 0),
+        ["c", "b", "a"]
+    );
+    assert_eq!(project.in_order(vec!["a", "c"], |_| 0), ["c", "a"]);
 }
 
 #[test]
-fn an_image_that_was_built_here_is_pulled_only_on_request() {
-    for (service, flag, expected) in [
-        (json!({"image": "a"}), None, [true, false, true]),
-        (json!({"image": "a"}), Some(Pull::Always), [true; 3]),
-        (
-            json!({"image": "a", "pull_policy": "always"}),
-            Some(Pull::Never),
-            [false; 3],
-        ),
-        (
-            json!({"image": "a", "pull_policy": "missing"}),
-            None,
-            [true, false, false],
-        ),
-        (
-            json!({"image": "a", "build": {}}),
-            None,
-            [true, false, false],
-        ),
-        (json!({"build": {}}), Some(Pull::Always), [false; 3]),
-    ] {
-        let parsed = serde_json::from_value(service.clone()).unwrap();
-        let found =
-            [Image::Absent, Image::Local, Image::Pulled].map(|image| pulls(&parsed, image, flag));
-        assert_eq!(found, expected, "{service}");
-    }
+fn a_service_comes_before_those_that_may_call_it_and_a_group_after_the_jobs_of_its_members() {
+    let after_job = json!({"job": {"condition": "service_completed_successfully"}, "net": {}});
+    let services = json!({"a-web": {}, "db": {"routed": false}, "job": {}, "new": {}, "net": {"routed": false},
+        "tied": {"network_mode": "service:net", "depends_on": after_job}});
+    let running = ["a-web", "db", "net", "tied"];
+    let containers = running.map(|name| of_service(name, name, "running"));
+    let rehearsal = running
+        .map(|name| format!("Container {name} Recreate\n"))
+        .concat();
+    let names = steps(&services, &containers, &rehearsal)
+        .unwrap()
+        .into_iter()
+        .map(|step| step.name);
+    assert_eq!(
+        Vec::from_iter(names),
+        ["new", "job", "db", "net", "tied", "a-web"]
+    );
 }

@@ -1,13 +1,17 @@
 //! [pure] A project as `docker compose config --format json` prints it. Compose has already merged its files, replaced its
 //! variables and expanded the short forms.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::Value;
 
 /// Mounts that are often writable and hold no data, by the end of their source.
 const NOT_DATA: [&str; 3] = [".sock", "/etc/localtime", "/etc/timezone"];
+/// Compose drops a `monitor` of `0s`, so a span too short for one observation stands for it.
+const MONITOR_MIN: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Project {
@@ -25,7 +29,9 @@ pub(crate) struct Service {
     pub(crate) pull_policy: String,
     pub(crate) container_name: Option<String>,
     pub(crate) labels: BTreeMap<String, String>,
-    pub(crate) depends_on: BTreeMap<String, Value>,
+    /// Compose adds the services of `links`, `volumes_from` and shared namespaces.
+    pub(crate) depends_on: BTreeMap<String, Dependency>,
+    pub(crate) post_start: Vec<Value>,
     environment: BTreeMap<String, Option<String>>,
     deploy: Value,
     scale: Option<usize>,
@@ -37,52 +43,120 @@ pub(crate) struct Service {
     mac_address: Option<String>,
     ipc: String,
     pid: String,
+    links: Vec<String>,
+    configs: Vec<Value>,
+    secrets: Vec<Value>,
     pre_start: Vec<Value>,
     pre_stop: Vec<Value>,
 }
 
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Dependency {
+    condition: String,
+    required: Option<bool>,
+    /// Whether the dependent service restarts when this one is replaced.
+    pub(crate) restart: bool,
+}
+
+impl Dependency {
+    pub(crate) fn is_required(&self) -> bool {
+        self.required != Some(false)
+    }
+
+    pub(crate) fn awaits_health(&self) -> bool {
+        self.condition == "service_healthy"
+    }
+
+    fn awaits_exit(&self) -> bool {
+        self.condition == "service_completed_successfully"
+    }
+}
+
 impl Project {
-    /// The named services, or all, each after its dependencies. Compose has refused cycles.
-    pub(crate) fn in_order(&self, named: &[String]) -> Vec<&str> {
-        let mut left = Vec::from_iter(self.services.keys().map(String::as_str));
+    /// Sorts services so that each follows its dependencies, and otherwise by `rank`. Compose has refused cycles.
+    pub(crate) fn in_order<'a>(
+        &self,
+        mut left: Vec<&'a str>,
+        rank: impl Fn(&str) -> u8,
+    ) -> Vec<&'a str> {
+        left.sort_by_key(|name| (rank(name), *name));
+        let needs = BTreeMap::from_iter(left.iter().map(|name| (*name, self.needs_of_group(name))));
         let mut ordered = Vec::new();
         while !left.is_empty() {
-            let is_free = |name: &&str| {
-                let needs = &self.services[*name].depends_on;
-                !left.iter().any(|other| needs.contains_key(*other))
-            };
+            let is_free = |name: &&str| !left.iter().any(|other| needs[name].contains(other));
             ordered.push(left.remove(left.iter().position(is_free).unwrap_or(0)));
         }
-        ordered.retain(|name| named.is_empty() || named.iter().any(|one| one == name));
         ordered
+    }
+
+    /// The services that this one depends on, directly or not.
+    pub(crate) fn needs(&self, name: &str) -> BTreeSet<&str> {
+        let (mut found, mut open) = (BTreeSet::new(), vec![name]);
+        while let Some(next) = open.pop() {
+            let direct = self
+                .services
+                .get(next)
+                .into_iter()
+                .flat_map(|one| one.depends_on.keys());
+            for need in direct {
+                if found.insert(need.as_str()) {
+                    open.push(need);
+                }
+            }
+        }
+        found
+    }
+
+    /// The members of a group start together, so all their dependencies come first, except those that need this service.
+    fn needs_of_group(&self, name: &str) -> BTreeSet<&str> {
+        let group = self.group(name);
+        let mut all = BTreeSet::from_iter(group.iter().flat_map(|member| self.needs(member)));
+        all.retain(|other| *other != name && !self.needs(other).contains(name));
+        all
+    }
+
+    /// A service, and those that must be replaced with it because they share its namespaces or volumes.
+    pub(crate) fn group<'a>(&'a self, name: &'a str) -> Vec<&'a str> {
+        let (mut group, mut done) = (vec![name], 0);
+        while let Some(parent) = group.get(done).copied() {
+            for (other, service) in &self.services {
+                if service.parents().any(|one| one == parent)
+                    && service.replicas() > 0
+                    && !self.is_job(other)
+                    && !group.contains(&other.as_str())
+                {
+                    group.push(other);
+                }
+            }
+            done += 1;
+        }
+        group
     }
 
     /// Whether another service waits for this one to exit.
     pub(crate) fn is_job(&self, name: &str) -> bool {
-        let mut needs = self
-            .services
-            .values()
-            .filter_map(|one| one.depends_on.get(name));
-        needs.any(|need| need["condition"] == "service_completed_successfully")
+        self.needs_on(name).any(Dependency::awaits_exit)
     }
 
-    /// A service that is tied to the container of this one, by a namespace or by `volumes_from`.
-    pub(crate) fn tied_to(&self, name: &str) -> Option<&str> {
-        let reference = format!("service:{name}");
-        let is_tied = |one: &Service| {
-            [&one.network_mode, &one.ipc, &one.pid].contains(&&reference)
-                || one
-                    .volumes_from
-                    .iter()
-                    .any(|from| from.split(':').next() == Some(name))
-        };
-        let found = self.services.iter().find(|(_, one)| is_tied(one));
-        found.map(|(other, _)| other.as_str())
+    pub(crate) fn has_dependents(&self, name: &str) -> bool {
+        self.needs_on(name).next().is_some()
+    }
+
+    fn needs_on(&self, name: &str) -> impl Iterator<Item = &Dependency> {
+        let services = self.services.values();
+        services.filter_map(move |one| one.depends_on.get(name))
     }
 
     pub(crate) fn image(&self, name: &str) -> String {
         let named = self.services[name].image.clone();
         named.unwrap_or_else(|| format!("{}-{name}", self.name))
+    }
+
+    /// Whether any service builds this image.
+    pub(crate) fn builds(&self, image: &str) -> bool {
+        let mut services = self.services.iter();
+        services.any(|(name, one)| one.build.is_some() && self.image(name) == image)
     }
 }
 
@@ -99,11 +173,91 @@ impl Service {
         self.deploy["update_config"][key].as_str()
     }
 
+    /// How long a new version is watched, if the file says so. Zero accepts it unwatched.
+    pub(crate) fn monitor(&self) -> Option<Duration> {
+        let span = syntax::duration::parse_setting(self.update_config("monitor")?)?;
+        Some(if span < MONITOR_MIN {
+            Duration::ZERO
+        } else {
+            span
+        })
+    }
+
+    pub(crate) fn is_watched(&self) -> bool {
+        self.monitor() != Some(Duration::ZERO)
+    }
+
+    /// Whether the old version is restored after a bad stop-first update.
+    pub(crate) fn goes_back(&self) -> bool {
+        !matches!(
+            self.update_config("failure_action"),
+            Some("pause" | "continue")
+        )
+    }
+
     /// Its variables as `NAME=value`.
     pub(crate) fn env(&self) -> Vec<String> {
         let all = self.environment.iter();
         all.filter_map(|(name, value)| Some(format!("{name}={}", value.as_ref()?)))
             .collect()
+    }
+
+    /// The services whose containers it refers to by id: for a namespace, or in `volumes_from`.
+    pub(crate) fn parents(&self) -> impl Iterator<Item = &str> {
+        let modes = [&self.network_mode, &self.ipc, &self.pid].into_iter();
+        let lenders = self
+            .volumes_from
+            .iter()
+            .filter(|from| !from.starts_with("container:"));
+        modes
+            .filter_map(|mode| mode.strip_prefix("service:"))
+            .chain(lenders.filter_map(|from| from.split(':').next()))
+    }
+
+    /// The services that `links` gives another name. The engine ties such a name to a container's name.
+    pub(crate) fn renamed_links(&self) -> impl Iterator<Item = &str> {
+        let pairs = self.links.iter().filter_map(|link| link.split_once(':'));
+        pairs
+            .filter(|(name, alias)| name != alias)
+            .map(|(name, _)| name)
+    }
+
+    /// The fixed TCP and UDP ports that it takes on the host, each with its address. A range leaves the choice to the engine.
+    pub(crate) fn host_ports(&self) -> impl Iterator<Item = HostPort> {
+        self.ports.iter().filter_map(|port| {
+            let number = port["published"]
+                .as_str()?
+                .parse()
+                .ok()
+                .filter(|number| *number != 0)?;
+            let address = port["host_ip"].as_str().and_then(|text| text.parse().ok());
+            Some(HostPort {
+                number,
+                address,
+                is_tcp: port["protocol"] != "udp",
+            })
+        })
+    }
+
+    /// Whether it names an image beside its own, for a hook or a volume.
+    pub(crate) fn has_further_images(&self) -> bool {
+        self.pre_start.iter().any(|hook| hook["image"].is_string())
+            || self.volumes.iter().any(|volume| volume["type"] == "image")
+    }
+
+    /// The paths of its configs and secrets in the container.
+    pub(crate) fn file_targets(&self) -> Vec<String> {
+        let mut paths = Vec::new();
+        for (files, folder) in [(&self.configs, "/"), (&self.secrets, "/run/secrets/")] {
+            let names = files
+                .iter()
+                .filter_map(|one| one["target"].as_str().or(one["source"].as_str()));
+            paths.extend(names.map(|name| match name.starts_with('/') {
+                true => name.to_owned(),
+                false => format!("{folder}{name}"),
+            }));
+        }
+        paths
     }
 
     /// The settings with which a new container cannot start beside an old one.
@@ -114,18 +268,11 @@ impl Service {
                 .any(|key| network[key].is_string())
         };
         let shares_network = self.network_mode == "host" || self.network_mode.contains(':');
-        // A range leaves the choice to the engine.
-        let mut ports = self
-            .ports
-            .iter()
-            .filter_map(|port| port["published"].as_str()?.parse::<u16>().ok());
         let all = [
             self.container_name
                 .as_ref()
                 .map(|_| "container_name".to_owned()),
-            ports
-                .find(|port| *port != 0)
-                .map(|port| format!("the host port {port}")),
+            (self.host_ports().next()).map(|port| format!("the host port {}", port.number)),
             shares_network.then(|| format!("network_mode {}", self.network_mode)),
             (self.mac_address.is_some() || self.networks.values().any(fixes_address))
                 .then(|| "a fixed address".to_owned()),
@@ -136,8 +283,8 @@ impl Service {
         all.into_iter().flatten().collect()
     }
 
-    /// The first mount to which two copies could both write.
-    pub(crate) fn writable_volume(&self) -> Option<String> {
+    /// The mounts to which two copies could both write, as source and description. An anonymous volume has no source.
+    pub(crate) fn writable_volumes(&self) -> Vec<(Option<&str>, String)> {
         let holds_data = |volume: &&Value| {
             let source = volume["source"].as_str().unwrap_or_default();
             volume["read_only"] != true
@@ -145,13 +292,22 @@ impl Service {
                 && volume["type"] != "image"
                 && !NOT_DATA.iter().any(|end| source.ends_with(end))
         };
-        let own = self
-            .volumes
+        let own = self.volumes.iter().filter(holds_data).map(|volume| {
+            let target = volume["target"].as_str().unwrap_or_default();
+            (volume["source"].as_str(), target.to_owned())
+        });
+        let borrowed = self
+            .volumes_from
             .iter()
-            .find(holds_data)
-            .and_then(|volume| volume["target"].as_str());
-        let borrowed = self.volumes_from.iter().find(|from| !from.ends_with(":ro"));
-        own.map(str::to_owned)
-            .or_else(|| borrowed.map(|from| format!("of {from}")))
+            .filter(|from| !from.ends_with(":ro"));
+        own.chain(borrowed.map(|from| (None, format!("of {from}"))))
+            .collect()
     }
+}
+
+pub(crate) struct HostPort {
+    pub(crate) number: u16,
+    /// `None` for all addresses.
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) is_tcp: bool,
 }

@@ -1,56 +1,51 @@
-//! [pure] The trial of a new version, as a state machine over looks at the service. Its phase gives the stage of the old
-//! and of the new containers:
+//! [pure] The trial of a new version, as a state machine over observations. Its phase gives the stage of the old and of the
+//! new containers:
 //!
 //! ```text
-//! phase   Starting → Joining → Watching → Retiring → passed     after a fault: Returning → Leaving → failed
-//! old     serving    serving   standby    draining                             serving     serving
-//! new     held       serving   serving    serving                              standby     draining
+//! phase   Starting → Joining → Watching → DrainingOld → WatchingAlone → passed
+//! old     serving    serving   standby    draining      stopped
+//! new     held       serving   serving    serving       serving
 //! ```
-//! On standby, the old containers take the requests of a new one that crashes. That also hides a version that drops
-//! connections, so the judging goes on while they drain.
-//!
-//! A caller's pool keeps its connections through a link, so the new version may get no request while the old one runs. Then
-//! Stopping and Proving follow Retiring: the old containers are stopped but kept, and the new ones are watched again. After a
-//! fault there, Reviving starts the old ones before Returning.
+//! On standby, the old containers take the requests of a new one that crashes. A caller with a pool or a cached address may
+//! not reach the new version before the old one stops, so the verdict comes after that. Without old containers, as with
+//! `stop-first`, `WatchingAlone` follows `Joining`. One judge runs in all phases, and `undo.rs` follows its first fault.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use agent::Failure;
+use catalog::drain::Wait;
 use catalog::overrides::Stage;
 use catalog::record::State;
 use catalog::traffic::Tally;
 use syntax::duration::format;
 
-use super::sight::{Seen, Sight, regression, sum};
+use super::baseline::Baseline;
+use super::drain::Drain;
+use super::observation::{ContainerState, Observation, regression, sum};
+use super::options::{Options, Peer};
+use super::probe::Probe;
 use crate::errors::{Routed, SETTLE, difference};
 
 /// 5 s without requests, as for `drain --unless-last`: many programs listen first and then fail to reach their database.
-const STEADY: Duration = Duration::from_secs(5);
-/// 90 s for requests in flight, as for `drain`. The status of a dead front end expires before that.
-pub(crate) const DRAIN_MAX: Duration = Duration::from_secs(90);
+pub(crate) const STEADY: Duration = Duration::from_secs(5);
+/// The callers' errors do not count this long after the old version's stop, which may have cut some requests.
+const STOP_GRACE: Duration = Duration::from_secs(1);
+/// A reason to wait is repeated no more often, although its counts change.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 const STALL_HINT: &str =
     "if its requests take that long, raise deploy.update_config.monitor; 1ms accepts it unwatched";
 const CALLER_HINT: &str = "if that has another cause, deploy again; deploy.update_config.monitor: 1ms accepts a version unwatched";
 
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Terms {
-    pub(crate) ready_within: Duration,
-    pub(crate) monitor: Duration,
-    /// How long open connections through links delay the old version's stop.
-    pub(crate) link_wait: Duration,
-    pub(crate) may_drop_routes: bool,
-    pub(crate) exit: Exit,
-}
-
-/// What an exit with status 0 means.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Exit {
-    #[default]
-    Fault,
-    Allowed,
-    Awaited,
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Decision {
+    Passed,
+    /// Passed, if the update of a pending peer mends this fault.
+    Provisional(String),
+    /// The trial goes on after the restart of this service.
+    Restart(String),
+    Failed(Failure),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,51 +53,52 @@ enum Phase {
     Starting,
     Joining,
     Watching,
-    /// Lasts at least this long.
-    Retiring(Duration),
-    Stopping,
-    Proving,
-    Reviving,
-    Returning,
-    /// The new containers drain, or lose their records at once.
-    Leaving(Stage),
+    DrainingOld,
+    WatchingAlone,
 }
 
-/// The end of a trial. The containers of the losing version have no requests any more.
-pub(crate) type Verdict = Result<(), Failure>;
-
 pub(crate) struct Trial {
-    terms: Terms,
-    /// The service before anything changed.
-    before: Sight,
+    options: Options,
+    before: Baseline,
     phase: Phase,
     /// When the phase began. All times count from the start of the trial.
     since: Duration,
+    /// The least length of the phase.
+    span: Duration,
+    /// The part of it in which the callers' errors do not count.
+    grace: Duration,
     /// The new version's counts when the phase began.
     earlier: Tally,
-    /// The callers' counts at that time.
-    callers: Routed,
+    /// The callers' counts at the end of the grace, and a few seconds ago. The latter keeps a long phase from diluting errors.
+    callers: [Routed; 2],
+    callers_at: Duration,
     /// Whether a caller had a request while the new version was watched.
     was_called: bool,
-    fault: Option<Failure>,
-    /// The last reason to wait, so that it is told once.
-    awaited: String,
+    /// Whether a first start has needed a restart.
+    has_crashed: bool,
+    restarted: BTreeSet<String>,
+    /// The last reason to wait, and when it was told.
+    awaited: (String, Duration),
     /// Progress for the user; the caller takes it.
     pub(crate) lines: Vec<String>,
 }
 
 impl Trial {
-    pub(crate) fn new(terms: Terms, before: Sight) -> Self {
+    pub(crate) fn new(options: Options, before: Baseline) -> Self {
         Self {
-            terms,
+            options,
             before,
             phase: Phase::Starting,
             since: Duration::ZERO,
+            span: Duration::ZERO,
+            grace: Duration::ZERO,
             earlier: Tally::default(),
-            callers: Routed::default(),
+            callers: Default::default(),
+            callers_at: Duration::ZERO,
             was_called: false,
-            fault: None,
-            awaited: String::new(),
+            has_crashed: false,
+            restarted: BTreeSet::new(),
+            awaited: Default::default(),
             lines: Vec::new(),
         }
     }
@@ -111,372 +107,390 @@ impl Trial {
     pub(crate) fn stages(&self) -> (Stage, Stage) {
         match self.phase {
             Phase::Starting => (Stage::Serving, Stage::Held),
-            Phase::Joining | Phase::Reviving => (Stage::Serving, Stage::Serving),
+            Phase::Joining => (Stage::Serving, Stage::Serving),
             Phase::Watching => (Stage::Standby, Stage::Serving),
-            Phase::Retiring(_) | Phase::Stopping | Phase::Proving => {
-                (Stage::Draining, Stage::Serving)
-            }
-            Phase::Returning => (Stage::Serving, Stage::Standby),
-            Phase::Leaving(stage) => (Stage::Serving, stage),
+            Phase::DrainingOld | Phase::WatchingAlone => (Stage::Draining, Stage::Serving),
         }
     }
 
-    /// Whether the old containers should be stopped. They are started again if this turns false.
     pub(crate) fn stops_old(&self) -> bool {
-        matches!(self.phase, Phase::Stopping | Phase::Proving)
+        self.phase == Phase::WatchingAlone
     }
 
-    /// Turns back. Only the first fault counts.
-    pub(crate) fn fail(&mut self, now: Duration, fault: Failure) {
-        if self.fault.is_some() {
-            return;
-        }
-        self.lines.push(format!("giving up: {}", fault.message));
-        self.fault = Some(fault);
-        if self.stops_old() {
-            self.lines.push("starting the old version again".to_owned());
-            (self.phase, self.since) = (Phase::Reviving, now);
-        } else if self.phase != Phase::Starting {
-            (self.phase, self.since) = (Phase::Returning, now);
-        }
+    pub(crate) fn step(&mut self, now: Duration, observation: &Observation) -> Option<Decision> {
+        self.advance(now, observation)
+            .unwrap_or_else(|fault| Some(Decision::Failed(fault)))
     }
 
-    pub(crate) fn step(&mut self, now: Duration, sight: &Sight) -> Option<Verdict> {
-        if self.fault.is_some() {
-            return self
-                .retreat(now, sight)
-                .then(|| self.fault.clone())?
-                .map(Err);
+    fn advance(
+        &mut self,
+        now: Duration,
+        observation: &Observation,
+    ) -> Result<Option<Decision>, Failure> {
+        if self.options.may_complete && observation.new.iter().all(|one| one.has_completed) {
+            return Ok(Some(Decision::Passed));
         }
-        match self.advance(now, sight) {
-            Ok(has_passed) => has_passed.then_some(Ok(())),
-            Err(fault) => {
-                self.fail(now, fault);
-                None
-            }
+        if let Some(reason) = self.allowed_restart(observation) {
+            (self.phase, self.since, self.earlier) =
+                (Phase::Starting, Duration::ZERO, sum(&observation.new));
+            return self.await_ready(now, observation, reason);
         }
-    }
-
-    /// Returns whether the new version has passed.
-    fn advance(&mut self, now: Duration, sight: &Sight) -> Result<bool, Failure> {
-        if self.terms.exit != Exit::Fault && sight.new.iter().all(|one| one.has_completed) {
-            return Ok(true);
+        self.judge(now, observation, false)?;
+        if let Some(decision) = self.judge_callers(now, observation)? {
+            return Ok(Some(decision));
         }
-        self.judge(sight, false)?;
-        self.judge_callers(now, sight)?;
         match self.phase {
-            Phase::Starting => self.start(now, sight)?,
-            Phase::Joining => match sight.new.iter().find_map(Seen::unregistered) {
-                Some(reason) => self.await_ready(now, reason)?,
-                None if self.terms.monitor.is_zero() && sight.old.is_empty() => return Ok(true),
-                None => {
-                    self.lines.push(format!(
-                        "watching the new version for {}",
-                        format(self.terms.monitor)
-                    ));
-                    self.enter(Phase::Watching, now, sight);
-                }
-            },
-            Phase::Watching if now - self.since < self.terms.monitor => {}
-            Phase::Watching if sight.old.is_empty() => return self.conclude(sight),
-            Phase::Watching => {
-                self.judge(sight, true)?;
-                match sight
-                    .stall(&self.before)
-                    .filter(|_| !self.terms.monitor.is_zero())
-                {
-                    Some(_) if now - self.since < STEADY => return Ok(false),
-                    Some(text) => return Err(Failure::new(text).hint(STALL_HINT)),
-                    None => {}
-                }
-                let was_hidden = sum(&sight.new).requests == 0
-                    && sum(&sight.old).requests > sum(&self.before.old).requests;
-                let span = if was_hidden {
-                    self.terms.monitor
-                } else {
-                    SETTLE
-                };
-                self.lines.push("draining the old version".to_owned());
-                self.enter(
-                    Phase::Retiring(span.max(SETTLE + self.before.drain_delay())),
-                    now,
-                    sight,
-                );
-            }
-            Phase::Retiring(span) if now - self.since >= span => return self.retire(now, sight),
-            // The next look follows the stop, however long that took.
-            Phase::Stopping => {
-                let span = format(self.terms.monitor);
-                self.lines
-                    .push(format!("watching the new version alone for {span}"));
-                self.enter(Phase::Proving, now, sight);
-            }
-            Phase::Proving if now - self.since >= SETTLE + self.terms.monitor => {
-                return self.conclude(sight);
-            }
-            _ => {}
+            Phase::Starting => self.start(now, observation),
+            Phase::Joining => self.join(now, observation),
+            _ if now - self.since < self.span => Ok(None),
+            Phase::Watching => self.end_watch(now, observation),
+            Phase::DrainingOld => self.end_drain(now, observation),
+            Phase::WatchingAlone => self.conclude(now, observation),
         }
-        Ok(false)
     }
 
-    /// Any routed instance may fail for a cause of its own, so the callers count only while the new version is watched.
-    fn judge_callers(&mut self, now: Duration, sight: &Sight) -> Result<(), Failure> {
-        match self.phase {
-            // The old version may have cut some requests at its stop.
-            Phase::Proving if now - self.since < SETTLE => self.callers.clone_from(&sight.callers),
-            // After a gap, the callers need time to connect again.
-            Phase::Watching
-                if sight.old.is_empty()
-                    && now - self.since < SETTLE.max(self.terms.monitor / 2) =>
-            {
-                self.callers.clone_from(&sight.callers);
-            }
-            Phase::Watching | Phase::Proving if !self.terms.monitor.is_zero() => {
-                self.callers.skip_gap(&sight.callers);
-                self.was_called |=
-                    (sight.callers.since(&self.callers)).any(|(_, calls)| calls.requests > 0);
-                if let Some(text) = sight.callers.failing(&self.callers, &self.before.callers) {
-                    let text = format!("{text}; it may call the new version");
-                    return Err(Failure::new(text).hint(CALLER_HINT));
-                }
-            }
-            _ => {}
+    /// Describes a restart during a first start, as when the service's database is late.
+    fn allowed_restart(&mut self, observation: &Observation) -> Option<String> {
+        if !self.options.is_first {
+            return None;
         }
-        Ok(())
+        let restarts = observation.new.iter().map(|one| one.restarts).sum();
+        let is_new = restarts > std::mem::replace(&mut self.options.restarts, restarts);
+        let found = observation.new.iter().find(|one| {
+            // The engine calls a container unhealthy from its exit until its restart.
+            one.is_restarting || (one.restarts > 0 && (is_new || one.health == Some(State::Down)))
+        })?;
+        self.has_crashed = true;
+        Some(
+            found
+                .crash()
+                .unwrap_or_else(|| format!("{} exited and was restarted", found.name)),
+        )
     }
 
-    fn judge(&self, sight: &Sight, is_last_look: bool) -> Result<(), Failure> {
-        let mut running = sight
-            .new
+    /// Looks for a fault of the new containers.
+    fn judge(
+        &self,
+        now: Duration,
+        observation: &Observation,
+        is_last: bool,
+    ) -> Result<(), Failure> {
+        let new = &observation.new;
+        let mut running = new
             .iter()
-            .filter(|one| self.terms.exit == Exit::Fault || !one.has_completed);
-        let all = sum(&sight.new);
-        let latest = difference(all, self.earlier);
-        let was_registered = !matches!(self.phase, Phase::Starting | Phase::Joining);
+            .filter(|one| !self.options.may_complete || !one.has_completed);
+        let has_restarted = new.iter().map(|one| one.restarts).sum::<u64>() > self.options.restarts;
+        let restarted = new.iter().find(|one| has_restarted && one.restarts > 0);
+        let latest = difference(sum(new), self.earlier);
+        let all = if self.options.is_first {
+            latest
+        } else {
+            sum(new)
+        };
+        let is_serving = !matches!(self.phase, Phase::Starting | Phase::Joining);
+        let failure = |probe: &Probe| probe.failure_within(now - self.since);
         let fault = running
-            .find_map(Seen::crash)
+            .find_map(ContainerState::crash)
+            .or_else(|| restarted.map(|one| format!("{} exited and was restarted", one.name)))
             .or_else(|| {
-                sight
-                    .new
-                    .iter()
-                    .find_map(Seen::unregistered)
-                    .filter(|_| was_registered)
+                new.iter()
+                    .find_map(ContainerState::unregistered)
+                    .filter(|_| is_serving)
             })
-            .or_else(|| sight.rejection(&self.before))
-            .or_else(|| regression(&all, &self.before.recent, is_last_look))
-            .or_else(|| regression(&latest, &self.before.recent, false));
+            .or_else(|| observation.rejection(&self.before))
+            .or_else(|| regression(&all, &self.before.recent, is_last))
+            .or_else(|| regression(&latest, &self.before.recent, false))
+            .or_else(|| {
+                self.own_probes(observation)
+                    .find_map(failure)
+                    .filter(|_| is_serving)
+            });
         fault.map_or(Ok(()), |text| Err(Failure::new(text)))
     }
 
-    fn start(&mut self, now: Duration, sight: &Sight) -> Result<(), Failure> {
-        if self.terms.exit == Exit::Awaited {
-            return self.await_ready(now, "it has not finished".to_owned());
+    /// Looks for a fault of the routed instances that may call the service, from the moment when it gets their calls.
+    fn judge_callers(
+        &mut self,
+        now: Duration,
+        observation: &Observation,
+    ) -> Result<Option<Decision>, Failure> {
+        let (elapsed, callers) = (now - self.since, &observation.callers);
+        let is_judged = !matches!(self.phase, Phase::Starting | Phase::Joining)
+            && !self.options.monitor.is_zero();
+        if !is_judged || elapsed < self.grace {
+            self.callers = [callers.clone(), callers.clone()];
+            return Ok(None);
         }
-        if let Some(reason) = sight.new.iter().find_map(|one| one.unready(&self.before)) {
-            return self.await_ready(now, reason);
+        let usual = |name: &str| self.before.callers.get(name).copied().unwrap_or_default();
+        let (peers, mut faults) = (&self.options.peers, Vec::new());
+        for earlier in &mut self.callers {
+            earlier.skip_gap(callers);
+            self.was_called |= callers.since(earlier).any(|(_, calls)| calls.requests > 0);
+            for (name, text) in callers.all_failing(earlier, usual) {
+                faults.push((
+                    peers.iter().find(|peer| peer.instances.contains(name)),
+                    text,
+                ));
+            }
         }
-        let mut new = sight.new.iter();
-        if let Some(fault) =
-            new.find_map(|one| one.lost_route(&self.before, self.terms.may_drop_routes))
-        {
+        if now >= self.callers_at + 2 * SETTLE {
+            (self.callers[1], self.callers_at) = (callers.clone(), now);
+        }
+        for probe in &observation.probes {
+            if let Some(peer) = peers
+                .iter()
+                .find(|peer| peer.service == probe.target.service)
+            {
+                faults.extend(
+                    probe
+                        .failure_within(elapsed - self.grace)
+                        .map(|text| (Some(peer), text)),
+                );
+            }
+        }
+        let (is_alone, mut pending) = (self.phase == Phase::WatchingAlone, None);
+        for (peer, text) in faults {
+            match peer {
+                Some(peer)
+                    if is_alone
+                        && peer.is_direct_caller
+                        && self.restarted.insert(peer.service.clone()) =>
+                {
+                    let service = peer.service.clone();
+                    self.lines
+                        .push(format!("restarting {service}, because {text}"));
+                    self.enter(
+                        Phase::WatchingAlone,
+                        self.options.monitor_alone,
+                        now,
+                        observation,
+                    );
+                    self.allow_recovery();
+                    self.span += self.grace;
+                    return Ok(Some(Decision::Restart(service)));
+                }
+                Some(peer) if peer.is_pending => pending = Some(text),
+                _ => {
+                    return Err(Failure::new(format!("{text}; it may call the new version"))
+                        .hint(CALLER_HINT));
+                }
+            }
+        }
+        Ok(pending.filter(|_| is_alone).map(Decision::Provisional))
+    }
+
+    fn start(
+        &mut self,
+        now: Duration,
+        observation: &Observation,
+    ) -> Result<Option<Decision>, Failure> {
+        let unready = |one: &ContainerState| {
+            one.unready(&self.before.open_ports)
+                .or_else(|| one.missing_route())
+        };
+        let mut running = observation.new.iter().filter(|one| !one.has_completed);
+        if let Some(reason) = running.find_map(unready) {
+            return self.await_ready(now, observation, reason);
+        }
+        if let Some(fault) = observation.lost_route(&self.before, self.options.may_drop_routes) {
             return Err(fault);
         }
-        if sight.old.is_empty() || now >= STEADY.min(self.terms.monitor) {
-            self.enter(Phase::Joining, now, sight);
+        let unanswered = self.own_probes(observation).find_map(Probe::unready);
+        if let Some(reason) = unanswered {
+            return self.await_ready(now, observation, reason);
         }
-        Ok(())
+        if observation.old.is_empty() || now >= STEADY.min(self.options.monitor) {
+            self.enter(Phase::Joining, Duration::ZERO, now, observation);
+        }
+        Ok(None)
     }
 
-    fn retire(&mut self, now: Duration, sight: &Sight) -> Result<bool, Failure> {
-        let (elapsed, link_wait) = (now - self.since, self.terms.link_wait);
-        match busy(&sight.old, elapsed < link_wait) {
-            Some((reason, _)) if elapsed < DRAIN_MAX.max(link_wait) => {
+    fn join(
+        &mut self,
+        now: Duration,
+        observation: &Observation,
+    ) -> Result<Option<Decision>, Failure> {
+        if let Some(reason) = observation
+            .new
+            .iter()
+            .find_map(ContainerState::unregistered)
+        {
+            return self.await_ready(now, observation, reason);
+        }
+        let monitor = if self.has_crashed {
+            STEADY
+        } else {
+            self.options.monitor
+        };
+        if monitor.is_zero() && observation.old.is_empty() {
+            return Ok(Some(Decision::Passed));
+        }
+        self.lines
+            .push(format!("watching the new version for {}", format(monitor)));
+        if observation.old.is_empty() {
+            self.enter(Phase::WatchingAlone, monitor, now, observation);
+            self.allow_recovery();
+        } else {
+            self.enter(Phase::Watching, monitor, now, observation);
+        }
+        Ok(None)
+    }
+
+    fn end_watch(
+        &mut self,
+        now: Duration,
+        observation: &Observation,
+    ) -> Result<Option<Decision>, Failure> {
+        self.judge(now, observation, true)?;
+        match observation
+            .stall(&self.before)
+            .filter(|_| !self.options.monitor.is_zero())
+        {
+            Some(_) if now - self.since < STEADY => return Ok(None),
+            Some(text) => return Err(Failure::new(text).hint(STALL_HINT)),
+            None => {}
+        }
+        // The standby hides a version that drops connections.
+        let was_hidden = sum(&observation.new).requests == 0
+            && sum(&observation.old).requests > self.before.requests;
+        let span = if was_hidden {
+            self.options.monitor
+        } else {
+            SETTLE
+        };
+        self.lines.push("draining the old version".to_owned());
+        self.enter(
+            Phase::DrainingOld,
+            span.max(SETTLE + observation.drain_delay()),
+            now,
+            observation,
+        );
+        Ok(None)
+    }
+
+    fn end_drain(
+        &mut self,
+        now: Duration,
+        observation: &Observation,
+    ) -> Result<Option<Decision>, Failure> {
+        match self.options.drain.judge(observation, now - self.since) {
+            Drain::Waiting(reason) => {
                 self.wait(now, reason);
-                return Ok(false);
+                return Ok(None);
             }
-            // That front end may know only the old containers.
-            Some((reason, false)) => {
+            Drain::Unconfirmed(reason) => {
                 return Err(Failure::new(reason).hint("`muster agents` shows its state"));
             }
-            Some((reason, true)) => self.lines.push(format!(
-                "going on after {}, although {reason}",
-                format(DRAIN_MAX)
-            )),
-            None => {}
+            Drain::Overdue(reason) => self.lines.push(format!("going on, although {reason}")),
+            Drain::Ended => {}
         }
+        let hosts = Vec::from_iter(observation.waits.iter().filter_map(|wait| match wait {
+            Wait::Connections { host, .. } => Some(host.as_str()),
+            _ => None,
+        }));
         // Links count only the connections to a drained record, and an unhealthy container has none.
-        let is_uncounted = |one: &Seen| one.is_linked && one.unregistered().is_some();
-        let callers = match linking_hosts(&sight.old) {
-            Some(hosts) => Some(format!("its callers on {hosts}")),
-            None => sight
-                .old
-                .iter()
-                .any(is_uncounted)
-                .then(|| "its callers".to_owned()),
+        let is_uncounted = |one: &ContainerState| one.is_linked && one.unregistered().is_some();
+        let has_callers = !hosts.is_empty()
+            || observation.old.iter().any(is_uncounted)
+            || self.options.peers.iter().any(|peer| peer.is_direct_caller);
+        if !has_callers || self.options.monitor.is_zero() {
+            return self.conclude(now, observation);
+        }
+        let place = if hosts.is_empty() {
+            String::new()
+        } else {
+            format!(" on {}", hosts.join(", "))
         };
-        if let Some(callers) = callers.filter(|_| !self.terms.monitor.is_zero()) {
-            self.lines.push(format!(
-                "stopping the old version, so that {callers} connect to the new one"
-            ));
-            self.enter(Phase::Stopping, now, sight);
-            return Ok(false);
-        }
-        self.conclude(sight)
+        let span = self.options.monitor_alone;
+        self.lines.push(format!(
+            "stopping the old version, so that its callers{place} connect to the new one"
+        ));
+        self.enter(Phase::WatchingAlone, STOP_GRACE + span, now, observation);
+        self.grace = STOP_GRACE;
+        Ok(None)
     }
 
-    fn conclude(&mut self, sight: &Sight) -> Result<bool, Failure> {
-        self.judge(sight, true)?;
-        let gap = (sight.uncounted.as_ref())
+    fn conclude(
+        &mut self,
+        now: Duration,
+        observation: &Observation,
+    ) -> Result<Option<Decision>, Failure> {
+        self.judge(now, observation, true)?;
+        let (elapsed, mut probes) = (now - self.since, observation.probes.iter());
+        let is_unclear = probes.any(|probe| match self.peer_of(probe) {
+            None => !probe.has_passed_within(elapsed),
+            // Before the stop, a pending peer may fail without a verdict.
+            Some(peer) if peer.is_pending && !self.stops_old() => false,
+            Some(_) => !probe.has_passed_within(elapsed.saturating_sub(self.grace)),
+        });
+        if is_unclear {
+            return Ok(None);
+        }
+        let gap = (observation.uncounted.as_ref())
             .map(|reason| format!("5xx responses may have gone unseen: {reason}"));
-        if sight.new.iter().flat_map(Seen::routes).next().is_none() {
-            if !self.before.old.is_empty() {
-                self.lines.push(match self.was_called {
-                    true => "it has no route, so muster watched the fleet's routes instead; their share of 5xx did not rise",
-                    false => "muster saw none of its responses, so only exits and health were checked",
-                }.to_owned());
-            }
-            self.lines.extend(gap.filter(|_| self.was_called));
-            return Ok(true);
-        }
-        let Tally { requests, errors } = sum(&sight.new);
-        if requests > 0 {
-            self.lines.push(format!(
-                "the new version answered {requests} requests, {errors} of them with 5xx"
-            ));
-        }
-        match gap {
-            Some(line) => self.lines.push(line),
-            None if requests == 0 => self.lines.push(
-                "no request came during the watch, so only exits and health were checked"
-                    .to_owned(),
-            ),
-            None => {}
-        }
-        Ok(true)
+        let checked = match observation.probes.is_empty() {
+            true => "exits and health",
+            false => "its own requests to the project's routes, exits and health",
+        };
+        let Tally { requests, errors } = sum(&observation.new);
+        let has_route = observation.new_routes().next().is_some();
+        let line = match (has_route, requests, self.was_called) {
+            (true, 0, _) if gap.is_some() => None,
+            (true, 0, _) => Some(format!("no request came during the watch, so muster checked only {checked}")),
+            (true, ..) => Some(format!("the new version answered {requests} requests, {errors} of them with 5xx")),
+            _ if self.options.is_first => None,
+            (false, _, true) => Some("it has no route, so muster watched those of its callers; their share of 5xx did not rise".to_owned()),
+            (false, _, false) => Some(format!("muster saw none of its responses, and checked only {checked}")),
+        };
+        self.lines.extend(line);
+        self.lines
+            .extend(gap.filter(|_| has_route || self.was_called));
+        Ok(Some(Decision::Passed))
     }
 
-    /// Returns whether the new containers may be removed.
-    fn retreat(&mut self, now: Duration, sight: &Sight) -> bool {
-        let elapsed = now - self.since;
-        match self.phase {
-            _ if sight.old.iter().all(|one| one.end.is_some()) => true,
-            Phase::Reviving => {
-                let is_ready = |one: &Seen| {
-                    one.end.is_some() || one.unready(&self.before).or(one.unregistered()).is_none()
-                };
-                if sight.old.iter().all(is_ready) || elapsed >= self.terms.ready_within {
-                    self.enter(Phase::Returning, now, sight);
-                }
-                false
-            }
-            Phase::Returning => {
-                let is_draining = sight
-                    .old
-                    .iter()
-                    .any(|one| one.records.contains(&Some(State::Draining)));
-                if !is_draining || elapsed >= SETTLE {
-                    // A draining record would keep its options on the route.
-                    let is_known = |route| {
-                        sight
-                            .old
-                            .iter()
-                            .flat_map(Seen::routes)
-                            .any(|old| old == route)
-                    };
-                    let is_same = sight.new.iter().flat_map(Seen::routes).all(is_known);
-                    self.lines
-                        .push("the old version has the traffic again".to_owned());
-                    self.enter(
-                        Phase::Leaving(if is_same {
-                            Stage::Draining
-                        } else {
-                            Stage::Held
-                        }),
-                        now,
-                        sight,
-                    );
-                }
-                false
-            }
-            // The requests of a version that hangs would never end, and a pool would go on calling a bad one.
-            Phase::Leaving(_) => match busy(&sight.new, false).filter(|(_, is_confirmed)| {
-                elapsed < DRAIN_MAX
-                    && !(*is_confirmed && elapsed >= STEADY && sight.stall(&self.before).is_some())
-            }) {
-                Some((reason, _)) => {
-                    self.wait(now, reason);
-                    false
-                }
-                None => elapsed >= SETTLE + self.before.drain_delay(),
-            },
-            _ => true,
-        }
+    fn peer_of(&self, probe: &Probe) -> Option<&Peer> {
+        let mut peers = self.options.peers.iter();
+        peers.find(|peer| peer.service == probe.target.service)
     }
 
-    fn await_ready(&mut self, now: Duration, reason: String) -> Result<(), Failure> {
-        let limit = self.terms.ready_within;
+    fn own_probes<'a>(&self, observation: &'a Observation) -> impl Iterator<Item = &'a Probe> {
+        let probes = observation.probes.iter();
+        probes.filter(|probe| self.peer_of(probe).is_none())
+    }
+
+    /// After a gap, the callers get half of the watch to connect again.
+    fn allow_recovery(&mut self) {
+        self.grace = SETTLE.max(self.options.monitor / 2);
+    }
+
+    fn await_ready(
+        &mut self,
+        now: Duration,
+        observation: &Observation,
+        reason: String,
+    ) -> Result<Option<Decision>, Failure> {
+        let limit = observation.ready_limit(self.options.timeout);
         if now - self.since >= limit {
             return Err(Failure::new(format!("after {}, {reason}", format(limit)))
                 .hint("--timeout gives a slow start more time"));
         }
         self.wait(now, reason);
-        Ok(())
+        Ok(None)
     }
 
     /// Tells the reason once a wait is longer than usual: agents report every 3 s.
     fn wait(&mut self, now: Duration, reason: String) {
-        if now - self.since >= 2 * SETTLE && self.awaited != reason {
+        let (last, told_at) = &self.awaited;
+        let is_due = last.is_empty() || (*last != reason && now >= *told_at + REPEAT_INTERVAL);
+        if now - self.since >= 2 * SETTLE && is_due {
             self.lines.push(format!("waiting: {reason}"));
-            self.awaited = reason;
+            self.awaited = (reason, now);
         }
     }
 
-    fn enter(&mut self, phase: Phase, now: Duration, sight: &Sight) {
-        (self.phase, self.since, self.earlier) = (phase, now, sum(&sight.new));
-        self.callers.clone_from(&sight.callers);
+    fn enter(&mut self, phase: Phase, span: Duration, now: Duration, observation: &Observation) {
+        (self.phase, self.since, self.span, self.grace) = (phase, now, span, Duration::ZERO);
+        (self.earlier, self.awaited) = (sum(&observation.new), Default::default());
+        self.callers = [observation.callers.clone(), observation.callers.clone()];
     }
-}
-
-/// The hosts whose links have connections to these containers.
-fn linking_hosts(containers: &[Seen]) -> Option<String> {
-    let links = containers.iter().flat_map(|one| &one.links);
-    let open = links.filter(|(_, count)| count.is_some_and(|count| count > 0));
-    let hosts = BTreeSet::from_iter(open.map(|(host, _)| host.as_str()));
-    (!hosts.is_empty()).then(|| Vec::from_iter(hosts).join(", "))
-}
-
-/// Why these containers may still have requests, and whether all front ends and links have confirmed their drain. Open
-/// connections through links count only if it `waits_for_links`.
-pub(crate) fn busy(containers: &[Seen], waits_for_links: bool) -> Option<(String, bool)> {
-    if let Some(one) = containers
-        .iter()
-        .find(|one| one.records.contains(&Some(State::Up)))
-    {
-        return Some((
-            format!("the registrator has not drained {}", one.name),
-            false,
-        ));
-    }
-    let mut links = containers.iter().flat_map(|one| &one.links);
-    if let Some((host, _)) = links.find(|(_, count)| count.is_none()) {
-        return Some((
-            format!("a link on {host} has not confirmed the drain"),
-            false,
-        ));
-    }
-    let counts = containers.iter().flat_map(|one| &one.in_flight);
-    let open = BTreeSet::from_iter(
-        counts
-            .filter(|(_, count)| *count != Some(0))
-            .map(|(name, count)| (count.is_some(), name)),
-    );
-    let front_end = open.first().map(|(is_confirmed, name)| match is_confirmed {
-        true => (format!("{name} has requests in flight"), true),
-        false => (format!("{name} has not confirmed the drain"), false),
-    });
-    front_end.or_else(|| {
-        let hosts = linking_hosts(containers).filter(|_| waits_for_links)?;
-        let text = format!("links on {hosts} have open connections, perhaps idle ones; --link-wait limits this wait");
-        Some((text, true))
-    })
 }

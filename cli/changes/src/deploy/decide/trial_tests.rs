@@ -3,90 +3,130 @@
 
 use std::time::Duration;
 
+use catalog::drain::Wait;
 use catalog::overrides::Stage;
 use catalog::record::State;
 use catalog::route::Route;
 use catalog::traffic::Tally;
 
-use super::sight::{Seen, Sight, regression};
-use super::trial::{Terms, Trial};
+use super::baseline::{Answers, Baseline};
+use super::drain::{DRAIN_DEFAULT, Limits};
+use super::observation::{ContainerState, Observation, regression};
+use super::options::{Options, Peer};
+use super::probe::{Probe, Target};
+use super::trial::{Decision, Trial};
 use crate::errors::{Requests, Routed};
 
-fn seen(name: &str, stage: Stage) -> Seen {
-    let (record, in_flight) = match stage {
-        Stage::Held => (None, Some(0)),
-        Stage::Serving | Stage::Standby => (Some(State::Up), None),
-        Stage::Draining => (Some(State::Draining), Some(0)),
+fn state(name: &str, stage: Stage) -> ContainerState {
+    let record = match stage {
+        Stage::Held => None,
+        Stage::Serving | Stage::Standby => Some(State::Up),
+        Stage::Draining => Some(State::Draining),
     };
-    Seen {
+    ContainerState {
         name: name.to_owned(),
         health: Some(State::Up),
         ports: [(80, vec![Route::parse("a.test").unwrap()])].into(),
         open_ports: [80].into(),
         records: vec![record],
-        in_flight: vec![("h/proxy".to_owned(), in_flight)],
-        ..Seen::default()
+        ..ContainerState::default()
     }
 }
 
-/// Looks once a second. Returns the changes of stages with their times, then the progress and the verdict.
-fn transcript(spoil: impl Fn(u64, &mut Sight)) -> String {
-    let terms = Terms {
-        ready_within: Duration::from_secs(60),
+fn options() -> Options {
+    Options {
         monitor: Duration::from_secs(10),
-        link_wait: Duration::from_secs(20),
-        ..Terms::default()
-    };
-    let mut before = Sight {
-        old: vec![seen("old", Stage::Serving)],
-        ..Sight::default()
+        monitor_alone: Duration::from_secs(5),
+        drain: Limits::new(DRAIN_DEFAULT, None),
+        ..Options::default()
+    }
+}
+
+/// Observes once a second. Returns the changes of stages with their times, then the decisions and the progress.
+fn transcript(options: Options, spoil: impl Fn(u64, &mut Observation)) -> String {
+    let observe = |second, (old, new), is_stopped: bool| {
+        let mut observation = Observation {
+            old: vec![state("old", old)],
+            new: vec![state("new", new)],
+            ..Observation::default()
+        };
+        observation.old[0].end = is_stopped.then(|| "exited".to_owned());
+        spoil(second, &mut observation);
+        observation
     };
     // The old version's routes and callers were the same before the update.
-    let mut first = Sight {
-        new: before.old.clone(),
-        ..before.clone()
+    let [first, second] =
+        [0, 2].map(|second| observe(second, (Stage::Serving, Stage::Serving), false));
+    let mut routed = first.callers.clone();
+    routed.adopt_present(&second.callers);
+    let before = Baseline {
+        requests: 0,
+        ..Baseline::new(&first, routed, Answers::default())
     };
-    spoil(0, &mut first);
-    let mut second = first.clone();
-    spoil(2, &mut second);
-    first.callers.adopt_present(&second.callers);
-    (before.old[0].ports, before.callers) = (first.old.remove(0).ports, first.callers);
-    let mut trial = Trial::new(terms, before);
-    let mut changes = Vec::new();
+    let (mut trial, mut changes) = (Trial::new(options, before), Vec::new());
     for second in 0..300 {
-        let (old, new) = trial.stages();
-        assert!(old == Stage::Serving || new == Stage::Serving);
-        let mut sight = Sight {
-            old: vec![seen("old", old)],
-            new: vec![seen("new", new)],
-            ..Sight::default()
+        let stages = trial.stages();
+        assert!(stages.0 == Stage::Serving || stages.1 == Stage::Serving);
+        let end = match trial.step(
+            Duration::from_secs(second),
+            &observe(second, stages, trial.stops_old()),
+        ) {
+            Some(Decision::Passed) => "passed".to_owned(),
+            Some(Decision::Provisional(_)) => "provisional".to_owned(),
+            Some(Decision::Failed(fault)) => format!("failed: {}", fault.message),
+            Some(Decision::Restart(name)) => {
+                changes.push(format!("{second} restart {name}"));
+                continue;
+            }
+            None => {
+                let (old, new) = trial.stages();
+                changes.extend((stages != (old, new)).then(|| format!("{second} {old:?}/{new:?}")));
+                continue;
+            }
         };
-        sight.old[0].end = trial.stops_old().then(|| "exited".to_owned());
-        spoil(second, &mut sight);
-        if let Some(verdict) = trial.step(Duration::from_secs(second), &sight) {
-            let loser = if verdict.is_ok() { old } else { new };
-            assert!(matches!(loser, Stage::Held | Stage::Draining), "{loser:?}");
-            changes.push(format!(
-                "{second} {}",
-                if verdict.is_ok() { "passed" } else { "failed" }
-            ));
-            return format!("{}\n{}", changes.join(", "), trial.lines.join("\n"));
-        }
-        if trial.stages() != (old, new) {
-            changes.push(format!(
-                "{second} {:?}/{:?}",
-                trial.stages().0,
-                trial.stages().1
-            ));
-        }
+        changes.push(format!("{second} {end}"));
+        return format!("{}\n{}", changes.join(", "), trial.lines.join("\n"));
     }
     panic!("no verdict: {changes:?}");
 }
 
 #[track_caller]
-fn check(spoil: impl Fn(u64, &mut Sight), parts: &[&str]) {
-    let text = format!("^{}", transcript(spoil));
+fn check_with(options: Options, spoil: impl Fn(u64, &mut Observation), parts: &[&str]) {
+    let text = format!("^{}", transcript(options, spoil));
     assert!(parts.iter().all(|part| text.contains(part)), "{text}");
+}
+
+#[track_caller]
+fn check(spoil: impl Fn(u64, &mut Observation), parts: &[&str]) {
+    check_with(options(), spoil, parts);
+}
+
+/// Requests to a service, which fail in the seconds of `failing`.
+fn probe(service: &str, second: u64, failing: &std::ops::Range<u64>) -> Probe {
+    let age = |then: u64| Duration::from_secs(second - then);
+    let has_failed = failing.contains(&second);
+    Probe {
+        target: Target {
+            service: service.to_owned(),
+            container: service.to_owned(),
+            name: "its route".to_owned(),
+            is_check: false,
+            address: ([127, 0, 0, 1], 80).into(),
+            is_tls: false,
+            host: String::new(),
+            path: String::new(),
+        },
+        passed: if has_failed {
+            failing.start.checked_sub(1).map(age)
+        } else {
+            Some(age(second))
+        },
+        failures: (failing.start..=second)
+            .filter(|_| has_failed)
+            .map(|then| (age(then), age(then)))
+            .collect(),
+        reason: "answers 500".to_owned(),
+    }
 }
 
 #[test]
@@ -94,7 +134,7 @@ fn a_good_version_passes_and_missing_counts_are_named() {
     let stages = "^5 Serving/Serving, 6 Standby/Serving, 16 Draining/Serving, 18 passed";
     check(|_, _| {}, &[stages, "no request came"]);
     check(
-        |_, sight| sight.uncounted = Some("h is silent".into()),
+        |_, seen| seen.uncounted = Some("h is silent".into()),
         &[stages, "unseen: h is silent"],
     );
 }
@@ -102,98 +142,136 @@ fn a_good_version_passes_and_missing_counts_are_named() {
 #[test]
 fn a_crash_at_any_time_fails_the_version() {
     for at in 0..=18 {
+        let end = format!("{at} failed: new exited");
         check(
-            |second, sight| sight.new[0].end = (second >= at).then(|| "exited".into()),
-            &["failed", "new exited"],
+            |second, seen| seen.new[0].end = (second >= at).then(|| "exited".into()),
+            &[&end],
         );
+        check(
+            |second, seen| seen.new[0].restarts = u64::from(second >= at),
+            &[&end],
+        );
+    }
+}
+
+#[test]
+fn a_first_start_may_restart_until_the_timeout() {
+    let first = Options {
+        is_first: true,
+        ..options()
+    };
+    for (last, expected) in [(20, "27 passed"), (999, "60 failed: after 1m")] {
+        let spoil = |second: u64, seen: &mut Observation| {
+            seen.new[0].restarts = second.min(last) / 2;
+            seen.old.clear();
+        };
+        check_with(first.clone(), spoil, &[expected]);
     }
 }
 
 #[test]
 fn a_version_that_is_not_ready_or_loses_a_route_is_never_released() {
     check(
-        |_, sight| sight.new[0].open_ports.clear(),
-        &["^61 failed", "does not listen on port 80"],
+        |_, seen| seen.new[0].open_ports.clear(),
+        &["^60 failed", "does not listen on port 80"],
     );
     check(
-        |_, sight| sight.new[0].health = Some(State::Starting),
-        &["^61 failed", "health check"],
+        |_, seen| seen.new[0].health = Some(State::Starting),
+        &["^60 failed", "health check"],
     );
-    check(
-        |_, sight| sight.new[0].ports.clear(),
-        &["^1 failed", "lacks the route a.test"],
-    );
-    let renamed = |_, sight: &mut Sight| {
-        sight.new[0].ports.get_mut(&80).unwrap()[0].owned_by = Some("shop".into());
+    let slow_check = |_, seen: &mut Observation| {
+        (seen.new[0].health, seen.new[0].check_time) =
+            (Some(State::Starting), Duration::from_secs(200));
     };
-    check(renamed, &["^1 failed", "another service name than shop"]);
+    check(slow_check, &["^200 failed"]);
+    check(
+        |_, seen| seen.new[0].ports.clear(),
+        &["^0 failed", "lacks the route a.test"],
+    );
+    let renamed = |_, seen: &mut Observation| {
+        seen.new[0].ports.get_mut(&80).unwrap()[0].owned_by = Some("shop".into());
+    };
+    check(renamed, &["^0 failed", "another service name than shop"]);
 }
 
 #[test]
-fn a_version_that_serves_nothing_fails_only_if_it_gets_the_requests_of_a_busy_service() {
-    for (old, (is_called, requests, served), verdict) in [
-        (50, (true, 0, 0), "accepts requests and has served none"),
-        (50, (false, 9, 0), "served none of 9 requests"),
-        (50, (true, 9, 1), "18 passed"),
-        (50, (false, 0, 0), "passed"),
-        (1, (true, 0, 0), "passed"),
+fn a_version_gets_traffic_only_once_its_routes_answer_and_must_keep_answering() {
+    for (failing, expected) in [
+        (
+            0..15,
+            "^15 Serving/Serving, 16 Standby/Serving, 26 Draining/Serving, 28 passed",
+        ),
+        (0..999, "^60 failed: after 1m"),
+        (9..11, "18 passed"),
+        (9..99, "11 failed: own answers 500"),
     ] {
-        let spoil = |_, sight: &mut Sight| {
-            (sight.old[0].tally.requests, sight.old[0].served) = (old, old);
-            let new = &mut sight.new[0];
-            (new.is_called, new.tally.requests, new.served) = (is_called, requests, served);
-        };
-        check(spoil, &[verdict]);
+        check(
+            |second, seen| seen.probes = vec![probe("own", second, &failing)],
+            &[expected],
+        );
     }
 }
 
 #[test]
-fn errors_turn_the_traffic_back_at_the_first_look() {
-    let fails = |second, sight: &mut Sight| {
-        let count = if second >= 8 { 20 } else { 0 };
-        sight.new[0].tally = Tally {
-            requests: count,
-            errors: count,
-        };
-    };
-    check(fails, &["8 Serving/Standby, 9 Serving/Draining, 11 failed"]);
-    let with_options = |second, sight: &mut Sight| {
-        fails(second, sight);
-        sight.new[0].ports.get_mut(&80).unwrap()[0].strip = true;
-    };
-    check(with_options, &["9 Serving/Held"]);
+fn a_caller_that_fails_after_the_stop_is_restarted_once() {
+    for (failing, is_pending, expected) in [
+        (0..0, false, "16 Draining/Serving, 24 passed"),
+        (19..24, false, "21 restart web, 31 passed"),
+        (19..99, false, "21 restart web, 28 failed: web answers 500"),
+        (19..99, true, "21 restart web, 28 provisional"),
+        // The old version still runs, so no lost address explains this.
+        (8..99, false, "10 failed: web answers 500"),
+    ] {
+        let peers = vec![Peer {
+            service: "web".to_owned(),
+            is_direct_caller: true,
+            is_pending,
+            ..Peer::default()
+        }];
+        let spoil =
+            |second, seen: &mut Observation| seen.probes = vec![probe("web", second, &failing)];
+        check_with(Options { peers, ..options() }, spoil, &[expected]);
+    }
 }
 
 #[test]
-fn errors_that_the_standby_has_hidden_count_during_its_drain() {
-    let busy = |second, sight: &mut Sight| {
-        let errors = if second > 16 { 20 } else { 0 };
-        sight.new[0].tally = Tally {
-            requests: 100 * second,
-            errors,
-        };
+fn errors_fail_the_version_at_the_first_observation_also_those_that_the_standby_has_hidden() {
+    let tally = |errors, requests| Tally { requests, errors };
+    check(
+        |second, seen| {
+            seen.new[0].tally = if second >= 8 {
+                tally(20, 20)
+            } else {
+                tally(0, 0)
+            }
+        },
+        &["8 failed"],
+    );
+    let busy = |second, seen: &mut Observation| {
+        seen.new[0].tally = tally(if second > 16 { 20 } else { 0 }, 100 * second);
     };
-    check(busy, &["17 Serving/Standby", "20 of 100"]);
-    let quiet = |second, sight: &mut Sight| {
+    check(busy, &["17 failed", "20 of 100"]);
+    let quiet = |second, seen: &mut Observation| {
         let count = u64::from(second > 22);
-        sight.old[0].tally.requests = 2;
-        sight.new[0].tally = Tally {
-            requests: count,
-            errors: count,
-        };
+        (seen.old[0].tally.requests, seen.new[0].tally) = (2, tally(count, count));
     };
-    check(quiet, &["26 Serving/Standby", "1 of 1"]);
+    check(quiet, &["26 failed", "1 of 1"]);
 }
 
 #[test]
 fn a_long_request_only_delays_the_end_and_a_stuck_front_end_keeps_the_old_version() {
+    let request = |_, seen: &mut Observation| {
+        seen.waits = vec![Wait::Requests {
+            front_end: "h/proxy".to_owned(),
+            count: 1,
+        }];
+    };
+    check(request, &["106 passed", "although h/proxy has 1 request"]);
+    let drain = Limits::new(Duration::from_secs(200), None);
+    check_with(Options { drain, ..options() }, request, &["216 passed"]);
     check(
-        |_, sight| sight.old[0].in_flight[0].1 = Some(1),
-        &["106 passed", "although h/proxy has requests"],
-    );
-    check(
-        |_, sight| sight.old[0].in_flight[0].1 = None,
-        &["failed", "h/proxy has not confirmed"],
+        |_, seen| seen.waits = vec![Wait::FrontEnd("h/proxy".to_owned())],
+        &["106 failed: h/proxy has not confirmed"],
     );
 }
 
@@ -205,76 +283,109 @@ fn caller(total: Tally, recent: Tally) -> Routed {
 }
 
 /// A service without a route whose caller serves ten requests a second, and fails in the seconds of `failing`.
-fn linked(is_pooled: bool, failing: std::ops::Range<u64>) -> impl Fn(u64, &mut Sight) {
-    move |second, sight| {
-        let is_kept = is_pooled && sight.old[0].end.is_none();
-        for (one, open) in [(&mut sight.old[0], is_kept), (&mut sight.new[0], is_pooled)] {
+fn linked(is_pooled: bool, failing: std::ops::Range<u64>) -> impl Fn(u64, &mut Observation) {
+    move |second, seen| {
+        for one in seen.old.iter_mut().chain(&mut seen.new) {
             one.ports.insert(80, Vec::new());
-            one.links = vec![("h".to_owned(), Some(usize::from(open)))];
+        }
+        if is_pooled && seen.old[0].end.is_none() {
+            seen.waits = vec![Wait::Connections {
+                host: "h".to_owned(),
+                open: 1,
+                idle: 1,
+            }];
         }
         let total = Tally {
             requests: 10 * second,
             errors: 10 * (second.clamp(failing.start, failing.end) - failing.start),
         };
-        sight.callers = caller(total, Tally::default());
+        seen.callers = caller(total, Tally::default());
     }
 }
 
 #[test]
 fn a_service_behind_a_link_is_judged_by_its_callers() {
     check(linked(false, 0..0), &["18 passed", "did not rise"]);
-    check(
-        linked(false, 7..99),
-        &["8 Serving/Standby", "failed", "web answered 10 of 20"],
-    );
-    let unseen = |second, sight: &mut Sight| {
-        linked(false, 0..0)(second, sight);
-        sight.callers = Routed::default();
+    check(linked(false, 7..99), &["8 failed", "web answered 10 of 20"]);
+    let unseen = |second, seen: &mut Observation| {
+        linked(false, 0..0)(second, seen);
+        seen.callers = Routed::default();
     };
     check(unseen, &["18 passed", "only exits and health"]);
 }
 
 #[test]
-fn a_look_without_counts_does_not_hide_the_callers_errors() {
-    // The baseline is taken in second 0, and the watch begins in second 6.
-    for blind in 0..=7 {
-        let spoil = |second, sight: &mut Sight| {
-            linked(false, 7..99)(second, sight);
-            if second == blind {
-                sight.callers = Routed::default();
-            }
+fn only_a_call_delays_the_stop_and_the_callers_errors_count_meanwhile() {
+    check(
+        linked(true, 0..0),
+        &["so that its callers on h connect", "24 passed"],
+    );
+    check(linked(true, 20..99), &["21 failed"]);
+    let drain = Limits::new(DRAIN_DEFAULT, Some(Duration::from_secs(20)));
+    check_with(
+        Options { drain, ..options() },
+        linked(true, 0..0),
+        &["--link-wait", "42 passed"],
+    );
+    for (failing, expected) in [(0..0, "112 passed"), (100..999, "101 failed")] {
+        let calling = |second, seen: &mut Observation| {
+            linked(false, failing.clone())(second, seen);
+            seen.waits = vec![Wait::Connections {
+                host: "h".to_owned(),
+                open: 2,
+                idle: 1,
+            }];
         };
-        check(spoil, &["failed", "it may call the new version"]);
+        check(calling, &[expected]);
     }
-}
-
-#[test]
-fn the_past_of_a_front_end_that_was_silent_does_not_dilute_the_callers_errors() {
-    let spoil = |failing: std::ops::Range<u64>| {
-        move |second, sight: &mut Sight| {
-            linked(false, failing.clone())(second, sight);
-            if matches!(second, 6 | 18) {
-                sight.uncounted = Some("busy is silent".to_owned());
-            } else {
-                sight.callers.front_ends.push("busy".to_owned());
-                sight
-                    .callers
-                    .instances
-                    .get_mut("web")
-                    .unwrap()
-                    .total
-                    .requests += 1_000_000;
-            }
-        }
-    };
-    check(spoil(7..99), &["failed", "web answered 10 of 10"]);
-    check(spoil(0..0), &["18 passed", "unseen: busy is silent"]);
 }
 
 #[test]
 fn the_errors_of_a_failing_old_version_are_not_held_against_its_repair() {
     // The pool stays with the old version until its stop.
-    check(linked(true, 0..38), &["49 passed"]);
+    check(linked(true, 0..18), &["24 passed"]);
+}
+
+#[test]
+fn an_ended_outage_of_the_old_version_does_not_excuse_the_new_one() {
+    let tally = |errors, requests| Tally { requests, errors };
+    let observe = |total| Observation {
+        old: vec![ContainerState {
+            tally: total,
+            ..state("old", Stage::Serving)
+        }],
+        recent: total,
+        callers: caller(total, total),
+        ..Observation::default()
+    };
+    let first = observe(tally(300, 600));
+    let mut routed = first.routed();
+    routed.adopt_present(&observe(tally(300, 700)).routed());
+    let before = Baseline::new(&first, routed, Answers::default());
+    assert_eq!(before.recent, tally(0, 100));
+    assert_eq!(Vec::from_iter(before.callers.keys()), ["web"]);
+}
+
+#[test]
+fn after_a_gap_the_callers_have_half_of_the_watch_to_recover() {
+    for (failing, expected) in [(2..5, "11 passed"), (2..99, "6 failed")] {
+        let spoil = |second, seen: &mut Observation| {
+            linked(false, failing.clone())(second, seen);
+            seen.old.clear();
+        };
+        check(spoil, &[expected]);
+    }
+}
+
+#[test]
+fn an_old_version_without_a_record_is_stopped_because_pools_may_still_call_it() {
+    let unhealthy = |second, seen: &mut Observation| {
+        let is_stopped = seen.old[0].end.is_some();
+        // Its links count no connections, and the errors begin when the pool loses it.
+        linked(false, if is_stopped { 0..99 } else { 0..0 })(second, seen);
+        (seen.old[0].is_linked, seen.old[0].records) = (true, vec![None]);
+    };
+    check(unhealthy, &["stopping the old version", "failed"]);
 }
 
 #[test]
@@ -313,89 +424,6 @@ fn a_baseline_needs_enough_requests_of_each_failing_instance_that_is_in_use() {
 }
 
 #[test]
-fn an_ended_outage_of_the_old_version_does_not_excuse_the_new_one() {
-    let tally = |errors, requests| Tally { requests, errors };
-    let look = |total| {
-        let mut old = seen("old", Stage::Serving);
-        old.tally = total;
-        Sight {
-            old: vec![old],
-            recent: total,
-            callers: caller(total, total),
-            ..Sight::default()
-        }
-    };
-    let mut before = look(tally(300, 600));
-    let mut routed = before.routed();
-    routed.adopt_present(&look(tally(300, 700)).routed());
-    before.set_baseline(routed);
-    assert_eq!(before.recent, tally(0, 100));
-    assert_eq!(Vec::from_iter(before.callers.instances.keys()), ["web"]);
-}
-
-#[test]
-fn after_a_gap_the_callers_have_half_of_the_watch_to_recover() {
-    for (failing, expected) in [(0..5, Ok(())), (0..99, Err(()))] {
-        let terms = Terms {
-            monitor: Duration::from_secs(10),
-            ..Terms::default()
-        };
-        let look = |second| {
-            let (old, new) = (seen("old", Stage::Serving), seen("new", Stage::Serving));
-            let mut sight = Sight {
-                old: vec![old],
-                new: vec![new],
-                ..Sight::default()
-            };
-            linked(false, failing.clone())(second, &mut sight);
-            sight
-        };
-        let mut trial = Trial::new(terms, look(0));
-        let verdict = (0..30).find_map(|second| {
-            let sight = Sight {
-                old: Vec::new(),
-                ..look(second)
-            };
-            trial.step(Duration::from_secs(second), &sight)
-        });
-        assert_eq!(verdict.map(|one| one.map_err(drop)), Some(expected));
-    }
-}
-
-#[test]
-fn pooled_connections_end_while_the_old_version_can_still_return() {
-    let stopped = "so that its callers on h connect";
-    check(linked(true, 0..0), &["--link-wait", stopped, "49 passed"]);
-    // Neither errors during the long wait nor those at the stop are the new version's.
-    check(linked(true, 20..38), &[stopped, "49 passed"]);
-    let back = "40 Serving/Serving, 41 Serving/Standby, 42 Serving/Draining, 44 failed";
-    check(
-        linked(true, 39..99),
-        &[back, "starting the old version again"],
-    );
-    let slow = |second, sight: &mut Sight| {
-        linked(true, 39..99)(second, sight);
-        sight.old[0].health = Some(if (40..50).contains(&second) {
-            State::Starting
-        } else {
-            State::Up
-        });
-    };
-    check(slow, &["40 Serving/Serving, 50 Serving/Standby"]);
-}
-
-#[test]
-fn an_old_version_without_a_record_is_stopped_because_pools_may_still_call_it() {
-    let unhealthy = |second, sight: &mut Sight| {
-        let is_stopped = sight.old[0].end.is_some();
-        // Its links count no connections, and the errors begin when the pool loses it.
-        linked(false, if is_stopped { 0..99 } else { 0..0 })(second, sight);
-        (sight.old[0].is_linked, sight.old[0].records) = (true, vec![None]);
-    };
-    check(unhealthy, &["stopping the old version", "failed"]);
-}
-
-#[test]
 fn only_a_clear_rise_of_errors_is_a_regression() {
     let tally = |(errors, requests)| Tally { requests, errors };
     for (new, old, expected) in [
@@ -412,5 +440,60 @@ fn only_a_clear_rise_of_errors_is_a_regression() {
         let found =
             [false, true].map(|is_last| regression(&tally(new), &tally(old), is_last).is_some());
         assert_eq!(found, expected, "{new:?} after {old:?}");
+    }
+}
+
+#[test]
+fn the_past_of_a_front_end_that_was_silent_does_not_dilute_the_callers_errors() {
+    let spoil = |failing: std::ops::Range<u64>| {
+        move |second, observation: &mut Observation| {
+            linked(false, failing.clone())(second, observation);
+            if matches!(second, 6 | 18) {
+                observation.uncounted = Some("busy is silent".to_owned());
+            } else {
+                observation.callers.front_ends.push("busy".to_owned());
+                observation
+                    .callers
+                    .instances
+                    .get_mut("web")
+                    .unwrap()
+                    .total
+                    .requests += 1_000_000;
+            }
+        }
+    };
+    check(spoil(7..99), &["failed", "web answered 10 of 10"]);
+    check(spoil(0..0), &["18 passed", "unseen: busy is silent"]);
+}
+
+#[test]
+fn an_observation_without_counts_does_not_hide_the_callers_errors() {
+    // The baseline is taken in second 0, and the watch begins in second 6.
+    for blind in 0..=7 {
+        let spoil = |second, observation: &mut Observation| {
+            linked(false, 7..99)(second, observation);
+            if second == blind {
+                observation.callers = Routed::default();
+            }
+        };
+        check(spoil, &["failed", "it may call the new version"]);
+    }
+}
+
+#[test]
+fn a_version_that_serves_nothing_fails_only_if_it_gets_the_requests_of_a_busy_service() {
+    for (old, (is_called, requests, served), verdict) in [
+        (50, (true, 0, 0), "accepts requests and has served none"),
+        (50, (false, 9, 0), "served none of 9 requests"),
+        (50, (true, 9, 1), "18 passed"),
+        (50, (false, 0, 0), "passed"),
+        (1, (true, 0, 0), "passed"),
+    ] {
+        let spoil = |_, observation: &mut Observation| {
+            (observation.old[0].tally.requests, observation.old[0].served) = (old, old);
+            let new = &mut observation.new[0];
+            (new.is_called, new.tally.requests, new.served) = (is_called, requests, served);
+        };
+        check(spoil, &[verdict]);
     }
 }

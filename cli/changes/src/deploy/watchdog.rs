@@ -10,16 +10,16 @@ use rustix::io::{FdFlags, fcntl_setfd};
 
 use crate::deploy::terminal::say;
 
-/// Tells a run that it is the deputy for this service.
-const SERVICE_VARIABLE: &str = "DEPLOY_DEPUTY_FOR";
+/// Tells a run that it is the watchdog for this service.
+const SERVICE_VARIABLE: &str = "DEPLOY_WATCHDOG_FOR";
 
-/// Dropping it sends the process to work, as the command's death does.
-pub(crate) struct Deputy(Child);
+/// Dropping it starts the process's work, as the command's death does.
+pub(crate) struct Watchdog(Child);
 
-impl Deputy {
-    /// Starts this program again, with the same arguments. A deputy gets none, or a lasting failure would start one after another.
+impl Watchdog {
+    /// Starts this program again, with the same arguments. A watchdog gets none, or a lasting failure would start one after another.
     pub(crate) fn start(service: &str) -> Option<Self> {
-        if is_on_duty() {
+        if is_watchdog() {
             return None;
         }
         let text = "if this command is killed, the new version stays: start a second process";
@@ -35,7 +35,7 @@ impl Deputy {
         command.env(SERVICE_VARIABLE, service).process_group(0);
         command.stdout(Stdio::null()).stderr(Stdio::null());
         let child = command.stdin(Stdio::piped()).spawn()?;
-        // Compose outlives a killed command. It inherits the pipe, so that the deputy waits for it too.
+        // Compose outlives a killed command. It inherits the pipe, so that the watchdog waits for it too.
         if let Some(pipe) = &child.stdin {
             fcntl_setfd(pipe, FdFlags::empty())?;
         }
@@ -48,13 +48,13 @@ impl Deputy {
     }
 }
 
-/// Whether this process is a deputy.
-pub(crate) fn is_on_duty() -> bool {
+/// Whether this process is a watchdog.
+pub(crate) fn is_watchdog() -> bool {
     std::env::var_os(SERVICE_VARIABLE).is_some()
 }
 
-/// In a deputy, waits until the command and its Compose have closed the pipe, and returns the service. Otherwise returns `None` at once.
-pub(crate) async fn await_duty() -> Option<String> {
+/// In a watchdog, waits until the command and its Compose have closed the pipe, and returns the service. Otherwise returns `None` at once.
+pub(crate) async fn wait_for_parent_exit() -> Option<String> {
     let service = std::env::var(SERVICE_VARIABLE).ok()?;
     // A failed read also means that the command is gone.
     let _ = tokio::task::spawn_blocking(|| io::copy(&mut io::stdin(), &mut io::sink())).await;

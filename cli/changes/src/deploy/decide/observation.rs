@@ -1,42 +1,45 @@
-//! [pure] One look at a service during its update, and the faults of the new version that show in it.
+//! [pure] One observation of a service during its update, and the faults of the new version that show in it.
 //! `trial.rs` decides what follows from them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use agent::Failure;
+use catalog::drain::Wait;
 use catalog::record::State;
 use catalog::route::{Route, lock};
 use catalog::traffic::Tally;
-use serde::{Deserialize, Serialize};
 
+use super::baseline::Baseline;
+use super::probe::{Probe, Target};
 use crate::errors::{ERRORS_MIN, Requests, Routed, is_worse};
 
-/// Stands for the service itself among the routed instances, whose names are never empty.
-const OWN: &str = "";
+/// The time to become ready, unless a health check needs more.
+const READY_DEFAULT: Duration = Duration::from_secs(60);
 
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Seen {
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ContainerState {
     pub(crate) name: String,
     /// How it ended, as in "exited with status 1".
     pub(crate) end: Option<String>,
     pub(crate) has_completed: bool,
+    /// Whether it has ended, and its restart policy starts it again.
+    pub(crate) is_restarting: bool,
+    pub(crate) restarts: u64,
     /// The verdict of the engine's check, while it runs.
     pub(crate) health: Option<State>,
+    /// The time after its start by which all its checks have a verdict.
+    pub(crate) check_time: Duration,
     /// Each registered port with its routes.
     pub(crate) ports: BTreeMap<u16, Vec<Route>>,
     pub(crate) open_ports: BTreeSet<u16>,
+    pub(crate) targets: Vec<Target>,
     /// Why it lacks a route that it asks for.
     pub(crate) unrouted: Option<String>,
     /// The state in the store of each record that it should have.
     pub(crate) records: Vec<Option<State>>,
     /// The agent's reason for a missing record.
     pub(crate) withheld: Option<String>,
-    /// Requests in flight by front end; `None` until that has confirmed a drain.
-    pub(crate) in_flight: Vec<(String, Option<usize>)>,
-    /// The same for the connections through each host's links. A caller's pool may keep them open without a request.
-    pub(crate) links: Vec<(String, Option<usize>)>,
     /// Whether a grant names one of its services.
     pub(crate) is_linked: bool,
     /// The label `muster.drain.delay`.
@@ -48,13 +51,13 @@ pub(crate) struct Seen {
     pub(crate) is_called: bool,
 }
 
-/// The spares store the look before an update as JSON, which a later release may have to read.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(crate) struct Sight {
-    pub(crate) old: Vec<Seen>,
-    pub(crate) new: Vec<Seen>,
-    /// The requests to the old containers within the last minute, or while the baseline was measured.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Observation {
+    pub(crate) old: Vec<ContainerState>,
+    pub(crate) new: Vec<ContainerState>,
+    /// What is left of the drain of the old containers.
+    pub(crate) waits: Vec<Wait>,
+    /// The requests to the old containers within the last minute.
     pub(crate) recent: Tally,
     /// Why some or all requests are not counted.
     pub(crate) uncounted: Option<String>,
@@ -62,33 +65,37 @@ pub(crate) struct Sight {
     pub(crate) rejected: BTreeMap<String, String>,
     /// Whether an instance outside this update is up.
     pub(crate) has_others: bool,
-    /// For a service behind a link, whose responses no proxy sees: the fleet's other routed instances, which may call it.
+    /// The routed instances that may call the service: those of its project, and of the whole fleet if it is behind a link.
     pub(crate) callers: Routed,
+    /// The command's own requests, to the new containers and to the project's other routed ones.
+    pub(crate) probes: Vec<Probe>,
 }
 
-impl Seen {
+impl ContainerState {
     pub(crate) fn routes(&self) -> impl Iterator<Item = &Route> {
         self.ports.values().flatten()
     }
 
-    /// Why it cannot take requests yet. It must listen on its routed ports, and on those on which the old version did.
-    pub(crate) fn unready(&self, before: &Sight) -> Option<String> {
+    /// Why it cannot take requests yet. It must listen on its routed ports, and on those that were `open` before.
+    pub(crate) fn unready(&self, open: &BTreeSet<u16>) -> Option<String> {
         if self.health != Some(State::Up) {
             return Some(format!("{} has not passed its health check", self.name));
         }
-        if let Some(reason) = self
-            .unrouted
-            .as_ref()
-            .filter(|_| self.routes().next().is_none())
-        {
-            return Some(format!("{} gets no route: {reason}", self.name));
-        }
         let (port, _) = self.ports.iter().find(|(port, routes)| {
-            let is_needed = routes.iter().any(|route| route.options.redirect.is_none())
-                || before.old.iter().any(|old| old.open_ports.contains(port));
-            is_needed && !self.open_ports.contains(port)
+            let is_served =
+                |route: &Route| route.options.redirect.is_none() && !route.options.is_closed();
+            (routes.iter().any(is_served) || open.contains(port)) && !self.open_ports.contains(port)
         })?;
         Some(format!("{} does not listen on port {port}", self.name))
+    }
+
+    /// Why it has no route at all, although it asks for one.
+    pub(crate) fn missing_route(&self) -> Option<String> {
+        let reason = self
+            .unrouted
+            .as_ref()
+            .filter(|_| self.routes().next().is_none())?;
+        Some(format!("{} gets no route: {reason}", self.name))
     }
 
     /// Why it lacks a healthy record. One that an operator has drained counts as healthy.
@@ -114,15 +121,51 @@ impl Seen {
         ))
     }
 
-    /// A route that the old version serves and this container would not.
-    pub(crate) fn lost_route(&self, before: &Sight, may_drop: bool) -> Option<Failure> {
-        let old = before.old.iter().flat_map(Seen::routes);
-        let mut served = old.filter(|route| !route.options.is_closed() && route.owned_by.is_none());
+    pub(crate) fn serves(&self) -> bool {
+        self.crash().is_none() && self.unregistered().is_none()
+    }
+}
+
+impl Observation {
+    /// Stands for the service itself among the routed instances, whose names are never empty.
+    pub(crate) const OWN: &str = "";
+
+    pub(crate) fn is_linked(&self) -> bool {
+        self.old.iter().chain(&self.new).any(|one| one.is_linked)
+    }
+
+    pub(crate) fn new_routes(&self) -> impl Iterator<Item = &Route> {
+        self.new.iter().flat_map(ContainerState::routes)
+    }
+
+    /// What a baseline measures: the callers, and the old containers as one more instance.
+    pub(crate) fn routed(&self) -> Routed {
+        let (mut all, total, recent) = (self.callers.clone(), sum(&self.old), self.recent);
+        all.instances
+            .insert(Self::OWN.to_owned(), Requests { total, recent });
+        all
+    }
+
+    /// How long the new containers may take to become ready. `timeout` is the flag.
+    pub(crate) fn ready_limit(&self, timeout: Option<Duration>) -> Duration {
+        let checks = self.new.iter().map(|one| one.check_time);
+        timeout.unwrap_or_else(|| checks.fold(READY_DEFAULT, Duration::max))
+    }
+
+    pub(crate) fn drain_delay(&self) -> Duration {
+        let delays = self.old.iter().map(|one| one.drain_delay);
+        delays.max().unwrap_or_default()
+    }
+
+    /// A route that the old version serves and the new one would not.
+    pub(crate) fn lost_route(&self, before: &Baseline, may_drop: bool) -> Option<Failure> {
+        let mut served = (before.routes.iter())
+            .filter(|route| !route.options.is_closed() && route.owned_by.is_none());
         served.find_map(|route| {
-            let (text, hint) = match self
-                .routes()
-                .find(|own| own.match_key() == route.match_key())
-            {
+            let found = self
+                .new_routes()
+                .find(|own| own.match_key() == route.match_key());
+            let (text, hint) = match found {
                 None if may_drop => return None,
                 None => (
                     format!("lacks the route {route}"),
@@ -144,43 +187,16 @@ impl Seen {
                 ),
                 Some(_) => return None,
             };
-            Some(Failure::new(format!("{} {text}", self.name)).hint(hint))
+            Some(Failure::new(format!("{} {text}", self.new.first()?.name)).hint(hint))
         })
-    }
-}
-
-impl Sight {
-    pub(crate) fn is_linked(&self) -> bool {
-        self.old.iter().chain(&self.new).any(|one| one.is_linked)
-    }
-
-    /// What a baseline measures: the callers, and the old containers as one more instance.
-    pub(crate) fn routed(&self) -> Routed {
-        let (mut all, total, recent) = (self.callers.clone(), sum(&self.old), self.recent);
-        all.instances
-            .insert(OWN.to_owned(), Requests { total, recent });
-        all
-    }
-
-    /// Takes the result of that measurement.
-    pub(crate) fn set_baseline(&mut self, mut routed: Routed) {
-        self.recent = routed.instances.remove(OWN).unwrap_or_default().recent;
-        self.callers = routed;
-    }
-
-    pub(crate) fn drain_delay(&self) -> Duration {
-        self.old
-            .iter()
-            .map(|one| one.drain_delay)
-            .max()
-            .unwrap_or_default()
     }
 
     /// Describes a new version that gets requests and has served none, where the old one served most of a steady stream. A
     /// request that hangs is not counted until it ends, and one whose client gives up counts as 4xx.
-    pub(crate) fn stall(&self, before: &Self) -> Option<String> {
-        let served = |containers: &[Seen]| containers.iter().map(|one| one.served).sum::<u64>();
-        let was_busy = sum(&self.old).requests >= sum(&before.old).requests + ERRORS_MIN
+    pub(crate) fn stall(&self, before: &Baseline) -> Option<String> {
+        let served =
+            |containers: &[ContainerState]| containers.iter().map(|one| one.served).sum::<u64>();
+        let was_busy = sum(&self.old).requests >= before.requests + ERRORS_MIN
             && served(&self.old) * 2 >= self.recent.requests;
         if !was_busy || served(&self.new) > 0 || self.uncounted.is_some() {
             return None;
@@ -198,19 +214,19 @@ impl Sight {
     }
 
     /// A route of the new version that a front end has begun to reject.
-    pub(crate) fn rejection(&self, before: &Self) -> Option<String> {
-        self.new.iter().flat_map(Seen::routes).find_map(|route| {
+    pub(crate) fn rejection(&self, before: &Baseline) -> Option<String> {
+        self.new_routes().find_map(|route| {
             let name = lock::name(route);
             let reason = self
                 .rejected
                 .get(&name)
-                .filter(|_| !before.rejected.contains_key(&name))?;
+                .filter(|_| !before.rejected.contains(&name))?;
             Some(format!("a front end rejects the route {route}: {reason}"))
         })
     }
 }
 
-pub(crate) fn sum(containers: &[Seen]) -> Tally {
+pub(crate) fn sum(containers: &[ContainerState]) -> Tally {
     Tally {
         requests: containers.iter().map(|one| one.tally.requests).sum(),
         errors: containers.iter().map(|one| one.tally.errors).sum(),
@@ -218,8 +234,8 @@ pub(crate) fn sum(containers: &[Seen]) -> Tally {
 }
 
 /// Describes the new version's share of 5xx if it is clearly above that of the old one.
-pub(crate) fn regression(new: &Tally, old: &Tally, is_last_look: bool) -> Option<String> {
-    is_worse(new, old, is_last_look).then(|| {
+pub(crate) fn regression(new: &Tally, old: &Tally, is_last: bool) -> Option<String> {
+    is_worse(new, old, is_last).then(|| {
         format!(
             "the new version answered {} of {} requests with 5xx, the old one {} of {}",
             new.errors, new.requests, old.errors, old.requests

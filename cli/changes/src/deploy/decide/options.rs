@@ -1,0 +1,36 @@
+//! [pure] What a trial is given: the flags, the service's settings, and its place in the project.
+
+use std::time::Duration;
+
+use super::drain::Limits;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Options {
+    /// `--timeout`.
+    pub(crate) timeout: Option<Duration>,
+    /// Zero accepts the version unwatched.
+    pub(crate) monitor: Duration,
+    /// For the watch after the old version's stop.
+    pub(crate) monitor_alone: Duration,
+    pub(crate) drain: Limits,
+    pub(crate) may_drop_routes: bool,
+    /// No earlier version ran. Restarts are then allowed until the timeout.
+    pub(crate) is_first: bool,
+    /// Whether an exit with status 0 passes.
+    pub(crate) may_complete: bool,
+    /// The restarts of the new containers before the trial.
+    pub(crate) restarts: u64,
+    pub(crate) peers: Vec<Peer>,
+}
+
+/// Another routed service of the project.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Peer {
+    pub(crate) service: String,
+    /// Its containers, by their names in [`crate::errors::Routed`].
+    pub(crate) instances: Vec<String>,
+    /// Whether it may keep the old version's address, or connections to it, until it is restarted.
+    pub(crate) is_direct_caller: bool,
+    /// Whether this run has yet to update it. Only its new version may suit the new version of the service.
+    pub(crate) is_pending: bool,
+}

@@ -1,0 +1,221 @@
+//! Builds and pulls the images of a run. `decide/image.rs` says which.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use agent::Failure;
+use serde_json::Value;
+use tokio::time::timeout;
+
+use crate::deploy::context::Context;
+use crate::deploy::decide::container::Container;
+use crate::deploy::decide::image::{Fetch, ImageFacts, names_registry, split_tag};
+use crate::deploy::decide::order::Subject;
+use crate::deploy::restore_point::SUFFIX;
+use crate::deploy::terminal::say;
+
+/// For a registry to say whether it has an image.
+const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) struct Images<'a> {
+    context: &'a Context<'a>,
+    /// The names that this run has pulled, built, or found to be local.
+    fetched: BTreeSet<String>,
+    /// The tags that keep running images during a build.
+    pub(crate) pins: Vec<String>,
+}
+
+impl<'a> Images<'a> {
+    pub(crate) fn new(context: &'a Context<'a>) -> Self {
+        Self {
+            context,
+            fetched: BTreeSet::new(),
+            pins: Vec::new(),
+        }
+    }
+
+    pub(crate) async fn fetch(&mut self, subject: Subject<'_>) -> Result<(), Failure> {
+        let Context { args, project, .. } = self.context;
+        let (name, image) = (subject.name, project.image(subject.name));
+        if self.fetched.contains(&image) {
+            return Ok(());
+        }
+        let found = self.context.engine().image(&image).await?;
+        let facts = ImageFacts {
+            service: &project.services[name],
+            is_present: found.is_some(),
+            is_built: project.builds(&image),
+            needs_consent: self.could_replace_database(subject),
+            pull: args.pull,
+            build: args.build,
+        };
+        let fetch = match (facts.fetch(), &found) {
+            (Fetch::PullUnlessLocal, Some(found)) if self.is_local(name, &image, found).await? => {
+                self.fetched.insert(image);
+                return Ok(());
+            }
+            (fetch, _) => fetch,
+        };
+        match fetch {
+            Fetch::Nothing if found.is_some() => return Ok(()),
+            Fetch::Nothing if args.dry_run => say(
+                name,
+                &format!("needs the image {image}, which is not on this host"),
+            ),
+            Fetch::Nothing => {
+                return Err(
+                    Failure::new(format!("the image {image} is not on this host"))
+                        .hint(format!("run `docker compose pull {name}` first")),
+                );
+            }
+            Fetch::Build if args.dry_run => say(name, &format!("would build {image}")),
+            _ if args.dry_run => say(name, &format!("would pull {image}")),
+            Fetch::Build => self.build(name, &image, subject.containers).await?,
+            Fetch::Pull | Fetch::PullUnlessLocal => self.pull(name, &image).await?,
+            Fetch::PullOrBuild => {
+                // Compose's pull succeeds for an image that it could build.
+                let pulled = self.pull(name, &image).await;
+                if pulled.is_err() || self.context.engine().image(&image).await?.is_none() {
+                    self.build(name, &image, subject.containers).await?;
+                }
+            }
+        }
+        self.fetched.insert(image);
+        Ok(())
+    }
+
+    /// Whether a pull could give a service a gap that its file does not ask for. A job often has the image of its database.
+    fn could_replace_database(&self, subject: Subject<'_>) -> bool {
+        let project = subject.project;
+        // A command that runs once and keeps nothing loses nothing to a new image.
+        let is_lasting = |name: &str| {
+            let mut containers = subject.containers_of(name);
+            let has_state =
+                containers.any(|one| !one.has_completed() || one.volumes().next().is_some());
+            !project.is_job(name)
+                && (has_state || !project.services[name].writable_volumes().is_empty())
+        };
+        let needs_consent = |name: &str| {
+            let has_route = self.context.has_route(name, subject.containers);
+            is_lasting(name)
+                && Subject {
+                    name,
+                    has_route,
+                    ..subject
+                }
+                .order()
+                .is_err()
+        };
+        let mut sharing = project
+            .services
+            .keys()
+            .filter(|other| project.image(other) == project.image(subject.name));
+        match is_lasting(subject.name) {
+            true => needs_consent(subject.name),
+            false => sharing.any(|other| needs_consent(other)),
+        }
+    }
+
+    async fn pull(&self, name: &str, image: &str) -> Result<(), Failure> {
+        say(name, &format!("pulling {image}"));
+        let Context {
+            compose, interrupt, ..
+        } = self.context;
+        match compose
+            .show(&["pull", "--policy=always"], name, interrupt.clone())
+            .await
+        {
+            true => Ok(()),
+            false => Err(cannot_pull(image)),
+        }
+    }
+
+    async fn build(
+        &mut self,
+        name: &str,
+        image: &str,
+        containers: &[Container],
+    ) -> Result<(), Failure> {
+        let (engine, pin) = (
+            self.context.engine(),
+            format!("{}:{SUFFIX}", split_tag(image).0),
+        );
+        // containerd's store deletes an image whose last tag a build takes, and the way back with it.
+        if let Some(running) = containers
+            .iter()
+            .find(|one| one.text("/Config/Image") == image)
+            && !engine.has_classic_store().await?
+            && engine.tag(running.text("/Image"), &pin).await.is_ok()
+        {
+            self.pins.push(pin);
+        }
+        say(name, &format!("building {image}"));
+        let Context {
+            compose, interrupt, ..
+        } = self.context;
+        match compose.show(&["build"], name, interrupt.clone()).await {
+            true => Ok(()),
+            false => Err(Failure::new(format!(
+                "{image} cannot be built; the service is left as it is"
+            ))
+            .hint(format!(
+                "`docker compose build {name}` shows the same error"
+            ))),
+        }
+    }
+
+    /// Whether an image was built or loaded on this host.
+    async fn is_local(&self, name: &str, image: &str, found: &Value) -> Result<bool, Failure> {
+        let engine = self.context.engine();
+        let Some(digest) = found["RepoDigests"][0]
+            .as_str()
+            .and_then(|text| text.split('@').nth(1))
+        else {
+            return Ok(true);
+        };
+        // Other stores give every image a digest. Docker 29.2 records the origin, and the classic builder a parent.
+        if engine.has_classic_store().await? || found["Identity"]["Pull"][0].is_object() {
+            return Ok(false);
+        }
+        let has_parent = found["Parent"]
+            .as_str()
+            .is_some_and(|parent| !parent.is_empty());
+        if found["Identity"]["Build"][0].is_object() || has_parent {
+            return Ok(true);
+        }
+        let reference = format!("{}@{digest}", split_tag(image).0);
+        // The engine knows its mirrors and insecure registries, and only Compose has the user's logins.
+        let mut is_absent = false;
+        let ask = async {
+            match engine.is_in_registry(&reference).await {
+                Some(true) => return true,
+                answer => is_absent = answer.is_some(),
+            }
+            let resolved = self.context.compose.resolve(&reference).await;
+            is_absent |= resolved
+                .as_ref()
+                .is_err_and(|failure| failure.message.contains("not found"));
+            resolved.is_ok()
+        };
+        if timeout(REGISTRY_TIMEOUT, Box::pin(ask)).await == Ok(true) {
+            return Ok(false);
+        }
+        if !is_absent && names_registry(image) && !self.context.args.dry_run {
+            return Err(cannot_pull(image));
+        }
+        say(
+            name,
+            &format!(
+                "{image} counts as built here, since no registry confirms it; --pull always replaces it"
+            ),
+        );
+        Ok(true)
+    }
+}
+
+fn cannot_pull(image: &str) -> Failure {
+    Failure::new(format!(
+        "{image} cannot be pulled; the service is left as it is"
+    ))
+    .hint("check its name and `docker login`; --pull missing uses an image that is already here")
+}

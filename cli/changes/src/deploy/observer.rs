@@ -1,0 +1,287 @@
+//! Observes containers in the engine, the store and the front ends' counts, and waits for states that need no trial.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use agent::Failure;
+use catalog::drain::Reports;
+use catalog::grant::usage;
+use catalog::overrides::Stage;
+use catalog::record::{Record, State};
+use registrator::node::{drain_waits, reports};
+use tokio::time::{Instant, sleep};
+
+use crate::deploy::context::Deployer;
+use crate::deploy::decide::container::Container;
+use crate::deploy::decide::drain::{Drain, Limits};
+use crate::deploy::decide::observation::{ContainerState, Observation};
+use crate::deploy::decide::probe::Target;
+use crate::deploy::terminal::say;
+use crate::errors::{Routed, SETTLE};
+use crate::store::{POLL_INTERVAL, patiently};
+
+/// The routed containers whose requests an observation counts beside the service's own.
+#[derive(Default)]
+pub(crate) struct Callers {
+    /// The names under which they are registered.
+    pub(crate) services: BTreeSet<String>,
+    /// Their names in [`Routed`].
+    pub(crate) instances: BTreeSet<String>,
+}
+
+/// What one observation has read from the store.
+struct Stored {
+    reports: Reports,
+    services: BTreeSet<String>,
+    /// All records of those services, by key.
+    records: BTreeMap<String, Record>,
+}
+
+impl Deployer<'_> {
+    pub(crate) async fn observe(
+        self,
+        old: &[Container],
+        new: &[Container],
+    ) -> Result<Observation, Failure> {
+        self.observe_with(old, new, &Callers::default()).await
+    }
+
+    pub(crate) async fn observe_with(
+        self,
+        old: &[Container],
+        new: &[Container],
+        callers: &Callers,
+    ) -> Result<Observation, Failure> {
+        patiently(async || self.observe_once(old, new, callers).await).await
+    }
+
+    /// Waits until containers are healthy and listen, also on the ports that were `open` before. `elapsed` is the part of their
+    /// time that has passed already. The inner error says why one does not.
+    pub(crate) async fn await_ready(
+        self,
+        containers: &[Container],
+        open: &BTreeSet<u16>,
+        elapsed: Duration,
+    ) -> Result<Result<(), Failure>, Failure> {
+        let (started, mut has_told) = (Instant::now(), false);
+        loop {
+            let observation = self.observe(&[], containers).await?;
+            let mut all = observation.new.iter();
+            let Some((one, reason)) =
+                all.find_map(|one| Some((one, one.crash().or_else(|| one.unready(open))?)))
+            else {
+                return Ok(Ok(()));
+            };
+            let is_overdue = elapsed.saturating_add(started.elapsed())
+                >= observation.ready_limit(self.context.args.timeout);
+            if is_overdue || (one.end.is_some() && !one.is_restarting) {
+                return Ok(Err(
+                    Failure::new(reason).hint(format!("see `docker logs {}`", one.name))
+                ));
+            }
+            if started.elapsed() >= 2 * SETTLE && !std::mem::replace(&mut has_told, true) {
+                say(containers[0].service(), &format!("waiting: {reason}"));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Takes containers out of traffic, and waits for their requests.
+    pub(crate) async fn drain(self, name: &str, containers: &[Container]) -> Result<(), Failure> {
+        self.claim
+            .stage(name, &[(containers, Stage::Draining)])
+            .await?;
+        self.await_drain(
+            name,
+            containers,
+            self.context.drain_limits(),
+            Duration::ZERO,
+        )
+        .await
+    }
+
+    /// Waits at least for `span`, which is for the readers of the registry that confirm nothing.
+    pub(crate) async fn await_drain(
+        self,
+        name: &str,
+        containers: &[Container],
+        limits: Limits,
+        span: Duration,
+    ) -> Result<(), Failure> {
+        let (started, mut has_told) = (Instant::now(), false);
+        loop {
+            let observation = self.observe(containers, &[]).await?;
+            match limits.judge(&observation, started.elapsed()) {
+                Drain::Waiting(reason) => {
+                    if started.elapsed() >= 2 * SETTLE && !std::mem::replace(&mut has_told, true) {
+                        say(name, &format!("waiting: {reason}"));
+                    }
+                }
+                _ => {
+                    sleep(span.saturating_sub(started.elapsed()) + observation.drain_delay()).await;
+                    return Ok(());
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn observe_once(
+        self,
+        old: &[Container],
+        new: &[Container],
+        callers: &Callers,
+    ) -> Result<Observation, Failure> {
+        let registry = &self.claim.registry;
+        let below = async |prefix: &str| registry.below(prefix).await;
+        let mut stored = Stored {
+            reports: reports(&self.context.node.registry, &below).await?,
+            services: BTreeSet::new(),
+            records: BTreeMap::new(),
+        };
+        let mut observation = Observation::default();
+        for (containers, states) in [(old, &mut observation.old), (new, &mut observation.new)] {
+            for one in containers {
+                states.push(Box::pin(self.state_of(one, &mut stored)).await?);
+            }
+        }
+        for withheld in registry
+            .agent()
+            .await?
+            .into_iter()
+            .flat_map(|agent| agent.withheld)
+        {
+            if let Some(one) = observation
+                .new
+                .iter_mut()
+                .find(|one| one.name == withheld.container)
+            {
+                one.withheld = Some(withheld.reason);
+            }
+        }
+        let is_of = |containers: &[Container], record: &Record| {
+            let id = record.container.as_ref().map(|one| one.id.as_str());
+            containers.iter().any(|one| Some(one.id()) == id)
+        };
+        observation.rejected = stored
+            .reports
+            .front_ends()
+            .flat_map(|one| one.proxy.left_out)
+            .collect();
+        observation.has_others = (stored.records.values())
+            .any(|one| one.state == State::Up && !is_of(old, one) && !is_of(new, one));
+        let mut drained = stored.records;
+        drained.retain(|_, one| is_of(old, one) && !matches!(one.state, State::Up | State::Down));
+        observation.waits = drain_waits(&stored.reports, &drained, &below).await;
+        stored.services.extend(callers.services.iter().cloned());
+        if !stored.services.is_empty() {
+            self.count(stored.services, (old, new), callers, &mut observation)
+                .await;
+        }
+        Ok(observation)
+    }
+
+    async fn state_of(
+        self,
+        container: &Container,
+        stored: &mut Stored,
+    ) -> Result<ContainerState, Failure> {
+        let mut state = ContainerState {
+            name: container.name().to_owned(),
+            check_time: container.check_time(),
+            ..ContainerState::default()
+        };
+        let forecast = self
+            .context
+            .node
+            .forecast(container.id())
+            .await
+            .map_err(Failure::new)?;
+        if let Some(forecast) = forecast {
+            state.targets = Target::all_of(container, forecast.records.values());
+            for (key, record) in forecast.records {
+                self.read_service(&key, &record.name, stored).await?;
+                let mut usages = stored.reports.usages.values();
+                state.is_linked |= usages.any(|value| usage::has_link_to(value, &record));
+                state
+                    .records
+                    .push(stored.records.get(&key).map(|one| one.state));
+                let port = record.container.map_or(record.port, |one| one.port);
+                state.ports.entry(port).or_default().extend(record.routes);
+            }
+            (state.is_called, state.check_time) = (
+                forecast.is_called,
+                state.check_time.max(forecast.check_time),
+            );
+            (state.health, state.unrouted) = (Some(forecast.health), forecast.unrouted);
+            (state.open_ports, state.drain_delay) = (forecast.open_ports, forecast.drain_delay);
+        }
+        // Read last, so that a crash does not pass for a missing record.
+        match self.context.engine().inspect(container.id()).await? {
+            Some(now) => {
+                (state.end, state.has_completed) = (now.end(), now.has_completed());
+                (state.is_restarting, state.restarts) = (now.is_restarting(), now.restarts());
+            }
+            None => state.end = Some("was removed".to_owned()),
+        }
+        Ok(state)
+    }
+
+    /// Reads the records beside `key`, once for each service.
+    async fn read_service(self, key: &str, name: &str, stored: &mut Stored) -> Result<(), Failure> {
+        if stored.services.insert(name.to_owned()) {
+            let folder = key.trim_end_matches(|char| char != '/');
+            let values = self.claim.registry.below(folder).await?.into_iter();
+            stored.records.extend(
+                values.filter_map(|(key, json)| Some((key, Record::from_json(&json).ok()?))),
+            );
+        }
+        Ok(())
+    }
+
+    async fn count(
+        self,
+        services: BTreeSet<String>,
+        (old, new): (&[Container], &[Container]),
+        callers: &Callers,
+        observation: &mut Observation,
+    ) {
+        let is_linked = observation.is_linked();
+        // An empty list stands for all services.
+        let services = Vec::from_iter(services.into_iter().filter(|_| !is_linked));
+        let summary = match self.claim.registry.traffic(services).await {
+            Ok(summary) => summary,
+            Err(reason) => {
+                observation.uncounted = Some(reason);
+                return;
+            }
+        };
+        observation.uncounted = summary.first_gap();
+        let states = observation.old.iter_mut().chain(&mut observation.new);
+        for (state, container) in states.zip(old.iter().chain(new)) {
+            state.tally = summary.of_container(container.id());
+            for one in summary.routes.iter().flat_map(|route| &route.instances) {
+                if one
+                    .instance
+                    .as_ref()
+                    .is_some_and(|one| one.container_id == container.id())
+                {
+                    let figures = one.figures;
+                    state.served += figures
+                        .requests
+                        .saturating_sub(figures.status_4xx + figures.status_5xx);
+                    if container.is_among(old) {
+                        observation.recent.requests += figures.requests;
+                        observation.recent.errors += figures.status_5xx;
+                    }
+                }
+            }
+        }
+        observation.callers = Routed::of(
+            &summary,
+            &Vec::from_iter(old.iter().chain(new).map(Container::id)),
+        );
+        (observation.callers.instances)
+            .retain(|name, _| is_linked || callers.instances.contains(name));
+    }
+}

@@ -1,0 +1,352 @@
+//! Plans the whole project, prints the plan, and names all obstacles. It changes images, and no container.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use agent::Failure;
+use catalog::agent::FrontEnd;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::deploy::context::Context;
+use crate::deploy::decide::container::{Container, names};
+use crate::deploy::decide::order::{Order, Subject};
+use crate::deploy::decide::plan::{Action, Facts, Step, schedule};
+use crate::deploy::images::Images;
+use crate::deploy::registry::Registry;
+use crate::deploy::terminal::{confirm, report, say};
+
+/// For what only adds a line to the plan. A dry run needs no running muster.
+const NOTE_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(crate) struct Plan {
+    pub(crate) steps: Vec<Step>,
+    /// The containers of services that have left the file, if the user wants them removed.
+    pub(crate) orphans: Vec<Container>,
+    /// See [`Images::pins`].
+    pub(crate) pins: Vec<String>,
+}
+
+/// `names` are in the order of their dependencies. Returns `None` after a refusal, which it has printed.
+pub(crate) async fn plan(
+    context: &Context<'_>,
+    names: &[&str],
+    registry: Option<&Registry>,
+) -> Result<Option<Plan>, Failure> {
+    let (project, containers) = (context.project, context.containers().await?);
+    let mut names = names.to_vec();
+    let is_off = |name: &mut &str| {
+        let has_none = !containers.iter().any(|one| one.service() == *name);
+        project.services[*name].replicas() == 0 && (has_none || !context.args.yes)
+    };
+    for name in names.extract_if(.., is_off) {
+        say(
+            name,
+            "left as it is, because the file asks for no container; --yes removes any that it has",
+        );
+    }
+    let (mut images, mut obstacles) = (Images::new(context), Vec::new());
+    // A service may use the image that another one builds.
+    let mut wanted = names.clone();
+    wanted.retain(|name| project.services[*name].replicas() > 0);
+    wanted.sort_by_key(|name| project.services[*name].build.is_none());
+    for name in wanted {
+        let fetched = Box::pin(images.fetch(subject(context, name, &containers))).await;
+        context.check_interrupt()?;
+        obstacles.extend(fetched.err().map(|failure| (name, failure)));
+    }
+    let mut steps = Vec::new();
+    for name in names {
+        if obstacles.iter().all(|(other, _)| *other != name) {
+            match plan_service(
+                context,
+                subject(context, name, &containers),
+                &steps,
+                registry,
+            )
+            .await
+            {
+                Ok(step) => steps.push(step),
+                Err(refusal) => obstacles.push((name, not_updated(refusal))),
+            }
+        }
+    }
+    let steps = schedule(project, steps);
+    for step in &steps {
+        tell(context, step, &containers).await?;
+    }
+    if let Ok(Some(state)) = timeout(NOTE_TIMEOUT, Box::pin(context.node.overridden_state())).await
+    {
+        let host = context.node.name();
+        say(
+            &project.name,
+            &format!(
+                "{host} is {state} and gets no traffic until `muster undrain node/{host}`, so only muster's own requests judge a new version"
+            ),
+        );
+    }
+    let orphans = find_orphans(context, &containers).await?;
+    let gaps = Vec::from_iter(
+        steps
+            .iter()
+            .filter_map(|step| Some((step.name.as_str(), step.gap.clone()?))),
+    );
+    let is_accepted =
+        gaps.is_empty() || context.args.yes || (obstacles.is_empty() && ask(context, &gaps).await);
+    if !is_accepted {
+        obstacles.extend(gaps.into_iter().map(|(name, gap)| {
+            let hint = format!(
+                "{}; or pass --yes, which accepts the gap",
+                gap.hint.as_deref().unwrap_or_default()
+            );
+            (name, not_updated(gap).hint(hint))
+        }));
+    }
+    for (name, failure) in &obstacles {
+        report(name, failure);
+    }
+    if !obstacles.is_empty() {
+        say(
+            &project.name,
+            "no container was changed, and no job has run",
+        );
+        return Ok(None);
+    }
+    Ok(Some(Plan {
+        steps,
+        orphans,
+        pins: images.pins,
+    }))
+}
+
+pub(crate) fn subject<'a>(
+    context: &'a Context<'_>,
+    name: &'a str,
+    containers: &'a [Container],
+) -> Subject<'a> {
+    Subject {
+        project: context.project,
+        name,
+        containers,
+        has_route: context.has_route(name, containers),
+    }
+}
+
+/// Asks Compose what it would do to a service.
+pub(crate) async fn facts<'a>(
+    context: &Context<'_>,
+    subject: Subject<'a>,
+    earlier: &'a [Step],
+) -> Result<Facts<'a>, Failure> {
+    let (name, compose) = (subject.name, &context.compose);
+    let (service, present) = (
+        &context.project.services[name],
+        subject.containers_of(name).count(),
+    );
+    let has_image = context
+        .engine()
+        .image(&context.project.image(name))
+        .await?
+        .is_some();
+    let mut rehearsal = None;
+    if has_image && service.replicas() > 0 {
+        let count = if service.container_name.is_some() {
+            1
+        } else {
+            present.max(1)
+        };
+        let scale = format!("--scale={name}={count}");
+        match compose
+            .up(
+                context.project,
+                &[name],
+                &["--dry-run", "--no-start", &scale],
+            )
+            .await
+        {
+            Ok(output) => rehearsal = Some(output),
+            // It may refer to a container that this run has yet to start.
+            Err(_)
+                if present == 0
+                    && (service.parents().next().is_some() || compose.outdated().is_some()) => {}
+            Err(failure) => return Err(failure.maybe_hint(compose.outdated())),
+        }
+    }
+    Ok(Facts {
+        subject,
+        rehearsal,
+        earlier,
+    })
+}
+
+async fn plan_service(
+    context: &Context<'_>,
+    subject: Subject<'_>,
+    earlier: &[Step],
+    registry: Option<&Registry>,
+) -> Result<Step, Failure> {
+    let step = Box::pin(facts(context, subject, earlier)).await?.plan()?;
+    for network in &step.changed_networks {
+        let is_own = |id: &String| {
+            subject
+                .containers
+                .iter()
+                .any(|one| one.id() == id && context.project.services.contains_key(one.service()))
+        };
+        let mut attached = context.engine().attached_to(network).await?;
+        attached.retain(|id, _| !is_own(id));
+        if let Some(other) = attached.into_values().next() {
+            return Err(Failure::new(format!(
+                "the network {network} has changed, and {other} still uses it"
+            ))
+            .hint("undo that change, or stop that container first"));
+        }
+    }
+    if let Some(registry) = registry.filter(|_| step.action == Action::Start) {
+        check_ports(
+            context,
+            subject.name,
+            &registry.front_ends(&context.node).await?,
+        )
+        .await?;
+    }
+    Ok(step)
+}
+
+/// Refuses a host port on which this host's proxy listens.
+async fn check_ports(
+    context: &Context<'_>,
+    name: &str,
+    front_ends: &[FrontEnd],
+) -> Result<(), Failure> {
+    let own = front_ends
+        .iter()
+        .filter(|one| one.name.split('/').next() == Some(context.node.name()));
+    for taken in own
+        .flat_map(|one| [one.proxy.http, one.proxy.https])
+        .flatten()
+    {
+        let mut ports = context.project.services[name].host_ports();
+        let overlaps = ports.any(|port| {
+            let is_everywhere =
+                taken.ip().is_unspecified() || port.address.is_none_or(|own| own.is_unspecified());
+            port.is_tcp
+                && port.number == taken.port()
+                && (is_everywhere || port.address == Some(taken.ip()))
+        });
+        let at = match taken.ip().is_unspecified() {
+            true => SocketAddr::from((Ipv4Addr::LOCALHOST, taken.port())),
+            false => taken,
+        };
+        // The proxy opens its HTTPS port only once it has a certificate.
+        if overlaps
+            && matches!(
+                timeout(NOTE_TIMEOUT, TcpStream::connect(at)).await,
+                Ok(Ok(_))
+            )
+        {
+            return Err(Failure::new(format!("it publishes the port {}, which muster's proxy has", taken.port()))
+                .hint("if this service is a proxy such as Traefik, remove it from the file, since muster serves its routes; otherwise give it a route in place of the port"));
+        }
+    }
+    Ok(())
+}
+
+/// Prints a step. A dry run also tells how a service that needs no update now would get one.
+async fn tell(context: &Context<'_>, step: &Step, containers: &[Container]) -> Result<(), Failure> {
+    let (name, mut line) = (step.name.as_str(), step.to_string());
+    match step.action {
+        Action::Keep | Action::Start if context.args.dry_run => {
+            match subject(context, name, containers).order() {
+                Ok(order) => line += &format!("; it can be updated {order}"),
+                Err(gap) => {
+                    let hint = gap.hint.unwrap_or_default();
+                    line += &format!(
+                        "; an update would be refused without --yes: {} ({hint})",
+                        gap.message
+                    );
+                }
+            }
+        }
+        Action::Update(Order::StopFirst) if step.kept.is_empty() => {
+            let group = context.project.group(name);
+            if group.len() > 1 {
+                line += &format!(", together with {}", group[1..].join(", "));
+            }
+            if let Some(limit) = context.limit_of_way_back(name, &step.old).await? {
+                line += &format!("; {limit}");
+            }
+        }
+        _ => {}
+    }
+    say(name, &line);
+    let has_needs = !context.project.services[name].depends_on.is_empty();
+    if let Some(text) = context
+        .compose
+        .outdated()
+        .filter(|_| has_needs && step.is_recreated && !step.old.is_empty())
+    {
+        say(name, &format!("it may be unchanged: {text}"));
+    }
+    Ok(())
+}
+
+/// Names the containers of services that have left the file. Returns those that are to be removed.
+async fn find_orphans(
+    context: &Context<'_>,
+    containers: &[Container],
+) -> Result<Vec<Container>, Failure> {
+    let mut orphans = containers.to_vec();
+    orphans.retain(|one| !context.project.services.contains_key(one.service()));
+    if orphans.is_empty() {
+        return Ok(orphans);
+    }
+    let known = match context.compose.all_services().await {
+        Ok(known) => known,
+        Err(failure) if context.args.remove_orphans => return Err(failure),
+        // Without the list, a service of another profile would pass for an orphan.
+        Err(_) => return Ok(Vec::new()),
+    };
+    orphans.retain(|one| !known.contains(one.service()));
+    let removes =
+        context.args.remove_orphans || context.compose.is_set("COMPOSE_REMOVE_ORPHANS").await;
+    if !removes && context.compose.is_set("COMPOSE_IGNORE_ORPHANS").await {
+        orphans.clear();
+    }
+    for one in &orphans {
+        let name = names(std::slice::from_ref(one));
+        let line = match (removes, one.is_running() && context.wants_route(one)) {
+            (true, true) if one.holds_resources() => {
+                format!("remove the orphan {name} first, with a gap")
+            }
+            (true, _) => format!("remove the orphan {name}"),
+            (false, true) => format!(
+                "the orphan {name} stays and still gets requests; --remove-orphans removes it"
+            ),
+            (false, false) => format!("the orphan {name} stays; --remove-orphans removes it"),
+        };
+        say(one.service(), &line);
+    }
+    orphans.retain(|_| removes);
+    Ok(orphans)
+}
+
+async fn ask(context: &Context<'_>, gaps: &[(&str, Failure)]) -> bool {
+    let lines = gaps
+        .iter()
+        .map(|(name, gap)| format!("{name} needs a gap: {}", gap.message));
+    !context.args.dry_run
+        && confirm(
+            lines.collect(),
+            "Update with these gaps?",
+            context.interrupt.clone(),
+        )
+        .await
+}
+
+pub(crate) fn not_updated(refusal: Failure) -> Failure {
+    Failure {
+        message: format!("not updated: {}", refusal.message),
+        ..refusal
+    }
+}
