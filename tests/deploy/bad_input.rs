@@ -43,16 +43,15 @@ fn a_refusal_changes_nothing_and_names_the_remedy() {
 }
 
 #[test]
-fn a_service_without_a_route_is_left_running_while_the_others_are_updated_and_no_volume_goes() {
+fn a_service_without_a_route_needs_consent_and_no_volume_goes() {
     let more = "{services: {queue: {image: $NAME, environment: [INSTANCE]},
         web: {volumes: ['data:/data'], deploy: {update_config: {order: start-first}}}}, volumes: {data: {labels: {of: '${INSTANCE:-}'}}}}";
     let site = Site::serving("nginx", more);
     let queue = site.compose("ps --quiet queue");
-    site.deploy(
-        "INSTANCE=v2",
-        1,
-        &["queue: not updated: it has no route", "web: up to date"],
-    );
+    let before = site.containers();
+    site.deploy("INSTANCE=v2", 1, &["queue: not updated: it has no route"]);
+    assert_eq!(site.containers(), before);
+    site.deploy("INSTANCE=v2 web", 0, &["web: up to date"]);
     site.await_only("v2");
     assert_eq!(site.compose("ps --quiet queue"), queue);
     // Compose offers to recreate a volume whose definition has changed.

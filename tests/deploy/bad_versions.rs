@@ -36,6 +36,11 @@ fn a_version_that_crashes_is_never_ready_or_spoils_its_route_costs_no_request() 
             site.deploy(&format!("INSTANCE=bad {line}"), 1, &[cause, STAYS]);
             assert_eq!(site.containers(), before);
         }
+        site.give_up(
+            "INSTANCE=bad STATUS=500 SPARED=none",
+            "answers 500 for the route",
+            &[STAYS],
+        );
     });
     assert_eq!(versions, ["v1"]);
     site.assert_tidy(1);

@@ -107,7 +107,7 @@ impl Shop {
 
     /// Waits until a killed update has left one container and no override. Returns that container.
     fn await_tidy(&self) -> Vec<String> {
-        wait::until("the end of the deputy's work", wait::LONG, || {
+        wait::until("the end of the watchdog's work", wait::LONG, || {
             let all = self.site.containers();
             let words = ["ctl", "get", "--prefix", "/muster/overrides/"];
             let left = self.site.host().try_run(&words)?;
@@ -123,8 +123,13 @@ impl Shop {
 fn a_version_that_only_a_pooling_caller_shows_to_be_bad_is_taken_back() {
     let shop = Shop::start();
     let site = &shop.site;
-    let good = site.spawn("INSTANCE=v2 --link-wait=0s");
-    ends(good, 0, &["its callers on h0 connect", "up to date"]);
+    // The pool's connection is in use, but never with a long call.
+    let output = site.deploy(
+        "INSTANCE=v2",
+        0,
+        &["its callers on h0 connect", "up to date"],
+    );
+    assert!(!output.contains("going on"), "{output}");
     shop.answers(200, "v2");
     let old = site.containers();
     let bad = site.spawn("INSTANCE=v3 STATUS=500 MONITOR=5s --link-wait=0s");
@@ -209,7 +214,7 @@ fn a_killed_stop_first_update_is_resumed_and_judged_as_it_began() {
     let bad = "INSTANCE=v2 STATUS=500 MONITOR=6s";
     kill_at(bad, "watching");
     shop.answers(500, "");
-    // The user's next run comes before the deputy.
+    // The user's next run comes before the watchdog.
     let parts = ["resuming", "it may call the new", "old version runs again"];
     site.deploy(bad, 1, &parts);
     shop.answers(200, "v1");

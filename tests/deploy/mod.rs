@@ -1,11 +1,16 @@
 //! `muster deploy` with a current Compose, on a real engine and under requests.
-//! `site.rs` has the project and the clients.
+//! `site.rs` has the project and the clients, and `stand_in.rs` the image for projects of several services.
 
 mod bad_input;
 mod bad_versions;
+mod differential;
 mod interruptions;
 mod kept;
 mod links;
+mod project;
+mod recipes;
 mod series;
 mod site;
+mod stand_in;
 mod stop_first;
+mod way_back;

@@ -117,10 +117,24 @@ fn an_update_waits_for_a_connection_through_a_grant() {
         .host()
         .data()
         .join(format!("grants/app/{}.sock", site.name));
-    let connection = std::os::unix::net::UnixStream::connect(socket).expect("its socket");
-    let mut run = site.spawn("INSTANCE=v2");
-    run.wait_line("links on h0 have open connections", end_to_end::wait::LONG);
-    assert_eq!(site.containers().len(), 2);
-    drop(connection);
-    super::site::ends(run, 0, &["up to date"]);
+    // An idle connection counts only with the flag, and a call that awaits its reply always.
+    for (line, request) in [
+        ("INSTANCE=v2 --link-wait=90s", ""),
+        ("INSTANCE=v3", "GET /slow/40000 HTTP/1.0\r\n\r\n"),
+    ] {
+        let mut connection = std::os::unix::net::UnixStream::connect(&socket).expect("its socket");
+        std::io::Write::write_all(&mut connection, request.as_bytes()).unwrap();
+        let mut run = site.spawn(line);
+        run.wait_line("waiting: h0 has 1 open connection", end_to_end::wait::LONG);
+        assert_eq!(site.containers().len(), 2);
+        if request.is_empty() {
+            drop(connection);
+        } else {
+            let mut reply = String::new();
+            std::io::Read::read_to_string(&mut connection, &mut reply).unwrap();
+            assert!(reply.contains("v2 answers"), "{reply}");
+        }
+        let output = super::site::ends(run, 0, &["up to date"]);
+        assert!(!output.contains("going on"), "{output}");
+    }
 }

@@ -1,8 +1,11 @@
 //! A Compose project with a route of its own, the muster that serves it, and clients that count their failures.
 
 use std::collections::BTreeSet;
+use std::fs::Permissions;
 use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt as _;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -14,14 +17,14 @@ use end_to_end::{http, port, programs, wait};
 use crate::fleet::Host;
 use crate::guides::host::Image;
 
-/// The image and the route are named after the project.
+/// The image and the route are named after the project. `STATUS` spares the command's own requests unless `SPARED` is `none`.
 const FILE: &str = r"
 services:
   web:
     image: ${IMAGE:-$NAME}
     restart: unless-stopped
     stop_grace_period: 1s
-    environment: [INSTANCE, START_MS, CRASH_MS, STATUS, DRAIN_MS=0]
+    environment: [INSTANCE, START_MS, CRASH_MS, STATUS, DRAIN_MS=0, 'SPARED_AGENT=${SPARED:-muster-deploy}']
     labels:
       muster.route: ${ROUTE:-$NAME.test}
     deploy:
@@ -34,8 +37,6 @@ pub(super) struct Site {
     /// The last one has the containers.
     pub(super) hosts: Vec<Host>,
     pub(super) fronts: Vec<SocketAddr>,
-    /// Podman and containerd's image store give a built image a digest, so the command would ask a registry for it.
-    looks_pulled: bool,
     folder: tempfile::TempDir,
     _image: Image,
 }
@@ -53,9 +54,7 @@ impl Site {
         let image = Image::build();
         let name = image.tag.clone();
         let folder = tempfile::tempdir().expect("temporary folder");
-        let digests = docker(&["image", "inspect", "--format={{json .RepoDigests}}", &name]);
         let site = Self {
-            looks_pulled: digests.contains('@'),
             name,
             hosts: Vec::new(),
             fronts: Vec::new(),
@@ -97,23 +96,34 @@ impl Site {
     }
 
     pub(super) fn begin(&self) {
-        let (host, is_worker) = (
-            self.host(),
-            !self.host().flags.contains(&"--proxy".to_owned()),
-        );
-        wait::until("the registrator's status", wait::LONG, || {
-            let status = host.get(&catalog::agent::registrator_key(&host.name));
-            status
-                .contains(if is_worker { "unpublished" } else { "stages" })
-                .then_some(())
-                .ok_or(status)
-        });
+        let host = self.host();
+        // The command itself waits for a registrator, but not for a worker's relay.
+        if !host.flags.contains(&"--proxy".to_owned()) {
+            wait::until("the registrator's status", wait::LONG, || {
+                let status = host.get(&catalog::agent::registrator_key(&host.name));
+                status.contains("unpublished").then_some(()).ok_or(status)
+            });
+        }
         self.deploy("INSTANCE=v1", 0, &["web: start"]);
         self.await_only("v1");
     }
 
     pub(super) fn write(&self, file: &str, text: &str) {
-        std::fs::write(self.folder.path().join(file), text).expect("written");
+        std::fs::write(self.path(file), text).expect("written");
+    }
+
+    pub(super) fn write_program(&self, file: &str, text: &str) {
+        self.write(file, text);
+        std::fs::set_permissions(self.path(file), Permissions::from_mode(0o755)).expect("its mode");
+    }
+
+    pub(super) fn path(&self, file: &str) -> PathBuf {
+        self.folder.path().join(file)
+    }
+
+    pub(super) fn inspect(id: &str) -> serde_json::Value {
+        let all: serde_json::Value = serde_json::from_str(&docker(&["inspect", id])).expect("JSON");
+        all[0].clone()
     }
 
     pub(super) fn host(&self) -> &Host {
@@ -139,9 +149,6 @@ impl Site {
     pub(super) fn spawn(&self, line: &str) -> Process {
         let mut command = self.host().command(&["deploy"]);
         command.args(["--node", &self.host().name]);
-        if self.looks_pulled && !line.contains("--pull") {
-            command.arg("--pull=missing");
-        }
         self.run(command, line)
     }
 
@@ -150,12 +157,21 @@ impl Site {
         ends(self.spawn(line), status, parts)
     }
 
+    /// Interrupts a run once it waits for this `reason`, and checks what it prints then.
+    #[track_caller]
+    pub(super) fn give_up(&self, line: &str, reason: &str, parts: &[&str]) {
+        let mut run = self.spawn(line);
+        run.wait_line(reason, wait::LONG);
+        run.signal(end_to_end::process::Signal::INT);
+        ends(run, 1, parts);
+    }
+
     #[track_caller]
     pub(super) fn compose(&self, line: &str) -> String {
         ends(self.run(Command::new(programs::compose()), line), 0, &[])
     }
 
-    /// The ids of all its containers, spares included.
+    /// The ids of all its containers, holders included.
     pub(super) fn containers(&self) -> Vec<String> {
         let ids = docker(&[
             "ps",
@@ -242,6 +258,15 @@ impl Drop for Site {
         }
         self.run(Command::new(programs::compose()), "down --volumes")
             .wait_exit(wait::LONG);
+        for end in [
+            "-app",
+            "-built",
+            "-app:before-deploy",
+            "-built:before-deploy",
+            ":before-deploy",
+        ] {
+            let _ = Engine::of_machine().run(&["rmi", &format!("{}{end}", self.name)]);
+        }
         for host in self.hosts.iter_mut().rev() {
             if let Some(mut process) = host.process.take() {
                 process.signal(end_to_end::process::Signal::TERM);
@@ -259,7 +284,8 @@ pub(super) fn docker(words: &[&str]) -> String {
 /// Checks the exit status and the output, and returns the latter.
 #[track_caller]
 pub(super) fn ends(mut process: Process, status: i32, parts: &[&str]) -> String {
-    let code = process.wait_exit(wait::LONG).code();
+    // A run may have several updates.
+    let code = process.wait_exit(3 * wait::LONG).code();
     let text = process.lines().join("\n");
     assert!(
         code == Some(status) && parts.iter().all(|part| text.contains(part)),

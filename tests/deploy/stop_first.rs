@@ -56,7 +56,12 @@ fn a_bad_version_is_replaced_by_the_old_one_with_its_volumes_even_if_the_tag_has
     );
     site.await_only("v2");
     assert_eq!(attachments(&site), before);
-    docker(&["rmi", "--force", &format!("{}:before-deploy", site.name)]);
+    assert_eq!(
+        Site::inspect(&site.containers()[0])["Config"]["Image"],
+        *site.name
+    );
+    // The tag stays with the new image, so the next run tries that again.
+    site.deploy("INSTANCE=v2 --dry-run", 0, &["web: replace"]);
 }
 
 #[test]
@@ -98,11 +103,11 @@ fn a_version_that_has_failed_gets_no_second_trial_after_a_kill() {
 
 #[test]
 #[ignore = "run by `make long`"]
-fn the_deputy_of_a_killed_run_keeps_a_version_that_was_started_later() {
+fn the_watchdog_of_a_killed_run_keeps_a_version_that_was_started_later() {
     let site = Site::serving("nginx", SINGLE);
     let mut run = site.spawn("INSTANCE=v2 MONITOR=5s");
     run.wait_line("watching", wait::LONG);
-    // The deputy waits for this key to go. Without its lease, the key stays until the user has finished.
+    // The watchdog waits for this key to go. Without its lease, the key stays until the user has finished.
     let key = Target::update(&site.host().name, &site.name).key();
     run.kill();
     site.host().put(&key, "{}");
@@ -110,7 +115,7 @@ fn the_deputy_of_a_killed_run_keeps_a_version_that_was_started_later() {
     site.await_only("v3");
     let deleted = site.host().try_run(&["ctl", "del", &key]);
     deleted.expect("deleted");
-    wait::until("the deputy's verdict", wait::LONG, || {
+    wait::until("the watchdog's verdict", wait::LONG, || {
         let all = site.containers();
         (all.len() == 1).then_some(()).ok_or(format!("{all:?}"))
     });

@@ -18,6 +18,7 @@ pub(crate) async fn serve(
     mut stream: TcpStream,
     instance: Arc<str>,
     status: u64,
+    spared_agent: Option<Arc<str>>,
     mut draining: watch::Receiver<bool>,
 ) {
     let _ = stream.set_nodelay(true);
@@ -33,6 +34,11 @@ pub(crate) async fn serve(
             () = idle_drain(&mut draining), if buffer.is_empty() => return,
         };
         let request = Request::parse(&buffer[..head_bytes]);
+        let is_spared = spared_agent.as_ref().is_some_and(|agent| {
+            let head = String::from_utf8_lossy(&buffer[..head_bytes]).to_lowercase();
+            head.contains(&format!("\nuser-agent: {agent}\r"))
+        });
+        let status = if is_spared { 200 } else { status };
         buffer.drain(..head_bytes);
         if status == 0 && request.path != "/health" {
             return std::future::pending().await;

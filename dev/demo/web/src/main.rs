@@ -30,6 +30,8 @@ struct Settings {
     crash: Option<Duration>,
     /// `STATUS`: the status of every path except `/health`; with 0, those get no response.
     status: u64,
+    /// `SPARED_AGENT`: a user agent that gets 200 in spite of `STATUS`, for a fault that only real clients see.
+    spared_agent: Option<Arc<str>>,
 }
 
 impl Settings {
@@ -48,6 +50,7 @@ impl Settings {
             drain: Duration::from_millis(number("DRAIN_MS")?.unwrap_or(2_000)),
             start: Duration::from_millis(number("START_MS")?.unwrap_or(0)),
             status: number("STATUS")?.unwrap_or(200),
+            spared_agent: std::env::var("SPARED_AGENT").ok().map(Arc::from),
             crash: number("CRASH_MS")?.map(Duration::from_millis),
         })
     }
@@ -111,7 +114,7 @@ async fn serve(settings: Settings) -> Result<(), String> {
         tokio::select! {
             // Cancel safe: accept, recv and join_next lose nothing, and sleep_until has an absolute deadline.
             accepted = listener.accept() => if let Ok((stream, _)) = accepted {
-                connections.spawn(connection::serve(stream, Arc::clone(&instance), settings.status, drain_seen.clone()));
+                connections.spawn(connection::serve(stream, Arc::clone(&instance), settings.status, settings.spared_agent.clone(), drain_seen.clone()));
             },
             Some(_) = connections.join_next(), if !connections.is_empty() => {}
             _ = terminate.recv() => start_drain(&draining, &mut end, settings.drain),
