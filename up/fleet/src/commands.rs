@@ -176,14 +176,14 @@ async fn invite(
         })
         .collect();
     let contacts = [own].into_iter().chain(others).take(CONTACTS_MAX).collect();
-    let has_proxy = |host: &Host| {
-        let mut parts = stored
-            .statuses
-            .get(&host.name)
-            .into_iter()
-            .flat_map(|one| &one.parts);
-        parts.any(|part| part == "proxy")
-    };
+    // At the first invitation, this host has no status yet.
+    let statuses = stored
+        .hosts
+        .iter()
+        .filter_map(|host| stored.statuses.get(&host.name));
+    let mut parts = statuses
+        .flat_map(|one| &one.parts)
+        .chain(&node.config.parts);
     Ok(Outcome::Invited {
         token: Token {
             fleet,
@@ -194,7 +194,7 @@ async fn invite(
         .encode(),
         invitation: Box::new(invitation),
         host: (name, socket),
-        has_proxy: role == Role::Member && stored.hosts.iter().any(has_proxy),
+        has_proxy: role == Role::Member && parts.any(|part| part == "proxy"),
         has_one_port: true,
     })
 }
