@@ -8,15 +8,21 @@ use catalog::layout::Kind;
 use super::*;
 
 const CONTAINERS: usize = 1_000;
-/// 2 s of the processor's time for all of them, in a build without optimisation: other load on the machine does not count.
-const LIMIT: Duration = Duration::from_secs(2);
+/// Eight times the containers take eight times the processor's time if the work is linear, and 64 times if it is quadratic.
+/// A limit in seconds would test the machine.
+const GROWTH_MAX: u32 = 24;
 
 #[test]
 fn a_thousand_containers_from_nothing() {
+    let [few, all] = [CONTAINERS / 8, CONTAINERS].map(time_to_register);
+    assert!(all < few * GROWTH_MAX, "{few:?}, then {all:?}");
+}
+
+fn time_to_register(count: usize) -> Duration {
     let mut rules = rules(Kind::Native);
     rules.layouts.push(Layout::new(Kind::Registrator, "compat"));
     let mut agent = Agent::new(rules, SETTINGS);
-    let containers: BTreeMap<String, Container> = (0..CONTAINERS)
+    let containers: BTreeMap<String, Container> = (0..count)
         .map(|number| {
             let mut container = web(&format!("{number:012x}{number:052x}"), 1_000);
             container.name = format!("web-{number}");
@@ -37,11 +43,11 @@ fn a_thousand_containers_from_nothing() {
     };
     let facts = VecDeque::from([lease, Input::EngineUp]);
     let (inspections, transactions, spent) = run(&mut agent, &containers, facts, now);
-    println!("{CONTAINERS} containers: {spent:?} of the agent's time");
-    assert_eq!((inspections, transactions), (CONTAINERS, CONTAINERS));
-    assert_eq!(agent.stored.len(), 2 * CONTAINERS);
+    println!("{count} containers: {spent:?} of the agent's time");
+    assert_eq!((inspections, transactions), (count, count));
+    assert_eq!(agent.stored.len(), 2 * count);
     assert!(agent.status().is_ready());
-    assert!(spent < LIMIT, "{spent:?}");
+    spent
 }
 
 /// Feeds these inputs to the agent and answers all its effects successfully. Returns the numbers of inspections and transactions,
