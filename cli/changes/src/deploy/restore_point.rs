@@ -298,7 +298,8 @@ async fn read(engine: Engine<'_>, holder: &Container) -> Result<Option<Saved>, F
     }
 }
 
-/// The original's volumes, without its bind mounts, whose sources may be gone. The image's other volumes would be created anew.
+/// The original's volumes. Bind mounts are left out, because their sources may be gone. The image's other volume paths get a
+/// tmpfs, so that the engine creates no volume for them.
 fn held_mounts(original: &Container) -> Vec<Value> {
     let volumes = BTreeMap::from_iter(original.volumes());
     let declared = original.0["Config"]["Volumes"]

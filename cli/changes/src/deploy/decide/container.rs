@@ -17,7 +17,7 @@ const CHECK_RETRIES_DEFAULT: u32 = 3;
 pub(crate) struct Container(pub(crate) Value);
 
 impl Container {
-    /// The text at a JSON pointer; empty if there is none.
+    /// The text at a JSON pointer; empty if the field is missing.
     pub(crate) fn text(&self, pointer: &str) -> &str {
         self.0
             .pointer(pointer)
@@ -25,7 +25,7 @@ impl Container {
             .unwrap_or_default()
     }
 
-    /// The list at a JSON pointer; empty if there is none.
+    /// The list at a JSON pointer; empty if the field is missing.
     pub(crate) fn list(&self, pointer: &str) -> &[Value] {
         let found = self.0.pointer(pointer).and_then(Value::as_array);
         found.map_or(&[], Vec::as_slice)
