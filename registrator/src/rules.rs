@@ -14,5 +14,6 @@ pub(crate) mod projects;
 pub mod routes;
 pub mod scheme;
 pub mod services;
+pub mod setup;
 pub mod signal;
 pub mod template;

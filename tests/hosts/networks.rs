@@ -93,6 +93,52 @@ fn a_proxy_in_a_container_of_the_host_gets_the_bridge_too() {
 }
 
 #[test]
+fn a_proxy_whose_container_has_a_host_name_of_its_own_gets_the_bridge() {
+    let net = Net::new(1);
+    let [mut host] = hosts_in(&net);
+    let engine = engine(&mut host, "macvlan", &json!({}));
+    run(&engine, 2, "shop", true);
+    let id = "03".repeat(32);
+    let mut proxy = fake_engine::container(&id, "proxy", "172.17.0.3", None);
+    proxy["Config"]["Hostname"] = "edge".into();
+    proxy["Config"]["Labels"] = json!({"muster.enable": "false"});
+    engine.put(proxy);
+    host.start("muster up --without registrator");
+    let _registrator = host.spawn("muster registrator --internal");
+    await_records(&host, &["shop 10.9.0.2"]);
+    let mut confd = host.spawn("muster confd --proxy nginx --state-dir state --status-name edge");
+    await_records(&host, &["shop 172.17.0.2"]);
+    confd.signal(Signal::TERM);
+    confd.wait_exit(wait::LONG);
+}
+
+#[test]
+fn a_registrator_that_may_not_look_for_a_proxy_keeps_the_bridge_and_says_so() {
+    let net = Net::new(1);
+    let [mut host] = hosts_in(&net);
+    let engine = engine(&mut host, "macvlan", &json!({}));
+    run(&engine, 2, "shop", true);
+    let _store = host.spawn("muster store --data-dir data");
+    wait::until("the store", wait::LONG, || host.try_run("muster ctl get a"));
+    for line in [
+        "role add r",
+        "user add r:secret",
+        "user grant-role r r",
+        "role grant-permission r readwrite /services/ --prefix",
+        "role grant-permission r readwrite /muster/a /muster/s",
+        "user add root:secret",
+        "auth enable",
+    ] {
+        host.run(&format!("muster ctl {line}"));
+    }
+    let mut registrator = host.spawn("muster registrator --internal --user r:secret");
+    registrator.wait_line("is registered on its bridge", wait::LONG);
+    wait::until("the bridge's address", wait::LONG, || {
+        host.try_run("muster services --user r:secret | grep 172.17.0.2")
+    });
+}
+
+#[test]
 fn a_bridge_without_an_address_of_the_host_gets_no_route() {
     let net = Net::new(1);
     let [mut host] = hosts_in(&net);

@@ -1,16 +1,17 @@
 //! Finds out whether a separate confd serves routes on this host. That decides a container's network only in rare cases
 //! (`rules/address.rs`), so the statuses of confd are read only once such a container runs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use catalog::agent::{Agent, CONFD_PREFIX};
 use store_client::connect::Options;
-use store_client::mirror::{Feed, FeedOptions, KeyRange};
+use store_client::mirror::{Feed, FeedOptions, KeyRange, Reason};
 use tokio::sync::{mpsc, watch};
 
 use crate::decide::agent::{Action, Input, Inspected};
 use crate::rules::address::has_better_bridge;
+use crate::rules::container::Container;
 use crate::settings::config::{Config, Registry};
 use crate::system::clock::rand_seed;
 
@@ -20,11 +21,13 @@ const FIRST_READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// The engine names a container's host after this many characters of its id.
 const HOST_NAME_CHARS: usize = 12;
 
+type Names = BTreeMap<String, Vec<String>>;
+
 pub(super) struct LocalProxy {
     /// `None` if the answer cannot matter.
     store: Option<Options>,
-    /// The node names of a confd that runs here: that of this host, and the default of each container.
-    names: watch::Sender<BTreeSet<String>>,
+    /// The node names of a confd that runs here: that of this host, and those of each container, by its id.
+    names: watch::Sender<Names>,
     inputs: mpsc::Sender<Input>,
     /// True after the first read; `None` until it begins.
     is_read: Option<watch::Receiver<bool>>,
@@ -36,7 +39,7 @@ impl LocalProxy {
         let matters = rules.internal && !rules.has_proxy && config.registry == Registry::Etcd;
         Self {
             store: matters.then(|| config.store.clone()),
-            names: watch::Sender::new([node.to_owned()].into()),
+            names: watch::Sender::new([(String::new(), vec![node.to_owned()])].into()),
             inputs,
             is_read: None,
         }
@@ -74,32 +77,34 @@ impl LocalProxy {
     }
 
     fn note_container(&self, input: &Input) {
-        let (id, exists) = match input {
-            _ if self.store.is_none() => return,
+        match input {
+            _ if self.store.is_none() => {}
             Input::Inspected {
                 id,
-                result: Inspected::Found(_),
+                result: Inspected::Found(container),
                 ..
-            } => (id, true),
-            Input::Event(event) if event.action == Action::Destroy => (&event.id, false),
-            _ => return,
-        };
-        self.names.send_if_modified(|names| match exists {
-            true => names.insert(host_name(id).to_owned()),
-            false => names.remove(host_name(id)),
-        });
+            } => {
+                let own = node_names(container).map(str::to_owned).collect();
+                (self.names).send_if_modified(|names| names.insert(id.clone(), own).is_none());
+            }
+            Input::Event(event) if event.action == Action::Destroy => {
+                (self.names).send_if_modified(|names| names.remove(&event.id).is_some());
+            }
+            _ => {}
+        }
     }
 }
 
-/// The default host name of the container with this id.
-pub(crate) fn host_name(id: &str) -> &str {
-    id.get(..HOST_NAME_CHARS).unwrap_or(id)
+/// The names under which a confd in this container may publish its status.
+pub(crate) fn node_names(container: &Container) -> impl Iterator<Item = &str> {
+    let own = container.setup.host_names.iter().map(String::as_str);
+    own.chain(container.id.get(..HOST_NAME_CHARS))
 }
 
 /// Ends with the first front end on this host, so that a restart of that changes no record.
 async fn follow(
     connect: Options,
-    mut names: watch::Receiver<BTreeSet<String>>,
+    mut names: watch::Receiver<Names>,
     inputs: mpsc::Sender<Input>,
     is_read: watch::Sender<bool>,
 ) {
@@ -109,6 +114,7 @@ async fn follow(
         seed: rand_seed(),
     });
     let (mut proxies, mut is_found) = (BTreeSet::new(), false);
+    let mut status = feed.status();
     while !is_found {
         let is_first = !*is_read.borrow();
         tokio::select! {
@@ -119,10 +125,19 @@ async fn follow(
                 proxies = statuses.filter_map(|(_, status)| node_of_proxy(status)).collect();
             }
             Ok(()) = names.changed(), if !is_first => {}
+            Ok(()) = status.changed(), if !is_first => {}
             () = tokio::time::sleep(FIRST_READ_TIMEOUT), if is_first => {}
             () = inputs.closed() => return,
         }
-        is_found = !proxies.is_disjoint(&names.borrow_and_update());
+        is_found =
+            (names.borrow_and_update().values().flatten()).any(|name| proxies.contains(name));
+        if status.borrow_and_update().reason == Some(Reason::Refused) {
+            tracing::warn!(
+                "cannot read {CONFD_PREFIX}, so a routed container is registered on its bridge; if its proxy runs on another \
+                 host, allow that read, or name the other network in muster.network"
+            );
+            is_found = true;
+        }
         if is_found {
             // Fails only during shutdown.
             let _ = inputs.send(Input::LocalProxy).await;

@@ -62,6 +62,7 @@ pub(crate) fn web(id: &str, started_ms: i64) -> Container {
         }],
         stop_signal: 15,
         stop_timeout_seconds: 10,
+        setup: Default::default(),
     }
 }
 

@@ -8,6 +8,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use catalog::record::Proto;
 use serde::{Deserialize, Serialize};
 
+use crate::rules::setup::Setup;
+
 /// A snapshot of one container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Container {
@@ -52,6 +54,7 @@ pub struct Container {
     pub stop_signal: i32,
     /// Seconds between that signal and SIGKILL.
     pub stop_timeout_seconds: u64,
+    pub setup: Setup,
 }
 
 /// 10 s: the engine's default delay between the stop signal and SIGKILL.

@@ -57,6 +57,7 @@ fn base() -> Container {
         }],
         stop_signal: 15,
         stop_timeout_seconds: 10,
+        setup: Default::default(),
     }
 }
 

@@ -238,6 +238,7 @@ fn container(service: Service) -> Container {
         networks: Vec::new(),
         stop_signal: signal::TERM,
         stop_timeout_seconds: STOP_TIMEOUT_SECONDS_DEFAULT,
+        setup: Default::default(),
     }
 }
 

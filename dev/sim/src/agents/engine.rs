@@ -464,5 +464,6 @@ fn blank(id: &str, site: usize, number: u16) -> Container {
         }],
         stop_signal: 15,
         stop_timeout_seconds: 10,
+        setup: Default::default(),
     }
 }

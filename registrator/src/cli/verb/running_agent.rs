@@ -11,7 +11,8 @@ use tokio::time::timeout;
 
 use super::front_ends;
 use super::inspector::{Inspector, override_store, store, values};
-use crate::daemon::local_proxy::{host_name, node_of_proxy};
+use crate::daemon::local_proxy::{node_names, node_of_proxy};
+use crate::registry::RegistryError;
 use crate::rules::desired::Demand;
 use crate::settings::config::{Args, Config, Registry, apply};
 
@@ -148,21 +149,15 @@ async fn demand(config: &Config, node: &str) -> Option<Demand> {
 
 async fn has_proxy(config: &Config, node: &str) -> Option<bool> {
     let store = override_store(config).await.ok()?;
-    let statuses = store.read_prefix(agent::CONFD_PREFIX).await.ok()?;
+    let statuses = match store.read_prefix(agent::CONFD_PREFIX).await {
+        Err(RegistryError::Denied(_)) => return Some(true),
+        read => read.ok()?,
+    };
     let proxies = BTreeSet::from_iter(statuses.values().filter_map(|status| node_of_proxy(status)));
     if proxies.is_empty() || proxies.contains(node) {
         return Some(!proxies.is_empty());
     }
-    let running = Inspector::new(config)
-        .await
-        .ok()?
-        .engine
-        .list_now()
-        .await
-        .ok()?;
-    Some(
-        running
-            .iter()
-            .any(|one| proxies.contains(host_name(&one.id))),
-    )
+    let running = Inspector::new(config).await.ok()?.containers().await.ok()?;
+    let mut names = running.iter().flat_map(node_names);
+    Some(names.any(|name| proxies.contains(name)))
 }

@@ -12,6 +12,7 @@ use crate::rules::container::{
     Binding, Container, Health, Network, NetworkMode, Port, Run, STOP_TIMEOUT_SECONDS_DEFAULT,
 };
 use crate::rules::routes::static_config;
+use crate::rules::setup::{Mount, Setup};
 use crate::rules::signal;
 
 /// Treats an empty id as missing.
@@ -37,6 +38,7 @@ pub(super) fn image_of_pod_member(response: &Inspection) -> Option<String> {
 
 /// Converts an inspected container; `None` when the engine left out its id.
 pub(super) fn container(response: Inspection) -> Option<Container> {
+    let setup = setup(&response).unwrap_or_default();
     let config = response.config.unwrap_or_default();
     let host = response.host_config.unwrap_or_default();
     let network = response.network_settings.unwrap_or_default();
@@ -105,7 +107,33 @@ pub(super) fn container(response: Inspection) -> Option<Container> {
         networks: networks(network.networks.unwrap_or_default()),
         stop_signal: stop_signal.unwrap_or(signal::TERM),
         stop_timeout_seconds: stop_timeout.unwrap_or(STOP_TIMEOUT_SECONDS_DEFAULT),
+        setup,
     })
+}
+
+fn setup(response: &Inspection) -> Option<Setup> {
+    let config = response.config.as_ref()?;
+    let entrypoint = config
+        .entrypoint
+        .iter()
+        .flat_map(|value| match value.as_array() {
+            Some(words) => &words[..],
+            None => std::slice::from_ref(value),
+        });
+    let entrypoint = entrypoint.filter_map(|word| Some(word.as_str()?.to_owned()));
+    let command = Vec::from_iter(entrypoint.chain(config.cmd.iter().flatten().cloned()));
+    let mounts = response.mounts.iter().flatten();
+    let mounts = mounts.filter(|one| one.kind.as_deref() != Some("tmpfs"));
+    let mounts = Vec::from_iter(mounts.map(|one| Mount {
+        source: one.source.as_deref().unwrap_or_default(),
+        destination: one.destination.as_deref().unwrap_or_default(),
+        is_writable: one.is_writable == Some(true),
+    }));
+    let mut setup = Setup::new(&command, config.env.as_deref().unwrap_or_default(), &mounts);
+    setup.host_names.extend(config.hostname.clone());
+    let id = response.image.as_deref().unwrap_or_default();
+    setup.image_id = id.trim_start_matches("sha256:").chars().take(12).collect();
+    Some(setup)
 }
 
 /// "Running" is true while a restart is awaited, so the status decides (engine docs, ContainerState).

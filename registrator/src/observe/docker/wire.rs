@@ -17,6 +17,18 @@ pub(super) struct Inspection {
     pub(super) config: Option<Config>,
     pub(super) host_config: Option<HostConfig>,
     pub(super) network_settings: Option<NetworkSettings>,
+    pub(super) mounts: Option<Vec<Mount>>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct Mount {
+    #[serde(rename = "Type")]
+    pub(super) kind: Option<String>,
+    pub(super) source: Option<String>,
+    pub(super) destination: Option<String>,
+    #[serde(rename = "RW")]
+    pub(super) is_writable: Option<bool>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -42,6 +54,9 @@ pub(super) struct Health {
 pub(super) struct Config {
     pub(super) image: Option<String>,
     pub(super) env: Option<Vec<String>>,
+    pub(super) hostname: Option<String>,
+    /// A list, or a string in Podman 4.
+    pub(super) entrypoint: Option<serde_json::Value>,
     pub(super) cmd: Option<Vec<String>>,
     pub(super) labels: Option<BTreeMap<String, String>>,
     pub(super) exposed_ports: Option<BTreeMap<String, IgnoredAny>>,
