@@ -194,6 +194,18 @@ fn a_member_registers_an_unpublished_port_only_for_a_route_a_grant_or_a_template
         std::fs::create_dir_all(folder.join("own").join(name)).unwrap();
         std::fs::write(folder.join("own").join(name).join("a.yaml"), text).unwrap();
     }
-    let _confd = front.spawn("muster confd --confdir own");
+    let mut confd = front.spawn("muster confd --confdir own");
     await_records(&member, &all);
+
+    // A confd that runs once has no status, and its listeners stand in for that.
+    confd.signal(Signal::TERM);
+    confd.wait_exit(wait::LONG);
+    front.run("muster confd --confdir own --onetime");
+    wait::until("the front end's report", wait::LONG, || {
+        front.try_run("muster ctl get /muster/grants/usage/h1 | grep template")
+    });
+    member.stop(Signal::TERM);
+    member.start("muster up");
+    run(&engine, 5, "queue", false);
+    await_records(&member, &[&all[..], &["queue 10.9.0.5"]].concat());
 }

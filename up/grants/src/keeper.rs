@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use catalog::fleet::Role;
 use catalog::grant::usage::{Notice, Usage, Use};
@@ -24,6 +24,8 @@ use crate::store_socket::{CONNECTIONS_MAX, StoreSocket};
 
 /// Between two looks at the folders and at the relay's counts.
 const ROUND: Duration = Duration::from_millis(250);
+/// Between two looks for [`Usage::template`].
+const TEMPLATE_PAUSE: Duration = Duration::from_secs(5);
 
 /// The part before it runs. The registrator needs [`Keeper::unpublished`] for its start.
 pub struct Keeper {
@@ -40,6 +42,8 @@ pub struct Keeper {
     plan: Option<Plan>,
     /// The last report, and the task that stores it.
     announced: Option<(watch::Sender<StatusValue>, Announcer)>,
+    /// [`Usage::template`], and when it was read.
+    template: Option<(bool, Instant)>,
     has_relays: watch::Receiver<bool>,
     /// Whether the registrator should add the ports that are not published.
     pub unpublished: watch::Sender<bool>,
@@ -86,6 +90,7 @@ impl Keeper {
             sources,
             sockets: BTreeMap::new(),
             announced: None,
+            template: None,
             has_relays: fleet.has_relays(),
             unpublished: watch::Sender::default(),
             relay_need: watch::Sender::default(),
@@ -191,6 +196,7 @@ impl Keeper {
         } else {
             0
         };
+        let template = self.has_template();
         self.announce(&Usage {
             version: VERSION,
             revision,
@@ -198,7 +204,16 @@ impl Keeper {
             grants,
             drains,
             idle: idle.unwrap_or_default(),
+            template,
         });
+    }
+
+    fn has_template(&mut self) -> bool {
+        if (self.template).is_none_or(|(_, at)| at.elapsed() >= TEMPLATE_PAUSE) {
+            let found = relay::Folder::has_template_listeners(&self.data_dir);
+            self.template = Some((found, Instant::now()));
+        }
+        self.template.is_some_and(|(found, _)| found)
     }
 
     /// Gives the relay its table, and returns what it reports. Without the records, it keeps the table that it has.
@@ -279,7 +294,7 @@ impl Keeper {
     }
 
     fn announce(&mut self, usage: &Usage) {
-        if usage.grants.is_empty() {
+        if usage.grants.is_empty() && !usage.template {
             self.announced = None;
             return;
         }

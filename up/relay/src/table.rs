@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
-use std::io;
+use std::io::{self, Read as _};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
@@ -50,6 +50,19 @@ impl Folder {
 
     pub fn set_services(&self, table: &Services) -> io::Result<()> {
         self.write(services::FILE, table)
+    }
+
+    /// Whether a resource with `reach: fleet` has listeners. Only those are on loopback, so the first of each file tells.
+    #[must_use]
+    pub fn has_template_listeners(data_dir: &Path) -> bool {
+        const START: &[u8] = br#"{"listeners":[{"address":{"tcp""#;
+        let is_loopback = |name: &String| {
+            let (path, mut start) = (data_dir.join(FOLDER).join(name), [0; START.len()]);
+            File::open(path).is_ok_and(|mut file| file.read_exact(&mut start).is_ok())
+                && start == START
+        };
+        let names = Self::open(data_dir).and_then(|folder| folder.list(LISTENERS_PREFIX));
+        names.unwrap_or_default().iter().any(is_loopback)
     }
 
     /// Replaces a file of the table. On a full disk it is rewritten in place, so that a removal still takes effect.

@@ -20,14 +20,19 @@ pub(super) fn follow(
     mut has_relay: watch::Receiver<bool>,
 ) -> watch::Receiver<Option<Demand>> {
     let (file, store) = (settings.data_dir.join(SAVED_FILE), settings.store.clone());
-    let saved = saved(&settings.data_dir);
+    let saved = saved(&file);
+    // Version 0.3.0 ran a relay, registered all ports and saved no demand. Its front ends do not say what they need, so this
+    // run keeps all.
+    let keeps_all = saved.is_none() && settings.data_dir.join(catalog::relay::FOLDER).exists();
+    let mut saved = saved.unwrap_or_default();
+    saved.all |= keeps_all;
     let first = has_relay.borrow().then(|| saved.clone());
     let (sender, receiver) = watch::channel(first);
     tokio::spawn(async move {
         let work = async {
             if has_relay.wait_for(|has| *has).await.is_ok() {
                 sender.send_replace(Some(saved));
-                read(store, file, &sender).await;
+                read(store, file, keeps_all, &sender).await;
             }
         };
         tokio::select! {
@@ -39,16 +44,16 @@ pub(super) fn follow(
     receiver
 }
 
-/// Version 0.3.0 ran a relay, registered all ports and saved no demand.
-fn saved(data_dir: &Path) -> Demand {
-    let json = std::fs::read(data_dir.join(SAVED_FILE)).unwrap_or_default();
-    serde_json::from_slice(&json).unwrap_or_else(|_| Demand {
-        all: data_dir.join(catalog::relay::FOLDER).exists(),
-        ..Demand::default()
-    })
+fn saved(file: &Path) -> Option<Demand> {
+    serde_json::from_slice(&std::fs::read(file).ok()?).ok()
 }
 
-async fn read(connect: connect::Options, file: PathBuf, sender: &watch::Sender<Option<Demand>>) {
+async fn read(
+    connect: connect::Options,
+    file: PathBuf,
+    keeps_all: bool,
+    sender: &watch::Sender<Option<Demand>>,
+) {
     let ranges = Demand::PREFIXES.map(|prefix| KeyRange::prefix(prefix.as_bytes()));
     let mut feed = Feed::start(FeedOptions {
         connect,
@@ -66,7 +71,9 @@ async fn read(connect: connect::Options, file: PathBuf, sender: &watch::Sender<O
         }
         if last.as_ref() != Some(&demand) {
             last = Some(demand.clone());
-            sender.send_replace(last.clone());
+            if !keeps_all {
+                sender.send_replace(last.clone());
+            }
             let json = serde_json::to_vec(&demand).unwrap_or_default();
             if let Err(error) = agent::private_file::replace(&file, &json, SystemTime::now()) {
                 tracing::warn!(%error, "cannot write {}", file.display());

@@ -13,7 +13,7 @@ use crate::record::Record;
 /// The file with the [`Notice`] in a grant's folder.
 pub const NOTICE_FILE: &str = "grant.json";
 
-/// A host's value below [`super::USAGE_PREFIX`], under a lease. A host without grants writes none.
+/// A host's value below [`super::USAGE_PREFIX`], under a lease. A host writes none without a grant or such a resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Usage {
@@ -29,6 +29,9 @@ pub struct Usage {
     /// How many of the open connections in `drains` carry no call, by the same keys.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub idle: BTreeMap<String, usize>,
+    /// A resource with `reach: fleet` uses this host's relay. Its confd may have no status, as with `--onetime`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub template: bool,
 }
 
 /// One grant on one host.

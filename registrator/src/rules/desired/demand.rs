@@ -35,7 +35,7 @@ impl Demand {
         } else if key.starts_with(USAGE_PREFIX) {
             // An operator's link has no stored grant.
             let usage = serde_json::from_slice::<Usage>(value).unwrap_or_default();
-            self.all |= usage.grants.values().any(|one| !one.services.is_empty());
+            self.all |= usage.template || usage.grants.values().any(|one| !one.services.is_empty());
         } else if key.starts_with(CONFD_PREFIX) {
             self.all |= matches!(Agent::from_json(value), Some(Agent::Confd(confd)) if reaches_fleet(&confd));
         } else if str::from_utf8(value).is_ok_and(|text| text.contains("\"forward_auth\""))
