@@ -66,7 +66,7 @@ enum Command {
     Explain(Box<cli::explain::Args>),
     /// Update a Compose project, and take a bad version back
     Deploy(Box<changes::deploy::Args>),
-    /// Change settings one copy at a time; list and undo changes
+    /// Change settings one instance at a time; list and undo changes
     Config(Box<changes::config::Args>),
     /// Give containers access to keys and services, through a mount
     Grant(Box<grants::command::Args>),

@@ -151,8 +151,9 @@ pub fn front_ends(hosts: &[Host], mut proxies: Vec<FrontEnd>) -> Vec<FrontEnd> {
 pub enum Vote {
     Leader,
     Voter,
-    /// Keeps a copy without a vote.
-    Copy,
+    /// Keeps the data without a vote.
+    #[serde(rename = "copy")]
+    Learner,
     /// Keeps no data.
     #[default]
     None,

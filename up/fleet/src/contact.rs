@@ -46,7 +46,7 @@ pub(crate) async fn run(node: Arc<Node>) {
         } else {
             had_leader = false;
         }
-        // A copy that started while this host was off has taken its entry.
+        // A clone that started while this host was off has taken its entry.
         let (name, socket) = {
             let state = node.state();
             (state.name.clone(), state.socket)
@@ -54,7 +54,7 @@ pub(crate) async fn run(node: Arc<Node>) {
         let listed = node.host(&node.identity.id).map(|own| own.socket());
         if let Some(listed) =
             listed.filter(|listed| *listed != socket && address::is_own(listed.ip()) == Some(false))
-            && let Err(copy) = check_no_original(&node.identity, &name, listed).await
+            && let Err(clone) = check_no_original(&node.identity, &name, listed).await
         {
             let text = format!(
                 "a second host with the key of {name} is running at {}",
@@ -62,7 +62,7 @@ pub(crate) async fn run(node: Arc<Node>) {
             );
             problem = Some(Problem {
                 message: text,
-                ..copy
+                ..clone
             });
         }
         // A leader reports its own problem.

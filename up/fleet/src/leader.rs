@@ -346,7 +346,7 @@ impl Leader {
         let vote = match member {
             Some(member) if member.id == self.handle.member_id() => Vote::Leader,
             Some(member) if !member.learner => Vote::Voter,
-            Some(member) if member.started => Vote::Copy,
+            Some(member) if member.started => Vote::Learner,
             _ => Vote::None,
         };
         let line = |text: &String| {

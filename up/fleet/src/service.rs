@@ -207,7 +207,7 @@ impl Fleet {
         let vote = match self.store() {
             Some(_) if leader::leading(node).is_some() => Vote::Leader,
             Some(store) if store.is_learner() || store.counters().proposals_applied.get() == 0 => {
-                Vote::Copy
+                Vote::Learner
             }
             Some(_) => Vote::Voter,
             None => Vote::None,

@@ -336,7 +336,7 @@ fn add_fleet(board: &mut StatusBoard, place: &fleet::Status) {
     let vote = match place.vote {
         catalog::fleet::Vote::Leader => ", leads",
         catalog::fleet::Vote::Voter => ", votes",
-        catalog::fleet::Vote::Copy => ", keeps a copy",
+        catalog::fleet::Vote::Learner => ", keeps a copy",
         catalog::fleet::Vote::None => "",
     };
     let hosts = match place.hosts {

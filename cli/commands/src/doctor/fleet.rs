@@ -157,7 +157,7 @@ pub(crate) fn quorum(fleet: &Fleet) -> Finding {
             names(fleet, Row::is_voter)
         );
         let mut advice = "three members survive the loss of any one: `muster invite`".to_owned();
-        if let Some(copy) = fleet.rows.iter().find(|row| row.vote() == Vote::Copy) {
+        if let Some(copy) = fleet.rows.iter().find(|row| row.vote() == Vote::Learner) {
             let name = &copy.host.name;
             advice =
                 format!("{advice}. Until then, run `muster recover` on {name} after such a loss");

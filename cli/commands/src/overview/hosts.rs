@@ -181,7 +181,7 @@ impl Fleet {
         match row.vote() {
             Vote::Leader if self.is_current => "leader",
             Vote::Leader | Vote::Voter => "voter",
-            Vote::Copy => "copy",
+            Vote::Learner => "copy",
             Vote::None => "none",
         }
     }

@@ -38,7 +38,7 @@ impl Host {
         let vote = match row.vote() {
             Vote::Leader => ", leader",
             Vote::Voter => ", voter",
-            Vote::Copy => ", copy",
+            Vote::Learner => ", copy",
             Vote::None => "",
         };
         self.address = Some(row.host.address);
