@@ -185,6 +185,44 @@ configs:
 }
 
 #[test]
+fn a_new_route_that_answers_500_fails_this_run_and_the_next() {
+    let site = Site::with_stand_ins();
+    site.write_project("services: {web: {<<: *app, labels: *routed, environment: [BAD=1]}}");
+    for _ in 0..2 {
+        site.deploy("--timeout=8s", 1, &["answers 500 for the route"]);
+    }
+}
+
+#[test]
+fn a_dependent_whose_restart_is_cut_short_by_a_kill_runs_again() {
+    let site = Site::with_stand_ins();
+    let file = "
+services:
+  db: {<<: *app, environment: [VERSION], deploy: {update_config: {order: stop-first, monitor: 1s}}}
+  worker:
+    <<: *app
+    command: [sh, -c, 'trap \"touch /journal/stopping\" TERM; echo start >>/journal/log; while :; do sleep 0.2; done']
+    stop_grace_period: 4s
+    volumes: ['./journal:/journal']
+    depends_on: {db: {condition: service_started, restart: true}}";
+    site.write_project(file);
+    site.deploy("VERSION=v1", 0, &[]);
+    let mut run = site.spawn("VERSION=v2 --yes");
+    wait::until("the worker's stop", 3 * wait::LONG, || {
+        (site.path("journal/stopping").exists())
+            .then_some(())
+            .ok_or(run.tail())
+    });
+    run.signal(end_to_end::process::Signal::KILL);
+    run.wait_exit(wait::LONG);
+    wait::until("its second start", wait::LONG, || {
+        (site.journal().len() == 2)
+            .then_some(())
+            .ok_or_else(String::new)
+    });
+}
+
+#[test]
 fn a_first_start_may_restart_and_a_later_run_is_not_green_while_a_route_is_broken() {
     let site = Site::with_stand_ins();
     let file = "

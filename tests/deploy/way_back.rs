@@ -12,7 +12,7 @@ services:
     labels: *routed
     environment: [VERSION, PASSWORD=swordfish]
     volumes: [/data, './journal:/journal']
-    ulimits: {nofile: 512}
+    ulimits: {nofile: 512, nproc: 1000}
     networks: {default: {mac_address: '02:00:00:00:00:01'}, second: {aliases: [other]}}
     configs: [note, extra]
     secrets: [key]

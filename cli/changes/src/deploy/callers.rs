@@ -17,6 +17,7 @@ use crate::deploy::decide::trial::STEADY;
 use crate::deploy::observer::Callers;
 use crate::deploy::prober::{Prober, measure};
 use crate::deploy::terminal::say;
+use crate::deploy::watchdog::Watchdog;
 use crate::store::POLL_INTERVAL;
 
 /// The running, routed containers of some services.
@@ -126,11 +127,13 @@ impl Deployer<'_> {
                 (one.is_running() || one.is_restarting()) && !one.is_among(&restarted)
             });
             for one in containers.chunks(1) {
+                let watchdog = Watchdog::for_restart(one);
                 // A failure shows when its route is requested.
-                if engine.stop(one).await.is_ok()
-                    && engine.start(one).await.is_ok()
-                    && project.group(service).len() == 1
-                {
+                let runs = engine.stop(one).await.is_ok() && engine.start(one).await.is_ok();
+                if let Some(watchdog) = watchdog {
+                    watchdog.dismiss();
+                }
+                if runs && project.group(service).len() == 1 {
                     let _ = self
                         .await_ready(one, &BTreeSet::new(), Duration::ZERO)
                         .await?;

@@ -114,6 +114,15 @@ async fn take_over(
     name: &str,
     registry: Registry,
 ) -> Result<bool, Failure> {
+    if let Some(ids) = watchdog::restarted_ids(name) {
+        let (engine, mut containers) = (context.engine(), Vec::new());
+        for id in ids {
+            containers.extend(engine.inspect(id).await?);
+        }
+        // The engine may still be stopping them.
+        engine.stop(&containers).await?;
+        return engine.start(&containers).await.map(|()| true);
+    }
     let project = &context.project.name;
     registry.give_way(project).await?;
     let point = context.restore_point(name).await?;

@@ -56,6 +56,14 @@ pub(crate) struct RestorePoint {
     saved: Vec<Saved>,
 }
 
+/// How long ago one of the engine's times was.
+pub(crate) fn age(time: &str) -> Duration {
+    let nanos = parse_nanos(time).unwrap_or(0).unsigned_abs();
+    (UNIX_EPOCH + Duration::from_nanos(nanos))
+        .elapsed()
+        .unwrap_or_default()
+}
+
 impl Context<'_> {
     pub(crate) async fn restore_point(&self, name: &str) -> Result<RestorePoint, Failure> {
         let (engine, label) = (
@@ -194,15 +202,7 @@ impl RestorePoint {
     }
 
     fn is_recent(&self) -> bool {
-        self.holders.iter().all(|holder| {
-            let created = parse_nanos(holder.text("/Created"))
-                .unwrap_or(0)
-                .unsigned_abs();
-            (UNIX_EPOCH + Duration::from_nanos(created))
-                .elapsed()
-                .unwrap_or_default()
-                < AGE_MAX
-        })
+        (self.holders.iter()).all(|holder| age(holder.text("/Created")) < AGE_MAX)
     }
 
     /// Records that the new version has failed, so that no later run tries it again.

@@ -2,10 +2,9 @@
 //! A step that fails stops only those that depend on it. At the end, the run says which version of each service runs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use agent::Failure;
-use catalog::timestamp::parse_nanos;
 use tokio::time::{Instant, sleep};
 
 use crate::deploy::context::{Context, Deployer};
@@ -14,13 +13,15 @@ use crate::deploy::decide::container::Container;
 use crate::deploy::decide::observation::Observation;
 use crate::deploy::decide::order::Order;
 use crate::deploy::decide::plan::{Action, Step};
+use crate::deploy::decide::probe::{Target, is_outage};
 use crate::deploy::planner::{Plan, facts, not_updated, subject};
 use crate::deploy::prober::measure;
 use crate::deploy::registry::Claim;
-use crate::deploy::restore_point::RestorePoint;
+use crate::deploy::restore_point::{RestorePoint, age};
 use crate::deploy::terminal::{report, say};
 use crate::deploy::update::{Change, Others, Outcome, with_outcome};
-use crate::errors::SETTLE;
+use crate::deploy::watchdog::Watchdog;
+use crate::errors::{Routed, SETTLE};
 
 /// A container that its restart policy has started this recently must show that it stays up.
 const CRASH_LOOP_UPTIME: Duration = Duration::from_secs(10);
@@ -218,16 +219,17 @@ impl<'a, 'c> Run<'a, 'c> {
             Action::Await => say(name, "waiting for its end"),
             Action::Restart => {
                 say(name, "restarting");
+                let (containers, group) =
+                    (context.of_group(name).await?, context.project.group(name));
+                let watchdog = Watchdog::for_restart(&containers);
                 // Unlike `compose restart`, this runs the hooks that `up` would run.
-                context
-                    .engine()
-                    .stop(&context.of_group(name).await?)
-                    .await?;
-                let group = context.project.group(name);
-                context
-                    .compose
-                    .up(context.project, &group, &["--detach", "--no-recreate"])
-                    .await?;
+                context.engine().stop(&containers).await?;
+                let flags = ["--detach", "--no-recreate"];
+                let started = context.compose.up(context.project, &group, &flags).await;
+                if let Some(watchdog) = watchdog {
+                    watchdog.dismiss();
+                }
+                started?;
             }
             _ => {
                 say(name, "starting");
@@ -314,7 +316,7 @@ impl<'a, 'c> Run<'a, 'c> {
         Ok(())
     }
 
-    /// Every route that answered before must answer now, and none may lead to a gateway without its backend.
+    /// Every route that answered before must answer now, and no other may be broken.
     async fn check_project(&mut self) -> Result<(), Failure> {
         let mut failing = BTreeMap::new();
         if !self.moved.is_empty() {
@@ -353,24 +355,55 @@ impl<'a, 'c> Run<'a, 'c> {
             };
             let mut results = measure(self.deployer().routes_of(is_judged).await?.targets).await;
             results.retain(|(target, result)| !target.is_check && matches!(result, Ok(500..)));
-            let lacks_backend = |result: &Result<u16, String>| matches!(result, Ok(502 | 504));
+            let mut broken = Vec::new();
+            for (target, result) in &results {
+                broken.push(self.is_broken(target, result).await?);
+            }
             let may_wait = !self.moved.is_empty()
                 && !self.has_failed
                 && started.elapsed() < limit
                 && !self.context.is_interrupted();
-            if may_wait && results.iter().any(|(_, result)| lacks_backend(result)) {
+            if may_wait && broken.contains(&true) {
                 sleep(SETTLE).await;
                 continue;
             }
-            for (target, result) in results {
+            for ((target, result), is_broken) in results.into_iter().zip(broken) {
                 let text = target.describe(&target.fault(&result).unwrap_or_default());
-                match lacks_backend(&result) {
+                match is_broken {
                     true => self.fail_route(&target.service, &text),
                     false => say(&target.service, &format!("note: {text}")),
                 }
             }
             return Ok(());
         }
+    }
+
+    /// Whether a 5xx for the command's request means that clients are not served.
+    async fn is_broken(
+        &self,
+        target: &Target,
+        result: &Result<u16, String>,
+    ) -> Result<bool, Failure> {
+        let containers = self.context.of_service(&target.service).await?;
+        let Some(container) = containers.iter().find(|one| one.name() == target.container) else {
+            return Ok(true);
+        };
+        let counts = self
+            .claim
+            .registry
+            .traffic(Vec::new())
+            .await
+            .unwrap_or_default();
+        let name = format!("{} on {}", target.container, self.context.node.name());
+        let recent = Routed::of(&counts, &[])
+            .instances
+            .remove(&name)
+            .unwrap_or_default()
+            .recent;
+        let is_healthy = container.text("/State/Health/Status") == "healthy";
+        Ok(result
+            .as_ref()
+            .is_ok_and(|status| is_outage(*status, recent, is_healthy)))
     }
 
     async fn undo_provisional(&mut self, cause: &str) -> Result<(), Failure> {
@@ -467,12 +500,7 @@ impl<'a, 'c> Run<'a, 'c> {
 }
 
 fn uptime(container: &Container) -> Duration {
-    let started = parse_nanos(container.text("/State/StartedAt"))
-        .unwrap_or(0)
-        .unsigned_abs();
-    (UNIX_EPOCH + Duration::from_nanos(started))
-        .elapsed()
-        .unwrap_or_default()
+    age(container.text("/State/StartedAt"))
 }
 
 pub(crate) fn unfinished(service: &str, failure: Failure) -> Failure {

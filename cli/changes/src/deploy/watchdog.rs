@@ -1,6 +1,6 @@
 //! A second process that ends the update of one service if the command dies: it undoes a start-first update, and finishes
 //! the trial of a stop-first one. The store alone cannot take the traffic from a bad version if the old one is stopped or removed,
-//! or if the callers' pools keep their connections.
+//! or if the callers' pools keep their connections. It also finishes the restart of a caller.
 
 use std::io;
 use std::os::unix::process::CommandExt as _;
@@ -8,10 +8,14 @@ use std::process::{Child, Command, Stdio};
 
 use rustix::io::{FdFlags, fcntl_setfd};
 
+use crate::deploy::decide::container::Container;
 use crate::deploy::terminal::say;
 
 /// Tells a run that it is the watchdog for this service.
 const SERVICE_VARIABLE: &str = "DEPLOY_WATCHDOG_FOR";
+
+/// In that variable in place of a service, before the ids of containers that are being restarted. No service's name has a colon.
+const RESTART: &str = "restart:";
 
 /// Dropping it starts the process's work, as the command's death does.
 pub(crate) struct Watchdog(Child);
@@ -25,6 +29,13 @@ impl Watchdog {
         let text = "if this command is killed, the new version stays: start a second process";
         let warn = |error: &io::Error| say(service, &format!("{text}: {error}"));
         Self::spawn(service).inspect_err(warn).ok()
+    }
+
+    /// Like [`Self::start`], for containers that the command stops and starts again.
+    pub(crate) fn for_restart(containers: &[Container]) -> Option<Self> {
+        let ids = Vec::from_iter(containers.iter().map(Container::id)).join(",");
+        // Without one, the next run starts them.
+        (!is_watchdog()).then(|| Self::spawn(&format!("{RESTART}{ids}")).ok())?
     }
 
     fn spawn(service: &str) -> io::Result<Self> {
@@ -46,6 +57,11 @@ impl Watchdog {
         // Fails only if it has ended already.
         let _ = self.0.kill().and_then(|()| self.0.wait());
     }
+}
+
+/// The containers of [`Watchdog::for_restart`], if that is the `task` from [`wait_for_parent_exit`].
+pub(crate) fn restarted_ids(task: &str) -> Option<impl Iterator<Item = &str>> {
+    Some(task.strip_prefix(RESTART)?.split(','))
 }
 
 /// Whether this process is a watchdog.

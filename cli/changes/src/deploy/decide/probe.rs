@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use catalog::record::Record;
 use catalog::route::{ANY_HOST, Route};
+use catalog::traffic::Tally;
 
 use super::container::Container;
 
@@ -128,6 +129,17 @@ impl Probe {
     }
 }
 
+/// Whether a route that has no earlier answer to compare with is broken, given this 5xx for the command's request. `clients` are
+/// the container's requests of the last minute. Some services fail only for the path that the command knows.
+pub(crate) fn is_outage(status: u16, clients: Tally, is_healthy: bool) -> bool {
+    match status {
+        502 | 504 => true,
+        500 | 503 if clients.requests > 0 => clients.errors * 2 > clients.requests,
+        500 | 503 => !is_healthy,
+        _ => false,
+    }
+}
+
 /// The path and the host name of the health check that Traefik's labels give to this port.
 fn traefik_check(container: &Container, port: u16) -> Option<(String, Option<String>)> {
     let labels = container.labels();
@@ -158,6 +170,25 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn an_error_for_the_root_is_excused_by_served_clients_or_a_health_check() {
+        for (status, (requests, errors), is_healthy, expected) in [
+            (500, (0, 0), false, true),
+            (503, (0, 0), true, false),
+            (500, (9, 9), true, true),
+            (500, (9, 1), false, false),
+            (502, (9, 0), true, true),
+            (501, (0, 0), false, false),
+        ] {
+            let clients = Tally { requests, errors };
+            assert_eq!(
+                is_outage(status, clients, is_healthy),
+                expected,
+                "{status} {clients:?}"
+            );
+        }
+    }
 
     #[test]
     fn traefiks_health_check_applies_to_the_port_of_its_service() {
