@@ -168,6 +168,7 @@ find_missing_for_tests() {
     # Omits the service package, zookeeperd.
     { have java && [ -e /usr/share/java/zookeeper.jar ]; } || need "ZooKeeper and Java" zookeeper default-jre-headless
     { have redis-server && have redis-cli; } || need "Redis" redis-server redis-tools
+    have docker-registry || need "a registry of images" docker-registry
     compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || need "faketime" libfaketime
     { have gpg && have gpgconf; } || need "GnuPG" gpg gpg-agent
     have iptables || need "iptables" iptables
@@ -271,7 +272,7 @@ install_packages() {
     # Disable the newly installed services at boot. Services that were already installed are left alone.
     if systemd_runs; then
         local service
-        for service in nginx haproxy etcd postgresql patroni redis-server keepalived; do
+        for service in nginx haproxy etcd postgresql patroni redis-server keepalived docker-registry; do
             [[ " ${packages[*]} " == *" $service"* ]] && as_root systemctl disable --now "$service" >/dev/null 2>&1 || true
         done
         [[ " ${packages[*]} " == *" openssh-server "* ]] && as_root systemctl disable --now ssh >/dev/null 2>&1 || true

@@ -4,6 +4,7 @@
 mod bad_input;
 mod bad_versions;
 mod differential;
+mod images;
 mod interruptions;
 mod kept;
 mod links;

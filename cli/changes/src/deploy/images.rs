@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use agent::Failure;
+use catalog::timestamp::parse_nanos;
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -49,13 +50,14 @@ impl<'a> Images<'a> {
             pull: args.pull,
             build: args.build,
         };
-        let fetch = match (facts.fetch(), &found) {
-            (Fetch::PullUnlessLocal, Some(found)) if self.is_local(name, &image, found).await? => {
-                self.fetched.insert(image);
-                return Ok(());
-            }
-            (fetch, _) => fetch,
-        };
+        let fetch = facts.fetch();
+        if let (Fetch::PullUnlessLocal, Some(found)) = (fetch, &found)
+            && self.is_local(name, &image, found).await?
+        {
+            self.pull_if_newer(subject, &image, found).await?;
+            self.fetched.insert(image);
+            return Ok(());
+        }
         match fetch {
             Fetch::Nothing if found.is_some() => return Ok(()),
             Fetch::Nothing if args.dry_run => say(
@@ -130,6 +132,47 @@ impl<'a> Images<'a> {
         }
     }
 
+    /// A registry that deletes old images no longer confirms one that came from it. So if the service already runs the image, and
+    /// the registry has that name, the newer of the two counts.
+    async fn pull_if_newer(
+        &mut self,
+        subject: Subject<'_>,
+        image: &str,
+        found: &Value,
+    ) -> Result<(), Failure> {
+        let (engine, name) = (self.context.engine(), subject.name);
+        let id = found["Id"].as_str().unwrap_or_default();
+        let is_doubtful = names_registry(image)
+            && found["RepoDigests"][0].is_string()
+            && subject
+                .containers_of(name)
+                .any(|one| one.text("/Image") == id);
+        if !is_doubtful || self.context.args.dry_run {
+            return Ok(());
+        }
+        let resolved = timeout(
+            REGISTRY_TIMEOUT,
+            Box::pin(self.context.compose.resolve(image)),
+        )
+        .await;
+        if !matches!(resolved, Ok(Ok(()))) {
+            return Ok(());
+        }
+        let pin = format!("{}:{SUFFIX}", split_tag(image).0);
+        engine.tag(id, &pin).await?;
+        self.pins.push(pin);
+        self.pull(name, image).await?;
+        let created = |image: &Value| parse_nanos(image["Created"].as_str()?);
+        if engine.image(image).await?.as_ref().and_then(created) < created(found) {
+            say(
+                name,
+                &format!("keeping the {image} of this host, which is newer"),
+            );
+            engine.tag(id, image).await?;
+        }
+        Ok(())
+    }
+
     async fn build(
         &mut self,
         name: &str,
@@ -185,22 +228,26 @@ impl<'a> Images<'a> {
         }
         let reference = format!("{}@{digest}", split_tag(image).0);
         // The engine knows its mirrors and insecure registries, and only Compose has the user's logins.
-        let mut is_absent = false;
+        let (mut is_absent, mut is_refused) = (false, false);
         let ask = async {
             match engine.is_in_registry(&reference).await {
                 Some(true) => return true,
                 answer => is_absent = answer.is_some(),
             }
             let resolved = self.context.compose.resolve(&reference).await;
-            is_absent |= resolved
-                .as_ref()
-                .is_err_and(|failure| failure.message.contains("not found"));
+            // Compose gives only text. Docker Hub denies the access to an unknown name too, but accepts the login.
+            let says =
+                |text| (resolved.as_ref()).is_err_and(|failure| failure.message.contains(text));
+            is_absent |= says("not found") || says("manifest unknown");
+            is_refused =
+                says("incorrect username or password") || says("oauth token: unexpected status");
             resolved.is_ok()
         };
         if timeout(REGISTRY_TIMEOUT, Box::pin(ask)).await == Ok(true) {
             return Ok(false);
         }
-        if !is_absent && names_registry(image) && !self.context.args.dry_run {
+        let is_hub_user = is_refused && image.contains('/');
+        if !is_absent && (names_registry(image) || is_hub_user) && !self.context.args.dry_run {
             return Err(cannot_pull(image));
         }
         say(
