@@ -1,7 +1,7 @@
 //! The built-in proxy: an nginx or haproxy that confd configures, and that can outlive it. muster itself forwards no request.
 //! confd knows this crate only as a [`confd::BuiltIn`].
 //!
-//! Each module imports only from those before it: `refusals`, `traffic`, `output`, `sockets`, `folder`, `ports`, `requests`, `proxy`, `process`, `generations`, `old_workers`, `marks`, `exits`, `take_out`, `stale`, `guard`, `supervisor`, `flags`, `setup`, `hook`, `lint`.
+//! Each module imports only from those before it: `refusals`, `traffic`, `repeats`, `output`, `sockets`, `folder`, `ports`, `requests`, `proxy`, `process`, `generations`, `old_workers`, `marks`, `exits`, `take_out`, `stale`, `guard`, `supervisor`, `flags`, `setup`, `hook`, `lint`.
 
 mod exits;
 mod flags;
@@ -17,6 +17,7 @@ mod ports;
 mod process;
 mod proxy;
 mod refusals;
+mod repeats;
 mod requests;
 mod setup;
 mod sockets;

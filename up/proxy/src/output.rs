@@ -9,11 +9,13 @@ use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Write};
 use std::path::Path;
 use std::sync::OnceLock;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{CWD, FileType, Mode, OFlags, mknodat};
 use rustix::io::Errno;
 
+use crate::repeats::Repeats;
 use crate::traffic;
 
 pub(crate) const STDOUT: &str = "stdout";
@@ -75,7 +77,19 @@ fn relay_to(path: &Path, mut target: impl Write + Send + 'static) -> io::Result<
     let mut pipe = BufReader::with_capacity(capacity, pipe);
     let work = move || {
         let mut line = String::new();
-        while let Ok(read @ [_, ..]) = pipe.fill_buf() {
+        let (mut repeats, start) = (Repeats::default(), Instant::now());
+        loop {
+            for count in repeats.counts(start.elapsed()) {
+                print(&mut target, &count);
+            }
+            if (repeats.next_deadline())
+                .is_some_and(|due| !has_data(pipe.get_ref(), due.saturating_sub(start.elapsed())))
+            {
+                continue;
+            }
+            let Ok(read @ [_, ..]) = pipe.fill_buf() else {
+                return;
+            };
             let bytes = read.len();
             // The strict check is several times faster.
             let text =
@@ -90,7 +104,10 @@ fn relay_to(path: &Path, mut target: impl Write + Send + 'static) -> io::Result<
             for part in others {
                 line.push_str(part);
                 if line.ends_with('\n') {
-                    print(&mut target, &std::mem::take(&mut line));
+                    if repeats.is_new(start.elapsed(), &line) {
+                        print(&mut target, &line);
+                    }
+                    line.clear();
                 }
             }
             if !requests.is_empty() && bytes < capacity / 8 {
@@ -101,6 +118,12 @@ fn relay_to(path: &Path, mut target: impl Write + Send + 'static) -> io::Result<
     };
     let thread = std::thread::Builder::new().name("proxy output".to_owned());
     thread.spawn(work).map(drop)
+}
+
+/// Whether the pipe has data within this time.
+fn has_data(pipe: &File, limit: Duration) -> bool {
+    let limit = Timespec::try_from(limit).ok();
+    poll(&mut [PollFd::new(pipe, PollFlags::IN)], limit.as_ref()) != Ok(0)
 }
 
 fn print(target: &mut dyn Write, line: &str) {
