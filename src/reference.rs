@@ -116,6 +116,11 @@ fn entries() -> Vec<(&'static str, String)> {
     all.extend(registrator::cli::reference::entries());
     all.extend(confd::cli::reference::entries());
     all.extend(proxy::traffic::METRICS.map(|name| ("metric", format!("confd {name}"))));
+    all.extend(
+        up::metrics::names()
+            .iter()
+            .map(|name| ("metric", format!("up {name}"))),
+    );
     all.extend(dns::reference::entries());
     for (status, _) in STATUSES {
         all.push(("status", format!("muster {status}")));

@@ -1,5 +1,6 @@
-# Prometheus configuration: the alert rules, and four jobs with the names that the alerts and dashboards expect.
-# Replace the addresses. Agents serve /metrics on `--listen` (dns: `--status-listen`), the store on its client port.
+# Prometheus configuration: the alert rules, and five jobs with the names that the alerts and dashboards expect.
+# Replace the addresses. Agents serve /metrics on `--listen` (dns: `--status-listen`), the store on its client port,
+# and `muster up` on `--metrics-listen`.
 global:
   scrape_interval: 15s
 rule_files:
@@ -17,3 +18,6 @@ scrape_configs:
   - job_name: muster-dns
     static_configs:
       - targets: [10.0.0.1:9105, 10.0.0.2:9105]
+  - job_name: muster-host
+    static_configs:
+      - targets: [10.0.0.1:9104, 10.0.0.2:9104, 10.0.0.3:9104]

@@ -9,4 +9,6 @@ pub(crate) mod local_proxy;
 pub(crate) mod metrics;
 pub(crate) mod program;
 pub(crate) mod run;
+mod single;
+mod stopped_links;
 pub(crate) mod systemd;

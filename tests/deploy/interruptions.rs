@@ -65,6 +65,8 @@ fn a_second_run_is_refused_and_a_killed_one_returns_the_traffic_by_itself() {
         first.kill();
         site.await_only("v1");
     });
+    let unfinished = format!("the update of web in {} on h0 is unfinished", site.name);
+    crate::grants::store::await_text(site.host(), "doctor", &unfinished);
     site.compose(&format!("{line} up -d"));
     site.await_only("v2");
     site.deploy(line, 0, &["web: unchanged"]);

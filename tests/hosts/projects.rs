@@ -12,11 +12,11 @@ use serde_yaml::Value;
 
 use crate::hosts::MUSTER;
 
-const POSTGRES: &str = "echo $POSTGRES_PASSWORD >/tmp/password && initdb -N -A md5 --pwfile /tmp/password -D /tmp/data && \
-    echo host all all all md5 >>/tmp/data/pg_hba.conf && exec postgres -D /tmp/data -h 0.0.0.0 -k /tmp";
+const POSTGRES: &str = "[ -d /tmp/data ] || (echo $POSTGRES_PASSWORD >/tmp/password && initdb -N -A md5 --pwfile /tmp/password -D /tmp/data && \
+    echo host all all all md5 >>/tmp/data/pg_hba.conf) && exec postgres -D /tmp/data -h 0.0.0.0 -k /tmp";
 /// The pages of the two applications.
 const API: &str =
-    r#"psql -Atc "select 'from-the-database'"; redis-cli -h cache echo from-the-cache"#;
+    r#"psql -Atc "select 'from-the-database'" && redis-cli -h cache echo from-the-cache"#;
 const WEB: &str = "busybox wget -qO- http://api:8080/";
 
 /// An engine that keeps its networks apart, as Docker does by default. Dropping it removes the containers.
@@ -41,7 +41,10 @@ impl Projects {
         }
         symlink("/usr/bin/busybox", root.join("opt/httpd")).unwrap();
         let page = |script| {
-            format!("#!/bin/sh\nprintf 'Content-Type: text/plain\\r\\n\\r\\n'\n{script}\n")
+            format!(
+                "#!/bin/sh\nbody=$({script}) || printf 'Status: 502 Bad Gateway\\r\\n'\n\
+                 printf 'Content-Type: text/plain\\r\\n\\r\\n%s\\n' \"$body\"\n"
+            )
         };
         for (name, text) in [
             (
@@ -105,6 +108,10 @@ impl Projects {
                 .chain(changes.iter().map(String::as_str))
                 .chain([&*tar, image]);
             self.0.engine().run(&Vec::from_iter(words)).unwrap();
+            // Older engines cannot import an image with a stop signal.
+            if image == "postgres" {
+                service["stop_signal"] = "SIGINT".into();
+            }
             let mut volumes = service["volumes"]
                 .as_sequence()
                 .cloned()

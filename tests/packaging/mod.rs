@@ -30,7 +30,7 @@ const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 /// Enough for a start on a machine that is busy.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn shipped(path: &str) -> PathBuf {
+pub(crate) fn shipped(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("deploy")
         .join(path)

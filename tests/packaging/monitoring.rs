@@ -19,8 +19,8 @@ use crate::routes::echo;
 
 /// The parts, each with a file of rules, tests of them, and a dashboard.
 pub(crate) const PARTS: [&str; 4] = ["store", "registrator", "confd", "traffic"];
-/// The DNS server has rules, and no dashboard.
-const ALERTED: [&str; 5] = ["store", "registrator", "confd", "traffic", "dns"];
+/// The DNS server and the hosts have rules, and no dashboard.
+const ALERTED: [&str; 6] = ["store", "registrator", "confd", "traffic", "dns", "host"];
 
 /// The series that the alerts of etcd's mixin use, with the labels that they read.
 const MIXIN: &[(&str, &[&str])] = &[

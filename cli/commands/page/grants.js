@@ -1,11 +1,13 @@
 // The Grants view: what each grant reaches, with the open connections and the problems that its hosts report.
 
 import { shown } from "./bytes.js";
+import { finding } from "./chain.js";
 import { columns, h, show } from "./dom.js";
 import { holds, plural } from "./format.js";
 import { Mirror } from "./mirror.js";
 import { REGISTRY, coerce, json, toEntry } from "./registry.js";
 import { problemRow, verdict } from "./state.js";
+import { survey } from "./survey.js";
 
 const PREFIX = "/muster/grants/";
 // A key for each grant and for each host.
@@ -41,7 +43,7 @@ export class Grants {
         : h("table.list", columns("State", "Grant", "Reaches", "From", "Open connections"), found.map(row)),
     ];
     const none = h("p.empty", h("code", "muster grant add"), " gives a container keys, or a service on any host.");
-    show(this.root, grants.length === 0 ? none : list);
+    show(this.root, survey.result?.calls.map((one) => finding("bad", one)), grants.length === 0 ? none : list);
   }
 }
 

@@ -32,12 +32,19 @@ export class Journal {
     this.entries.length = Math.min(this.entries.length, CHANGES_MAX);
   }
 
-  /** Draws the changes of one service, or of all if `service` is null. */
-  draw(query, service = null) {
+  /** Draws the changes of one service, or of all if `service` is null. `ended` has the times at which containers stopped. */
+  draw(query, service = null, ended = {}) {
+    for (const entry of this.entries.filter(({ isLatest, labels }) => isLatest && labels[0] === "gone")) {
+      const at = new Date(ended[String(entry.instance.record?.container?.id).slice(0, 12)]);
+      // A container may have stopped once more since.
+      if (at <= entry.at && this.entries.find(({ instance }) => instance.key === entry.instance.key) === entry) {
+        Object.assign(entry, { at, isLatest: false });
+      }
+    }
     const found = this.entries.filter(
       ({ instance }) => matches(instance, query) && (service === null || instance.service === service),
     );
-    if (found.length === 0) return h("p.empty", "No recent changes.");
+    if (found.length === 0) return h("p.empty", "No recent events.");
     return h(
       "ol.journal",
       found.map(({ id, instance, labels, at, isLatest, revision, tone }) =>

@@ -5,7 +5,7 @@ import * as certificates from "./certificates.js";
 import { h, show } from "./dom.js";
 import { Journal } from "./journal.js";
 import { REGISTRY, instanceOf, toList, withheldOf } from "./registry.js";
-import { FLEET, Report } from "./report.js";
+import { OTHERS, Report } from "./report.js";
 import * as route from "./route.js";
 import * as routes from "./routes.js";
 import * as service from "./service.js";
@@ -26,11 +26,11 @@ export class Overview {
     const prefix = folderOf(section, path) || REGISTRY;
     Object.assign(this, { root, prefix, opened: new Date(), journal: new Journal(prefix), services: new Services(prefix) });
     this.content = root.appendChild(h("section"));
-    this.aside = root.appendChild(h("aside", { "aria-label": "Changes" }));
+    this.aside = root.appendChild(h("aside", { "aria-label": "Recent events" }));
     this.report = new Report({
       prefix,
       registry: prefix,
-      others: ["/muster/status/", certificates.PREFIX, "/muster/routes/", ...FLEET],
+      others: OTHERS,
       keysMax: INSTANCES_MAX,
       history: HISTORY,
       linked,
@@ -80,7 +80,7 @@ export class Overview {
     if (!report.listed) return;
     show(this.content, report.drawLimits(), this.drawSection(query));
     const only = section === "route" ? (report.result?.route?.service ?? "") : name;
-    show(this.aside, h("h2", "Changes"), this.journal.draw(query, only));
+    show(this.aside, h("h2", "Recent events"), this.journal.draw(query, only, report.result?.ended));
     if (!this.restored) return;
     scrollTo(0, this.restored.scroll);
     const row = [...this.content.querySelectorAll("a.row")].find((link) => link.hash === this.restored.href);
@@ -111,8 +111,8 @@ export class Overview {
     const registered = [...report.pairs.values()].map((pair) => (pair.instance ??= instanceOf(prefix, pair)));
     const all = [...registered.filter(Boolean), ...(result?.withheld ?? []).map(withheldOf)];
     const names = service.namesOf(result, prefix);
-    if (section === "services") return this.services.draw(all, names, query);
-    return service.draw(name, all.filter((one) => one.service === name), names, prefix, query);
+    if (section === "services") return this.services.draw(all, names, query, service.findings(result, null));
+    return service.draw(name, all.filter((one) => one.service === name), names, prefix, query, service.findings(result, name));
   }
 }
 

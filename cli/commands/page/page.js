@@ -10,7 +10,9 @@ import { Keys } from "./keys.js";
 import * as login from "./login.js";
 import { showConnection, toRange } from "./banner.js";
 import { Overview } from "./overview.js";
+import { REGISTRY } from "./registry.js";
 import { Store } from "./store.js";
+import { follow, resetSurvey } from "./survey.js";
 
 /** The first word of a URL → the tab that it belongs to. */
 const TABS = { route: "routes", service: "services", host: "hosts", agents: "hosts", key: "keys", new: "keys" };
@@ -154,6 +156,7 @@ const reset = () => {
   view = null;
   viewer = account.name;
   left.clear();
+  resetSurvey();
   open();
 };
 
@@ -204,3 +207,8 @@ keyboard.listen(goUp);
 login.listen(reconnect, reset);
 await begin();
 reset();
+await follow({
+  isLive: () => link.state === "live",
+  lent: () => (view instanceof Overview && view.prefix === REGISTRY ? view.report.result : null),
+  changed,
+});

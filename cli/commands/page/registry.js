@@ -85,6 +85,9 @@ export const TONES = { up: "good", down: "bad" };
 /** The container's uptime, or else the time since the record was updated. */
 export const instanceAge = ({ record }) => age(record?.container?.started_at) || age(record?.updated_at);
 
+// Fields that change with others, or that mean nothing to an operator. An update moves the priority by one.
+const UNTOLD = new Set(["updated_at", "health", "container", "origin", "addresses"]);
+
 /** Describes the changes between two instances: `up → draining`, `weight 100 → 50`. */
 export const differences = (before, after) => {
   if (!before.record || !after.record)
@@ -92,7 +95,8 @@ export const differences = (before, after) => {
   const changes = [];
   for (const name of new Set([...Object.keys(before.record), ...Object.keys(after.record)])) {
     const [was, is] = [before.record[name], after.record[name]];
-    if (name === "updated_at" || name === "health" || JSON.stringify(was) === JSON.stringify(is)) continue;
+    if (name === "container" && was?.started_at !== is?.started_at) changes.push("restarted");
+    if (UNTOLD.has(name) || (name === "priority" && Math.abs(is - was) === 1) || JSON.stringify(was) === JSON.stringify(is)) continue;
     if (name === "state") changes.unshift(`${was} → ${is}`);
     else if (typeof is === "object" || typeof was === "object") changes.push(name);
     else changes.push(`${name} ${was ?? "–"} → ${is ?? "–"}`);

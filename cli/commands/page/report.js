@@ -9,6 +9,8 @@ import { Mirror } from "./mirror.js";
 
 // Two ranges, because a worker may not read the invitations between them.
 export const FLEET = ["/muster/fleet/hosts/", "/muster/fleet/status/"];
+/** What the verdicts on routes and calls need besides the records. */
+export const OTHERS = ["/muster/status/", "/muster/certificates/", "/muster/routes/", "/muster/grants/", "/muster/overrides/single/", ...FLEET];
 
 // Twice the instances that are loaded: a route has a lock and a mark for each host.
 const OTHERS_MAX = 10_000;

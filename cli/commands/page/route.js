@@ -1,6 +1,7 @@
 // The view of one route: the steps of `muster explain`, its instances, front ends, certificate and options.
 
 import { validity } from "./certificates.js";
+import * as chain from "./chain.js";
 import { columns, h } from "./dom.js";
 import { holds, plural } from "./format.js";
 import { toEntry, toHost, toList } from "./registry.js";
@@ -28,6 +29,8 @@ const parts = (route, prefix, query, traffic) => [
     h("span", "service ", h("a.row", { href: toEntry("service", prefix, route.service) }, route.service)),
     site(route, route.url),
   ),
+  chain.drawCauses(route.chain, route.tone === "bad"),
+  chain.draw(route.chain, prefix),
   traffic.draw(),
   h("h3", "Steps"),
   h("ol.steps", route.steps.map(step)),
@@ -49,8 +52,7 @@ const step = ({ verdict, name, text }) =>
     `li.is-${verdict}`,
     verdict === "hint" ? h("span") : h(`span.state.${TONES[verdict]}`, verdict),
     h("b", name || verdict),
-    // Odd parts were in back quotes.
-    h("span", clipped(text).split("`").map((part, at) => (at % 2 ? h("code", part) : part))),
+    h("span", chain.withCode(clipped(text))),
   );
 
 const clipped = (text) => (text.length > STEP_CHARS_MAX ? `${text.slice(0, STEP_CHARS_MAX)}…` : text);

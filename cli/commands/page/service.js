@@ -1,10 +1,14 @@
 // The page of one service: its routes, its DNS names and the details of its instances.
 
 import { toPath } from "./bytes.js";
+import { finding } from "./chain.js";
 import { columns, h } from "./dom.js";
 import { instanceAge, matches, toEntry, toHost, toList } from "./registry.js";
 import { rank, state, verdict } from "./state.js";
 import { age } from "./format.js";
+
+// Of each kind; `muster services` lists all.
+const FINDINGS_MAX = 20;
 
 export const check = ({ record }) => record?.health && `${record.health.source} ${age(record.health.since)}`;
 
@@ -39,7 +43,14 @@ export const namesOf = (report, prefix) => {
   return (service) => [...(routes.get(service) ?? []).map(ofRoute), ...(dns.get(service) ?? []).map(ofName)];
 };
 
-export const draw = (name, instances, names, prefix, query) => {
+/** The missing services, the problems and the notes of one service, or of all if `name` is null. */
+export const findings = (report, name) => {
+  const of = (all = []) => all.filter(({ service }) => name === null || service === name).slice(0, FINDINGS_MAX);
+  const [missing, problems, doubts] = [report?.missing, report?.problems, report?.doubts].map((all) => of(all));
+  return { missing, lines: [[...missing, ...problems].map((one) => finding("bad", one)), doubts.map((one) => finding("warn", one))] };
+};
+
+export const draw = (name, instances, names, prefix, query, { lines }) => {
   const up = instances.filter((instance) => instance.state === "up").length;
   const found = instances.filter((instance) => matches(instance, query));
   found.sort((a, b) => rank(a) - rank(b) || (a.id < b.id ? -1 : 1));
@@ -49,6 +60,7 @@ export const draw = (name, instances, names, prefix, query) => {
     instances.length === 0
       ? h("p.empty", "No instance is registered under this name.")
       : h("p.summary", h(`span${up < instances.length ? ".warn" : ""}`, `${up} of ${instances.length} up`)),
+    lines,
     reached(names(name)),
     found.length > 0 &&
       h(

@@ -26,12 +26,12 @@ export class Services {
     else if (action === "whole" && !this.expanded.delete(name)) this.expanded.add(name);
   }
 
-  /** `names` is the result of `namesOf`. */
-  draw(all, names, query) {
-    return [this.summary(all), all.length ? this.rows(all, names, query) : this.emptyState()];
+  /** `names` is the result of `namesOf`, and the last argument that of `findings`. */
+  draw(all, names, query, { missing, lines }) {
+    return [this.summary(all, missing), lines, all.length ? this.rows(all, names, query) : this.emptyState()];
   }
 
-  summary(all) {
+  summary(all, missing) {
     const services = new Set(all.map(({ service }) => service)).size;
     const counts = STATES.toReversed()
       .map((word) => [word, all.filter(({ state }) => state === word).length])
@@ -40,6 +40,7 @@ export class Services {
       "p.summary",
       h("strong", plural(services, "service")),
       h("span", plural(all.length, "instance")),
+      missing.length > 0 && state("down", `${number(missing.length)} missing`),
       counts.map(([word, count]) =>
         h(
           "button.plain",
@@ -87,7 +88,7 @@ export class Services {
     }
     const hidden = services.size - bodies.length;
     return [
-      h("table.services", columns("Service", "State", "Address", "Host", "Container", "Check", "Age"), bodies),
+      h("table.services", columns("Service", "State", "Address", "Host", "Container", "Image", "Check", "Age"), bodies),
       hidden > 0 && h("p.empty", `${plural(hidden, "more service")}: search for them.`),
     ];
   }
@@ -97,33 +98,28 @@ export class Services {
     const up = instances.filter((instance) => instance.state === "up").length;
     const isExpanded = this.expanded.has(name);
     const more = instances.length - shownNow.length;
+    const count = up < instances.length ? h("span.count.warn", `${up} of ${instances.length} up`) : h("span.count", `${up}`);
+    const heading = h("th.name", { scope: "rowgroup" }, h("a", { href, title: name }, name), " ", count);
+    // Routes and DNS names belong to the service, so they stand beside its name and above its instances.
+    const links = [names.slice(0, SHOWN_AT_FIRST).map(({ link }) => [link(), " "]), names.length > SHOWN_AT_FIRST && "…"];
     return h(
       "tbody",
       { "data-key": name },
+      names.length > 0 && h("tr.names", { "data-key": "\0names" }, heading, h("td", { colspan: 7 }, links)),
       shownNow.map((instance, at) => [
         h(
           "tr",
           { "data-key": rowKey(instance) },
-          at === 0
-            ? h(
-                "th.name",
-                { scope: "rowgroup" },
-                h("a", { href, title: name }, name),
-                " ",
-                h(
-                  `span.count${up < instances.length ? ".warn" : ""}`,
-                  up < instances.length ? `${up} of ${instances.length} up` : `${instances.length}`,
-                ),
-              )
-            : h("td.name"),
+          at === 0 && names.length === 0 ? heading : h("td.name"),
           h("td.status", state(instance.state)),
           h("td.address", h("a.row", { href, title: instance.address }, instance.address)),
           h("td.host", { title: instance.node }, hostLink(instance)),
           h("td.container", { title: nameIn(instance) }, nameIn(instance)),
+          h("td.image", { title: instance.record?.container?.image }, instance.record?.container?.image),
           h("td.check", check(instance)),
           h("td.age", instanceAge(instance)),
         ),
-        reasonRow(instance, 2, 5),
+        reasonRow(instance, 2, 6),
       ]),
       (more > 0 || (isExpanded && instances.length > SHOWN_AT_FIRST)) &&
         h(
@@ -132,16 +128,9 @@ export class Services {
           h("td.name"),
           h(
             "td",
-            { colspan: 6 },
+            { colspan: 7 },
             h("button.row.plain", { "data-do": "whole", "data-name": name }, more > 0 ? `${more} more` : "fewer"),
           ),
-        ),
-      names.length > 0 &&
-        h(
-          "tr.names",
-          { "data-key": "\0names" },
-          h("td.name"),
-          h("td", { colspan: 6 }, names.slice(0, SHOWN_AT_FIRST).map(({ link }) => [link(), " "]), names.length > SHOWN_AT_FIRST && "…"),
         ),
     );
   }

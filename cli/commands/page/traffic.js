@@ -53,7 +53,7 @@ export class Traffic {
     const fails = ({ text }) => problems.get(text)?.length > 0;
     const marked = (route) => {
       const all = problems.get(route.text);
-      const problem = [route.tone === "bad" && route.problem, all[0], all.length > 1 && `and ${all.length - 1} more`];
+      const problem = [route.tone === "bad" ? route.problem : route.cause, all[0], all.length > 1 && `and ${all.length - 1} more`];
       return { ...route, tone: "bad", state: "failing", problem: problem.filter(Boolean).join("; ") };
     };
     return [...routes.filter(fails).map(marked), ...routes.filter((route) => !fails(route))];

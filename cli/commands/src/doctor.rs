@@ -5,6 +5,7 @@
 mod addresses;
 mod agents;
 mod browsers;
+mod calls;
 pub(crate) mod certificates;
 mod clock;
 mod disk;
@@ -23,6 +24,7 @@ mod traffic;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use catalog::diagnosis::Graph;
 use catalog::record::Record;
 use store_client::connect::certificate_hint;
 use store_ctl::connect::{connect, with_timeout};
@@ -58,6 +60,8 @@ const ENGINE: &str = "unix:///var/run/docker.sock";
 
 /// 1 MiB: target size of a range response, to keep the load on the store low.
 const PAGE_BYTES: usize = 1 << 20;
+/// More than a store within its default quota usually has.
+const KEYS_MAX_DEFAULT: u64 = 1_000_000;
 /// Keys in the first page. Later pages are sized from the previous one.
 const FIRST_PAGE: i64 = 256;
 /// Maximum keys per page, however small they are.
@@ -77,7 +81,7 @@ const PAGE_KEYS_MAX: i64 = 10_000;
 pub struct Args {
     #[command(flatten)]
     globals: Globals,
-    /// Data folder of the local store, used to measure its disk
+    /// Data folder of the local store, to measure its disk [default: only the free space in that of `muster up`]
     #[arg(long, env = "ETCD_DATA_DIR", value_name = "FOLDER")]
     data_dir: Option<PathBuf>,
     /// Client listen URLs of the local store
@@ -116,8 +120,9 @@ pub struct Args {
     /// CA certificates that the store uses to verify peers
     #[arg(long, env = "ETCD_PEER_TRUSTED_CA_FILE", value_name = "FILE")]
     peer_trusted_ca_file: Option<PathBuf>,
-    /// Maximum number of keys to read to find the largest prefixes; 0 skips this check
-    #[arg(long, value_name = "KEYS", default_value_t = 1_000_000)]
+    /// Maximum number of keys to read to find the largest prefixes; 0 skips this check. By default, they are shown in JSON and
+    /// when space is short
+    #[arg(long, value_name = "KEYS", default_value_t = KEYS_MAX_DEFAULT)]
     keys_max: u64,
     /// Also warn of a host that is drained or in maintenance
     #[arg(long)]
@@ -179,6 +184,20 @@ async fn check(args: &Args) -> Vec<Finding> {
         )
     };
     let merged = Vec::from_iter(merged.map(note));
+    // Without a majority, the records cannot be read, and no service must look missing for that.
+    let keys = match &store {
+        Store::Fleet(hosts, _) if !hosts.is_current => Default::default(),
+        _ => Box::pin(calls::read(globals, &routed)).await,
+    };
+    let (calls, named) = calls::check(&Graph::new(&keys));
+    // The cause of a failing route belongs on the first screen.
+    found.splice(
+        ..0,
+        calls
+            .iter()
+            .filter(|one| one.state != Severity::Ok)
+            .cloned(),
+    );
     routed.retain(|one| !one.routes.is_empty());
     let (Store::Cluster(list) | Store::Fleet(_, list)) = &store;
     let bridges = exposure::bridges(list, globals).await;
@@ -195,7 +214,9 @@ async fn check(args: &Args) -> Vec<Finding> {
     found.extend(drains(globals, args.strict).await);
     if has_majority {
         found.extend(https::check(globals).await);
-        let grants = Box::pin(crate::grants::problems(globals)).await.into_iter();
+        let grants = Box::pin(crate::grants::problems(globals, &named))
+            .await
+            .into_iter();
         found.extend(grants.map(|one| Finding::warning("grants", one, "")));
     }
     found.extend(agents::check(globals).await);
@@ -204,7 +225,16 @@ async fn check(args: &Args) -> Vec<Finding> {
     found.extend(exposure::published_ports(&routed, &args.docker_host).await);
     found.extend(bridges);
     found.extend(merged);
-    found.extend(largest(args).await);
+    found.extend(calls.into_iter().filter(|one| one.state == Severity::Ok));
+    let lacks_space = |one: &Finding| {
+        ["quota", "alarm", "disk"]
+            .iter()
+            .any(|name| one.check.starts_with(name))
+            && one.state >= Severity::Warning
+    };
+    if args.json || args.keys_max != KEYS_MAX_DEFAULT || found.iter().any(lacks_space) {
+        found.extend(largest(args).await);
+    }
     found
 }
 
@@ -292,7 +322,7 @@ async fn check_host(args: &Args) -> Vec<Finding> {
     let measured = tokio::task::spawn_blocking(move || {
         let disk = match &folder {
             Some(folder) => disk::check(folder),
-            None => Finding::skipped("disk", "not measured: pass the store's --data-dir"),
+            None => disk::check_default(),
         };
         [disk, clock::check()]
     });

@@ -1,11 +1,12 @@
 //! Reads the grants and the hosts' reports on them, for `muster grant`, `muster doctor` and `muster explain`.
 //! `survey.rs` describes them. The crate `grants` has the command, and serves them.
 
+mod explanation;
 mod survey;
 
-use catalog::fleet::HOSTS_PREFIX;
+use catalog::diagnosis;
 use catalog::grant::service::Service;
-use catalog::grant::{self, HEALTH_SERVICE, RECORDS};
+use catalog::grant::{HEALTH_SERVICE, RECORDS};
 use store_client::connect::Options;
 use store_client::link::{Link, Retry};
 use store_client::mirror::KeyRange;
@@ -16,7 +17,7 @@ use store_ctl::flags::Globals;
 use store_proto::health::HealthCheckRequest;
 use store_proto::health::health_client::HealthClient;
 
-pub(crate) use self::survey::Explanation;
+pub(crate) use self::explanation::Explanation;
 pub use self::survey::Survey;
 use crate::overview::table::printable;
 
@@ -41,12 +42,17 @@ pub async fn serves_grants(link: &Link) -> Result<bool, Failure> {
     Ok(link.call(Retry::Short, check).await?)
 }
 
-/// Reads the grants, the hosts, and the records of these services.
+/// Reads the grants, the hosts, their reports, and the records of these services.
 pub async fn read(link: &Link, services: &[Service]) -> Result<Survey, Failure> {
     let records = services
         .iter()
         .map(|service| format!("{RECORDS}{}", service.name));
-    let prefixes = records.chain([grant::PREFIX, HOSTS_PREFIX].map(str::to_owned));
+    read_with(link, records).await
+}
+
+/// `records` are the prefixes of the records.
+async fn read_with(link: &Link, records: impl Iterator<Item = String>) -> Result<Survey, Failure> {
+    let prefixes = records.chain(diagnosis::PREFIXES.map(str::to_owned));
     let mut pairs = Vec::new();
     for range in KeyRange::normalise(
         prefixes
@@ -58,11 +64,13 @@ pub async fn read(link: &Link, services: &[Service]) -> Result<Survey, Failure> 
     Ok(Survey::new(&pairs))
 }
 
-/// The problems that `grant list` prints, for `doctor`. Its other checks report a store that does not answer.
-pub(crate) async fn problems(globals: &Globals) -> Vec<String> {
+/// The problems that `grant list` prints, for `doctor`. Leaves out those of the `named` services. Its other checks report a
+/// store that does not answer.
+pub(crate) async fn problems(globals: &Globals, named: &[String]) -> Vec<String> {
     let survey = async { read(&connect::link(globals).await?, &[]).await };
     let survey = survey.await.unwrap_or_default();
-    survey.all_problems().map(|one| printable(&one)).collect()
+    let all = survey.all_problems(|service| !named.contains(&service.name));
+    all.map(|one| printable(&one)).collect()
 }
 
 /// Explains the way from the host `own` to a service. `None` if the store has no grants, or knows nothing of the service.
@@ -70,7 +78,7 @@ pub(crate) async fn explain(store: &Options, service: &str, own: &str) -> Option
     let service = service.parse().ok()?;
     let link = Link::new(Connection::open(store).await.ok()?).await.ok()?;
     serves_grants(&link).await.ok()?.then_some(())?;
-    read(&link, std::slice::from_ref(&service))
+    read_with(&link, std::iter::once(RECORDS.to_owned()))
         .await
         .ok()?
         .explain(&service, own)

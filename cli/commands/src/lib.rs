@@ -16,6 +16,7 @@ mod policy;
 mod recipes;
 mod routes;
 mod services;
+mod single;
 mod status;
 mod traffic;
 mod ui;

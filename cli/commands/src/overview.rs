@@ -3,6 +3,7 @@
 //! `screen.rs` prints.
 
 pub(crate) mod agents;
+pub(crate) mod connections;
 pub(crate) mod fleet;
 mod follow;
 pub(crate) mod hosts;

@@ -13,7 +13,7 @@ use store_ctl::failure::Failure;
 #[command(
     after_help = "Exit statuses:\n  0  success\n  1  the store refused or cannot be reached\n  2  the connection failed\n\n\
                   The global flags and their ETCDCTL_… variables are those of `muster ctl`.\n\n\
-                  Examples:\n  muster services\n  muster services web --watch\n  \
+                  Examples:\n  muster services\n  muster services web --watch\n  muster services shop-db --move-to h2\n  \
                   muster services --json | jq -r '.[] | select(.state == \"up\") | .address'",
     max_term_width = 100
 )]
@@ -27,11 +27,36 @@ pub struct Args {
     /// Layouts to read, as in the registrator's --layout: native, registrator, skydns=<domain>, grpc, traefik
     #[arg(long, value_name = "LAYOUTS", value_delimiter = ',', default_values = ["native", "registrator"])]
     layout: Vec<String>,
+    /// Give a single service to its copy on this host, once the present holder has stopped
+    #[arg(long, value_name = "HOST[/PROJECT]", requires = "names", conflicts_with_all = ["watch", "json", "forget_holder"])]
+    move_to: Option<String>,
+    /// Delete the holder of a single service; the next copy with the label muster.single becomes its holder
+    #[arg(long, requires = "names", conflicts_with_all = ["watch", "json"])]
+    forget_holder: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
 
 pub(crate) async fn run(args: Args) -> Result<ExitCode, Failure> {
+    if args.move_to.is_some() || args.forget_holder {
+        let [service] = &args.names[..] else {
+            return Err(Failure::bad_arguments("name exactly one service"));
+        };
+        let link = store_ctl::connect::link(&args.output.ready().await?.0).await?;
+        let registry = format!("{}/", args.prefix.trim_end_matches('/'));
+        return match &args.move_to {
+            Some(target) => {
+                Box::pin(crate::single::move_to(
+                    &link,
+                    &registry,
+                    service,
+                    target.trim(),
+                ))
+                .await
+            }
+            None => crate::single::forget(&link, service).await,
+        };
+    }
     let layouts = args
         .layout
         .iter()

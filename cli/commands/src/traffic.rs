@@ -1,17 +1,20 @@
-//! `muster traffic`: the requests of each route, or of one route's instances.
+//! `muster traffic`: the requests of each route, or of one route's instances, and the connections through links.
 //! `overview/traffic.rs` renders the output.
 
 use std::process::ExitCode;
 use std::time::Duration;
 
+use catalog::diagnosis::{Graph, Keys};
+use catalog::grant::RECORDS;
 use catalog::traffic::{HISTORY_SECONDS, Query, STEP_SECONDS, Summary};
 use serde_json::json;
 use store_client::link::Link;
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
 
+use crate::overview::connections::Figures;
 use crate::overview::screen::{Screen, write};
-use crate::overview::traffic::{find, page};
+use crate::overview::traffic::{find, first_cause};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 const WATCH_WINDOW_SECONDS: u32 = 10;
@@ -20,15 +23,15 @@ const WATCH_WINDOW_SECONDS: u32 = 10;
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Exit statuses:\n  0  success, also if requests fail or some front ends are silent\n  \
-                  1  no front end has answered, or there is no such route\n  2  the connection failed, or invalid usage\n\n\
+                  1  no front end has answered, or there is no such route or service\n  2  the connection failed, or invalid usage\n\n\
                   The global flags and their ETCDCTL_… variables are those of `muster ctl`.\n\n\
-                  Examples:\n  muster traffic --watch\n  muster traffic shop.example.com --last 15m\n  \
+                  Examples:\n  muster traffic --watch\n  muster traffic shop-db\n  muster traffic shop.example.com --last 15m\n  \
                   muster traffic --json | jq -r '.routes[] | select(.status_5xx > 0) | .route'",
     max_term_width = 100
 )]
 pub struct Args {
-    /// Show the instances of this route, such as shop.example.com/api
-    #[arg(value_name = "ROUTE")]
+    /// Show the instances of this route, such as shop.example.com/api, or the callers of this service
+    #[arg(value_name = "ROUTE|SERVICE")]
     route: Option<String>,
     /// The period, from 5s to 15m [default: 1m, with --watch 10s]
     #[arg(long, value_name = "TIME", value_parser = seconds)]
@@ -55,55 +58,93 @@ pub(crate) async fn run(args: Args) -> Result<ExitCode, Failure> {
     let screen = Screen::new(args.json || globals.write_out == "json", args.watch);
     let link = store_ctl::connect::link(&globals).await?;
     let mut query = Query::default();
+    let mut service = None;
     if let Some(name) = &args.route {
         // The longest window also has the routes that were removed.
-        let all = read(
-            &link,
-            &Query {
-                seconds: HISTORY_SECONDS,
-                ..Query::default()
-            },
-        )
-        .await?;
-        let unknown = || {
-            Failure::error(format!("no front end has the route {name:?}"))
-                .hint("`muster traffic` lists the routes")
+        let longest = Query {
+            seconds: HISTORY_SECONDS,
+            ..Query::default()
         };
-        query.route = Some(find(&all, name).ok_or_else(unknown)?.to_owned());
+        let keys = diagnose(&link).await;
+        let graph = Graph::new(&keys);
+        let granted = graph
+            .granted()
+            .into_iter()
+            .find(|one| one.name == *name || one.to_string() == *name);
+        service = granted.map(|one| one.name.clone());
+        let all = match read(&link, &longest).await {
+            Err(_) if service.is_some() => Summary::default(),
+            all => all?,
+        };
+        let route = find(&all, name).filter(|route| {
+            service.is_none()
+                || all
+                    .routes
+                    .iter()
+                    .any(|one| one.route == *route && one.service == *name)
+        });
+        query.route = route.map(str::to_owned);
+        if route.is_none() && service.is_none() {
+            let text =
+                format!("no front end has the route {name:?}, and no grant names such a service");
+            return Err(
+                Failure::error(text).hint("`muster traffic` lists the routes and the services")
+            );
+        }
     }
+    query.connections = args.route.is_none() || service.is_some();
     query.seconds = args
         .last
         .or(args.watch.then_some(WATCH_WINDOW_SECONDS))
         .unwrap_or(query.seconds);
-    let mut polled = Ok(read(&link, &query).await?);
+    let poll = async || {
+        let summary = read(&link, &query).await?;
+        let is_failing = summary
+            .routes
+            .iter()
+            .any(|route| route.problems().next().is_some());
+        let keys = match is_failing || summary.connections.is_some() {
+            true => diagnose(&link).await,
+            false => Keys::default(),
+        };
+        let selection = (query.route.is_some(), service.as_deref());
+        Ok::<_, Failure>(Figures::new(summary, &Graph::new(&keys), selection))
+    };
+    let mut polled = Ok(poll().await?);
     loop {
         match (polled.as_ref().map_err(Failure::one_line), screen.is_json()) {
-            (Ok(summary), true) => write(&format!("{}\n", json!(summary)))?,
+            (Ok(figures), true) => write(&format!("{}\n", figures.json()))?,
             (Err(reason), true) => write(&format!("{}\n", json!({"error": reason})))?,
-            (Ok(summary), false) => {
-                screen.page(|style| page(summary, query.route.is_some(), style))?;
-            }
+            (Ok(figures), false) => screen.page(|style| figures.page(style))?,
             (Err(reason), false) => screen.page(|_| format!("{reason}\n"))?,
         }
         if !args.watch {
             return Ok(ExitCode::SUCCESS);
         }
         tokio::time::sleep(WATCH_INTERVAL).await;
-        polled = read(&link, &query).await;
+        polled = poll().await;
         if !screen.is_live() && !screen.is_json() {
             write("\n")?;
         }
     }
 }
 
-/// Fails unless a front end has answered.
+/// Empty if the store does not answer.
+async fn diagnose(link: &Link) -> Keys {
+    match link.client_of_any_member().await {
+        Ok(client) => store_client::diagnosis::read_all(&client.kv_client(), RECORDS).await,
+        Err(_) => Keys::default(),
+    }
+}
+
+/// Fails unless a front end has answered, or a host has counted connections.
 async fn read(link: &Link, query: &Query) -> Result<Summary, Failure> {
     let keys = link.client_of_any_member().await?.kv_client();
     let summary = store_client::traffic::read(&keys, query).await;
     let summary = summary.map_err(|reason| {
         Failure::error(reason).hint("each front end also has its figures at confd's /metrics")
     })?;
-    if !summary.front_ends.is_empty() {
+    if !summary.front_ends.is_empty() || summary.connections.iter().flatten().next().is_some() {
         return Ok(summary);
     }
     let reasons = summary
@@ -123,10 +164,19 @@ pub(crate) async fn problems(globals: &Globals) -> Vec<(String, String)> {
         return Vec::new();
     };
     let summary = read(&link, &Query::of_errors()).await.unwrap_or_default();
+    let keys = match summary.routes.is_empty() {
+        true => Keys::default(),
+        false => diagnose(&link).await,
+    };
+    let graph = Graph::new(&keys);
     let all = summary.routes.iter().flat_map(|route| {
-        route
-            .problems()
-            .map(|(one, problem)| (format!("{}: {problem}", route.route), one.hint()))
+        let cause = first_cause(&graph, route).map(|cause| cause.sentence());
+        route.problems().map(move |(one, problem)| {
+            (
+                format!("{}: {problem}", route.route),
+                cause.clone().unwrap_or_else(|| one.hint()),
+            )
+        })
     });
     all.map(|(problem, hint)| (crate::printable(&problem), crate::printable(&hint)))
         .collect()

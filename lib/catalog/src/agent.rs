@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
+use crate::diagnosis::report::Report;
 use crate::instance::{LABEL_BYTES_MAX, label};
 use crate::record::{Record, State};
 use crate::route::{ANY_HOST, Route};
@@ -13,6 +14,7 @@ use crate::route::{ANY_HOST, Route};
 /// Keys are `<PREFIX>registrator/<node id>`, `<PREFIX>confd/<node>/<confdir>` and `<PREFIX>dns/<node>/<address>`.
 pub const PREFIX: &str = "/muster/status/";
 
+pub const REGISTRATOR_PREFIX: &str = "/muster/status/registrator/";
 pub const CONFD_PREFIX: &str = "/muster/status/confd/";
 
 /// The version written into values. Readers accept later ones: fields are only ever added.
@@ -105,6 +107,9 @@ pub struct Registrator {
     /// At most [`WITHHELD_MAX`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unrouted: Vec<Unrouted>,
+    /// Version 0.3 writes none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub report: Option<Box<Report>>,
 }
 
 /// A running container that asks for a route and does not get it, because of its labels, ports or network.

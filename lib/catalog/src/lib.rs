@@ -4,6 +4,7 @@
 pub mod agent;
 pub mod certificate;
 pub mod change;
+pub mod diagnosis;
 pub mod drain;
 pub mod fleet;
 pub mod grant;
@@ -17,6 +18,7 @@ pub mod reach;
 pub mod record;
 pub mod relay;
 pub mod route;
+pub mod single;
 pub mod timestamp;
 pub mod traffic;
 pub mod unconfirmed;

@@ -8,6 +8,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::record::State;
+use crate::single::{self, Holders};
 use crate::timestamp;
 
 pub const PREFIX: &str = "/muster/overrides/";
@@ -126,17 +127,22 @@ impl Override {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Overrides(BTreeMap<Target, Override>);
+pub struct Overrides {
+    by_target: BTreeMap<Target, Override>,
+    pub holders: Holders,
+}
 
 impl Overrides {
     /// Parses keys and values, skipping invalid ones.
     #[must_use]
     pub fn read<'a>(entries: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> Self {
-        let read = |(key, value): (&str, &[u8])| {
-            let target = Target::from_key(key)?;
-            Some((target, serde_json::from_slice(value).ok()?))
-        };
-        Self(entries.into_iter().filter_map(read).collect())
+        let mut all = Self::default();
+        for (key, value) in entries {
+            all.holders.extend(single::entry(key, value));
+            all.by_target
+                .extend(Target::from_key(key).zip(serde_json::from_slice(value).ok()));
+        }
+        all
     }
 
     /// Drops overrides that have expired at `now_ms` (Unix time). Also returns the milliseconds until the next expiry.
@@ -146,7 +152,7 @@ impl Overrides {
             .unwrap_or(i64::MAX)
             .saturating_mul(1_000_000);
         let mut next: Option<u64> = None;
-        self.0.retain(|_, override_value| {
+        self.by_target.retain(|_, override_value| {
             // An invalid time never expires: draining too long is safer than not draining.
             let until = override_value
                 .until
@@ -185,7 +191,7 @@ impl Overrides {
         let mut sum = Override::default();
         let mut source = None;
         for target in &narrow_last {
-            let Some((target, one)) = self.0.get_key_value(target) else {
+            let Some((target, one)) = self.by_target.get_key_value(target) else {
                 continue;
             };
             sum.weight = one.weight.or(sum.weight);
@@ -210,12 +216,12 @@ impl Overrides {
     /// The stage of a container that takes part in an update, and the target that sets it.
     #[must_use]
     pub fn stage(&self, node: &str, (container, id): (&str, &str)) -> Option<(Stage, &Target)> {
-        if self.0.is_empty() {
+        if self.by_target.is_empty() {
             return None;
         }
         // Compose's names are ASCII.
         let mut updates = self
-            .0
+            .by_target
             .range(Target::update(node, "")..Target::update(node, "\u{7f}"));
         updates.find_map(|(target, one)| {
             let stage = one.stages.get(id).or_else(|| one.stages.get(container))?;
@@ -223,9 +229,26 @@ impl Overrides {
         })
     }
 
+    /// The containers that a killed update on this node has left unproven, by id, each with `PROJECT:SERVICE`. A running update
+    /// also has the key of its project.
+    pub fn unfinished<'a>(&'a self, node: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
+        let updates =
+            (self.by_target).range(Target::update(node, "")..Target::update(node, "\u{7f}"));
+        let abandoned = updates.filter_map(move |(target, one)| {
+            let Target::Container { name, .. } = target else {
+                return None;
+            };
+            let scope = name.strip_prefix(UPDATE)?;
+            let project = Target::update(node, scope.split_once(':')?.0);
+            let ids = one.stages.keys().map(move |id| (id.as_str(), scope));
+            (!self.by_target.contains_key(&project)).then_some(ids)
+        });
+        abandoned.flatten()
+    }
+
     /// Each target with its override, in order.
     pub fn iter(&self) -> impl Iterator<Item = (&Target, &Override)> {
-        self.0.iter()
+        self.by_target.iter()
     }
 }
 

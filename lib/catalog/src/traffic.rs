@@ -30,6 +30,24 @@ pub struct Query {
     pub only_errors: bool,
     /// The window. It begins up to one step earlier.
     pub seconds: u32,
+    /// Also ask for the [`Connections`] through links.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub connections: bool,
+}
+
+/// The connections through one grant's socket for a service, on one host.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Connections {
+    pub service: String,
+    pub host: String,
+    /// Empty for the links of the host's operator.
+    pub grant: String,
+    /// Those that have reached an instance within the window.
+    pub opened: usize,
+    pub open: usize,
+    /// Those that have reached none within the window.
+    pub refused: usize,
 }
 
 impl Default for Query {
@@ -39,6 +57,7 @@ impl Default for Query {
             services: Vec::new(),
             only_errors: false,
             seconds: 60,
+            connections: false,
         }
     }
 }

@@ -132,7 +132,7 @@ fn labels() -> Vec<String> {
 /// Returns a valid example value for a label.
 fn value(key: &str) -> &'static str {
     match key {
-        "enable" | "maintenance" => "true",
+        "enable" | "maintenance" | "single" => "true",
         "layout" => "native",
         "gate" => "off",
         "drain.delay" | "gate.timeout" | "check.interval" | "check.timeout" | "check.grace" => "5s",

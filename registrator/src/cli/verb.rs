@@ -44,6 +44,14 @@ const COMMON_FLAGS: [&str; 10] = [
     "json",
 ];
 
+const DRAIN_EXAMPLES: &str = "\
+Examples:
+  muster drain shop-web-1 --then stop    let its requests end, then stop it
+  muster drain node/h2 --wait            before a reboot; `muster undrain node/h2` ends it
+  muster drain service/shop --for 10m
+
+";
+
 /// Ids of the additional flags of one verb.
 fn flags_of(verb: Verb) -> &'static [&'static str] {
     match verb {
@@ -79,7 +87,20 @@ pub fn clap_command(name: &str) -> Option<clap::Command> {
     let operands = verb.operands();
     let all = <Args as clap::Args>::augment_args(clap::Command::new("registrator"));
     let is_relevant = |id: &str| COMMON_FLAGS.contains(&id) || flags_of(verb).contains(&id);
-    let usage = format!("muster registrator {name} [OPTIONS] {operands}");
+    let (program, about, examples) = match verb {
+        Verb::Drain => (
+            "muster",
+            "Take a container, a service or a host out of traffic".to_owned(),
+            DRAIN_EXAMPLES,
+        ),
+        Verb::Undrain => (
+            "muster",
+            verb.description(),
+            "Example:\n  muster undrain node/h2\n\n",
+        ),
+        _ => ("muster registrator", verb.description(), ""),
+    };
+    let usage = format!("{program} {name} [OPTIONS] {operands}");
     let targets = match operands.contains("<target>") {
         true => {
             "A target is a container of this node (see --node), service/<name>, or node/<name>.\n"
@@ -89,12 +110,14 @@ pub fn clap_command(name: &str) -> Option<clap::Command> {
     let rest = "The agent's other flags are accepted too: muster registrator --help";
     let command = all.mut_args(|arg| {
         let is_hidden = !is_relevant(arg.get_id().as_str());
-        arg.hide(is_hidden)
+        // The verb's own flags come before those of the connection.
+        let is_common = COMMON_FLAGS.contains(&arg.get_id().as_str());
+        arg.hide(is_hidden).display_order(usize::from(is_common))
     });
     let command = command
-        .about(verb.description())
+        .about(about)
         .override_usage(usage.trim_end().to_owned());
-    Some(command.after_help(format!("{targets}{rest}")))
+    Some(command.after_help(format!("{examples}{targets}{rest}")))
 }
 
 /// A verb's exit status, or an error message.
@@ -146,6 +169,7 @@ fn run(args: &Args) -> Option<ExitCode> {
     let done = runtime.block_on(async {
         let config = match verb {
             Verb::Events | Verb::Doctor | Verb::CheckMigration => config,
+            Verb::Drain | Verb::Undrain => running_agent::merge(args, config).await.0,
             _ => running_agent::with_agent_settings(args, config).await,
         };
         match verb {

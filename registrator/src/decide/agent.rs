@@ -5,6 +5,7 @@
 //! `step` takes an input and appends effects; it never blocks, reads a clock or fails. This file handles the engine's
 //! events, `agent/inspection.rs` inspections, `agent/registry.rs` writes and the lease, `agent/report.rs` the status.
 
+mod calls;
 mod compact_container;
 mod compact_evaluation;
 mod damping;
@@ -15,6 +16,8 @@ mod input;
 mod inspection;
 mod monitoring;
 mod notes;
+mod outages;
+mod profile;
 mod registry;
 mod report;
 mod restarting;
@@ -39,6 +42,7 @@ use crate::rules::desired::Rules;
 use inspection::Change;
 use monitoring::Monitor;
 use notes::note;
+use outages::Outages;
 use registry::PendingCommit;
 use stored::CompactStoredKey;
 use timers::{Timer, Timers};
@@ -118,6 +122,7 @@ pub struct Agent {
     has_unknown_outcome: bool,
     /// The routes of all containers until their removal, including the stopped ones that `containers` forgets.
     ledger: Ledger,
+    outages: Outages,
     /// Active health checks, by instance.
     monitors: BTreeMap<String, Monitor>,
     timers: Timers,
@@ -167,6 +172,7 @@ impl Agent {
             commits_started: 0,
             has_unknown_outcome: false,
             ledger: Ledger::default(),
+            outages: Outages::default(),
             monitors: BTreeMap::new(),
             timers: Timers::default(),
             last_token: 0,
@@ -215,6 +221,8 @@ impl Agent {
                 self.rules.unpublished = found;
                 self.evaluate_all(now, effects);
             }
+            Input::StoppedLink(link) if self.containers.contains_key(link.id.as_str()) => {}
+            Input::StoppedLink(link) => self.outages.add_stopped(&link),
             Input::LocalProxy => {
                 self.rules.has_proxy = true;
                 self.evaluate_all(now, effects);
@@ -369,6 +377,7 @@ impl Agent {
         let id = event.id.as_str();
         if event.action == Action::Destroy {
             self.ledger.removed(now.mono_ms, id, &self.rules.owners);
+            self.outages.removed(id);
         }
         let known = self.containers.contains_key(id);
         if !known && !matches!(event.action, Action::Start | Action::Unpause) {

@@ -6,10 +6,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use catalog::agent::{Unrouted, Withheld};
+use catalog::diagnosis::report::Report;
 use catalog::prometheus::targets;
 use catalog::record::{Record, State};
 pub use catalog::route::{ANY_HOST, Route};
 use catalog::route::{Claim, Table};
+use catalog::single::Holder;
 use serde::Serialize;
 
 use crate::decide::latency::{Latency, LatencySummary};
@@ -55,6 +57,12 @@ pub struct Status {
     pub withheld: Vec<Withheld>,
     #[serde(skip)]
     pub unrouted: Vec<Unrouted>,
+    /// Of the first engine.
+    #[serde(skip)]
+    pub report: Report,
+    /// The single services without a holder, each with the place of its container; not merged.
+    #[serde(skip)]
+    pub unclaimed: BTreeMap<String, Holder>,
     pub faults: Vec<Fault>,
     /// Settings that work but are probably unintended.
     #[serde(skip_serializing_if = "Vec::is_empty")]

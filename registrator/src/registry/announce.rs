@@ -109,6 +109,7 @@ fn registrator(status: &Status, since: &str, revision: i64) -> Registrator {
         stages: true,
         withheld: withheld.into_iter().cloned().collect(),
         unrouted: unrouted.into_iter().cloned().collect(),
+        report: Some(Box::new(status.report.clone())),
         ..Registrator::default()
     }
 }

@@ -457,13 +457,12 @@ fn decide(
         &mut verdict.warnings,
     );
     verdict.reasons.extend(out);
+    let second_copy = draft.apply_holder(&mut record, &mut verdict.reasons);
     let check = draft.check(&record, &candidate.settings, &mut verdict.warnings);
-    if let Some(check) = &check
-        && let Some(reason) = draft.apply_check(&mut record, check)
-    {
+    if let Some(reason) = second_copy.or_else(|| draft.apply_check(&mut record, check.as_ref()?)) {
         evaluation.withhold_instance(&record, reason.check_state(), &reason);
         verdict.outcome = Outcome::Skipped(reason);
-        return (verdict, Some(check.clone()));
+        return (verdict, check);
     }
     let wanted = &mut evaluation.wanted;
     let mut written = write(&record, layouts, wanted);

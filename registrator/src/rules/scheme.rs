@@ -62,8 +62,14 @@ pub enum Source {
 }
 
 /// Labels of the container as a whole.
-pub(crate) const CONTAINER_LABELS: [&str; 5] =
-    ["enable", "layout", "drain.delay", "gate", "gate.timeout"];
+pub(crate) const CONTAINER_LABELS: [&str; 6] = [
+    "enable",
+    "layout",
+    "drain.delay",
+    "gate",
+    "gate.timeout",
+    "single",
+];
 /// Labels of a port.
 pub(crate) const PORT_LABELS: [&str; 11] = [
     "port",
@@ -134,6 +140,8 @@ impl Scheme {
                 self.drain_delay_ms =
                     Some(delay.ok_or_else(|| invalid_value(value, "a duration such as 10s"))?);
             }
+            // Read by `single`.
+            "single" => drop(parse_bool(value)?),
             // Parsed in `gate`.
             "gate" | "gate.timeout" => {}
             _ => match key.strip_prefix("ports.") {
@@ -220,6 +228,12 @@ impl Scheme {
         labels.warnings.extend(override_warnings(&before, &labels));
         Ok(labels)
     }
+}
+
+/// The label `muster.single`. An invalid value counts as true, because a typo must not let a second database in.
+#[must_use]
+pub fn single(labels: &BTreeMap<String, String>) -> Option<bool> {
+    Some(boolean(labels.get("muster.single")?) != Some(false))
 }
 
 /// Returns a warning for each `SERVICE_*` value that a `muster.*` label overrides.

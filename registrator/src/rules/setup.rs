@@ -17,6 +17,8 @@ pub struct Setup {
     pub link: Option<Service>,
     /// Whether it can write to a volume or to a folder of the host.
     pub has_volume: bool,
+    /// Whether it has exited with status 0.
+    pub has_succeeded: bool,
 }
 
 /// A volume, or a path of the host.
@@ -59,6 +61,7 @@ impl Setup {
             image_id: String::new(),
             grants: mounts.iter().filter_map(grant_of).collect(),
             has_volume: mounts.iter().any(keeps_data),
+            has_succeeded: false,
             link,
         }
     }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use catalog::traffic::{Query, Sample};
+use catalog::traffic::{Connections, Query, Sample};
 use certs::SealingKey;
 
 use crate::address::Given;
@@ -24,6 +24,8 @@ pub struct Config {
     pub parts: Vec<String>,
     /// Asks this host's proxy for its counts, if it has one.
     pub sampler: Option<fn(&Query) -> Sample>,
+    /// Gives the connections through this host's grants within some seconds.
+    pub connections: fn(Option<u32>) -> Vec<Connections>,
     /// The file of `--sealing-key`.
     pub sealing_key: Option<PathBuf>,
 }

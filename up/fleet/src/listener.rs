@@ -213,6 +213,9 @@ impl Service {
             Request::Traffic(query) if is_member => {
                 Reply::Traffic(node.config.sampler.map(|sampler| sampler(&query)))
             }
+            Request::Connections(seconds) if is_member => {
+                Reply::Connections((node.config.connections)(Some(seconds)))
+            }
             Request::Unknown(_) => Reply::Refused(Problem::new(format!(
                 "muster {PROGRAM} does not know this request"
             ))),

@@ -7,7 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use agent::Failure;
 use catalog::fleet::{Limits, Settings};
-use catalog::traffic::{Query, Sample};
+use catalog::traffic::{Connections, Query, Sample};
 use serde::{Deserialize, Serialize};
 use transport::Stream;
 
@@ -74,6 +74,8 @@ pub(crate) enum Request {
     Command(Command),
     /// For the counts of the receiver's proxy.
     Traffic(Query),
+    /// For the connections through its grants, within this many seconds.
+    Connections(u32),
     #[serde(untagged)]
     Unknown(serde_json::Value),
 }
@@ -108,6 +110,7 @@ pub(crate) enum Reply {
     Done(Outcome),
     /// `None` from a host without a proxy.
     Traffic(Option<Sample>),
+    Connections(Vec<Connections>),
 }
 
 /// A client of a grant's socket, as its host describes it.

@@ -103,6 +103,7 @@ impl Fleet {
             registered: Arc::clone(&registered),
             name: config.name.clone(),
             sampler: config.sampler,
+            connections: config.connections,
         }));
         let mut fleet = Self {
             addresses,

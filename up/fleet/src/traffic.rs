@@ -1,5 +1,5 @@
 //! Answers a client's read of [`catalog::traffic::PREFIX`]: asks this host's front end and those of the other members, and
-//! names each front end whose requests are missing.
+//! names each front end whose requests are missing. On request, it also asks the hosts with grants for their connections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock, Weak};
@@ -8,7 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use catalog::agent::{CONFD_PREFIX, FrontEnd};
 use catalog::fleet::Host;
-use catalog::traffic::{PREFIX, Query, Sample, Summary};
+use catalog::grant::USAGE_PREFIX;
+use catalog::traffic::{Connections, PREFIX, Query, Sample, Summary};
 use futures::future::{BoxFuture, join_all};
 use store_machine::request::RangeRequest;
 use store_server::config::Computed;
@@ -25,6 +26,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Each query holds a connection to every front end, and their answers. Further ones wait.
 const QUERIES_MAX: usize = 16;
 
+/// The reason for a reply of another kind.
+const UNKNOWN: &str = "it does not know this host yet";
+
 static QUERIES: Semaphore = Semaphore::const_new(QUERIES_MAX);
 
 #[derive(Debug)]
@@ -36,6 +40,7 @@ pub(crate) struct Traffic {
     pub(crate) registered: Arc<OnceLock<watch::Receiver<Option<String>>>>,
     pub(crate) name: String,
     pub(crate) sampler: Option<fn(&Query) -> Sample>,
+    pub(crate) connections: fn(Option<u32>) -> Vec<Connections>,
 }
 
 impl Traffic {
@@ -65,6 +70,52 @@ impl Traffic {
         add_unasked(&mut answers, announced);
         Summary::new(query, answers)
     }
+
+    /// The connections of each host that serves grants, or why they are missing.
+    async fn connections(
+        &self,
+        store: &Handle,
+        seconds: u32,
+    ) -> BTreeMap<String, Result<Vec<Connections>, String>> {
+        let read = store
+            .range(
+                RangeRequest::latest(below(USAGE_PREFIX)),
+                Consistency::Serializable,
+            )
+            .await;
+        let keys = read.iter().flat_map(|read| &read.body.kvs);
+        let names = BTreeSet::from_iter(
+            keys.map(|pair| String::from_utf8_lossy(&pair.key[USAGE_PREFIX.len()..]).into_owned()),
+        );
+        let node = self.node.upgrade();
+        let node = node.as_deref().and_then(OnceLock::get);
+        let of_host = async |name: String| {
+            let other = node.and_then(|node| {
+                let hosts = node.hosts.borrow();
+                let host = hosts
+                    .iter()
+                    .find(|host| host.name == name && host.id != node.identity.id);
+                Some((node, host?.clone()))
+            });
+            let answer = match other {
+                Some((node, host)) => {
+                    match call(node, &host, Request::Connections(seconds)).await {
+                        Ok(Reply::Connections(all)) => Ok(all),
+                        other => Err(other.err().unwrap_or_else(|| UNKNOWN.to_owned())),
+                    }
+                }
+                None if node.is_none_or(|node| node.state().name == name) => {
+                    Ok((self.connections)(Some(seconds)))
+                }
+                None => Err("it has left the fleet".to_owned()),
+            };
+            (name, answer)
+        };
+        join_all(names.into_iter().map(of_host))
+            .await
+            .into_iter()
+            .collect()
+    }
 }
 
 impl Computed for Traffic {
@@ -77,7 +128,17 @@ impl Computed for Traffic {
             let query = Query::from_key(key)?;
             let _turn = QUERIES.acquire().await;
             let store = self.store.upgrade()?.state().running?.handle;
-            let summary = self.summary(&store, &query).await;
+            let connections = async {
+                match query.connections {
+                    true => Some(self.connections(&store, query.seconds).await),
+                    false => None,
+                }
+            };
+            let (mut summary, connections) =
+                tokio::join!(self.summary(&store, &query), connections);
+            if let Some(answers) = connections {
+                summary.add_connections(answers);
+            }
             Some(serde_json::to_vec(&summary).ok()?.into())
         })
     }
@@ -90,11 +151,16 @@ fn may_have_proxy(stored: &Stored, host: &Host) -> bool {
 
 /// `None` if the host has no proxy.
 async fn ask(node: &Node, host: &Host, query: &Query) -> Result<Option<Sample>, String> {
-    let call = node.call(host, Request::Traffic(query.clone()));
-    match tokio::time::timeout(ANSWER_TIMEOUT, call).await {
-        Ok(Ok((Reply::Traffic(sample), ..))) => Ok(sample),
+    match call(node, host, Request::Traffic(query.clone())).await? {
+        Reply::Traffic(sample) => Ok(sample),
+        _ => Err(UNKNOWN.to_owned()),
+    }
+}
+
+async fn call(node: &Node, host: &Host, request: Request) -> Result<Reply, String> {
+    match tokio::time::timeout(ANSWER_TIMEOUT, node.call(host, request)).await {
         Ok(Ok((Reply::Refused(problem), ..))) => Err(problem.message),
-        Ok(Ok(_)) => Err("it does not know this host yet".to_owned()),
+        Ok(Ok((reply, ..))) => Ok(reply),
         Ok(Err(error)) => Err(error.to_string()),
         Err(_) => Err(format!("it did not answer within {ANSWER_TIMEOUT:?}")),
     }

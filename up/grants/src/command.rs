@@ -28,10 +28,11 @@ const POLL_PAUSE: Duration = Duration::from_millis(100);
     after_help = "Each host gives a grant a folder of sockets. A container that mounts it has the grant's rights.\n\n\
                   Exit statuses:\n  0  success\n  1  the grant is invalid or does not exist, or the store refused or cannot be reached\n  \
                   2  invalid usage, or the connection failed\n\n\
-                  The global flags and their ETCDCTL_… variables are those of `muster ctl`.\n\n\
+                  The other global flags of `muster ctl` and their ETCDCTL_… variables apply too.\n\n\
                   Examples:\n  muster grant add shop --read /shop/ --connect shop-db\n  \
                   docker run -v /var/lib/muster/grants/shop:/muster:ro my/shop",
-    max_term_width = 100
+    max_term_width = 100,
+    mut_args(hide_rare)
 )]
 pub struct Args {
     #[command(subcommand)]
@@ -89,6 +90,12 @@ struct Add {
     replace: bool,
 }
 
+/// Of etcdctl's flags, the help shows only the one for the store's address.
+fn hide_rare(flag: clap::Arg) -> clap::Arg {
+    let is_rare = flag.is_global_set() && !["json", "endpoints"].contains(&flag.get_id().as_str());
+    flag.hide_short_help(is_rare).hide_long_help(is_rare)
+}
+
 /// `/shop` stands for `/shop/`, and never includes `/shop-admin/`.
 fn prefix(text: &str) -> Result<String, String> {
     match text.trim() {
@@ -117,7 +124,17 @@ pub async fn run(args: Args) -> Result<ExitCode, Failure> {
         Failure::error(format!("there is no grant {name:?}")).hint("`muster grant list` names all")
     };
     let (value, text): (Value, String) = match args.action {
-        Action::Add(add) => show(&link, &add.run(&link).await?, &add.name).await?,
+        Action::Add(add) => {
+            let added = show(
+                &link,
+                &add.run(&link).await?,
+                &add.name,
+                survey.grant(&add.name),
+            )
+            .await?;
+            tell_refusals(&link, &survey).await;
+            added
+        }
         Action::List => (
             survey.grants.keys().map(|name| survey.json(name)).collect(),
             survey.list(),
@@ -125,7 +142,7 @@ pub async fn run(args: Args) -> Result<ExitCode, Failure> {
         Action::Show { name } | Action::Remove { name } if !survey.grants.contains_key(&name) => {
             return Err(missing(&name));
         }
-        Action::Show { name } => show(&link, &survey, &name).await?,
+        Action::Show { name } => show(&link, &survey, &name, None).await?,
         Action::Remove { name } => {
             let removed = link
                 .txn(
@@ -134,6 +151,7 @@ pub async fn run(args: Args) -> Result<ExitCode, Failure> {
                 )
                 .await?;
             await_hosts(&link, &survey, &name, ops::revision_of(&removed)).await?;
+            tell_refusals(&link, &survey).await;
             (
                 json!({"name": name, "result": "removed"}),
                 printable(&format!("{name}: removed")),
@@ -147,8 +165,14 @@ pub async fn run(args: Args) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Also reads the records of the grant's services, for their ports.
-async fn show(link: &Link, survey: &Survey, name: &str) -> Result<(Value, String), Failure> {
+/// Also reads the records of the grant's services, for their ports. The lines for Compose are left out for the rights that it had
+/// `before`.
+async fn show(
+    link: &Link,
+    survey: &Survey,
+    name: &str,
+    before: Option<&Grant>,
+) -> Result<(Value, String), Failure> {
     let services = Vec::from_iter(
         survey
             .grant(name)
@@ -156,7 +180,20 @@ async fn show(link: &Link, survey: &Survey, name: &str) -> Result<(Value, String
             .flat_map(|grant| grant.connect.clone()),
     );
     let survey = read(link, &services).await?;
-    Ok((survey.json(name), survey.show(name)))
+    Ok((survey.json(name), survey.show(name, before)))
+}
+
+/// Names the running containers that a change has cut off.
+async fn tell_refusals(link: &Link, before: &Survey) {
+    if let Ok(now) = read(link, &[]).await {
+        for one in now.refusals().difference(&before.refusals()) {
+            eprintln!(
+                "warning: {}\nhint: {}",
+                printable(&one.text),
+                printable(&one.hint)
+            );
+        }
+    }
 }
 
 impl Add {

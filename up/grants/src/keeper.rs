@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
+use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use catalog::fleet::Role;
@@ -11,6 +12,7 @@ use catalog::grant::usage::{Notice, Usage, Use};
 use catalog::grant::{FOLDER, Grant, SOCKETS_FOLDER, USAGE_PREFIX, VERSION};
 use catalog::relay::State;
 use catalog::relay::services::{Counts, ServiceSocket, socket_file};
+use catalog::traffic::Connections;
 use fleet::{Fleet, GrantPort};
 use store_client::announce::{self, Announcer, StatusValue};
 use store_client::connect;
@@ -18,6 +20,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use crate::folders::{self, Folders};
+use crate::history::History;
 use crate::plan::Plan;
 use crate::sources::Sources;
 use crate::store_socket::{CONNECTIONS_MAX, StoreSocket};
@@ -26,6 +29,24 @@ use crate::store_socket::{CONNECTIONS_MAX, StoreSocket};
 const ROUND: Duration = Duration::from_millis(250);
 /// Between two looks for [`Usage::template`].
 const TEMPLATE_PAUSE: Duration = Duration::from_secs(5);
+
+/// It belongs to the process, like the counter of the proxy's requests, and starts at that instant.
+static HISTORY: LazyLock<(Instant, Mutex<History>)> =
+    LazyLock::new(|| (Instant::now(), Mutex::default()));
+
+fn with_history<T>(work: impl FnOnce(&mut History, Duration) -> T) -> T {
+    let (start, history) = &*HISTORY;
+    work(
+        &mut history.lock().unwrap_or_else(PoisonError::into_inner),
+        start.elapsed(),
+    )
+}
+
+/// The connections through this host's sockets for services within the last `seconds`, or else since muster started.
+#[must_use]
+pub fn connections(seconds: Option<u32>) -> Vec<Connections> {
+    with_history(|history, now| history.connections(now, seconds))
+}
 
 /// The part before it runs. The registrator needs [`Keeper::unpublished`] for its start.
 pub struct Keeper {
@@ -146,6 +167,9 @@ impl Keeper {
         self.sockets
             .retain(|name, socket| own.contains_key(name) && !socket.is_lost());
         let relay = self.follow_relay().await;
+        if let Some((plan, (_, counts))) = self.plan.as_ref().zip(relay.as_ref().ok()) {
+            with_history(|history, now| history.update(now, &plan.table, counts));
+        }
         let mut grants = BTreeMap::from_iter(
             own.iter()
                 .map(|(name, grant)| (name.clone(), self.serve(name, grant, &relay))),
@@ -220,12 +244,13 @@ impl Keeper {
     async fn follow_relay(&mut self) -> io::Result<(State, Counts)> {
         let (sources, sockets) = (&self.sources, self.root.join(SOCKETS_FOLDER));
         let folder = || relay::Folder::create(&self.data_dir);
-        if let Some((hosts, records)) = sources.registry.as_ref().filter(|_| sources.revision > 0) {
+        if let Some((places, records)) = sources.registry.as_ref().filter(|_| sources.revision > 0)
+        {
             let plan = Plan::new(
                 (&self.host.0, self.host.1),
                 &sockets,
                 &sources.grants,
-                hosts,
+                places,
                 records,
             );
             if self
@@ -284,6 +309,7 @@ impl Keeper {
                         counts,
                         &state.unreached,
                     );
+                    with_history(|history, now| history.complete(now, &socket, calls));
                 }
                 Err(error) => {
                     calls.problem = Some(format!("this host's relay is not ready: {error}"));

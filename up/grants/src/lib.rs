@@ -4,10 +4,11 @@
 //! relay the `plan` for the sockets of services. A client of a `store_socket` reaches the `store_server` of a voter, which
 //! judges its calls by the `rights`.
 //!
-//! Each module imports only from those before it: `plan`, `rights`, `store_server`, `folders`, `sources`, `store_socket`, `keeper`, `link`, `command`.
+//! Each module imports only from those before it: `plan`, `history`, `rights`, `store_server`, `folders`, `sources`, `store_socket`, `keeper`, `link`, `command`.
 
 pub mod command;
 mod folders;
+mod history;
 mod keeper;
 pub mod link;
 mod plan;
@@ -16,5 +17,5 @@ mod sources;
 mod store_server;
 mod store_socket;
 
-pub use self::keeper::{Grants, Keeper};
+pub use self::keeper::{Grants, Keeper, connections};
 pub use self::store_server::StoreServer;

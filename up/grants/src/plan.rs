@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use catalog::agent::Drains;
-use catalog::fleet::{Host, Role};
-use catalog::grant::service::Service;
+use catalog::fleet::Role;
+use catalog::grant::service::{Places, Service};
 use catalog::grant::usage::Calls;
 use catalog::grant::{Grants, RECORDS};
 use catalog::record::{Record, State};
@@ -24,18 +24,18 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// `sockets` is the folder in which the relay listens. `hosts` is empty outside a fleet.
+    /// `sockets` is the folder in which the relay listens.
     pub(crate) fn new(
         (own, role): (&str, Role),
         sockets: &Path,
         grants: &Grants,
-        hosts: &[Host],
+        places: &Places,
         records: &[Record],
     ) -> Self {
         let mut plan = Self::default();
         for (name, grant) in grants {
             for service in &grant.connect {
-                let verdicts = service.judge(records, hosts, Some(own));
+                let verdicts = service.judge(records, places, Some(own));
                 let usable = verdicts
                     .iter()
                     .filter(|(_, exclusion)| exclusion.is_none())
@@ -69,6 +69,11 @@ impl Plan {
                 plan.table
                     .choices
                     .insert(service.clone(), usable.map(choice).collect());
+                let names = verdicts.iter().map(|(record, _)| &record.name);
+                let holder = std::iter::once(&service.name)
+                    .chain(names)
+                    .find_map(|name| places.holders.get(name));
+                (plan.table.holders).extend(holder.map(|one| (service.clone(), one.clone())));
                 if let Some(problem) = service.problem(&verdicts) {
                     plan.problems.insert(service.clone(), problem);
                 }
@@ -114,6 +119,7 @@ impl Plan {
             open: counts.by_socket.get(&name).copied().unwrap_or(0),
             problem: self.problems.get(&socket.service).cloned().or(silent),
             failure: counts.failures.get(&name).cloned(),
+            ..Calls::default()
         }
     }
 

@@ -7,9 +7,10 @@ use std::path::PathBuf;
 use std::time::SystemTime;
 
 use catalog::fleet::{HOSTS_PREFIX, Host};
-use catalog::grant::service::Service;
+use catalog::grant::service::{Places, Service};
 use catalog::grant::{Grant, Grants, LINK_PREFIX, RECORDS, RIGHTS_PREFIX};
 use catalog::record::Record;
+use catalog::single;
 use rustix::fs::{FlockOperation, flock};
 use store_client::connect;
 use store_client::mirror::{Event, Feed, FeedOptions, KeyRange, Snapshot};
@@ -26,8 +27,8 @@ pub(crate) struct Sources {
     pub(crate) damaged: BTreeMap<String, String>,
     /// The revision of `grants`; 0 until the store has answered.
     pub(crate) revision: i64,
-    /// The hosts and the records of `services`; `None` until they are read.
-    pub(crate) registry: Option<(Vec<Host>, Vec<Record>)>,
+    /// The hosts, the holders and the records of `services`; `None` until they are read.
+    pub(crate) registry: Option<(Places, Vec<Record>)>,
     services: BTreeSet<String>,
     saved: Grants,
     grants_feed: Option<Feed>,
@@ -64,7 +65,10 @@ impl Sources {
             event = next(&mut self.registry_feed) => {
                 let values = |prefix: &'static str| event.snapshot().prefix(prefix.as_bytes()).map(|(_, entry)| &entry.value);
                 let hosts = values(HOSTS_PREFIX).filter_map(|value| Host::from_json(value));
-                self.registry = Some((hosts.collect(), values(RECORDS).flat_map(|value| Record::from_json(value)).collect()));
+                let holders = event.snapshot().prefix(single::PREFIX.as_bytes());
+                let holders = holders.filter_map(|(key, entry)| single::entry(str::from_utf8(key).ok()?, &entry.value));
+                let places = Places { hosts: hosts.collect(), holders: holders.collect(), ..Places::default() };
+                self.registry = Some((places, values(RECORDS).flat_map(|value| Record::from_json(value)).collect()));
             }
         }
     }
@@ -113,8 +117,9 @@ impl Sources {
         if services != self.services {
             // Without a slash, a prefix also has the names that end with a port.
             let prefixes = services.iter().map(|name| format!("{RECORDS}{name}"));
-            self.registry_feed = (!services.is_empty())
-                .then(|| self.feed(prefixes.chain([HOSTS_PREFIX.to_owned()])));
+            self.registry_feed = (!services.is_empty()).then(|| {
+                self.feed(prefixes.chain([HOSTS_PREFIX, single::PREFIX].map(str::to_owned)))
+            });
             self.registry = services.is_empty().then(Default::default);
             self.services = services;
         }

@@ -10,6 +10,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::rc::Rc;
 
 use catalog::grant::service::Service;
+use catalog::relay::services::Services;
 use catalog::relay::{Address, Destination, Hosts, Listener, Target};
 use certs::identity::Identity;
 use h2::{RecvStream, SendStream};
@@ -163,7 +164,7 @@ impl Sender {
         self.copy(socket, opened, silence_limit).await;
     }
 
-    /// Carries a connection to any instance of a service, until it ends or the service's socket leaves the table.
+    /// Carries a connection to any instance of a service, until it ends, its socket leaves the table, or a single service moves.
     pub(crate) async fn carry_to_service(
         self: Rc<Self>,
         socket: impl Resettable,
@@ -178,6 +179,7 @@ impl Sender {
         };
         let (name, count_max) = (entry.to_string(), self.budget.grant_connections_max());
         let fail = |reason: String| {
+            all.refused.add(&name);
             self.budget.warn(format!(
                 "the relay closed a connection through the grant {name}: {reason}"
             ));
@@ -198,23 +200,28 @@ impl Sender {
                 Ok(Ok((opened, instance, _counted))) => {
                     let socket = all.follow(instance, socket);
                     all.failures.borrow_mut().remove(&name);
+                    all.opened.add(&name);
                     let _socket = all.by_socket.count(name.clone(), usize::MAX);
                     // A database session outlasts a short gap in the network.
                     self.copy(socket, opened, || SILENCE_TICKS_MAX).await;
                 }
-                Ok(Err(offers)) => {
-                    if let Some(reason) = offers.failure() {
-                        fail(reason);
-                    }
-                }
+                Ok(Err(offers)) => match offers.failure() {
+                    Some(reason) => fail(reason),
+                    None => all.refused.add(&name),
+                },
                 Err(_) => fail("no instance answered in time".to_owned()),
             }
         };
         let mut table = all.table.subscribe();
+        let holder = table.borrow().holders.get(&entry.service).cloned();
+        let is_over = |table: &Services| {
+            let now = table.holders.get(&entry.service);
+            !table.sockets.contains_key(&path) || (now.is_some() && now != holder.as_ref())
+        };
         tokio::select! {
             // Cancelling it resets both ends, which is the purpose.
             () = carry => {}
-            _ = table.wait_for(|table| !table.sockets.contains_key(&path)) => {}
+            _ = table.wait_for(is_over) => {}
         }
     }
 

@@ -22,9 +22,22 @@ pub(crate) struct ServiceSockets {
     pub(crate) by_instance: Tally,
     /// See [`Counts::failures`].
     pub(crate) failures: RefCell<BTreeMap<String, String>>,
+    /// See [`Counts::opened`].
+    pub(crate) opened: Total,
+    pub(crate) refused: Total,
     /// The calls of the connections, each with the id of its instance. An entry is dead once its connection has ended.
     calls: RefCell<Vec<(String, Weak<Cell<Call>>)>>,
     written: RefCell<Counts>,
+}
+
+/// Connections since the process started, by socket.
+#[derive(Default)]
+pub(crate) struct Total(RefCell<BTreeMap<String, usize>>);
+
+impl Total {
+    pub(crate) fn add(&self, socket: &str) {
+        *self.0.borrow_mut().entry(socket.to_owned()).or_default() += 1;
+    }
 }
 
 impl ServiceSockets {
@@ -58,6 +71,8 @@ impl ServiceSockets {
             by_instance: self.by_instance.0.borrow().clone(),
             idle: self.count_idle(),
             failures: self.failures.borrow().clone(),
+            opened: self.opened.0.borrow().clone(),
+            refused: self.refused.0.borrow().clone(),
         };
         if counts == *self.written.borrow() {
             return;

@@ -5,6 +5,7 @@
 //! same proxy and certificates.
 
 mod board;
+mod causes;
 pub mod confd_command;
 mod demand;
 mod display;
@@ -13,6 +14,7 @@ mod help;
 pub mod hosts;
 pub mod invite;
 mod membership;
+pub mod metrics;
 mod orderer;
 mod parts;
 pub mod recover;

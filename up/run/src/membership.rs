@@ -100,6 +100,7 @@ impl Membership {
                 .map(|(name, _)| (*name).to_owned())
                 .collect(),
             sampler: has_proxy.then_some(proxy::traffic::sample),
+            connections: grants::connections,
             sealing_key: args.certificates.key_file().map(Path::to_owned),
         };
         let membership = Self {

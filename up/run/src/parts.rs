@@ -15,6 +15,8 @@ use registrator::{Agent as Registrator, Status as RegistratorStatus};
 use tokio::sync::watch;
 
 use crate::board::{Problem, StatusBoard};
+use crate::causes::{self, Causes};
+use crate::metrics;
 use crate::relay::Relay;
 use crate::report::{add_confd, add_dns, add_registrator, add_store, addresses};
 use crate::settings::{Kind, Settings};
@@ -43,6 +45,8 @@ pub(crate) struct Parts {
     orderer: Option<acme::Orderer>,
     relay: Option<Relay>,
     grants: Option<Grants>,
+    causes: Option<watch::Receiver<Causes>>,
+    metrics: Option<metrics::Server>,
     missing_confdir: Option<PathBuf>,
     notes: Vec<String>,
     /// An example command that starts a first service.
@@ -64,6 +68,8 @@ impl Parts {
             orderer: None,
             relay: None,
             grants: None,
+            causes: None,
+            metrics: None,
             missing_confdir: settings.missing_confdir.clone(),
             notes: settings.notes.clone(),
             example: settings.example(),
@@ -105,6 +111,7 @@ impl Parts {
             config.rules.has_proxy = settings.front.is_some() || settings.has_unused_proxy;
             // After a power cut, the embedded store still names the last boot's registrator. Its lease would delay this one.
             config.takeover |= self.store.is_some() && is_first_start_of_boot(&settings.data_dir);
+            config.has_grants = settings.data_dir.join(catalog::grant::FOLDER).exists();
             let is_worker = settings.store.as_ref().is_some_and(|one| one.is_worker());
             if let Some((fleet, _)) = &self.store {
                 config.fleet_address = fleet.own_address();
@@ -126,12 +133,13 @@ impl Parts {
         let port = (self.store.as_mut()).and_then(|(fleet, _)| fleet.take_relay_port());
         if let Some(((relay, port), grants)) = settings.relay.clone().zip(port).zip(grants) {
             let status = self.registrator.as_ref().map(|(agent, ..)| agent.status());
-            self.relay = Some(Relay::start(
-                relay,
-                port,
-                grants.relay_need.subscribe(),
-                status.clone(),
-            ));
+            let store = relay.store.clone();
+            self.causes = Some(causes::follow(store.clone(), status.clone()));
+            let relay = Relay::start(relay, port, grants.relay_need.subscribe(), status.clone());
+            let report = self.relay.insert(relay).report();
+            if let Some(address) = &settings.metrics_listen {
+                self.metrics = Some(metrics::Server::start(address, store, report).await?);
+            }
             self.grants = Some(grants.start(status));
         }
         let registrator = self.registrator.as_ref();
@@ -245,7 +253,7 @@ impl Parts {
         if let Some(orderer) = self.orderer.take() {
             orderer.stop().await;
         }
-        self.grants = None;
+        (self.grants, self.causes, self.metrics) = (None, None, None);
         for kind in STOP_ORDER {
             match kind {
                 Kind::Confd => {
@@ -353,8 +361,15 @@ impl Parts {
         if let Some((_, status, location)) = &self.confd {
             add_confd(&mut board, &status.borrow(), location);
         }
+        let causes = self
+            .causes
+            .as_ref()
+            .map(|causes| causes.borrow().clone())
+            .unwrap_or_default();
         if self.front.is_some() {
-            board.problems.extend(super::traffic::problems());
+            board
+                .problems
+                .extend(super::traffic::problems(&causes.of_services));
         }
         if let Some(grants) = &self.grants {
             for text in grants.problems() {
@@ -381,6 +396,7 @@ impl Parts {
         }
         board.notes.extend_from_slice(&self.notes);
         board.problems.sort();
+        board.problems.splice(..0, causes.problems);
         board
     }
 }

@@ -114,6 +114,10 @@ impl Relay {
         }
     }
 
+    pub(crate) fn report(&self) -> watch::Receiver<RelayReport> {
+        self.report.clone()
+    }
+
     pub(crate) fn show(&self, board: &mut StatusBoard) {
         let messages = match &*self.report.borrow() {
             Ok(unreached) => Vec::from_iter(unreached.iter().map(|(name, reason)| {

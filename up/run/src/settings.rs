@@ -85,6 +85,10 @@ pub struct Args {
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) confd_listen: Option<String>,
 
+    /// Serve the metrics of this host, its relay and its grants on this address
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(crate) metrics_listen: Option<String>,
+
     /// Run a proxy for the routes in container labels: nginx or haproxy [with no name: whichever is installed]; implies
     /// --internal unless --ip is given
     #[arg(long, value_name = "NAME", num_args = 0..=1, default_missing_value = "any")]
@@ -218,6 +222,7 @@ pub(crate) struct Settings {
     pub(crate) has_unused_proxy: bool,
     pub(crate) acme: Option<Arc<acme::Config>>,
     pub(crate) dns: Option<dns::Config>,
+    pub(crate) metrics_listen: Option<String>,
     /// Informational messages for the status block.
     pub(crate) notes: Vec<String>,
 }
@@ -269,6 +274,12 @@ impl Settings {
                 (Some(Membership::new(args, &data_dir, store)?), connection)
             }
         };
+        if store.is_none() && args.metrics_listen.is_some() {
+            return Err(Failure::usage(
+                "--metrics-listen: with an external store, a host has no fleet, relay or grants",
+            )
+            .hint("--confd-listen serves the metrics of confd and the proxy"));
+        }
         let mut args = args.clone();
         if let Some(store) = &mut store {
             store.apply(&mut args);
@@ -351,6 +362,7 @@ impl Settings {
             front,
             has_unused_proxy,
             dns,
+            metrics_listen: args.metrics_listen.clone(),
             notes,
         })
     }

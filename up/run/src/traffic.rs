@@ -1,33 +1,46 @@
 //! The failing traffic on the board. It is that of this host's proxy: asking the other front ends would cost each host a
 //! connection to every other one each second.
 
+use std::collections::BTreeMap;
+
 use catalog::traffic::{Query, Summary};
 
 use crate::board::Problem;
 
-/// The messages have no figures, because each new text is printed as a new problem.
-pub(super) fn problems() -> Vec<Problem> {
+/// Empty on a host without a proxy.
+fn summary() -> Summary {
     let query = Query::of_errors();
-    let summary = Summary::new(
+    Summary::new(
         &query,
         [(String::new(), Ok(proxy::traffic::sample(&query)))].into(),
-    );
+    )
+}
+
+/// The services whose routes fail.
+pub(super) fn failing_services() -> Vec<String> {
+    let routes = summary().routes.into_iter();
+    let failing = routes.filter(|route| route.problems().next().is_some());
+    failing.map(|route| route.service).collect()
+}
+
+/// The messages have no figures, because each new text is printed as a new problem. `causes` replace the hints, by service.
+pub(super) fn problems(causes: &BTreeMap<String, String>) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for route in &summary.routes {
+    for route in &summary().routes {
         for (one, _) in route.problems() {
             let place = one.instance.as_ref().map_or_else(
                 || "and reach no instance".to_owned(),
                 |one| format!("at {one}"),
             );
+            let hint = causes.get(&route.service).cloned();
+            let hint =
+                hint.unwrap_or_else(|| format!("{}; `muster traffic` has the figures", one.hint()));
             problems.push(Problem {
                 message: cli::printable(&format!(
                     "requests for {} fail with 5xx {place}",
                     route.route
                 )),
-                hint: Some(cli::printable(&format!(
-                    "{}; `muster traffic` has the figures",
-                    one.hint()
-                ))),
+                hint: Some(cli::printable(&hint)),
             });
         }
     }

@@ -24,6 +24,9 @@ const SLOW: Duration = Duration::from_millis(10);
 const TOO_SLOW: Duration = Duration::from_millis(100);
 /// 1 GiB: some log segments and a snapshot of a small store.
 const FREE_BYTES_MIN: u64 = 1 << 30;
+/// With less than 1 MiB, a disk counts as full.
+const FULL_BYTES: u64 = 1 << 20;
+const LOW_SPACE_ADVICE: &str = "free up disk space: the store refuses writes when the disk is full";
 /// `TMPFS_MAGIC` and `RAMFS_MAGIC` of the kernel's `magic.h`.
 const IN_MEMORY: [i64; 2] = [0x0102_1994, 0x8584_58f6];
 
@@ -63,6 +66,37 @@ pub(super) fn check(folder: &Path) -> Finding {
             ),
             advice(&cause),
         ),
+    }
+}
+
+/// The free space in the default folder of `muster up`, if that has run here. A slow disk is judged only on request.
+pub(super) fn check_default() -> Finding {
+    let is_used = |folder: &std::path::PathBuf| {
+        ["store", "fleet"]
+            .iter()
+            .any(|name| folder.join(name).is_dir())
+    };
+    let folder = crate::default_data_dir().filter(is_used);
+    let Some((stat, folder)) =
+        folder.and_then(|folder| Some((rustix::fs::statvfs(&folder).ok()?, folder)))
+    else {
+        return Finding::skipped(CHECK, "not measured: pass the store's --data-dir");
+    };
+    let [free, size] =
+        [stat.f_bavail, stat.f_blocks].map(|blocks| blocks.saturating_mul(stat.f_frsize));
+    let detail = format!(
+        "{} of {} free in {}",
+        bytes(free),
+        bytes(size),
+        folder.display()
+    );
+    match free {
+        ..FULL_BYTES => Finding::error(CHECK, detail, super::DISK_FULL_ADVICE),
+        // A small disk is not short of space for being small.
+        _ if free < FREE_BYTES_MIN.min(size / 5) => {
+            Finding::warning(CHECK, detail, LOW_SPACE_ADVICE)
+        }
+        _ => Finding::ok(CHECK, detail),
     }
 }
 
@@ -152,8 +186,7 @@ fn evaluate(folder: &Path, measured: &Measured) -> Finding {
         );
     }
     if measured.free_bytes < FREE_BYTES_MIN {
-        let advice = "free up disk space: the store refuses writes when the disk is full";
-        return Finding::warning(CHECK, detail, advice);
+        return Finding::warning(CHECK, detail, LOW_SPACE_ADVICE);
     }
     if slowest >= SLOW {
         return Finding::warning(

@@ -1,13 +1,13 @@
-//! [pure] The grants with what their hosts report, as text for `muster grant` and `muster explain`.
+//! [pure] The grants with what their hosts report, as text for `muster grant`.
 //! A worker writes its own report, so every line is made printable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use catalog::fleet::{HOSTS_PREFIX, Host, Role};
+use catalog::diagnosis::{Finding, Graph, Keys};
+use catalog::fleet::{Host, Role};
 use catalog::grant::service::{Exclusion, Service, inner_port};
-use catalog::grant::usage::{Usage, Use};
-use catalog::grant::{ALL_MEMBERS, Grant, MOUNT, RIGHTS_PREFIX, USAGE_PREFIX};
-use catalog::instance::{LABEL_BYTES_MAX, label};
+use catalog::grant::usage::Use;
+use catalog::grant::{ALL_MEMBERS, Grant, MOUNT, RIGHTS_PREFIX};
 use catalog::record::Record;
 use serde_json::{Value, json};
 use store_proto::mvccpb::KeyValue;
@@ -21,19 +21,9 @@ const FOLDER_DEFAULT: &str = "/var/lib/muster/grants";
 pub struct Survey {
     /// By name, with the revision of the last change.
     pub grants: BTreeMap<String, (i64, Result<Grant, String>)>,
-    /// By host.
-    usages: BTreeMap<String, Usage>,
-    hosts: Vec<Host>,
-    records: Vec<Record>,
+    pub(super) keys: Keys,
     /// The create revision of each grant.
     created: BTreeMap<String, i64>,
-}
-
-pub(crate) enum Explanation {
-    /// A grant names the service: the steps, and whether all pass.
-    Granted(String, bool),
-    /// No grant does: how to make one, and whether this host has an instance.
-    Advice(String, bool),
 }
 
 impl Survey {
@@ -47,15 +37,8 @@ impl Survey {
                     name.to_owned(),
                     (pair.mod_revision, Grant::from_json(name, value)),
                 );
-            } else if let Some(host) = key.strip_prefix(USAGE_PREFIX) {
-                survey
-                    .usages
-                    .extend(serde_json::from_slice(value).map(|usage| (host.to_owned(), usage)));
-            } else if key.starts_with(HOSTS_PREFIX) {
-                survey.hosts.extend(Host::from_json(value));
-            } else {
-                survey.records.extend(Record::from_json(value));
             }
+            survey.keys.add(&key, value);
         }
         survey
     }
@@ -65,8 +48,9 @@ impl Survey {
     }
 
     /// The hosts that report a grant.
-    fn uses<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a String, &'a Use)> {
-        self.usages
+    pub(super) fn uses<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a String, &'a Use)> {
+        self.keys
+            .usages
             .iter()
             .filter_map(move |(host, usage)| Some((host, usage.grants.get(name)?)))
     }
@@ -74,6 +58,8 @@ impl Survey {
     /// The host with this name, in any letter case.
     pub fn host(&self, name: &str) -> Result<&Host, String> {
         let found = self
+            .keys
+            .places
             .hosts
             .iter()
             .find(|host| host.name.eq_ignore_ascii_case(name));
@@ -85,7 +71,7 @@ impl Survey {
     /// Refuses a name that no instance can satisfy. A service that has not started yet is allowed.
     pub fn check_service(&self, service: &Service) -> Result<(), String> {
         match service
-            .judge(&self.records, &self.hosts, None)
+            .judge(&self.keys.records, &self.keys.places, None)
             .into_iter()
             .map(|(_, exclusion)| exclusion)
             .min()
@@ -103,10 +89,12 @@ impl Survey {
     /// The hosts that have or should have a grant, and have not reported its state at `revision`.
     pub fn late_hosts(&self, name: &str, revision: i64) -> Vec<String> {
         let grant = self.grant(name);
-        if self.hosts.is_empty() && self.uses(name).next().is_none() {
+        if self.keys.places.hosts.is_empty() && self.uses(name).next().is_none() {
             return Vec::from_iter(grant.map(|_| "this host".to_owned()));
         }
         let wanted = self
+            .keys
+            .places
             .hosts
             .iter()
             .filter(|host| grant.is_some_and(|grant| grant.is_on(&host.name, host.role)));
@@ -117,7 +105,8 @@ impl Survey {
         );
         all.into_iter()
             .filter(|host| {
-                self.usages
+                self.keys
+                    .usages
                     .get(*host)
                     .is_none_or(|usage| usage.revision < revision)
             })
@@ -129,11 +118,13 @@ impl Survey {
     pub fn silent_hosts(&self, name: &str) -> impl Iterator<Item = String> {
         let grant = self.grant(name);
         let serving = self
+            .keys
+            .places
             .hosts
             .iter()
             .filter(move |host| grant.is_some_and(|grant| grant.is_on(&host.name, host.role)));
         serving
-            .filter(|host| !self.usages.contains_key(&host.name))
+            .filter(|host| !self.keys.usages.contains_key(&host.name))
             .map(|host| host.name.clone())
     }
 
@@ -146,6 +137,8 @@ impl Survey {
             return false;
         };
         let role = self
+            .keys
+            .places
             .hosts
             .iter()
             .find(|host| host.name == record.node)
@@ -164,14 +157,14 @@ impl Survey {
     pub fn json(&self, name: &str) -> Value {
         let host = |(host, one): (&String, &Use)| {
             let mut value = json!(one);
-            value["folder"] = format!("{}/{name}", self.usages[host].folder).into();
+            value["folder"] = format!("{}/{name}", self.keys.usages[host].folder).into();
             (host.clone(), value)
         };
-        json!({"name": name, "grant": self.grant(name), "hosts": Value::from_iter(self.uses(name).map(host)), "problems": self.problems(name, None)})
+        json!({"name": name, "grant": self.grant(name), "hosts": Value::from_iter(self.uses(name).map(host)), "problems": self.own_problems(name)})
     }
 
-    /// Each problem once, with its hosts. `only` leaves out those of other services.
-    fn problems(&self, name: &str, only: Option<&Service>) -> Vec<String> {
+    /// Each problem once, with its hosts. `is_wanted` selects the services.
+    pub(super) fn problems(&self, name: &str, is_wanted: impl Fn(&Service) -> bool) -> Vec<String> {
         if let Some((_, Err(reason))) = self.grants.get(name) {
             return vec![format!("its stored value is damaged: {reason}")];
         }
@@ -186,7 +179,7 @@ impl Survey {
             let services = one
                 .services
                 .iter()
-                .filter(|(service, _)| only.is_none_or(|only| only == *service));
+                .filter(|(service, _)| is_wanted(service));
             let services = services.filter_map(|(service, calls)| {
                 let failure = calls
                     .failure
@@ -205,17 +198,42 @@ impl Survey {
     }
 
     /// The problems of all grants, each after its grant's name.
-    pub(super) fn all_problems(&self) -> impl Iterator<Item = String> {
-        self.grants.keys().flat_map(|name| {
-            self.problems(name, None)
+    pub(crate) fn all_problems(
+        &self,
+        is_wanted: impl Fn(&Service) -> bool + Copy,
+    ) -> impl Iterator<Item = String> {
+        self.grants.keys().flat_map(move |name| {
+            self.problems(name, is_wanted)
                 .into_iter()
                 .map(move |one| format!("{name} {one}"))
         })
     }
 
+    /// The problems of one grant, and the containers that it refuses.
+    fn own_problems(&self, name: &str) -> Vec<String> {
+        let graph = Graph::new(&self.keys);
+        let callers = graph
+            .all_callers()
+            .filter(|(_, caller)| caller.grant == name);
+        let refusals = callers.filter_map(|(host, caller)| graph.refusal(host, caller));
+        let mut all = self.problems(name, |_| true);
+        all.extend(refusals.map(|one| format!("{}; {}", one.text, one.hint)));
+        all
+    }
+
+    /// The running containers that their grants refuse.
+    pub fn refusals(&self) -> BTreeSet<Finding> {
+        Graph::new(&self.keys).refusals()
+    }
+
     pub fn list(&self) -> String {
+        let refusals = text(
+            self.refusals()
+                .iter()
+                .flat_map(|one| [one.text.clone(), format!("  hint: {}", one.hint)]),
+        );
         if self.grants.is_empty() {
-            return "no grants; add one with `muster grant add NAME --read PREFIX --connect SERVICE`".to_owned();
+            return "no grants; add one with `muster grant add NAME --read PREFIX --connect SERVICE`\n".to_owned() + &refusals;
         }
         let row = |name: &String| {
             let grant = self.grant(name).cloned().unwrap_or_default();
@@ -242,10 +260,11 @@ impl Survey {
             &Vec::from_iter(self.grants.keys().map(row)),
             Style { colours: false },
         );
-        table + &text(self.all_problems())
+        table + &text(self.all_problems(|_| true)) + &refusals
     }
 
-    pub fn show(&self, name: &str) -> String {
+    /// The lines for Compose are left out for the rights that it had `before`.
+    pub fn show(&self, name: &str, before: Option<&Grant>) -> String {
         let grant = self.grant(name).cloned().unwrap_or_default();
         let mut lines = vec![name.to_owned()];
         lines.extend(
@@ -269,19 +288,22 @@ impl Survey {
             }));
         }
         lines.extend(
-            self.problems(name, None)
+            self.own_problems(name)
                 .iter()
                 .map(|problem| step("problem", problem)),
         );
         let folder = format!("{}/{name}", self.folder());
-        if grant.readable().chain(&grant.register).next().is_some() {
+        let has_keys = |grant: &Grant| grant.readable().chain(&grant.register).next().is_some();
+        if has_keys(&grant) && !before.is_some_and(has_keys) {
             lines.extend([
                 String::new(),
                 "For its keys, add this to a service in a Compose file:".to_owned(),
                 mount(&folder),
             ]);
         }
-        for service in &grant.connect {
+        let is_new =
+            |service: &&Service| before.is_none_or(|before| !before.connect.contains(service));
+        for service in grant.connect.iter().filter(is_new) {
             lines.extend([
                 String::new(),
                 format!(
@@ -294,21 +316,24 @@ impl Survey {
     }
 
     /// An operator pastes it into a Compose file, so only a member's report counts.
-    fn folder(&self) -> &str {
+    pub(super) fn folder(&self) -> &str {
         let is_worker = |name: &String| {
-            self.hosts
+            self.keys
+                .places
+                .hosts
                 .iter()
                 .any(|host| host.name == *name && host.role == Role::Worker)
         };
-        self.usages
+        self.keys
+            .usages
             .iter()
             .find(|(host, _)| !is_worker(host))
             .map_or(FOLDER_DEFAULT, |(_, usage)| &usage.folder)
     }
 
-    fn link_lines(&self, service: &Service, folder: &str) -> [String; 5] {
+    pub(super) fn link_lines(&self, service: &Service, folder: &str) -> [String; 5] {
         let known = service
-            .judge(&self.records, &self.hosts, None)
+            .judge(&self.keys.records, &self.keys.places, None)
             .first()
             .map(|(record, _)| inner_port(record));
         let port = service
@@ -322,119 +347,6 @@ impl Survey {
             mount(folder),
             "    restart: unless-stopped".to_owned(),
         ]
-    }
-
-    pub(super) fn explain(&self, asked: &Service, own: &str) -> Option<Explanation> {
-        let role = self
-            .hosts
-            .iter()
-            .find(|host| host.name == own)
-            .map_or(Role::Member, |host| host.role);
-        let mut granted = BTreeMap::<&Service, Vec<(&String, &Grant)>>::new();
-        for (name, grant) in self
-            .grants
-            .keys()
-            .filter_map(|name| Some((name, self.grant(name)?)))
-        {
-            for service in grant
-                .connect
-                .iter()
-                .filter(|one| *one == asked || (one.name == asked.name && asked.port.is_none()))
-            {
-                granted.entry(service).or_default().push((name, grant));
-            }
-        }
-        let is_here = granted.values().flatten().any(|(name, grant)| {
-            grant.is_on(own, role) || self.uses(name).any(|(host, _)| host == own)
-        });
-        if granted.is_empty() || (role == Role::Worker && !is_here) {
-            return self.advice(asked, own, role);
-        }
-        let (mut lines, mut passes) = (Vec::new(), true);
-        for (service, grants) in granted {
-            let verdicts = service.judge(&self.records, &self.hosts, None);
-            lines.push(service.to_string());
-            for (record, exclusion) in &verdicts {
-                let verdict = exclusion
-                    .as_ref()
-                    .map_or("gets connections".to_owned(), |reason| {
-                        format!("left out: {reason}")
-                    });
-                let name = record
-                    .container
-                    .as_ref()
-                    .map_or(&record.instance, |one| &one.name);
-                lines.push(step(
-                    "instance",
-                    &format!(
-                        "{name} on {}, port {}: {verdict}",
-                        record.node,
-                        inner_port(record)
-                    ),
-                ));
-            }
-            let mut problems = Vec::from_iter(service.problem(&verdicts));
-            let has_instance = problems.is_empty();
-            for (name, grant) in grants {
-                let open = self
-                    .uses(name)
-                    .filter_map(|(_, one)| Some(one.services.get(service)?.open))
-                    .fold(0, usize::saturating_add);
-                lines.push(step("grant", &format!("{name} on {}: {open} open connection(s); `muster grant show {name}` has the lines for Compose", hosts(grant))));
-                problems.extend(
-                    self.problems(name, Some(service))
-                        .iter()
-                        .filter(|_| has_instance)
-                        .map(|one| format!("{name} {one}")),
-                );
-            }
-            passes &= problems.is_empty();
-            lines.extend(problems.iter().map(|problem| step("FAILED", problem)));
-        }
-        Some(Explanation::Granted(text(lines), passes))
-    }
-
-    fn advice(&self, asked: &Service, own: &str, role: Role) -> Option<Explanation> {
-        let verdicts = asked.judge(&self.records, &self.hosts, None);
-        let (record, exclusion) = verdicts.iter().min_by_key(|(_, exclusion)| exclusion)?;
-        let (mut service, mut lines) = (asked.clone(), vec![String::new()]);
-        match exclusion {
-            Some(Exclusion::SeveralPorts(one)) => service = one.clone(),
-            Some(Exclusion::Unnamed) => {
-                let project = record
-                    .container
-                    .as_ref()
-                    .and_then(|one| one.project.as_deref())
-                    .unwrap_or("my");
-                service.name = label(&format!("{project}-{}", asked.name), LABEL_BYTES_MAX);
-                lines.push(format!("The name {asked} comes only from an image. First give the container the label muster.name={}.", service.name));
-            }
-            Some(Exclusion::NotUp(_) | Exclusion::NoWeight | Exclusion::NotTcp) => return None,
-            Some(_) => lines.extend(asked.problem(&verdicts)),
-            None => {}
-        }
-        let (name, hosts) = match role {
-            Role::Member => (service.name.clone(), String::new()),
-            Role::Worker => (format!("{}-{own}", service.name), format!(" --hosts {own}")),
-        };
-        let name = label(&name, LABEL_BYTES_MAX);
-        lines.push(format!(
-            "{asked} runs on {}. To call it from a container here, run this on a member:",
-            record.node
-        ));
-        lines.push(format!(
-            "  muster grant add {name} --connect {service}{hosts}"
-        ));
-        lines.push("Then add this service to the caller's Compose file, under the name that the application calls:".to_owned());
-        let port = format!(":{}", inner_port(record));
-        lines.extend(
-            self.link_lines(&service, &format!("{}/{name}", self.folder()))
-                .map(|line| line.replace(":PORT", &port)),
-        );
-        Some(Explanation::Advice(
-            text(lines),
-            verdicts.iter().any(|(record, _)| record.node == own),
-        ))
     }
 }
 
@@ -450,7 +362,7 @@ fn rights(grant: &Grant) -> impl Iterator<Item = (&'static str, String)> {
     all.into_iter().filter(|(_, list)| !list.is_empty())
 }
 
-fn hosts(grant: &Grant) -> String {
+pub(super) fn hosts(grant: &Grant) -> String {
     match grant.hosts.is_empty() {
         true => ALL_MEMBERS.to_owned(),
         false => joined(&grant.hosts),
@@ -465,11 +377,11 @@ fn mount(folder: &str) -> String {
     format!("    volumes: [{}]", json!(format!("{folder}:{MOUNT}:ro")))
 }
 
-fn step(name: &str, text: &str) -> String {
+pub(super) fn step(name: &str, text: &str) -> String {
     format!("  {name:9} {text}")
 }
 
-fn text(lines: impl IntoIterator<Item = String>) -> String {
+pub(super) fn text(lines: impl IntoIterator<Item = String>) -> String {
     lines
         .into_iter()
         .map(|line| printable(&line) + "\n")

@@ -123,7 +123,8 @@ async fn list<V: View>(view: &V, globals: &Globals) -> Result<(Listed, Follow), 
 async fn readable_ranges<V: View>(view: &V, link: &Link) -> Vec<KeyRange> {
     let range = |prefix: &String| KeyRange::prefix(prefix.as_bytes());
     let mut ranges: Vec<KeyRange> = view.prefixes().iter().map(range).collect();
-    for prefix in view.optional_prefixes() {
+    let context = view.context_prefixes();
+    for prefix in view.optional_prefixes().into_iter().chain(context.clone()) {
         let request = RangeRequest {
             count_only: true,
             ..ops::read(&range(&prefix))
@@ -135,7 +136,7 @@ async fn readable_ranges<V: View>(view: &V, link: &Link) -> Vec<KeyRange> {
         {
             Ok(_) => ranges.push(range(&prefix)),
             // A store with users is no fleet's, so nothing is missing.
-            Err(_) if prefix == HOSTS_PREFIX => {}
+            Err(_) if prefix == HOSTS_PREFIX || context.contains(&prefix) => {}
             Err(failure) => eprintln!("note: shown without {prefix}: {}", failure.one_line()),
         }
     }

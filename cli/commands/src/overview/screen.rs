@@ -68,14 +68,15 @@ impl Screen {
     ) -> Result<(), Failure> {
         self.store_error = None;
         let now = now();
+        let changes = changes.iter().filter(|one| !view.is_context(one.row()));
         let lines: String = match self.mode {
             OutputMode::Live(_) => return self.redraw(view, rows),
             OutputMode::Text(_) => {
-                let lines = changes.iter().map(|change| change.line(view, now));
+                let lines = changes.map(|change| change.line(view, now));
                 lines.map(|line| line + "\n").collect()
             }
             OutputMode::Json => {
-                let lines = changes.iter().map(|change| change.json(view, now));
+                let lines = changes.map(|change| change.json(view, now));
                 lines.map(|line| format!("{line}\n")).collect()
             }
         };

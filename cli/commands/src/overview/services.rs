@@ -1,6 +1,8 @@
 //! Pure: renders `muster services`, the registered instances of each service.
-//! Keys that match none of the selected layouts are hidden.
+//! Keys that match none of the selected layouts are hidden. A granted service without an instance is listed as missing.
 
+use catalog::diagnosis::{self, Finding, Graph, Keys};
+use catalog::grant::RECORDS;
 use catalog::layout::Layout;
 use catalog::merged;
 use catalog::record::{Record, State};
@@ -9,11 +11,30 @@ use serde_json::{Value, json};
 use super::table::{Cell, Style, Tone, age, format_seconds, printable, render_table};
 use super::view::{Rows, View};
 
+const HEAD: [&str; 9] = [
+    "SERVICE",
+    "STATE",
+    "ADDRESS",
+    "NODE",
+    "AGE",
+    "CHECK",
+    "CONTAINER",
+    "INSTANCE",
+    "IMAGE",
+];
+
 #[derive(Clone, Debug)]
 pub(crate) struct Services {
     pub(crate) layouts: Vec<Layout>,
     /// Service filter; empty means all services.
     pub(crate) names: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Entry {
+    Instance(Row),
+    /// A key and its value, for the diagnosis.
+    Context(String, Vec<u8>),
 }
 
 /// An instance.
@@ -53,12 +74,36 @@ impl Row {
         container.map_or("", |container| &container.name)
     }
 
+    fn image(&self) -> &str {
+        let container = self
+            .record
+            .as_ref()
+            .and_then(|record| record.container.as_ref());
+        container.map_or("", |container| &container.image)
+    }
+
     /// Seconds since the container started or, without a container, since the record changed.
     fn age(&self, now: i64) -> Option<i64> {
         let record = self.record.as_ref()?;
         let started = record.container.as_ref();
         let started = started.and_then(|container| age(&container.started_at, now));
         started.or_else(|| age(&record.updated_at, now))
+    }
+
+    fn cells(&self, now: i64) -> Vec<Cell> {
+        vec![
+            self.service.as_str().into(),
+            Cell::new(&self.state().to_string(), tone(self.state())),
+            self.address.as_str().into(),
+            self.node().into(),
+            self.age(now)
+                .map_or_else(String::new, format_seconds)
+                .into(),
+            self.check(now).into(),
+            self.container().into(),
+            self.instance().into(),
+            self.image().into(),
+        ]
     }
 
     /// The source of the health state and its age, such as `docker 5m`.
@@ -82,8 +127,61 @@ fn tone(state: State) -> Tone {
     }
 }
 
+impl Services {
+    fn is_selected(&self, service: &str) -> bool {
+        self.names.is_empty() || self.names.iter().any(|name| name == service)
+    }
+
+    /// The missing services among the selected ones, and the lines below the table.
+    fn diagnose(&self, entries: &Rows<Entry>, instances: &[&Row]) -> (Vec<Finding>, String) {
+        let mut keys = Keys::default();
+        for entry in entries.values() {
+            match entry {
+                Entry::Instance(row) => keys.records.extend(row.record.as_deref().cloned()),
+                Entry::Context(key, value) => keys.add(key, value),
+            }
+        }
+        let graph = Graph::new(&keys);
+        let is_listed = |one: &Finding| instances.iter().any(|row| row.service == one.service);
+        let missing = graph
+            .missing()
+            .into_iter()
+            .filter(|one| self.is_selected(&one.service) && !is_listed(one));
+        let missing = Vec::from_iter(missing);
+        let problems = missing
+            .iter()
+            .cloned()
+            .chain(graph.second_copies())
+            .map(|one| ("problem", one));
+        let all = problems.chain(graph.notes().into_iter().map(|one| ("note", one)));
+        let lines = all.filter(|(_, one)| self.is_selected(&one.service));
+        let lines = lines.map(|(word, one)| {
+            format!(
+                "{word}: {}\n  hint: {}\n",
+                printable(&one.text),
+                printable(&one.hint)
+            )
+        });
+        let lines = lines.collect();
+        (missing, lines)
+    }
+}
+
 impl View for Services {
-    type Row = Row;
+    type Row = Entry;
+
+    fn context_prefixes(&self) -> Vec<String> {
+        let is_default = self.prefixes().iter().any(|root| root == RECORDS);
+        diagnosis::PREFIXES
+            .into_iter()
+            .filter(|_| is_default)
+            .map(str::to_owned)
+            .collect()
+    }
+
+    fn is_context(&self, entry: &Entry) -> bool {
+        matches!(entry, Entry::Context(..))
+    }
 
     fn prefixes(&self) -> Vec<String> {
         let mut roots: Vec<String> = self.layouts.iter().map(Layout::root).collect();
@@ -93,46 +191,52 @@ impl View for Services {
         roots
     }
 
-    fn read(&self, key: &str, value: &[u8], _: i64) -> Option<Row> {
+    fn read(&self, key: &str, value: &[u8], _: i64) -> Option<Entry> {
+        let context = || Entry::Context(key.to_owned(), value.to_vec());
+        if diagnosis::PREFIXES
+            .iter()
+            .any(|prefix| key.starts_with(prefix))
+        {
+            return Some(context());
+        }
         let found = self
             .layouts
             .iter()
             .find_map(|layout| layout.read(key, value).ok())?;
-        let selected = self.names.is_empty() || self.names.contains(&found.name);
-        selected.then(|| Row {
+        if !self.is_selected(&found.name) {
+            return Some(context());
+        }
+        Some(Entry::Instance(Row {
             key: key.to_owned(),
             service: found.name,
             id: found.id,
             address: std::net::SocketAddr::new(found.address, found.port).to_string(),
             record: found.record,
-        })
+        }))
     }
 
-    fn page(&self, rows: &Rows<Row>, now: i64, style: Style) -> String {
-        if rows.is_empty() {
+    fn page(&self, entries: &Rows<Entry>, now: i64, style: Style) -> String {
+        let mut sorted = Vec::from_iter(entries.values().filter_map(|entry| match entry {
+            Entry::Instance(row) => Some(row),
+            Entry::Context(..) => None,
+        }));
+        let (missing, findings) = self.diagnose(entries, &sorted);
+        if sorted.is_empty() && missing.is_empty() {
             let names = match self.names.as_slice() {
                 [] => "services".to_owned(),
                 names => format!("instances of {}", names.join(", ")),
             };
             return format!("no {names} below {}\n", self.prefixes().join(", "));
         }
-        let mut sorted: Vec<&Row> = rows.values().collect();
         sorted.sort_by(|a, b| (&a.service, a.instance()).cmp(&(&b.service, b.instance())));
-        let cells: Vec<Vec<Cell>> = sorted
-            .iter()
-            .map(|row| {
-                vec![
-                    row.service.as_str().into(),
-                    Cell::new(&row.state().to_string(), tone(row.state())),
-                    row.address.as_str().into(),
-                    row.node().into(),
-                    row.age(now).map_or_else(String::new, format_seconds).into(),
-                    row.check(now).into(),
-                    row.container().into(),
-                    row.instance().into(),
-                ]
-            })
-            .collect();
+        let absent = missing.iter().map(|one| {
+            let named = [one.service.as_str().into(), Cell::new("missing", Tone::Bad)];
+            named
+                .into_iter()
+                .chain(HEAD[2..].iter().map(|_| "".into()))
+                .collect()
+        });
+        let cells = Vec::from_iter(absent.chain(sorted.iter().map(|row| row.cells(now))));
         let mut services: Vec<&str> = sorted.iter().map(|row| row.service.as_str()).collect();
         services.dedup();
         let mut counts = format!("{} services, {} instances:", services.len(), sorted.len());
@@ -148,29 +252,29 @@ impl View for Services {
                 counts.push_str(&format!(" {count} {state},"));
             }
         }
-        let head = [
-            "SERVICE",
-            "STATE",
-            "ADDRESS",
-            "NODE",
-            "AGE",
-            "CHECK",
-            "CONTAINER",
-            "INSTANCE",
-        ];
+        if !missing.is_empty() {
+            counts = format!(
+                "{}; {} missing",
+                counts.trim_end_matches([',', ':']),
+                missing.len()
+            );
+        }
         let merged = merged::of_records(sorted.iter().filter_map(|row| row.record.as_deref()));
         let notes = merged
             .iter()
             .map(|text| format!("note: {}\n", printable(text)));
         format!(
-            "{}{}\n{}",
-            render_table(&head, &cells, style),
+            "{}{}\n{findings}{}",
+            render_table(&HEAD, &cells, style),
             counts.trim_end_matches(','),
             String::from_iter(notes)
         )
     }
 
-    fn line(&self, row: &Row, _: i64) -> String {
+    fn line(&self, entry: &Entry, _: i64) -> String {
+        let Entry::Instance(row) = entry else {
+            return String::new();
+        };
         let cell = Cell::from(format!(
             "{} {} {} {}",
             row.service,
@@ -181,7 +285,10 @@ impl View for Services {
         cell.text
     }
 
-    fn json(&self, row: &Row, now: i64) -> Value {
+    fn json(&self, entry: &Entry, now: i64) -> Value {
+        let Entry::Instance(row) = entry else {
+            return Value::Null;
+        };
         let mut value = json!({
             "service": row.service,
             "instance": row.instance(),
@@ -251,10 +358,10 @@ mod tests {
         assert_eq!(
             services(&[]).page(&rows, NOW, Style::default()),
             "\
-SERVICE  STATE     ADDRESS      NODE  AGE  CHECK       CONTAINER   INSTANCE
+SERVICE  STATE     ADDRESS      NODE  AGE  CHECK       CONTAINER   INSTANCE  IMAGE
 db       draining  10.0.0.5:80  n1    75s                          x
 web      down      10.0.0.5:80  n1    75s  docker 20m              a
-web      up        10.0.0.5:80  n1    2d               shop-web-1  b
+web      up        10.0.0.5:80  n1    2d               shop-web-1  b         i
 web      up        10.0.0.6:81                                     h:c:81
 2 services, 4 instances: 2 up, 1 draining, 1 down
 "
@@ -265,7 +372,8 @@ web      up        10.0.0.6:81                                     h:c:81
     fn a_service_filter_gives_its_instances_or_an_empty_page() {
         let view = services(&["db"]);
         let mut rows = Rows::new();
-        let changes = replace(&view, &mut rows, &listed());
+        let mut changes = replace(&view, &mut rows, &listed());
+        changes.retain(|one| !view.is_context(one.row()));
         assert_eq!(changes.len(), 1);
         assert_eq!(changes[0].line(&view, NOW), "+ db draining 10.0.0.5:80 x");
         let json = changes[0].json(&view, NOW);

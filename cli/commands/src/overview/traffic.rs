@@ -1,6 +1,7 @@
 //! Pure: the tables of `muster traffic`, followed by the problems and by the front ends whose requests are missing.
 //! The figures and verdicts come from [`catalog::traffic`].
 
+use catalog::diagnosis::{Cause, Graph};
 use catalog::route::{Route, trace};
 use catalog::traffic::{Figures, InstanceSummary, RouteSummary, Summary};
 
@@ -41,7 +42,19 @@ pub(crate) fn find<'a>(summary: &'a Summary, text: &str) -> Option<&'a str> {
         })
 }
 
-pub(crate) fn page(summary: &Summary, has_instances: bool, style: Style) -> String {
+/// What most likely makes a route's requests fail, if they do.
+pub(crate) fn first_cause(graph: &Graph<'_>, route: &RouteSummary) -> Option<Cause> {
+    route.problems().next()?;
+    graph.chain(&route.service).causes.into_iter().next()
+}
+
+/// The routes in `explained` have a cause elsewhere, so their instances get no hint.
+pub(crate) fn page(
+    summary: &Summary,
+    has_instances: bool,
+    explained: &[&str],
+    style: Style,
+) -> String {
     let table =
         |names: &[&str], rows: Vec<_>| render_table(&[names, &FIGURES].concat(), &rows, style);
     let routes = || summary.routes.iter();
@@ -79,10 +92,9 @@ pub(crate) fn page(summary: &Summary, has_instances: bool, style: Style) -> Stri
     parts.insert(0, text(lines));
     let problems = routes().flat_map(|route| {
         route.problems().flat_map(|(one, problem)| {
-            [
-                format!("{}: {problem}", route.route),
-                format!("  hint: {}", one.hint()),
-            ]
+            let hint =
+                (!explained.contains(&&*route.route)).then(|| format!("  hint: {}", one.hint()));
+            std::iter::once(format!("{}: {problem}", route.route)).chain(hint)
         })
     });
     parts.push(text(problems));
@@ -90,7 +102,7 @@ pub(crate) fn page(summary: &Summary, has_instances: bool, style: Style) -> Stri
     parts.join("\n")
 }
 
-fn text(lines: impl IntoIterator<Item = String>) -> String {
+pub(super) fn text(lines: impl IntoIterator<Item = String>) -> String {
     lines
         .into_iter()
         .map(|line| printable(&line) + "\n")
@@ -218,6 +230,6 @@ ROUTE   SERVICE  REQUESTS  PER SECOND  4XX   5XX    MEDIAN  P99
 a.test  -        6000      100         1.5%  <0.1%  <1ms    1.5s
 b.test  -        0         0           -     -      -       -
 ";
-        assert_eq!(page(&all, false, Style::default()), expected);
+        assert_eq!(page(&all, false, &[], Style::default()), expected);
     }
 }

@@ -23,6 +23,14 @@ pub(crate) trait View {
     fn optional_prefixes(&self) -> Vec<String> {
         Vec::new()
     }
+    /// Like those, for keys that only add to the page. Their changes are not printed, and a refusal gets no note.
+    fn context_prefixes(&self) -> Vec<String> {
+        Vec::new()
+    }
+    /// Whether a row only adds to the page.
+    fn is_context(&self, _row: &Self::Row) -> bool {
+        false
+    }
     /// Parses a key with its value and create revision. Returns `None` to hide it.
     fn read(&self, key: &str, value: &[u8], created: i64) -> Option<Self::Row>;
     /// Renders all rows as of `now` (nanoseconds since 1970).
@@ -33,7 +41,8 @@ pub(crate) trait View {
     fn json(&self, row: &Self::Row, now: i64) -> Value;
     /// Renders all rows as JSON.
     fn list(&self, rows: &Rows<Self::Row>, now: i64) -> Value {
-        rows.values().map(|row| self.json(row, now)).collect()
+        let own = rows.values().filter(|row| !self.is_context(row));
+        own.map(|row| self.json(row, now)).collect()
     }
 }
 
@@ -46,6 +55,11 @@ pub(crate) enum Change<R> {
 }
 
 impl<R> Change<R> {
+    pub(crate) const fn row(&self) -> &R {
+        let (Self::Added(row) | Self::Changed(row) | Self::Removed(row)) = self;
+        row
+    }
+
     pub(crate) fn line<V: View<Row = R>>(&self, view: &V, now: i64) -> String {
         let (mark, row) = match self {
             Self::Added(row) => ('+', row),

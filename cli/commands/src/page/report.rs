@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::agent::{self, Agent, FrontEnd, Unrouted, Withheld};
+use catalog::diagnosis::{self, Graph};
 use catalog::instance::{LABEL_BYTES_MAX, label};
 use catalog::layout::{Kind, Layout};
 use catalog::record::Record;
@@ -81,6 +82,7 @@ pub(super) struct Keys {
     domains: BTreeSet<String>,
     certificates: Vec<KeyValue>,
     denied: Vec<String>,
+    pub(super) diagnosis: diagnosis::Keys,
 }
 
 impl Keys {
@@ -95,6 +97,13 @@ impl Keys {
         let plain = Layout::new(Kind::Registrator, registry);
         for (key, text, created) in &question.keys {
             let value = text.as_bytes();
+            if diagnosis::PREFIXES
+                .iter()
+                .any(|prefix| key.starts_with(prefix))
+                && registry == catalog::grant::RECORDS
+            {
+                keys.diagnosis.add(key, value);
+            }
             if let Some(name) = key.strip_prefix(&locks) {
                 keys.locks.extend(lock::held(name, value));
             } else if key.starts_with(agent::PREFIX) {
@@ -115,6 +124,22 @@ impl Keys {
                 keys.services.insert(found.name);
             }
         }
+        keys.diagnosis.records = keys
+            .records
+            .iter()
+            .map(|(_, record)| record.clone())
+            .collect();
+        let is_denied = |prefix: &&str| {
+            question
+                .denied
+                .iter()
+                .any(|denied| prefix.starts_with(denied))
+        };
+        keys.diagnosis.unread = diagnosis::PREFIXES
+            .into_iter()
+            .filter(is_denied)
+            .map(str::to_owned)
+            .collect();
         let hosts = hosts::rows(question.pairs());
         let table = Vec::from_iter(hosts.iter().map(|row| row.host.clone()));
         keys.front_ends = fleet::front_ends(&table, keys.proxies.clone());
@@ -217,7 +242,8 @@ pub(super) fn report(body: &[u8], now: i64) -> Result<Value, ReportError> {
     table.hold(&keys.locks);
     let mut survey = Survey::new(keys.front_ends.clone(), &keys.certificates, &table);
     let certificates = survey.reported_rows(keys.may_read(certificate::PREFIX), now);
-    let routes = Routes::new(&keys, &table, &certificates, now);
+    let graph = Graph::new(&keys.diagnosis);
+    let routes = Routes::new((&keys, &graph), &table, &certificates, now);
     let (hosts, notes) = super::hosts::hosts(question.pairs(), now);
     let mut listed = Vec::from_iter(&certificates);
     listed.sort_by_cached_key(|row| Reverse(row.state(now).tone));
@@ -227,10 +253,28 @@ pub(super) fn report(body: &[u8], now: i64) -> Result<Value, ReportError> {
         "withheld": Vec::from_iter(keys.withheld.iter().map(withheld)),
         "unrouted": Vec::from_iter(keys.unrouted.iter().map(unrouted)),
         "dns": keys.dns_names(),
+        "missing": graph.missing(),
+        "calls": graph.broken_calls(),
+        "refusals": graph.refusals(),
+        "problems": Vec::from_iter(graph.second_copies().into_iter().chain(graph.unfinished_updates())),
+        "doubts": graph.notes(),
+        "ended": ended(&keys.diagnosis),
         "hosts": hosts,
         "notes": notes,
         "certificates": Vec::from_iter(listed.iter().map(|row| certificate(row, now))),
     }))
+}
+
+/// When each container stopped serving, by the first digits of its id. The store keeps no time for a deletion.
+fn ended(keys: &diagnosis::Keys) -> BTreeMap<&str, &str> {
+    let reports = keys
+        .registrators
+        .iter()
+        .filter_map(|one| one.report.as_ref());
+    let outages = reports.flat_map(|report| &report.outages);
+    outages
+        .filter_map(|one| Some((&*one.id, one.since.as_deref()?)))
+        .collect()
 }
 
 pub(super) fn withheld((node, one): &(String, Withheld)) -> Value {

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 
 use catalog::agent::{self, FrontEnd, Withheld};
 use catalog::certificate::{self, names_for};
+use catalog::diagnosis::{Chain, Graph};
 use catalog::record::{Record, State};
 use catalog::route::trace::{Trace, Verdict};
 use catalog::route::{ANY_HOST, RejectedClaim, Route, ServedRoute, Table, lock};
@@ -17,7 +18,7 @@ use crate::certificates::rows::Row;
 use crate::overview::table::Tone;
 
 /// The notes of these steps are warnings; other notes only inform.
-const WARNING_STEPS: [&str; 4] = ["owner", "container", "reach", "front end"];
+const WARNING_STEPS: [&str; 5] = ["cause", "owner", "container", "reach", "front end"];
 
 /// 3 steps for withheld instances; the list of instances has all.
 const WITHHELD_STEPS_MAX: usize = 3;
@@ -40,6 +41,8 @@ pub(super) struct Routes<'a> {
     claims: BTreeMap<String, Claims<'a>>,
     /// The certificates that routes use or lack, by each of their names.
     certificates: BTreeMap<&'a str, &'a Row>,
+    /// By service.
+    chains: BTreeMap<&'a str, Chain>,
     now: i64,
 }
 
@@ -76,7 +79,12 @@ impl<'a> Claims<'a> {
 }
 
 impl<'a> Routes<'a> {
-    pub(super) fn new(keys: &'a Keys, table: &'a Table<'a>, rows: &'a [Row], now: i64) -> Self {
+    pub(super) fn new(
+        (keys, graph): (&'a Keys, &Graph<'_>),
+        table: &'a Table<'a>,
+        rows: &'a [Row],
+        now: i64,
+    ) -> Self {
         let mut claims = BTreeMap::new();
         for served in &table.routes {
             Claims::of(&mut claims, served.route).served = Some(served);
@@ -93,7 +101,12 @@ impl<'a> Routes<'a> {
         // A later row replaces an earlier one.
         rows.sort_by_key(|row| row.problem.is_some());
         let named = |row: &'a Row| row.names().map(move |name| (name, row));
+        let services = BTreeSet::from_iter(claims.values().map(Claims::service));
         Self {
+            chains: services
+                .into_iter()
+                .map(|name| (name, graph.chain(name)))
+                .collect(),
             keys,
             table,
             records: keys.records.iter().map(|(_, record)| record).collect(),
@@ -151,6 +164,7 @@ impl<'a> Routes<'a> {
             .ok()
             .map(|()| format!("muster explain '{host}{}'", route.path));
         value["command"] = command.into();
+        value["chain"] = json!(self.chains.get(claims.service()));
         value["steps"] = json!(trace.steps);
         value["instances"] = withheld.chain(served).chain(rejected).collect();
         value["front_ends"] = self.keys.front_ends.iter().map(front_end).collect();
@@ -184,7 +198,12 @@ impl<'a> Routes<'a> {
             .filter(|one| claims.served.is_none() || one.record.name != claims.service())
             .map(|one| (&*one.record.name, &*one.reason))
             .collect();
+        let cause = self
+            .chains
+            .get(claims.service())
+            .and_then(|chain| chain.causes.first());
         let value = json!({
+            "cause": cause.map(catalog::diagnosis::Cause::sentence),
             "name": lock::name(route), "text": route.to_string(), "notes": route.notes(), "url": self.url(route),
             "service": claims.service(), "rivals": rivals, "up": count(State::Up), "total": states.len(),
             "https": self.certificate(route).map(|row| row.source),
@@ -197,6 +216,9 @@ impl<'a> Routes<'a> {
     fn trace(&self, claims: &Claims<'a>, others: &[ServedRoute<'a>]) -> Trace {
         let mut trace = Trace::default();
         self.follow(&mut trace, claims, others);
+        if let Some(chain) = self.chains.get(claims.service()) {
+            trace.calls(chain, self.now.saturating_mul(1_000_000_000));
+        }
         trace
     }
 

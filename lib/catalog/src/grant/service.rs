@@ -1,6 +1,7 @@
 //! The service behind a socket: which records it means, and which of them get connections.
 //! Hosts, `muster grant` and `muster explain` judge by the same rules.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
@@ -9,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::fleet::{Host, Role};
 use crate::merged;
 use crate::record::{Proto, Record, State};
+use crate::single::{Holder, Holders};
 
 /// With the mount, a port and the ending, a socket's path stays below the kernel's 108 bytes.
 const NAME_BYTES_MAX: usize = 80;
@@ -38,14 +40,28 @@ pub enum Exclusion {
     UnknownHost(String),
     #[error("{0} runs muster 0.2; upgrade it")]
     NoRelay(String),
+    #[error("its host {0} is silent")]
+    Silent(String),
     #[error("its state is {0}")]
     NotUp(State),
     #[error("its weight is 0")]
     NoWeight,
+    #[error("it is a second copy of a single service, which belongs to {0}")]
+    SecondCopy(Holder),
     #[error("it has the port {0}")]
     OtherPort(u16),
     #[error("its port is not TCP")]
     NotTcp,
+}
+
+/// What decides where an instance counts.
+#[derive(Clone, Debug, Default)]
+pub struct Places {
+    /// Empty outside a fleet.
+    pub hosts: Vec<Host>,
+    pub holders: Holders,
+    /// The hosts that do not answer the leader. A relay leaves this empty: it knows best which hosts it reaches.
+    pub silent: BTreeSet<String>,
 }
 
 /// A record of a service, and why it gets no connections.
@@ -92,18 +108,19 @@ impl Service {
     }
 
     /// Judges the records that have this name.
-    /// `hosts` is empty outside a fleet, where only the host `own` counts, if that is known.
+    /// Outside a fleet, only the host `own` counts, if that is known.
     pub fn judge<'a>(
         &self,
-        records: &'a [Record],
-        hosts: &[Host],
+        records: impl IntoIterator<Item = &'a Record>,
+        places: &Places,
         own: Option<&str>,
     ) -> Vec<Verdict<'a>> {
-        let named = Vec::from_iter(records.iter().filter(|record| self.names(record)));
+        let named = Vec::from_iter(records.into_iter().filter(|record| self.names(record)));
         let verdict = |record: &&'a Record| {
             let checked = self
                 .check_port(record, &named)
-                .and_then(|()| check_host(record, hosts, own));
+                .and_then(|()| check_host(record, &places.hosts, own))
+                .and_then(|()| check_place(record, places));
             (*record, checked.and_then(|()| check_instance(record)).err())
         };
         named.iter().map(verdict).collect()
@@ -163,6 +180,14 @@ fn check_host(record: &Record, hosts: &[Host], own: Option<&str>) -> Result<(), 
         }
         Some(host) if !host.relay => Err(Exclusion::NoRelay(node())),
         Some(_) => Ok(()),
+    }
+}
+
+fn check_place(record: &Record, places: &Places) -> Result<(), Exclusion> {
+    match places.holders.get(&record.name) {
+        Some(holder) if *holder != Holder::of(record) => Err(Exclusion::SecondCopy(holder.clone())),
+        _ if places.silent.contains(&record.node) => Err(Exclusion::Silent(record.node.clone())),
+        _ => Ok(()),
     }
 }
 

@@ -54,6 +54,12 @@ pub struct Calls {
     pub problem: Option<String>,
     /// Why the last connection was closed although an instance was up.
     pub failure: Option<String>,
+    /// Whether a connection was refused within the last minute, and none has been opened since.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub refusing: bool,
+    /// While the service has no record: the host of the last one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_host: Option<String>,
 }
 
 /// Tells the programs in a container where they run, and why a socket leads nowhere.

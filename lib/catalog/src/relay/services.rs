@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Address, Destination, Listener, Listeners, Target, short_hash};
 use crate::grant::service::Service;
+use crate::single::Holder;
 
 pub const FILE: &str = "services.json";
 /// The start of the name of each file with [`Counts`].
@@ -23,6 +24,9 @@ pub struct Services {
     /// The instances that get new connections.
     pub choices: BTreeMap<Service, Vec<Choice>>,
     pub callers: BTreeMap<Service, Callers>,
+    /// Those of the single services. A service's connections end when it gets another.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub holders: BTreeMap<Service, Holder>,
 }
 
 /// One grant's socket for one service.
@@ -64,6 +68,9 @@ pub struct Counts {
     pub idle: BTreeMap<String, usize>,
     /// Why a socket's last connection reached no instance.
     pub failures: BTreeMap<String, String>,
+    /// The connections of each socket that have reached an instance since the process started, and those that have not.
+    pub opened: BTreeMap<String, usize>,
+    pub refused: BTreeMap<String, usize>,
 }
 
 /// The name under which a grant's socket for `purpose` is bound. Its length does not depend on theirs.
@@ -112,6 +119,8 @@ impl Counts {
             (&mut self.by_socket, other.by_socket),
             (&mut self.by_instance, other.by_instance),
             (&mut self.idle, other.idle),
+            (&mut self.opened, other.opened),
+            (&mut self.refused, other.refused),
         ] {
             for (name, count) in counts {
                 *sums.entry(name).or_default() += count;

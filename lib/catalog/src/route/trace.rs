@@ -2,6 +2,7 @@
 //! web page collect the facts.
 
 pub mod additions;
+mod calls;
 pub mod relays;
 mod traffic;
 

@@ -25,6 +25,12 @@ pub struct Summary {
     pub partial: BTreeMap<String, String>,
     /// Failing routes first, and otherwise by name.
     pub routes: Vec<RouteSummary>,
+    /// Present if they were asked for, and the member knows them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub connections: Option<Vec<super::Connections>>,
+    /// The hosts whose connections are missing, each with the reason.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub uncounted: BTreeMap<String, String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -114,6 +120,24 @@ impl Summary {
     #[must_use]
     pub fn from_json(bytes: &[u8]) -> Option<Self> {
         serde_json::from_slice(bytes).ok()
+    }
+
+    /// Takes the answers of the hosts, by name. A host speaks only for itself.
+    pub fn add_connections(
+        &mut self,
+        answers: BTreeMap<String, Result<Vec<super::Connections>, String>>,
+    ) {
+        let all = self.connections.get_or_insert_default();
+        for (host, answer) in answers {
+            match answer {
+                Ok(own) => all.extend(own.into_iter().map(|one| super::Connections {
+                    host: host.clone(),
+                    ..one
+                })),
+                Err(reason) => drop(self.uncounted.insert(host, reason)),
+            }
+        }
+        all.sort_by(|one, other| one.service.cmp(&other.service));
     }
 
     /// Names a front end whose requests are missing, with the reason.

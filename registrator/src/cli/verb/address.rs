@@ -7,6 +7,7 @@ use std::time::Duration;
 use catalog::agent::{FrontEnd, Proxy};
 use catalog::certificate::order::{ORDER_PREFIX, Order};
 use catalog::certificate::{CHALLENGE_KEY, NO_CERTIFICATE_HINT, covers, names_for};
+use catalog::diagnosis::{self, Graph, Keys};
 use catalog::fleet;
 use catalog::record::Record;
 use catalog::route::trace::relays::Fleet;
@@ -39,7 +40,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Explains an address, or a container of this host. `None` for a single word that is neither.
 pub async fn explain(args: &Args, name: &str) -> Option<ExitCode> {
     let config = match Config::resolve(args) {
-        Ok(config) => running_agent::with_agent_settings(args, config).await,
+        Ok(config) => running_agent::merge(args, config).await.0,
         Err(error) => return Some(fail(2, &error.to_string(), error.hint())),
     };
     if !name.contains(['/', ':'])
@@ -149,12 +150,36 @@ async fn explain_address(config: &Config, requested: &Route, service: Option<&st
         .await;
     }
     trace_order(&mut trace, &mut kv, &requested.host).await;
+    let mut keys = Keys::default();
+    store_client::diagnosis::read(&kv, &diagnosis::PREFIXES, &mut keys).await;
+    if let Some(owner) = owner(&table, &keys, requested) {
+        keys.records = records.into_iter().cloned().collect();
+        trace.calls(&Graph::new(&keys).chain(&owner), wall_nanos());
+    }
     print!("{requested}\n{}", trace.text);
     Ok(if trace.has_failed {
         FAILED
     } else {
         EXIT_SUCCESS
     })
+}
+
+/// The service that has the address, or that a check keeps from it.
+fn owner(table: &Table<'_>, keys: &Keys, requested: &Route) -> Option<String> {
+    let is_match = |route: &Route| route.matches(&requested.host, &requested.path);
+    let served = table.routes.iter().find(|served| is_match(served.route));
+    let mut withheld = keys.registrators.iter().flat_map(|one| &one.withheld);
+    let withheld = || {
+        Some(
+            &*withheld
+                .find(|one| one.routes.iter().any(is_match))?
+                .service,
+        )
+    };
+    served
+        .map(|one| one.service)
+        .or_else(withheld)
+        .map(str::to_owned)
 }
 
 /// Reports a failing order for the host, also while its earlier certificate still works.

@@ -1,6 +1,7 @@
 //! The last inspection of a container in compact form. Frequently read fields are kept as they are; the rest is
 //! serialized until the next evaluation.
 
+use super::profile::Profile;
 use crate::rules::container::{Container, Health, Run};
 
 /// Compact form of [`Container`].
@@ -11,6 +12,7 @@ pub(super) struct CompactContainer {
     pub(super) started_nanos: Option<i64>,
     pub(super) stop_signal: i32,
     pub(super) stop_timeout_seconds: u64,
+    pub(super) profile: Profile,
     /// The whole container in postcard encoding: one allocation instead of three per label. Never leaves the process.
     packed: Box<[u8]>,
 }
@@ -23,6 +25,7 @@ impl CompactContainer {
             started_nanos: container.started_nanos,
             stop_signal: container.stop_signal,
             stop_timeout_seconds: container.stop_timeout_seconds,
+            profile: Profile::new(container),
             // Serializing strings, numbers and maps cannot fail.
             packed: postcard::to_allocvec(container).unwrap_or_default().into(),
         }

@@ -212,6 +212,7 @@ impl Agent {
         if tracked.is_running() {
             log_changes(&tracked.name, &tracked.evaluation, &compact, effects);
         }
+        self.outages.follow(now, tracked);
         let was_invalid = tracked.evaluation.is_invalid();
         let is_invalid = compact.is_invalid();
         tracked.evaluation = compact;

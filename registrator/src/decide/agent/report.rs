@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use catalog::agent::{Unrouted, Withheld, line};
+use catalog::diagnosis::Finding;
 use catalog::record::{Record, State};
 
 use super::compact_evaluation::CompactOutcome;
@@ -110,6 +111,17 @@ impl Agent {
             .values()
             .flat_map(|one| one.evaluation.unnamed());
         status.notes = projects::merged(unnamed).into_values().collect();
+        (status.report, status.unclaimed) = (self.report_calls(), self.unclaimed());
+        for (container, scope) in &status.report.unfinished {
+            let Finding { text, hint, .. } =
+                Finding::unfinished_update(&status.node, container, scope);
+            let subject = container.clone();
+            status.faults.push(Fault {
+                subject,
+                text,
+                hint: Some(hint),
+            });
+        }
         status.claimants = self.claimants();
         status.tenure = self.ledger.tenure(&self.rules.owners);
         let is_refused = |one: &&Claimant| {
@@ -212,6 +224,9 @@ impl Agent {
             let hint = match reason {
                 SkipReason::Unhealthy(_) => {
                     "run `docker inspect` or `docker logs` to see the output of the check"
+                }
+                SkipReason::SecondCopy(_) => {
+                    "remove it, or move the service with `muster services SERVICE --move-to HOST`"
                 }
                 _ => "correct the setting; existing keys are kept until then",
             };

@@ -9,7 +9,7 @@ use litemap::LiteMap;
 use store_client::backoff::Backoff;
 
 use super::compact_container::CompactContainer;
-use super::compact_evaluation::CompactEvaluation;
+use super::compact_evaluation::{CompactEvaluation, CompactOutcome};
 use super::damping::Damping;
 use super::input::Token;
 use crate::rules::container::{self, Container, Run};
@@ -149,6 +149,24 @@ impl Tracked {
     pub(super) fn wanted(&self) -> BTreeMap<String, String> {
         self.evaluation
             .wanted_entries(|key| !self.contested.contains(key))
+    }
+
+    /// The service of each of its instances, registered or withheld.
+    pub(super) fn services(&self) -> impl Iterator<Item = &str> {
+        let registered = self
+            .evaluation
+            .verdicts
+            .iter()
+            .filter_map(|one| match &one.outcome {
+                CompactOutcome::Registered(registered) => Some(&*registered.name),
+                CompactOutcome::Skipped(_) => None,
+            });
+        registered.chain(
+            self.evaluation
+                .withheld
+                .iter()
+                .map(|one| one.service.as_str()),
+        )
     }
 
     /// Whether the container has been inspected and has this name, id or id prefix.

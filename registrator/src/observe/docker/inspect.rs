@@ -133,6 +133,8 @@ fn setup(response: &Inspection) -> Option<Setup> {
     setup.host_names.extend(config.hostname.clone());
     let id = response.image.as_deref().unwrap_or_default();
     setup.image_id = id.trim_start_matches("sha256:").chars().take(12).collect();
+    setup.has_succeeded = (response.state.as_ref())
+        .is_some_and(|state| run(state) == Run::Stopped && state.exit_code == Some(0));
     Some(setup)
 }
 

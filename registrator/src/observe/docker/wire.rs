@@ -39,6 +39,7 @@ pub(super) struct State {
     pub(super) paused: Option<bool>,
     pub(super) restarting: Option<bool>,
     pub(super) pid: Option<i64>,
+    pub(super) exit_code: Option<i64>,
     pub(super) started_at: Option<String>,
     pub(super) health: Option<Health>,
 }

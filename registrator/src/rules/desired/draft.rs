@@ -7,6 +7,7 @@ use catalog::overrides::Stage;
 use catalog::reach::bridge_of;
 use catalog::record::{self, Origin, Proto, Record, State};
 use catalog::route::Route;
+use catalog::single::Holder;
 
 use super::{Conditions, Rules, SkipReason};
 use crate::rules::address::Endpoint;
@@ -15,6 +16,7 @@ use crate::rules::container::{Container, Port};
 use crate::rules::gate::Policy;
 use crate::rules::labels::PortLabels;
 use crate::rules::routes::ownership;
+use crate::rules::scheme;
 use crate::rules::template::TemplateContext;
 
 /// Inputs shared by all records of one container.
@@ -196,6 +198,28 @@ impl Draft<'_> {
             record.origin.get_or_insert_default().named = true;
         }
         (record, out)
+    }
+
+    /// Returns a reason if another place holds the record's service. A single service takes no traffic until it has a holder.
+    pub(super) fn apply_holder(
+        &self,
+        record: &mut Record,
+        reasons: &mut Vec<String>,
+    ) -> Option<SkipReason> {
+        let Some(holder) = self.rules.overrides.holders.get(&record.name) else {
+            if scheme::single(&self.container.labels) == Some(true) && record.state == State::Up {
+                record.state = State::Starting;
+                reasons.push(
+                    "starting until the store names the holder of this single service".to_owned(),
+                );
+            }
+            return None;
+        };
+        let text = format!(
+            "it is a second copy of {}, which belongs to {holder}",
+            record.name
+        );
+        (*holder != Holder::of(record)).then_some(SkipReason::SecondCopy(text))
     }
 
     /// Returns the check defined by the labels.

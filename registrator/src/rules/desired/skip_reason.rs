@@ -13,6 +13,8 @@ pub enum SkipReason {
     NotListening,
     /// Its health check fails. Its keys are removed, and a fault is reported.
     Unhealthy(String),
+    /// Its service is single, and another place holds it. Its keys are removed, and a fault is reported.
+    SecondCopy(String),
     /// A setting is invalid, so the wanted keys are unknown. Existing keys are kept.
     Invalid(String),
 }
@@ -27,7 +29,7 @@ impl SkipReason {
     /// The state of an instance that its check keeps out for this reason.
     pub(super) fn check_state(&self) -> State {
         match self {
-            Self::Unhealthy(_) => State::Down,
+            Self::Unhealthy(_) | Self::SecondCopy(_) => State::Down,
             _ => State::Starting,
         }
     }
@@ -35,14 +37,19 @@ impl SkipReason {
     /// Whether the operator needs to act.
     #[must_use]
     pub fn is_fault(&self) -> bool {
-        matches!(self, Self::Invalid(_) | Self::Unhealthy(_))
+        matches!(
+            self,
+            Self::Invalid(_) | Self::Unhealthy(_) | Self::SecondCopy(_)
+        )
     }
 }
 
 impl fmt::Display for SkipReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Excluded(reason) | Self::Unhealthy(reason) | Self::Invalid(reason) => f.write_str(reason),
+            Self::Excluded(reason) | Self::Unhealthy(reason) | Self::SecondCopy(reason) | Self::Invalid(reason) => {
+f.write_str(reason)
+}
             Self::NotListening => f.write_str(
                 "nothing listens on it in the host's network yet (a SERVICE_<port>_NAME label registers it anyway)",
             ),

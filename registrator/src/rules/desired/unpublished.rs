@@ -14,7 +14,7 @@ use catalog::route::{Route, lock};
 use super::entries::{layouts, write};
 use super::{Evaluation, Outcome, Rules, Verdict};
 use crate::rules::container::Container;
-use crate::rules::scheme::Scheme;
+use crate::rules::scheme::{self, Scheme};
 
 /// `inside` is the evaluation of the same container at its own address.
 pub(super) fn add(
@@ -118,6 +118,8 @@ fn is_asked_for(
         let is_invalid =
             |one: &Verdict| matches!(&one.outcome, Outcome::Skipped(why) if why.is_invalid());
         inside.unrouted.is_some()
+            // The first copy must become the holder, also before a grant names the service.
+            || scheme::single(&container.labels) == Some(true)
             || inside.verdicts.iter().any(is_invalid)
             || all
                 .any(|(name, routes)| routes.iter().any(&is_new) || demand.covers(container, name))

@@ -77,7 +77,8 @@ const KNOWN: &[(&str, &str)] = &[
 
 /// The words between backticks in a row's first column.
 fn absent() -> BTreeSet<&'static str> {
-    let rows = DOCUMENT.lines().filter_map(|line| line.strip_prefix("| `"));
+    let (_, section) = DOCUMENT.split_once("## Using etcd's alerts").unwrap();
+    let rows = section.lines().filter_map(|line| line.strip_prefix("| `"));
     let names = rows.filter_map(|row| row.split(" | ").next());
     let names = names.flat_map(|names| names.split(", "));
     names.map(|name| name.trim_matches('`')).collect()

@@ -7,7 +7,7 @@ use bytes::Bytes;
 pub use catalog::grant::RECORDS;
 use catalog::record::Record;
 use catalog::route::lock::{self, Lock, Mark};
-use catalog::{agent, fleet, grant, overrides};
+use catalog::{agent, fleet, grant, overrides, single};
 use store_machine::reply::KeyValue;
 use store_machine::request::{Compare, CompareTarget, KeyRange, RangeEnd, Relation};
 
@@ -96,6 +96,8 @@ pub(super) enum Kind<'a> {
     Status,
     Usage,
     Override,
+    /// Has the name of the single service.
+    Holder(&'a str),
 }
 
 impl<'a> Kind<'a> {
@@ -111,6 +113,9 @@ impl<'a> Kind<'a> {
                 Some((name, host)) => (host == node).then(|| (Self::Mark(name), below(LOCKS))),
                 None => Some((Self::Lock(name), below(LOCKS))),
             };
+        }
+        if let Some(service) = key.strip_prefix(single::PREFIX) {
+            return Some((Self::Holder(service), below(single::PREFIX)));
         }
         let own = [
             (Self::Presence, format!("{PRESENCE}{node}")),

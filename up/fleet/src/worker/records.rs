@@ -227,7 +227,7 @@ impl Rights<'_> {
         }
     }
 
-    fn is_named(&self, service: &str) -> bool {
+    pub(super) fn is_named(&self, service: &str) -> bool {
         self.host.limits.services.iter().any(|one| one == service)
     }
 

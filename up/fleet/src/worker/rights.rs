@@ -7,6 +7,7 @@ use catalog::fleet::{Host, Role};
 use catalog::overrides::Override;
 use catalog::record::Record;
 use catalog::route::lock::{self, Mark};
+use catalog::single::Holder;
 use store_machine::reply::KeyValue;
 use store_machine::request::{Compare, KeyRange, PutRequest, RangeEnd, TxnOp};
 use store_machine::revision::LeaseId;
@@ -145,13 +146,15 @@ impl<'a> Rights<'a> {
             Kind::Lock(_) if !self.leases.contains(old.lease) => {
                 Err("another host holds this route".to_owned())
             }
+            Kind::Holder(_) => Err("only a member can move a single service".to_owned()),
             _ => Ok(()),
         }
     }
 
     fn check_lease(&self, kind: Kind<'_>, put: &PutRequest) -> Result<(), String> {
-        let is_allowed = self.leases.contains(put.lease)
-            || (kind == Kind::Override && put.lease == LeaseId::NONE);
+        let may_last = matches!(kind, Kind::Override | Kind::Holder(_));
+        let is_allowed =
+            self.leases.contains(put.lease) || (may_last && put.lease == LeaseId::NONE);
         match is_allowed && !put.ignore_lease && !put.ignore_value {
             true => Ok(()),
             false => Err("it needs a value and a lease of this host".to_owned()),
@@ -199,6 +202,16 @@ impl<'a> Rights<'a> {
             Kind::Status => self.check_status(Agent::from_json(&put.value).ok_or_else(invalid)?)?,
             Kind::Override => {
                 drop(serde_json::from_slice::<Override>(&put.value).map_err(|_| invalid())?);
+            }
+            // A holder takes the service from every other host.
+            Kind::Holder(service) if !self.is_named(service) => {
+                return Err(format!(
+                    "its invitation must name the service, with --services {service}"
+                ));
+            }
+            Kind::Holder(_) => {
+                let holder: Holder = serde_json::from_slice(&put.value).map_err(|_| invalid())?;
+                self.check_node(&holder.host)?;
             }
             Kind::Presence | Kind::Usage => {}
         }

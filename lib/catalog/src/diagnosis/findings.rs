@@ -1,0 +1,242 @@
+//! What is wrong anywhere, whether or not a route leads to it: problems, missing services, and notes on what is only doubtful.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+use super::report::ENTRIES_MAX;
+use super::{Cause, Evidence, Graph, listed, word};
+use crate::agent::line;
+use crate::grant::service::Service;
+use crate::merged;
+use crate::record::{Record, State};
+use crate::single::Holder;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct Finding {
+    /// Empty if it is not known.
+    pub service: String,
+    pub text: String,
+    pub hint: String,
+}
+
+impl From<Cause> for Finding {
+    fn from(
+        Cause {
+            service,
+            text,
+            hint,
+            ..
+        }: Cause,
+    ) -> Self {
+        Self {
+            service,
+            text,
+            hint,
+        }
+    }
+}
+
+impl Graph<'_> {
+    /// The running containers that are refused by their grant.
+    #[must_use]
+    pub fn refusals(&self) -> BTreeSet<Finding> {
+        let callers = self.all_callers();
+        callers
+            .filter_map(|(host, caller)| Some(self.refusal(host, caller)?.into()))
+            .collect()
+    }
+
+    /// The causes for which a running container cannot call a service, each once. Includes the [`Self::refusals`].
+    #[must_use]
+    pub fn broken_calls(&self) -> BTreeSet<Finding> {
+        let mut all = self.refusals();
+        all.extend(
+            self.causes()
+                .filter(|one| one.evidence >= Evidence::Broken)
+                .map(Finding::from),
+        );
+        all
+    }
+
+    /// Whether [`Self::broken_calls`] may find something. It needs only the grants and the registrators' statuses.
+    #[must_use]
+    pub fn may_have_broken_calls(&self) -> bool {
+        self.all_callers().any(|(host, caller)| {
+            let called = self.called_by(caller).into_iter();
+            let mut sockets = called.filter_map(|service| self.socket(host, caller, service));
+            self.refusal(host, caller).is_some()
+                || sockets
+                    .any(|one| one.refusing || (one.problem.is_some() && caller.link.is_some()))
+        })
+    }
+
+    fn causes(&self) -> impl Iterator<Item = Cause> {
+        self.all_callers().flat_map(move |(host, caller)| {
+            let called = self.called_by(caller).into_iter();
+            called.filter_map(move |service| self.cause(host, caller, service))
+        })
+    }
+
+    /// The services that a grant names.
+    #[must_use]
+    pub fn granted(&self) -> BTreeSet<&Service> {
+        let grants = self.keys.grants.values().flatten();
+        grants.flat_map(|grant| &grant.connect).collect()
+    }
+
+    /// The granted services that have no record.
+    #[must_use]
+    pub fn missing(&self) -> BTreeSet<Finding> {
+        let absent = self
+            .granted()
+            .into_iter()
+            .filter(|one| self.verdicts(one).is_empty());
+        absent
+            .filter_map(|one| Some(self.absence(one)?.into()))
+            .collect()
+    }
+
+    /// The copies of single services that get no connections.
+    #[must_use]
+    pub fn second_copies(&self) -> BTreeSet<Finding> {
+        let all = self.copies().into_iter();
+        all.filter_map(|(service, container, place)| {
+            let holder = self.keys.places.holders.get(service).filter(|holder| **holder != place)?;
+            let (service, container, host) = (line(service), line(container), &place.host);
+            Some(Finding {
+                text: format!("{container} on {host} is a second copy of {service} and gets no connections: that service belongs to {holder}"),
+                hint: format!("remove it, or stop the first and run `muster services {} --move-to {}`", word(&service), word(&place.to_string())),
+                service,
+            })
+        })
+        .collect()
+    }
+
+    /// Every container of a single service, as its service, name and place.
+    #[must_use]
+    pub fn copies(&self) -> BTreeSet<(&str, &str, Holder)> {
+        let withheld = self.reports().flat_map(|(host, report)| {
+            let copies = report.second_copies.iter().take(ENTRIES_MAX);
+            copies.filter(move |one| one.place.host == host)
+        });
+        let withheld = withheld.map(|one| (&*one.service, &*one.container, one.place.clone()));
+        let singles = self.keys.places.holders.keys();
+        let records =
+            singles.flat_map(|name| self.records.get(name.as_str()).into_iter().flatten());
+        let registered = records.map(|one| {
+            let container = one
+                .container
+                .as_ref()
+                .map_or(&one.id, |container| &container.name);
+            (&*one.name, &**container, Holder::of(one))
+        });
+        withheld.chain(registered).collect()
+    }
+
+    /// The updates whose command was killed.
+    #[must_use]
+    pub fn unfinished_updates(&self) -> BTreeSet<Finding> {
+        let all = self.reports().flat_map(|(host, report)| {
+            let containers = report.unfinished.iter().take(ENTRIES_MAX);
+            containers
+                .map(move |(container, scope)| Finding::unfinished_update(host, container, scope))
+        });
+        all.collect()
+    }
+
+    /// What works, but is probably not meant so: mixed versions, unmarked copies with data, and stopped links.
+    #[must_use]
+    pub fn notes(&self) -> BTreeSet<Finding> {
+        let stopped = self.causes().filter(|one| one.evidence == Evidence::Likely);
+        let mut all = BTreeSet::from_iter(stopped.map(Finding::from));
+        let granted = self.granted();
+        for (service, records) in self.records.iter().filter(|(_, all)| all.len() > 1) {
+            // `merged` has a note on containers that share only their image's name.
+            if !merged::of_records(records.iter().copied()).is_empty() {
+                continue;
+            }
+            let up = Vec::from_iter(records.iter().copied().filter(|one| one.state == State::Up));
+            all.extend(self.mixed_versions(service, &up));
+            let is_called = up.iter().all(|one| one.routes.is_empty())
+                || granted.iter().any(|one| one.name == *service);
+            all.extend(self.copies_with_data(service, &up).filter(|_| is_called));
+        }
+        all
+    }
+
+    fn mixed_versions(&self, service: &str, records: &[&Record]) -> Option<Finding> {
+        let mut hosts = BTreeMap::<&str, BTreeSet<&str>>::new();
+        for record in records {
+            if let Some(container) = &record.container {
+                hosts
+                    .entry(&container.image)
+                    .or_default()
+                    .insert(&record.node);
+            }
+        }
+        let mut versions = Vec::from_iter(
+            hosts
+                .iter()
+                .map(|(image, hosts)| format!("{image} on {}", listed(hosts))),
+        );
+        if let [(image, hosts)] = Vec::from_iter(&hosts)[..] {
+            // One name may stand for different images. A host that runs two of them cannot say which this service has.
+            let mut by_id = BTreeMap::<&str, Vec<&str>>::new();
+            for (host, report) in self.reports().filter(|(host, _)| hosts.contains(host)) {
+                if let [id] = Vec::from_iter(report.images.get(*image).into_iter().flatten())[..] {
+                    by_id.entry(id).or_default().push(host);
+                }
+            }
+            versions = by_id
+                .iter()
+                .map(|(id, hosts)| format!("{image} ({id}) on {}", listed(hosts)))
+                .collect();
+        }
+        (versions.len() > 1).then(|| Finding {
+            service: service.to_owned(),
+            text: format!(
+                "{service} runs {} versions: {}",
+                versions.len(),
+                line(&versions.join("; "))
+            ),
+            hint: "deploy on the hosts that are behind, unless an update is under way or each host builds its own image".to_owned(),
+        })
+    }
+
+    fn copies_with_data(&self, service: &str, records: &[&Record]) -> Option<Finding> {
+        let has_volume = |record: &&&Record| {
+            let mut own = self.reports().filter(|(host, _)| *host == record.node);
+            (record.container.as_ref())
+                .is_some_and(|one| own.any(|(_, report)| report.volumes.contains(&one.name)))
+        };
+        let places = BTreeSet::from_iter(
+            records
+                .iter()
+                .filter(has_volume)
+                .map(|one| Holder::of(one).to_string()),
+        );
+        (places.len() > 1 && !self.keys.places.holders.contains_key(service)).then(|| Finding {
+            service: service.to_owned(),
+            text: format!("{service} has copies with writable volumes in {}, and all of them get connections", listed(&places)),
+            hint: "if it is a database, give it the label muster.single=true; muster.single=false ends this note".to_owned(),
+        })
+    }
+}
+
+impl Finding {
+    /// For an entry of [`super::report::Report::unfinished`].
+    #[must_use]
+    pub fn unfinished_update(host: &str, container: &str, scope: &str) -> Self {
+        let (project, service) = scope.split_once(':').unwrap_or_default();
+        Self {
+            service: String::new(),
+            text: line(&format!(
+                "the update of {service} in {project} on {host} is unfinished: {container} runs unproven"
+            )),
+            hint: format!(
+                "run `muster deploy` in that project on {host}, which finishes or undoes it"
+            ),
+        }
+    }
+}

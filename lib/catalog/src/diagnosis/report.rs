@@ -1,0 +1,81 @@
+//! What a registrator knows about its containers beyond their records. It is part of the agent's status.
+//! The report is informative: no right and no traffic depends on it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use crate::grant::service::Service;
+use crate::single::Holder;
+
+/// Entries of each list, which keeps a status below about 100 KiB.
+pub const ENTRIES_MAX: usize = 256;
+/// The services of one caller or outage. A Compose project rarely has more.
+pub const USERS_MAX: usize = 32;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub callers: Vec<Caller>,
+    /// The newest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub outages: Vec<Outage>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub second_copies: Vec<SecondCopy>,
+    /// The running containers of killed updates, each with `PROJECT:SERVICE`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unfinished: BTreeMap<String, String>,
+    /// The ids of the images that its instances run, by the image's name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub images: BTreeMap<String, BTreeSet<String>>,
+    /// The containers of instances that can write to a volume, and have no label `muster.single`.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub volumes: BTreeSet<String>,
+    /// Whether callers or their users are left out.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub partial: bool,
+}
+
+/// A container that mounts a grant, or runs `muster link`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Caller {
+    pub container: String,
+    /// Empty for a link whose grant is not known.
+    pub grant: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub link: Option<Service>,
+    /// The services of this host that may call through it: those on a link's networks, or else those of its Compose project.
+    pub users: BTreeSet<String>,
+    /// For a link that does not run, as in [`Outage::reason`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub outage: Option<String>,
+}
+
+/// A container that has had instances, and serves none now.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Outage {
+    pub container: String,
+    /// The first digits of its id.
+    pub id: String,
+    pub services: BTreeSet<String>,
+    /// Follows the container's name in a sentence, such as "has stopped".
+    pub reason: String,
+    /// RFC 3339.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<String>,
+    /// The other services of its Compose project. Empty if it was removed, has done its job, or another container does its work.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub users: BTreeSet<String>,
+}
+
+/// A container of a single service that another place holds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(default)]
+pub struct SecondCopy {
+    pub service: String,
+    pub container: String,
+    pub place: Holder,
+}

@@ -1,0 +1,88 @@
+//! The steps "cause" and "calls" of a trace: the services behind a route.
+//! A cause stands first, because the steps after it only show its effect on the route's own containers.
+
+use super::{Trace, Verdict};
+use crate::diagnosis::{Chain, Evidence, Node};
+use crate::timestamp::parse_nanos;
+
+/// The steps that fail when a service behind the route does.
+const EFFECTS: [&str; 4] = ["response", "traffic", "instances", "container"];
+
+impl Trace {
+    /// Call this after all other steps. `now` is in nanoseconds since 1970.
+    pub fn calls(&mut self, chain: &Chain, now: i64) {
+        let steps = std::mem::take(&mut self.steps);
+        self.text.clear();
+        let mut failed = steps.iter().filter(|step| step.verdict == Verdict::Failed);
+        let has_effect = failed.any(|step| EFFECTS.contains(&&*step.name));
+        let mut has_cause = false;
+        for cause in &chain.causes {
+            let path = chain.path(&cause.service);
+            let is_first = self.steps.is_empty();
+            match cause.evidence {
+                Evidence::Possible if !has_effect => continue,
+                Evidence::Possible => self.note("cause", format!("perhaps: {}", cause.text)),
+                evidence if evidence == Evidence::Refusing || has_effect => {
+                    self.line(Verdict::Failed, "cause", &cause.text);
+                    (self.has_failed, has_cause) = (true, true);
+                }
+                _ => self.note("cause", &cause.text),
+            }
+            self.line(Verdict::Hint, "", &cause.hint);
+            if is_first && path.len() > 1 {
+                self.note("calls", path.join(" → "));
+            }
+        }
+        if has_effect && self.steps.is_empty() && chain.nodes.len() > 1 {
+            self.newest(chain, now);
+        }
+        let mut follows_effect = false;
+        for step in steps {
+            let is_effect = step.verdict == Verdict::Failed && EFFECTS[..2].contains(&&*step.name);
+            // Its hint would blame the route's own container.
+            if !(std::mem::replace(&mut follows_effect, is_effect) && has_cause) {
+                self.line(step.verdict, &step.name, step.text);
+            }
+        }
+        for call in chain.calls.iter().filter(|call| !call.fails) {
+            if let Some(to) = chain
+                .nodes
+                .iter()
+                .find(|one| one.service == call.to && one.up > 0)
+            {
+                self.pass("calls", format!("{} → {}", call.from, describe(to)));
+            }
+        }
+        for text in &chain.unseen {
+            self.note("calls", text);
+        }
+    }
+
+    /// muster does not read what a link carries, so it can only say which service has changed last.
+    fn newest(&mut self, chain: &Chain, now: i64) {
+        let started = |node: &Node| parse_nanos(node.started_at.as_ref()?);
+        let all = chain
+            .nodes
+            .iter()
+            .filter_map(|node| Some((started(node)?, node)));
+        if let Some((at, node)) = all.max_by_key(|(at, _)| *at) {
+            let age = match now.saturating_sub(at).max(0) / 1_000_000_000 {
+                seconds @ ..120 => format!("{seconds} s"),
+                seconds @ ..7200 => format!("{} min", seconds / 60),
+                seconds => format!("{} h", seconds / 3600),
+            };
+            let text = format!(
+                "no call is known to fail; the last service to start was {}, {age} ago",
+                describe(node)
+            );
+            self.note("calls", text);
+        }
+    }
+}
+
+fn describe(node: &Node) -> String {
+    match node.images.as_str() {
+        "" => format!("{} on {}", node.service, node.hosts),
+        images => format!("{} on {} ({images})", node.service, node.hosts),
+    }
+}

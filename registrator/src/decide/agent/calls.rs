@@ -1,0 +1,272 @@
+//! Builds the agent's [`Report`]: which services call through which containers, and what else a diagnosis needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use catalog::diagnosis::report::{Caller, ENTRIES_MAX, Outage, Report, SecondCopy, USERS_MAX};
+use catalog::record::State;
+use catalog::single::Holder;
+use catalog::timestamp::format_millis;
+
+use super::Agent;
+use super::profile::Profile;
+use super::tracked::Tracked;
+
+/// The digits of a container's id that the engine shows.
+const ID_CHARS: usize = 12;
+
+/// The services of this host by what they share with other containers.
+#[derive(Default)]
+struct Neighbours<'a> {
+    by_network: BTreeMap<u64, BTreeSet<&'a str>>,
+    by_project: BTreeMap<&'a str, BTreeSet<&'a str>>,
+    /// The Compose services that have a container at work.
+    working: BTreeSet<&'a (Box<str>, Box<str>)>,
+    /// The services that have a running container.
+    running: BTreeSet<&'a str>,
+}
+
+impl<'a> Neighbours<'a> {
+    fn add(&mut self, profile: &'a Profile, service: &'a str) {
+        for network in &profile.networks {
+            self.by_network.entry(*network).or_default().insert(service);
+        }
+        if let Some(project) = profile.project() {
+            self.by_project.entry(project).or_default().insert(service);
+        }
+    }
+
+    /// The services that may use a container. A network that many projects share would say nothing, unless a link is on it.
+    fn users(&self, profile: &Profile) -> BTreeSet<&'a str> {
+        let shared = match profile.link() {
+            Some(_) => &profile.networks[..],
+            None => &profile.networks[profile.networks.len() - 1..],
+        };
+        let near = shared
+            .iter()
+            .filter_map(|network| self.by_network.get(network));
+        let project = profile
+            .project()
+            .filter(|_| profile.link().is_none() || shared.len() == 1);
+        let project = project.and_then(|name| self.by_project.get(name));
+        near.chain(project).flatten().copied().collect()
+    }
+
+    /// Whether another container of its Compose service does its work.
+    fn is_replaced(&self, profile: &Profile) -> bool {
+        (profile.compose.as_ref()).is_some_and(|one| self.working.contains(one))
+    }
+}
+
+impl Agent {
+    fn running(&self) -> impl Iterator<Item = (&Tracked, &Profile)> {
+        let running = self.containers.values().filter(|one| one.is_running());
+        running.filter_map(|one| Some((&**one, &one.inspected.as_ref()?.profile)))
+    }
+
+    /// The single services that have no holder yet, each with the place of its container.
+    pub(super) fn unclaimed(&self) -> BTreeMap<String, Holder> {
+        let singles = self
+            .running()
+            .filter(|(_, profile)| profile.single == Some(true));
+        let all = singles.flat_map(|(tracked, profile)| {
+            let place = self.place(tracked, profile);
+            tracked
+                .services()
+                .map(move |service| (service.to_owned(), place.clone()))
+        });
+        let holders = &self.rules.overrides.holders;
+        all.filter(|(service, _)| self.overrides_loaded && !holders.contains_key(service))
+            .collect()
+    }
+
+    fn place(&self, tracked: &Tracked, profile: &Profile) -> Holder {
+        Holder::new(&self.rules.node, profile.project(), Some(&tracked.name))
+    }
+
+    pub(super) fn report_calls(&self) -> Report {
+        let mut report = Report::default();
+        let mut neighbours = Neighbours::default();
+        let has_trouble = |tracked: &Tracked| {
+            tracked
+                .evaluation
+                .withheld
+                .iter()
+                .any(|one| one.state == State::Down)
+        };
+        let needs_neighbours = self.outages.0.iter().any(|one| !one.is_over)
+            || self
+                .running()
+                .any(|(tracked, profile)| profile.calls.is_some() || has_trouble(tracked));
+        for (tracked, profile) in self.running() {
+            self.report_instances(tracked, profile, &mut report);
+            if needs_neighbours {
+                tracked
+                    .services()
+                    .for_each(|service| neighbours.add(profile, service));
+                neighbours.running.extend(tracked.services());
+                neighbours
+                    .working
+                    .extend(profile.compose.as_ref().filter(|_| !has_trouble(tracked)));
+            }
+        }
+        // A service may have stopped because one of its calls fails.
+        for outage in self.outages.0.iter().filter(|one| !one.is_over) {
+            outage
+                .services
+                .iter()
+                .for_each(|service| neighbours.add(&outage.profile, service));
+        }
+        for (tracked, profile) in self.running() {
+            add_callers(&mut report, &neighbours, (&tracked.name, profile), None);
+            let mut withheld = tracked.evaluation.withheld.iter();
+            let is_copy = report
+                .second_copies
+                .iter()
+                .any(|one| one.container == tracked.name);
+            if let Some(first) = withheld
+                .find(|one| one.state == State::Down)
+                .filter(|_| !is_copy)
+            {
+                let outage = Outage {
+                    container: tracked.name.clone(),
+                    id: tracked.id.chars().take(ID_CHARS).collect(),
+                    services: tracked.services().map(str::to_owned).collect(),
+                    reason: format!("is held back: {}", first.reason),
+                    ..Outage::default()
+                };
+                add_outage(&mut report, &neighbours, outage, Some(profile));
+            }
+        }
+        for one in &self.outages.0 {
+            let profile = Some(&one.profile).filter(|_| !one.is_over);
+            if one.profile.link().is_none() {
+                let outage = Outage {
+                    container: one.name.clone(),
+                    id: one.id.chars().take(ID_CHARS).collect(),
+                    services: one.services.clone(),
+                    reason: one.reason.to_owned(),
+                    since: one.since_ms.map(format_millis),
+                    users: BTreeSet::new(),
+                };
+                add_outage(&mut report, &neighbours, outage, profile);
+            } else if let Some(profile) = profile.filter(|profile| !neighbours.is_replaced(profile))
+            {
+                add_callers(
+                    &mut report,
+                    &neighbours,
+                    (&one.name, profile),
+                    Some(one.reason),
+                );
+            }
+        }
+        for (id, scope) in self
+            .rules
+            .overrides
+            .unfinished(&self.rules.node)
+            .take(ENTRIES_MAX)
+        {
+            if let Some(tracked) = self.containers.get(id).filter(|one| one.is_running()) {
+                report
+                    .unfinished
+                    .insert(tracked.name.clone(), scope.to_owned());
+            }
+        }
+        report
+    }
+
+    /// Adds a container's image and volume, and the single services that it does not hold.
+    fn report_instances(&self, tracked: &Tracked, profile: &Profile, report: &mut Report) {
+        let (name, id) = (&*profile.image.0, &*profile.image.1);
+        if tracked.services().next().is_none() || name.is_empty() {
+            return;
+        }
+        let is_new = report.images.get(name).is_none_or(|ids| !ids.contains(id));
+        if is_new && !id.is_empty() && report.images.len() < ENTRIES_MAX {
+            report
+                .images
+                .entry(name.to_owned())
+                .or_default()
+                .insert(id.to_owned());
+        }
+        if profile.has_volume && profile.single.is_none() && report.volumes.len() < ENTRIES_MAX {
+            report.volumes.insert(tracked.name.clone());
+        }
+        for service in tracked.services() {
+            if let Some(holder) = self.rules.overrides.holders.get(service) {
+                let copy = SecondCopy {
+                    service: service.to_owned(),
+                    container: tracked.name.clone(),
+                    place: self.place(tracked, profile),
+                };
+                let copies = &mut report.second_copies;
+                if *holder != copy.place
+                    && copies.last() != Some(&copy)
+                    && copies.len() < ENTRIES_MAX
+                {
+                    copies.push(copy);
+                }
+            }
+        }
+    }
+}
+
+/// Adds one caller for each of a container's grants. `outage` is the reason why a link does not run.
+fn add_callers(
+    report: &mut Report,
+    neighbours: &Neighbours<'_>,
+    (name, profile): (&str, &Profile),
+    outage: Option<&str>,
+) {
+    let Some((grants, link)) = profile.calls.as_deref() else {
+        return;
+    };
+    let users = neighbours.users(profile);
+    let is_replaced = |other: &Caller| {
+        other.link == *link && users.iter().all(|user| other.users.contains(*user))
+    };
+    // A link that has stopped with its project is missed by nothing.
+    if outage.is_some()
+        && (users.is_disjoint(&neighbours.running) || report.callers.iter().any(is_replaced))
+    {
+        return;
+    }
+    let unknown = grants.is_empty().then(String::new);
+    for grant in grants.iter().cloned().chain(unknown) {
+        report.partial |= users.len() > USERS_MAX || report.callers.len() == ENTRIES_MAX;
+        if report.callers.len() < ENTRIES_MAX {
+            report.callers.push(Caller {
+                container: name.to_owned(),
+                grant,
+                link: link.clone(),
+                users: users
+                    .iter()
+                    .take(USERS_MAX)
+                    .map(|user| (*user).to_owned())
+                    .collect(),
+                outage: outage.map(str::to_owned),
+            });
+        }
+    }
+}
+
+/// Without a `profile`, no other service misses the container.
+fn add_outage(
+    report: &mut Report,
+    neighbours: &Neighbours<'_>,
+    mut outage: Outage,
+    profile: Option<&Profile>,
+) {
+    let missed = profile.filter(|profile| !neighbours.is_replaced(profile));
+    let project = missed.and_then(|profile| neighbours.by_project.get(profile.project()?));
+    let others = project
+        .into_iter()
+        .flatten()
+        .filter(|name| !outage.services.contains(**name));
+    outage.users = others
+        .take(USERS_MAX)
+        .map(|name| (*name).to_owned())
+        .collect();
+    if report.outages.len() < ENTRIES_MAX {
+        report.outages.push(outage);
+    }
+}
