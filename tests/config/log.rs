@@ -22,6 +22,19 @@ fn the_log_hides_secrets_notes_other_writes_and_rolls_back() {
     let log = shop.expect(0, "config log /shop/", &texts);
     assert_eq!(log.matches("note:").count(), 1);
     assert!(
+        printed.contains("note: not watched: whether the program behind h1"),
+        "{printed}"
+    );
+    let values = "/shop/password=[redacted]\n/shop/url=db://[redacted]@x\n/shop/workers=9\n";
+    assert_eq!(
+        [shop.ok("config get"), shop.ok("config get /shop")],
+        [values; 2]
+    );
+    assert_eq!(
+        shop.ok("config get /shop/workers --json"),
+        "{\"/shop/workers\":\"9\"}\n"
+    );
+    assert!(
         ![printed, log, shop.ok("config log --json")]
             .concat()
             .contains("hunter2")

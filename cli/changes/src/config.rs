@@ -10,6 +10,7 @@ mod history;
 mod report;
 mod store;
 mod survey;
+mod values;
 
 use std::io::Read as _;
 use std::path::Path;
@@ -37,6 +38,14 @@ pub async fn run(args: &Args) -> Result<ExitCode, Failure> {
             history::print(&Store::open(connection).await?, prefix, *json).await?;
             return Ok(ExitCode::SUCCESS);
         }
+        Action::Get {
+            prefix,
+            json,
+            connection,
+        } => {
+            values::print(&Store::open(connection).await?, prefix, *json).await?;
+            return Ok(ExitCode::SUCCESS);
+        }
         Action::Set { manner, .. }
         | Action::Unset { manner, .. }
         | Action::Apply { manner, .. }
@@ -61,7 +70,7 @@ async fn perform(
         } => {
             file = input::file(prefix, &path.to_string_lossy(), read(path)?)?;
         }
-        Action::Rollback { .. } | Action::Log { .. } => {}
+        Action::Rollback { .. } | Action::Get { .. } | Action::Log { .. } => {}
     }
     let store = Store::open(&manner.connection).await?;
     let (proposal, message) = match action {

@@ -12,6 +12,7 @@ use store_client::access::ConnectionArgs;
 Examples:
   muster config set /shop/workers=8 /shop/pool=20 -m sale
   muster config apply /shop/ settings.yaml --dry-run
+  muster config get /shop/
   muster config log /shop/
   muster config rollback 41
 
@@ -54,6 +55,17 @@ pub(super) enum Action {
         prune_lists: bool,
         #[command(flatten)]
         manner: Manner,
+    },
+    /// Print the current values; secrets are hidden
+    Get {
+        /// A key, or a folder of keys such as /shop/ [default: all settings]
+        #[arg(default_value = "/", hide_default_value = true)]
+        prefix: String,
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        connection: ConnectionArgs,
     },
     /// List the changes, newest first
     Log {

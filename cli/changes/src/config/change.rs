@@ -165,7 +165,10 @@ impl Change<'_> {
                 Some(Err(failure)) => return Err(failure),
                 Some(Ok(())) if manner.dry_run => return Ok(Outcome::Checked),
                 Some(Ok(())) => match self.commit().await? {
-                    Ok(outcome) => return Ok(outcome),
+                    Ok(outcome) => {
+                        tell_unwatched(&rollout, report);
+                        return Ok(outcome);
+                    }
                     Err(failure) => Err(failure),
                 },
                 None if self.order.as_ref() != Some(&rollout.order) => {
@@ -199,6 +202,9 @@ impl Change<'_> {
     /// The responses before any agent has the values.
     async fn baseline(&mut self, survey: &Survey, report: &mut Report) -> Option<Routed> {
         let mut before = self.routed(survey, report).await?;
+        if before.has_errors() {
+            report.note(baseline::WAITING.to_owned());
+        }
         let observe = async || self.routed(survey, report).await.unwrap_or_default();
         baseline::complete(&mut before, observe).await;
         Some(before)
@@ -301,6 +307,17 @@ impl Change<'_> {
             }
         }
         Ok(())
+    }
+}
+
+fn tell_unwatched(rollout: &Rollout, report: &mut Report) {
+    let names = Vec::from_iter(rollout.unrouted());
+    if !names.is_empty() {
+        report.note(format!(
+            "not watched: whether the program behind {} works with the values. No route is known to lead to it, so only its \
+             checks, its exit and the other routes counted",
+            catalog::diagnosis::listed(names)
+        ));
     }
 }
 

@@ -108,17 +108,19 @@ pub(super) fn print(line: &str) {
     let _ = writeln!(std::io::stdout(), "{}", printable(line));
 }
 
-/// The difference of one key. A value is quoted if it could otherwise be misread.
+/// The difference of one key.
 pub(super) fn lines(key: &str, edit: &Edit) -> impl Iterator<Item = String> {
     [('-', &edit.shown.0), ('+', &edit.shown.1)]
         .into_iter()
         .filter_map(move |(sign, value)| {
-            let value = value.as_ref()?;
-            Some(
-                match value.trim() != value || value.contains(char::is_control) {
-                    true => format!("{sign} {key}={value:?}"),
-                    false => format!("{sign} {key}={value}"),
-                },
-            )
+            Some(format!("{sign} {}", assignment(key, value.as_ref()?)))
         })
+}
+
+/// A value is quoted if it could otherwise be misread.
+pub(super) fn assignment(key: &str, value: &str) -> String {
+    match value.trim() != value || value.contains(char::is_control) {
+        true => format!("{key}={value:?}"),
+        false => format!("{key}={value}"),
+    }
 }

@@ -118,6 +118,9 @@ impl Deployer<'_> {
                     .unwrap_or_default()
                     .routed()
             };
+            if routed.has_errors() {
+                say(name, baseline::WAITING);
+            }
             baseline::complete(&mut routed, observe).await;
             answers = self
                 .answers(|other| !others.starting.contains(other))

@@ -76,7 +76,7 @@ pub(crate) fn secrets(edits: &Edits) -> Secrets {
     }))
 }
 
-fn hide(secrets: &Secrets, key: &str, value: &str) -> String {
+pub(crate) fn hide(secrets: &Secrets, key: &str, value: &str) -> String {
     if is_secret(key) {
         REDACTED.to_owned()
     } else {

@@ -483,6 +483,20 @@ impl Rollout {
         }
     }
 
+    /// The agents that have applied the values, and have no instance with a route.
+    pub(crate) fn unrouted(&self) -> impl Iterator<Item = String> {
+        let passed = self
+            .agents
+            .values()
+            .filter(|one| one.state == State::Passed);
+        let unrouted = passed.filter(|one| {
+            one.instances
+                .values()
+                .all(|record| record.routes.is_empty())
+        });
+        unrouted.map(|one| format!("{} ({})", one.status.host, one.status.confdir))
+    }
+
     fn end_turn(&mut self, now: Duration, group: &[String]) {
         for (_, agent) in self
             .agents
