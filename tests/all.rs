@@ -7,6 +7,7 @@ mod confd;
 mod config;
 mod ctl;
 mod deploy;
+mod diagnosis;
 mod dns;
 mod fleet;
 mod grants;

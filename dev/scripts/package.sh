@@ -49,7 +49,8 @@ mkdir -p "$tree"/DEBIAN "$tree"/etc/muster "$tree"/usr/{bin,lib/systemd/system} 
 
 install -m 755 "$binary" "$tree/usr/bin/muster"
 strip "$tree/usr/bin/muster"
-install -m 644 deploy/systemd/*.service "$tree/usr/lib/systemd/system/"
+install -m 644 deploy/systemd/*.{service,timer} "$tree/usr/lib/systemd/system/"
+install -m 755 deploy/systemd/{backup,watch}.sh "$tree/usr/share/muster/"
 install -D -m 644 deploy/systemd/sysusers.conf "$tree/usr/lib/sysusers.d/muster.conf"
 install -m 644 deploy/systemd/store.yml deploy/systemd/registrator.yaml "$tree/etc/muster/"
 install -m 644 deploy/debian/lintian-overrides "$tree/usr/share/lintian/overrides/muster"
@@ -101,6 +102,7 @@ END
 chmod -R u=rwX,go=rX "$tree"
 # Nearly every host edits this file. Any change to it here, even in a comment, makes dpkg stop and ask at the upgrade.
 install -D -m 600 deploy/systemd/muster.env "$tree/etc/default/muster"
+install -m 600 deploy/systemd/timers.env "$tree/etc/muster/"
 
 install -m 755 deploy/debian/{postinst,prerm,postrm} "$tree/DEBIAN/"
 (cd "$tree" && find etc -type f -printf '/%p\n' | LC_ALL=C sort) >"$tree/DEBIAN/conffiles"

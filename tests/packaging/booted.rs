@@ -142,7 +142,8 @@ fn an_installed_earlier_release_upgrades_with_its_data_and_settings() {
         |words: &str| machine.until(&format!("muster ctl --endpoints 127.0.0.1:2399 {words}"));
     ctl("put /a before");
     machine.until("grep before /etc/a.conf && curl -s localhost");
-    let settings = "cat /etc/muster/* /etc/default/muster-confd";
+    let settings =
+        "cat /etc/muster/store.yml /etc/muster/registrator.yaml /etc/default/muster-confd";
     let before = machine.shell(settings);
     let processes = units.map(|unit| machine.main_process(unit));
 

@@ -10,8 +10,12 @@ use end_to_end::programs;
 
 use crate::packaging::{MUSTER, output_of, shipped};
 
-const UNITS: [&str; 5] = [
+const UNITS: [&str; 9] = [
     "muster.service",
+    "muster-backup.service",
+    "muster-backup.timer",
+    "muster-watch.service",
+    "muster-watch.timer",
     "muster-confd.service",
     "muster-dns.service",
     "muster-registrator.service",

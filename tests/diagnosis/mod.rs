@@ -1,0 +1,44 @@
+//! What muster says while something is broken: `incidents` in the tutorial's shop, the counts and metrics of `links`, a `single`
+//! database, and the package's `timers`.
+
+#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
+
+mod incidents;
+mod links;
+mod single;
+mod timers;
+
+use end_to_end::host::Host;
+use end_to_end::wait;
+
+use crate::guides::script::{document, fences};
+use crate::hosts::await_voters;
+
+/// The Compose file that the tutorial gives to a host.
+fn tutorial_file(host: &str) -> String {
+    let page = document("three-services.md");
+    let mut blocks = fences(&page).into_iter();
+    blocks
+        .find(|(info, ..)| *info == format!("yaml {host}"))
+        .unwrap()
+        .2
+}
+
+/// Starts one fleet with the tutorial's grants. Only the first host has a proxy, and these flags.
+fn start_fleet(hosts: &mut [&mut Host], flags: &str) {
+    let (first, others) = hosts.split_first_mut().unwrap();
+    first.start(&format!("muster up --proxy nginx {flags}"));
+    first.muster().wait_line("muster is up", wait::LONG);
+    for host in others.iter_mut() {
+        host.start(&format!(
+            "muster up --join {}",
+            first.run("muster invite --quiet")
+        ));
+        host.muster().wait_line("muster is up", wait::LONG);
+    }
+    if others.len() > 1 {
+        await_voters(first);
+    }
+    first.run("muster grant add api --connect shop-db,shop-cache");
+    first.run("muster grant add web --connect shop-api");
+}
