@@ -154,7 +154,7 @@ fn every_part_and_command_reaches_the_store_through_the_variables() {
     }
     // Their exit statuses also depend on this machine and on the size of the cluster.
     for (line, text) in [
-        ("doctor", "by versions"),
+        ("doctor", "1 of 1 voters answer"),
         ("upgrade --check", "1 of 1 voters answer"),
         ("explain shop.muster.internal", "muster.internal"),
     ] {

@@ -77,10 +77,10 @@ fn a_terminal_shows_one_board_below_the_log_at_any_size() {
     let page = format!("web page: http://127.0.0.1:{store}/ui/");
     terminal.board("the link to the page", |board| board.contains(&page));
 
-    // It listens on another port, so the proxy logs each request as failed.
+    // The proxy logs each request with a larger body.
     let spec = Spec::web(&host)
         .label("muster.route", &host)
-        .env("PORT", "9");
+        .label("muster.route.body-max", "1k");
     let container = web::start_with(&Engine::of_machine(), &spec);
     let link = format!("  http://{host}:{proxy}/");
     let board = terminal.board("the route", |board| {
@@ -95,8 +95,11 @@ fn a_terminal_shows_one_board_below_the_log_at_any_size() {
     for number in 0..70 {
         // During the reload, an old worker may still answer 404 after a new one has answered.
         wait::until("a worker that has the route", wait::LONG, || {
-            let status = http::get_from(address, &host, &format!("/request-{number}-"))?.status;
-            (status == 502).then_some(()).ok_or(status.to_string())
+            let head = format!(
+                "POST /request-{number}- HTTP/1.1\r\nHost: {host}\r\nContent-Length: 9999\r\nConnection: close\r\n\r\n"
+            );
+            let status = http::request(address, &(head + &"x".repeat(9999)))?.status;
+            (status == 413).then_some(()).ok_or(status.to_string())
         });
     }
     terminal.shows("each request above one board", |text| {

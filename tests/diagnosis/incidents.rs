@@ -1,4 +1,4 @@
-//! Ten incidents in the tutorial's shop. The operator on h1 knows only that `shop.test` fails.
+//! Incidents in the tutorial's shop. The operator on h1 knows only that `shop.test` fails.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -81,7 +81,7 @@ impl Drop for Stop<'_> {
 #[track_caller]
 fn await_cause(host: &mut Host, browser: &Browser, cause: &str) {
     let started = Instant::now();
-    browser.wait("main .finding:nth-of-type(2)", cause);
+    browser.wait("main .finding:first-child", cause);
     println!("{:?} until the page said: {cause}", started.elapsed());
     wait::until(cause, wait::LONG, || {
         let text = host
@@ -142,7 +142,7 @@ fn look_at_the_missing_cache(host: &Host, browser: &Browser) {
 
 #[test]
 #[ignore = "run by `make long`"]
-fn each_view_names_the_cause_of_ten_incidents_first() {
+fn each_view_names_the_cause_of_each_incident_first() {
     let net = Net::new(3);
     let mut hosts = hosts_in::<3>(&net);
     let projects = hosts.each_mut().map(Projects::start_on);
@@ -182,6 +182,26 @@ fn each_view_names_the_cause_of_ten_incidents_first() {
             hosts[host].run(repair);
             await_recovery(&hosts[0], &browser);
         }
+        let restore = "docker-compose -p shop -f shop.yml up --detach --force-recreate cache";
+        hosts[1].run("docker network disconnect shop_default shop-cache");
+        await_cause(
+            &mut hosts[0],
+            &browser,
+            "the link shop-cache to shop-cache on h2 is on no network",
+        );
+        hosts[1].run(restore);
+        await_recovery(&hosts[0], &browser);
+        hosts[1].run("docker rm --force shop-cache");
+        let removed = "the link shop-cache to shop-cache on h2 was removed";
+        browser.wait("main .finding.warn", removed);
+        await_text(
+            &hosts[0],
+            &format!("muster explain {ROUTE} | head -2"),
+            removed,
+        );
+        hosts[1].run(restore);
+        await_recovery(&hosts[0], &browser);
+
         net.cut(1, 2);
         net.cut(2, 1);
         await_cause(
@@ -198,7 +218,10 @@ fn each_view_names_the_cause_of_ten_incidents_first() {
             "muster explain shop-db",
             "left out: its host h3 is silent",
         );
+        await_text(&hosts[0], "muster services | tr -s ' '", "shop-db silent");
         await_cause(&mut hosts[0], &browser, "is silent");
+        browser.run("location.hash = '#/services'");
+        browser.wait("main [data-key=shop-db]", "0 of 1 up");
     });
     assert_eq!(browser.console_errors(), [""; 0]);
 }

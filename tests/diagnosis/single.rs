@@ -69,6 +69,21 @@ fn a_second_copy_gets_no_write_and_the_recipe_moves_the_database_without_a_split
             .contains("still runs in h3/shop")
     );
 
+    let scale = |count| {
+        old.run(&format!(
+            "docker-compose -p shop -f scaled.yml up --detach --no-recreate --scale db={count} db"
+        ))
+    };
+    old.run("sh -c 'grep -v container_name shop.yml >scaled.yml'");
+    scale(2);
+    await_text(
+        &old,
+        "muster doctor",
+        "gets no connections: only the first replica does",
+    );
+    await_writes(&writer);
+    scale(1);
+
     // The holder stays through its own absence, and through a restart of the store.
     old.run("docker stop shop-db");
     new.stop(Signal::TERM);

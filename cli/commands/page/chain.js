@@ -11,12 +11,15 @@ export const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? h(
 export const finding = (tone, { text, hint }) => h(`p.finding.${tone}`, h("strong", text), h("span", withCode(hint)));
 
 /** `fails` says that the route's requests do, for which a possible cause is worth naming too. */
-export const drawCauses = ({ causes }, fails) =>
+export const drawCauses = ({ causes }, fails, [first]) => [
   causes
     .filter(({ evidence }) => fails || evidence !== "possible")
     .map(({ text, hint, evidence }) =>
       evidence === "possible" ? finding("warn", { text: `Perhaps: ${text}`, hint }) : finding("bad", { text, hint }),
-    );
+    ),
+  // Without a cause, the first step says where to look.
+  fails && first?.name === "calls" && finding("warn", { text: first.text, hint: "" }),
+];
 
 export const draw = ({ nodes, calls, unseen }, prefix) => {
   const byName = new Map(nodes.map((node) => [node.service, node]));
@@ -43,7 +46,7 @@ export const draw = ({ nodes, calls, unseen }, prefix) => {
 
 const box = ({ service, hosts, images, up, started_at: started }, fails, prefix) =>
   h(
-    `div.box${fails || up === 0 ? ".fails" : ""}`,
+    `div.box${fails || !hosts ? ".fails" : ""}`,
     { "data-service": service },
     h("a", { href: toEntry("service", prefix, service) }, service),
     hosts ? h("span", `${up} up on ${hosts}`) : h("span", "no instance"),

@@ -109,7 +109,9 @@ export class Overview {
     if (section === "certificates") return result && [certificates.draw(result.certificates, query), report.drawDenied(certificates.PREFIX)];
     // A pair is replaced when it changes, so each is parsed once.
     const registered = [...report.pairs.values()].map((pair) => (pair.instance ??= instanceOf(prefix, pair)));
-    const all = [...registered.filter(Boolean), ...(result?.withheld ?? []).map(withheldOf)];
+    const silent = new Set(result?.hosts?.filter(({ state }) => state === "silent").map((host) => host.name));
+    const heard = (one) => (silent.has(one.node) ? { ...one, state: "silent" } : one);
+    const all = [...registered.filter(Boolean).map(heard), ...(result?.withheld ?? []).map(withheldOf)];
     const names = service.namesOf(result, prefix);
     if (section === "services") return this.services.draw(all, names, query, service.findings(result, null));
     return service.draw(name, all.filter((one) => one.service === name), names, prefix, query, service.findings(result, name));

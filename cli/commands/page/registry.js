@@ -80,7 +80,7 @@ export const instanceOf = (prefix, { key, value }) => {
 /** An instance that a check keeps out of the registry, from the report. It has a `reason`, and no key or record. */
 export const withheldOf = ({ container, ...rest }) => ({ ...rest, id: container, record: null });
 
-export const TONES = { up: "good", down: "bad" };
+export const TONES = { up: "good", down: "bad", silent: "bad" };
 
 /** The container's uptime, or else the time since the record was updated. */
 export const instanceAge = ({ record }) => age(record?.container?.started_at) || age(record?.updated_at);

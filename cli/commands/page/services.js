@@ -28,7 +28,7 @@ export class Services {
 
   /** `names` is the result of `namesOf`, and the last argument that of `findings`. */
   draw(all, names, query, { missing, lines }) {
-    return [this.summary(all, missing), lines, all.length ? this.rows(all, names, query) : this.emptyState()];
+    return [this.summary(all, missing), h("div", lines), all.length ? this.rows(all, names, query) : this.emptyState()];
   }
 
   summary(all, missing) {
@@ -99,7 +99,7 @@ export class Services {
     const isExpanded = this.expanded.has(name);
     const more = instances.length - shownNow.length;
     const count = up < instances.length ? h("span.count.warn", `${up} of ${instances.length} up`) : h("span.count", `${up}`);
-    const heading = h("th.name", { scope: "rowgroup" }, h("a", { href, title: name }, name), " ", count);
+    const heading = h("th.name", { scope: "rowgroup", "data-key": "\0name" }, h("a", { href, title: name }, name), " ", count);
     // Routes and DNS names belong to the service, so they stand beside its name and above its instances.
     const links = [names.slice(0, SHOWN_AT_FIRST).map(({ link }) => [link(), " "]), names.length > SHOWN_AT_FIRST && "…"];
     return h(
@@ -110,7 +110,7 @@ export class Services {
         h(
           "tr",
           { "data-key": rowKey(instance) },
-          at === 0 && names.length === 0 ? heading : h("td.name"),
+          at === 0 && names.length === 0 ? heading : h("td.name", { "data-key": "\0blank" }),
           h("td.status", state(instance.state)),
           h("td.address", h("a.row", { href, title: instance.address }, instance.address)),
           h("td.host", { title: instance.node }, hostLink(instance)),

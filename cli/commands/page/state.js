@@ -4,7 +4,7 @@ import { h } from "./dom.js";
 import { number } from "./format.js";
 import { TONES } from "./registry.js";
 
-export const STATES = ["down", "maintenance", "draining", "starting", "up"];
+export const STATES = ["down", "silent", "maintenance", "draining", "starting", "up"];
 
 export const rank = ({ state }) => STATES.indexOf(state);
 

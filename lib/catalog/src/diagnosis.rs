@@ -64,9 +64,7 @@ pub struct Cause {
 pub enum Evidence {
     /// Perhaps nothing needs the service. It is named only for a route that fails.
     Possible,
-    /// A link has stopped, perhaps on purpose.
-    Likely,
-    /// A link runs and leads nowhere.
+    /// A link leads nowhere, or has stopped beside containers that run.
     Broken,
     /// Connections are being refused.
     Refusing,

@@ -8,8 +8,8 @@ use crate::record::Record;
 /// The Compose project of a record whose service is named after its image. It is empty for a container outside Compose.
 #[must_use]
 pub fn unnamed_in(record: &Record) -> Option<&str> {
-    let (container, rest) = record.container.as_ref().zip(before_image(record))?;
-    ((rest.is_empty() || rest.ends_with('-')) && !record.is_named())
+    let container = record.container.as_ref()?;
+    (may_have_image_name(record) && !record.is_named())
         .then(|| container.project.as_deref().unwrap_or_default())
 }
 
@@ -17,6 +17,12 @@ pub fn unnamed_in(record: &Record) -> Option<&str> {
 #[must_use]
 pub fn has_image_name(record: &Record) -> bool {
     before_image(record) == Some("")
+}
+
+/// The same with or without a prefix.
+#[must_use]
+pub fn may_have_image_name(record: &Record) -> bool {
+    before_image(record).is_some_and(|rest| rest.is_empty() || rest.ends_with('-'))
 }
 
 /// The start of a service's name that ends with its image's. The registrator may add a prefix and the port.

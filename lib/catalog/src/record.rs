@@ -198,7 +198,7 @@ pub struct Origin {
     /// The port is registered only for the relay of a fleet. Readers that do not use the relay skip the record.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unpublished: bool,
-    /// A label gives the service the name that it would also get from its image.
+    /// A label gives the service a name that it could also get from its image.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub named: bool,
 }

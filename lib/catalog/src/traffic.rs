@@ -233,5 +233,7 @@ pub struct InstanceSample {
     pub window: Counts,
     /// The requests by which it is judged.
     pub recent: Tally,
+    /// Those of them whose clients have given up waiting.
+    pub abandoned: u64,
     pub total: Tally,
 }

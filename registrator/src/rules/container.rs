@@ -160,6 +160,13 @@ pub(crate) fn matches_name((id, own_name): (&str, &str), name: &str) -> bool {
 }
 
 impl Container {
+    /// Whether Compose has made it as the second or a later container of its service.
+    #[must_use]
+    pub fn is_further_replica(&self) -> bool {
+        let number = self.labels.get("com.docker.compose.container-number");
+        number.is_some_and(|number| number != "1")
+    }
+
     /// The 12-character id that `docker ps` shows.
     #[must_use]
     pub fn short_id(&self) -> &str {

@@ -118,7 +118,7 @@ fn a_failing_check_leads_the_page_until_it_passes() {
     press(&['2']);
     browser.wait(
         "main tbody:nth-of-type(1)",
-        "wiki 0 of 1 up down 127.0.0.2:80 n1 wiki-2",
+        "wiki 0 of 1 up wiki.test down 127.0.0.2:80 n1 wiki-2",
     );
     browser.wait("main [data-key=blog]", "has not passed yet");
     browser.wait("main [data-key=shop]", "shop.test shop.muster.internal");

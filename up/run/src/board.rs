@@ -218,11 +218,11 @@ pub(crate) fn changes(before: &StatusBoard, now: &StatusBoard) -> Vec<String> {
     {
         lines.extend(problem.lines());
     }
-    for problem in before
-        .problems
-        .iter()
-        .filter(|problem| !now.problems.contains(problem))
-    {
+    for problem in before.problems.iter().filter(|problem| {
+        now.problems
+            .iter()
+            .all(|one| one.message != problem.message)
+    }) {
         lines.push(format!("no longer: {}", problem.message));
     }
     for note in now.notes.iter().filter(|note| !before.notes.contains(note)) {

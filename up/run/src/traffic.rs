@@ -32,14 +32,15 @@ pub(super) fn problems(causes: &BTreeMap<String, String>) -> Vec<Problem> {
                 || "and reach no instance".to_owned(),
                 |one| format!("at {one}"),
             );
+            let effect = match one.figures.status_5xx {
+                0 => "get no response",
+                _ => "fail with 5xx",
+            };
             let hint = causes.get(&route.service).cloned();
             let hint =
                 hint.unwrap_or_else(|| format!("{}; `muster traffic` has the figures", one.hint()));
             problems.push(Problem {
-                message: cli::printable(&format!(
-                    "requests for {} fail with 5xx {place}",
-                    route.route
-                )),
+                message: cli::printable(&format!("requests for {} {effect} {place}", route.route)),
                 hint: Some(cli::printable(&hint)),
             });
         }

@@ -108,7 +108,13 @@ impl Survey {
                 || (cause.evidence == Evidence::Broken && absence.is_some());
             all.push((fails, Finding::from(cause)));
         }
-        let own = graph.refusals().into_iter().chain(graph.second_copies());
+        let is_absence =
+            |one: &Finding| absence.as_ref().is_some_and(|cause| cause.text == one.text);
+        let calls = graph
+            .broken_calls()
+            .into_iter()
+            .filter(|one| !is_absence(one));
+        let own = Vec::from_iter(calls.chain(graph.second_copies())).into_iter();
         let own = absence
             .map(Finding::from)
             .into_iter()

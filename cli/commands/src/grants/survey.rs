@@ -170,10 +170,11 @@ impl Survey {
         }
         let mut hosts = BTreeMap::<String, Vec<String>>::new();
         for host in self.late_hosts(name, 0) {
-            hosts
-                .entry("no report; check that `muster up` 0.3 or later runs there".to_owned())
-                .or_default()
-                .push(host);
+            let text = match self.keys.places.silent.contains(&host) {
+                true => "no report, because the host is silent",
+                false => "no report; check that `muster up` 0.3 or later runs there",
+            };
+            hosts.entry(text.to_owned()).or_default().push(host);
         }
         for (host, one) in self.uses(name) {
             let services = one

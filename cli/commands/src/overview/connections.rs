@@ -151,9 +151,11 @@ fn rows(
             .all_callers()
             .filter(uses)
             .filter(|(_, caller)| graph.called_by(caller).contains(&&service));
-        let callers = BTreeSet::from_iter(callers.map(|(_, caller)| caller.container.clone()));
+        let callers = Vec::from_iter(callers.map(|(_, caller)| caller));
+        let is_stopped = callers.iter().any(|one| one.is_missed);
+        let callers = BTreeSet::from_iter(callers.iter().map(|one| one.container.clone()));
         if !callers.is_empty() || [counts.opened, counts.open, counts.refused] != [0; 3] {
-            let state = state(&service, counts.refused > counts.opened);
+            let state = state(&service, is_stopped || counts.refused > counts.opened);
             rows.push(Row {
                 counts,
                 callers,

@@ -90,10 +90,13 @@ impl Row {
         started.or_else(|| age(&record.updated_at, now))
     }
 
-    fn cells(&self, now: i64) -> Vec<Cell> {
+    fn cells(&self, now: i64, is_silent: bool) -> Vec<Cell> {
         vec![
             self.service.as_str().into(),
-            Cell::new(&self.state().to_string(), tone(self.state())),
+            match is_silent {
+                true => Cell::new("silent", Tone::Bad),
+                false => Cell::new(&self.state().to_string(), tone(self.state())),
+            },
             self.address.as_str().into(),
             self.node().into(),
             self.age(now)
@@ -127,21 +130,25 @@ fn tone(state: State) -> Tone {
     }
 }
 
+fn keys_of(entries: &Rows<Entry>) -> Keys {
+    let mut keys = Keys::default();
+    for entry in entries.values() {
+        match entry {
+            Entry::Instance(row) => keys.records.extend(row.record.as_deref().cloned()),
+            Entry::Context(key, value) => keys.add(key, value),
+        }
+    }
+    keys
+}
+
 impl Services {
     fn is_selected(&self, service: &str) -> bool {
         self.names.is_empty() || self.names.iter().any(|name| name == service)
     }
 
     /// The missing services among the selected ones, and the lines below the table.
-    fn diagnose(&self, entries: &Rows<Entry>, instances: &[&Row]) -> (Vec<Finding>, String) {
-        let mut keys = Keys::default();
-        for entry in entries.values() {
-            match entry {
-                Entry::Instance(row) => keys.records.extend(row.record.as_deref().cloned()),
-                Entry::Context(key, value) => keys.add(key, value),
-            }
-        }
-        let graph = Graph::new(&keys);
+    fn diagnose(&self, keys: &Keys, instances: &[&Row]) -> (Vec<Finding>, String) {
+        let graph = Graph::new(keys);
         let is_listed = |one: &Finding| instances.iter().any(|row| row.service == one.service);
         let missing = graph
             .missing()
@@ -220,7 +227,9 @@ impl View for Services {
             Entry::Instance(row) => Some(row),
             Entry::Context(..) => None,
         }));
-        let (missing, findings) = self.diagnose(entries, &sorted);
+        let keys = keys_of(entries);
+        let (missing, findings) = self.diagnose(&keys, &sorted);
+        let is_silent = |row: &Row| keys.places.silent.contains(row.node());
         if sorted.is_empty() && missing.is_empty() {
             let names = match self.names.as_slice() {
                 [] => "services".to_owned(),
@@ -236,7 +245,8 @@ impl View for Services {
                 .chain(HEAD[2..].iter().map(|_| "".into()))
                 .collect()
         });
-        let cells = Vec::from_iter(absent.chain(sorted.iter().map(|row| row.cells(now))));
+        let cells =
+            Vec::from_iter(absent.chain(sorted.iter().map(|row| row.cells(now, is_silent(row)))));
         let mut services: Vec<&str> = sorted.iter().map(|row| row.service.as_str()).collect();
         services.dedup();
         let mut counts = format!("{} services, {} instances:", services.len(), sorted.len());
@@ -247,10 +257,17 @@ impl View for Services {
             State::Maintenance,
             State::Down,
         ] {
-            let count = sorted.iter().filter(|row| row.state() == state).count();
+            let count = sorted
+                .iter()
+                .filter(|row| row.state() == state && !is_silent(row))
+                .count();
             if count > 0 {
                 counts.push_str(&format!(" {count} {state},"));
             }
+        }
+        let silent = sorted.iter().filter(|row| is_silent(row)).count();
+        if silent > 0 {
+            counts.push_str(&format!(" {silent} on silent hosts,"));
         }
         if !missing.is_empty() {
             counts = format!(

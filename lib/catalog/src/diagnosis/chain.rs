@@ -239,14 +239,22 @@ impl<'a> Graph<'a> {
     }
 
     /// The containers of a service's Compose project that serve nothing. It may call them by their names.
-    /// Leaves out those of the services that a cause has `named`.
+    /// Leaves out those of the services that a cause has `named`, and of single services that have moved away.
     fn outages_beside(
         &self,
         service: &str,
         named: &BTreeSet<String>,
     ) -> impl Iterator<Item = Cause> {
         let all = self.outages.get(service).into_iter().flatten();
-        let all = all.filter(|(_, outage)| outage.services.is_disjoint(named));
+        let has_moved = |host: &str, name: &String| {
+            (self.keys.places.holders.get(name)).is_some_and(|one| one.host != host)
+        };
+        let all = all.filter(move |(host, outage)| {
+            outage
+                .services
+                .iter()
+                .all(|name| !named.contains(name) && !has_moved(host, name))
+        });
         all.map(move |(host, outage)| {
             let container = line(&outage.container);
             Cause {

@@ -65,7 +65,8 @@ impl Graph<'_> {
         self.all_callers().any(|(host, caller)| {
             let called = self.called_by(caller).into_iter();
             let mut sockets = called.filter_map(|service| self.socket(host, caller, service));
-            self.refusal(host, caller).is_some()
+            caller.is_missed
+                || self.refusal(host, caller).is_some()
                 || sockets
                     .any(|one| one.refusing || (one.problem.is_some() && caller.link.is_some()))
         })
@@ -97,41 +98,94 @@ impl Graph<'_> {
             .collect()
     }
 
-    /// The copies of single services that get no connections.
+    /// The containers of single services besides the one that should serve.
     #[must_use]
     pub fn second_copies(&self) -> BTreeSet<Finding> {
-        let all = self.copies().into_iter();
-        all.filter_map(|(service, container, place)| {
-            let holder = self.keys.places.holders.get(service).filter(|holder| **holder != place)?;
-            let (service, container, host) = (line(service), line(container), &place.host);
-            Some(Finding {
-                text: format!("{container} on {host} is a second copy of {service} and gets no connections: that service belongs to {holder}"),
-                hint: format!("remove it, or stop the first and run `muster services {} --move-to {}`", word(&service), word(&place.to_string())),
-                service,
+        let all = self.copies();
+        let has_old_host = (self.keys.registrators.iter()).any(|one| one.report.is_none());
+        let serves = |service: &str, container: &str, place: &Holder| {
+            let mut records = self.records.get(service).into_iter().flatten();
+            records.any(|one| {
+                Holder::of(one) == *place && one.state == State::Up && name_of(one) == container
             })
-        })
-        .collect()
+        };
+        let finding = |(service, container, place): &(&str, &str, Holder)| {
+            let holder = self.keys.places.holders.get(*service)?;
+            let is_beside = |other: &&(&str, &str, Holder)| {
+                (other.0, &other.2) == (service, place)
+                    && other.1 < *container
+                    && serves(service, other.1, place)
+            };
+            let is_withheld = self
+                .withheld()
+                .any(|one| one.0 == *service && one.1 == *container && one.2 == *place);
+            let (effect, hint) = if holder == place && is_withheld {
+                (
+                    " and gets no connections: only the first replica does".to_owned(),
+                    "scale the service to one replica".to_owned(),
+                )
+            } else if holder == place {
+                let first = all
+                    .iter()
+                    .find(is_beside)
+                    .filter(|_| serves(service, container, place))?;
+                (
+                    format!(", and shares its connections with {}", line(first.1)),
+                    "stop one of them, and compare their data".to_owned(),
+                )
+            } else if has_old_host && serves(service, container, place) {
+                (
+                    format!(
+                        ", which belongs to {holder}; callers on hosts with muster 0.3 or earlier still reach it"
+                    ),
+                    format!(
+                        "on {}, run `muster drain {}`, and keep its data, which may hold writes",
+                        place.host,
+                        word(container)
+                    ),
+                )
+            } else {
+                (
+                    format!(" and gets no connections: that service belongs to {holder}"),
+                    format!(
+                        "remove it, or stop the first and run `muster services {} --move-to {}`",
+                        word(service),
+                        word(&place.to_string())
+                    ),
+                )
+            };
+            let service = line(service);
+            let text = format!(
+                "{} on {} is a second copy of {service}{effect}",
+                line(container),
+                place.host
+            );
+            Some(Finding {
+                service,
+                text,
+                hint,
+            })
+        };
+        all.iter().filter_map(finding).collect()
+    }
+
+    /// The second copies that the registrators keep out, as in [`Self::copies`].
+    fn withheld(&self) -> impl Iterator<Item = (&str, &str, Holder)> {
+        let all = self.reports().flat_map(|(host, report)| {
+            let copies = report.second_copies.iter().take(ENTRIES_MAX);
+            copies.filter(move |one| one.place.host == host)
+        });
+        all.map(|one| (&*one.service, &*one.container, one.place.clone()))
     }
 
     /// Every container of a single service, as its service, name and place.
     #[must_use]
     pub fn copies(&self) -> BTreeSet<(&str, &str, Holder)> {
-        let withheld = self.reports().flat_map(|(host, report)| {
-            let copies = report.second_copies.iter().take(ENTRIES_MAX);
-            copies.filter(move |one| one.place.host == host)
-        });
-        let withheld = withheld.map(|one| (&*one.service, &*one.container, one.place.clone()));
         let singles = self.keys.places.holders.keys();
         let records =
             singles.flat_map(|name| self.records.get(name.as_str()).into_iter().flatten());
-        let registered = records.map(|one| {
-            let container = one
-                .container
-                .as_ref()
-                .map_or(&one.id, |container| &container.name);
-            (&*one.name, &**container, Holder::of(one))
-        });
-        withheld.chain(registered).collect()
+        let registered = records.map(|one| (&*one.name, name_of(one), Holder::of(one)));
+        self.withheld().chain(registered).collect()
     }
 
     /// The updates whose command was killed.
@@ -145,11 +199,10 @@ impl Graph<'_> {
         all.collect()
     }
 
-    /// What works, but is probably not meant so: mixed versions, unmarked copies with data, and stopped links.
+    /// What works, but is probably not meant so: mixed versions, and unmarked copies with data.
     #[must_use]
     pub fn notes(&self) -> BTreeSet<Finding> {
-        let stopped = self.causes().filter(|one| one.evidence == Evidence::Likely);
-        let mut all = BTreeSet::from_iter(stopped.map(Finding::from));
+        let mut all = BTreeSet::new();
         let granted = self.granted();
         for (service, records) in self.records.iter().filter(|(_, all)| all.len() > 1) {
             // `merged` has a note on containers that share only their image's name.
@@ -239,4 +292,11 @@ impl Finding {
             ),
         }
     }
+}
+
+fn name_of(record: &Record) -> &str {
+    record
+        .container
+        .as_ref()
+        .map_or(&record.id, |one| &one.name)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::report::{Caller, ENTRIES_MAX, Outage, Report, USERS_MAX};
+use super::report::{self, Caller, ENTRIES_MAX, Outage, Report, USERS_MAX};
 use super::{Cause, Evidence, Keys, word};
 use crate::agent::line;
 use crate::fleet::Role;
@@ -106,20 +106,30 @@ impl<'a> Graph<'a> {
                 "the link {container} to {service} on {host} {}",
                 line(reason)
             );
-            let hint = format!(
-                "on {host}, see `docker logs {}` and start it, or remove it if nothing needs it",
-                word(&container)
-            );
-            return Some(cause(text, hint, Evidence::Likely));
+            let hint = format!("on {host}, run `docker compose up -d` in its project");
+            return Some(match caller.is_missed {
+                true => cause(
+                    text,
+                    hint + ", or remove the link if nothing needs it",
+                    Evidence::Broken,
+                ),
+                false => cause(text, hint, Evidence::Possible),
+            });
         }
         if let Some(refusal) = self.refusal(host, caller) {
             return Some(refusal);
         }
         let socket = self.socket(host, caller, service);
+        // The relay of a silent host serves on if only its muster has stopped.
+        let is_silent = || {
+            self.verdicts(service)
+                .iter()
+                .any(|(_, why)| matches!(why, Some(Exclusion::Silent(_))))
+        };
         let evidence = match (socket.is_some_and(|one| one.refusing), &caller.link) {
             (true, _) => Evidence::Refusing,
-            (false, Some(_)) => Evidence::Broken,
-            (false, None) => Evidence::Possible,
+            (false, Some(_)) if !is_silent() => Evidence::Broken,
+            (false, _) => Evidence::Possible,
         };
         if let Some(absence) = self.absence(service) {
             return Some(Cause {
@@ -260,10 +270,13 @@ impl<'a> Graph<'a> {
             ),
             Some((_, outage)) => {
                 let container = line(&outage.container);
-                let hint = format!(
-                    "on {host}, see `docker logs {}`, or `docker compose up -d` in its project",
-                    word(&container)
-                );
+                let hint = match outage.reason == report::PAUSED {
+                    true => format!("on {host}, run `docker unpause {}`", word(&container)),
+                    false => format!(
+                        "on {host}, see `docker logs {}`, or `docker compose up -d` in its project",
+                        word(&container)
+                    ),
+                };
                 (
                     format!("{text}, where {container} {}", line(&outage.reason)),
                     hint,
@@ -271,7 +284,9 @@ impl<'a> Graph<'a> {
             }
             None => (
                 text,
-                format!("`docker ps --all` on {host} shows a container that has stopped"),
+                format!(
+                    "on {host}, `docker ps --all` shows whether it runs, and `muster explain CONTAINER` why it has no record"
+                ),
             ),
         }
     }

@@ -12,6 +12,8 @@ use crate::single::Holder;
 pub const ENTRIES_MAX: usize = 256;
 /// The services of one caller or outage. A Compose project rarely has more.
 pub const USERS_MAX: usize = 32;
+/// An [`Outage::reason`] that has a hint of its own.
+pub const PAUSED: &str = "is paused";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -51,6 +53,9 @@ pub struct Caller {
     /// For a link that does not run, as in [`Outage::reason`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub outage: Option<String>,
+    /// Whether such a link still belongs to a Compose project that runs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_missed: bool,
 }
 
 /// A container that has had instances, and serves none now.
@@ -71,7 +76,7 @@ pub struct Outage {
     pub users: BTreeSet<String>,
 }
 
-/// A container of a single service that another place holds.
+/// A container of a single service that another place holds, or a further replica in the holder's place.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SecondCopy {

@@ -140,10 +140,10 @@ fn the_first_cause_is_the_deepest_failure() {
 }
 
 #[test]
-fn a_cause_fails_a_trace_only_if_the_route_fails_or_connections_are_refused() {
+fn a_cause_fails_a_trace_only_if_the_route_fails() {
     for (refusing, status, verdict) in [
         (false, 200, "note"),
-        (true, 200, "FAILED"),
+        (true, 200, "note"),
         (false, 502, "FAILED"),
     ] {
         let calls = usage("h2", "api", "cache", &json!({"refusing": refusing}));
@@ -246,5 +246,55 @@ fn a_second_copy_is_a_note_without_a_holder_and_a_problem_with_one() {
         let graph = Graph::new(&keys);
         assert_eq!(graph.chain("api").nodes[1].up, usable);
         assert_eq!(graph.second_copies().len(), 2 - usable);
+    }
+}
+
+#[test]
+fn a_stopped_link_is_a_problem_only_in_a_project_that_runs() {
+    for is_missed in [false, true] {
+        let mut stopped = link("queue", "db");
+        (stopped["outage"], stopped["is_missed"]) = ("has stopped".into(), is_missed.into());
+        let keys = shop([status("h1", &json!({"callers": [stopped]}))]);
+        let graph = Graph::new(&keys);
+        assert_eq!(graph.broken_calls().len(), usize::from(is_missed));
+        assert_eq!(graph.may_have_broken_calls(), is_missed);
+    }
+}
+
+#[test]
+fn a_copy_that_may_get_connections_is_not_said_to_get_none() {
+    let holder = (
+        crate::single::key("db"),
+        json!({"host": "h3", "project": "shop"}),
+    );
+    let (_, mut twin) = record("db", "h3", "postgres");
+    twin["container"]["name"] = "db-new".into();
+    let replica =
+        json!({"second_copies": [{"service": "db", "container": "db-2", "place": holder.1}]});
+    for (changes, expected) in [
+        (vec![], None),
+        (
+            vec![record("db", "h1", "postgres"), status("h1", &Value::Null)],
+            Some(
+                "db-1 on h1 is a second copy of db, which belongs to h3/shop; callers on hosts with muster 0.3 or earlier still reach it",
+            ),
+        ),
+        (
+            vec![("/services/db/twin".to_owned(), twin)],
+            Some("db-new on h3 is a second copy of db, and shares its connections with db-1"),
+        ),
+        (
+            vec![status("h3", &replica)],
+            Some(
+                "db-2 on h3 is a second copy of db and gets no connections: only the first replica does",
+            ),
+        ),
+    ] {
+        let keys = shop(changes.into_iter().chain([holder.clone()]));
+        let found = Graph::new(&keys).second_copies();
+        assert_eq!(
+            Vec::from_iter(found.iter().map(|one| &*one.text)),
+            Vec::from_iter(expected)
+        );
     }
 }

@@ -11,6 +11,8 @@ use super::{Change, Counts, Instance, InstanceSample, Query, RouteSample, Sample
 const FAILING_PERCENT: u64 = 5;
 /// One or two errors of a quiet route are no pattern.
 const FAILING_ERRORS_MIN: u64 = 3;
+/// It hangs if the clients of this share have given up. Clients of long polls give up too, but get other responses as well.
+const HANGING_PERCENT: u64 = 90;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -180,6 +182,7 @@ impl RouteSummary {
                 sum.serves |= one.serves;
                 sum.window.add(&one.window);
                 sum.recent.add(one.recent);
+                sum.abandoned += one.abandoned;
                 sum.total.add(one.total);
                 window.add(&one.window);
             }
@@ -194,7 +197,8 @@ impl RouteSummary {
         let instances = instances
             .into_iter()
             .map(|(instance, sum)| InstanceSummary {
-                problem: problem(instance.as_ref(), sum.recent),
+                problem: problem(instance.as_ref(), sum.recent)
+                    .or_else(|| hang(instance.as_ref()?, &sum)),
                 instance,
                 serves: sum.serves,
                 figures: Figures::of(&sum.window),
@@ -238,6 +242,12 @@ impl Figures {
             p99_ms: counts.percentile_ms(99),
         }
     }
+}
+
+fn hang(instance: &Instance, sample: &InstanceSample) -> Option<String> {
+    let (abandoned, requests) = (sample.abandoned, sample.recent.requests);
+    let hangs = abandoned >= FAILING_ERRORS_MIN && abandoned * 100 >= requests * HANGING_PERCENT;
+    hangs.then(|| format!("{abandoned} of the last {requests} requests to {instance} got no response before their clients gave up"))
 }
 
 fn problem(instance: Option<&Instance>, Tally { requests, errors }: Tally) -> Option<String> {

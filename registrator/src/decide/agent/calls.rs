@@ -23,6 +23,8 @@ struct Neighbours<'a> {
     working: BTreeSet<&'a (Box<str>, Box<str>)>,
     /// The services that have a running container.
     running: BTreeSet<&'a str>,
+    /// The Compose projects in which more than links run.
+    projects: BTreeSet<&'a str>,
 }
 
 impl<'a> Neighbours<'a> {
@@ -93,7 +95,11 @@ impl Agent {
                 .iter()
                 .any(|one| one.state == State::Down)
         };
-        let needs_neighbours = self.outages.0.iter().any(|one| !one.is_over)
+        let needs_neighbours = self
+            .outages
+            .0
+            .iter()
+            .any(|one| !one.is_over || one.profile.link().is_some())
             || self
                 .running()
                 .any(|(tracked, profile)| profile.calls.is_some() || has_trouble(tracked));
@@ -104,6 +110,9 @@ impl Agent {
                     .services()
                     .for_each(|service| neighbours.add(profile, service));
                 neighbours.running.extend(tracked.services());
+                neighbours
+                    .projects
+                    .extend(profile.project().filter(|_| profile.link().is_none()));
                 neighbours
                     .working
                     .extend(profile.compose.as_ref().filter(|_| !has_trouble(tracked)));
@@ -117,7 +126,9 @@ impl Agent {
                 .for_each(|service| neighbours.add(&outage.profile, service));
         }
         for (tracked, profile) in self.running() {
-            add_callers(&mut report, &neighbours, (&tracked.name, profile), None);
+            let is_cut_off = profile.is_detached && profile.link().is_some();
+            let outage = is_cut_off.then_some(("is on no network", false));
+            add_callers(&mut report, &neighbours, (&tracked.name, profile), outage);
             let mut withheld = tracked.evaluation.withheld.iter();
             let is_copy = report
                 .second_copies
@@ -149,13 +160,12 @@ impl Agent {
                     users: BTreeSet::new(),
                 };
                 add_outage(&mut report, &neighbours, outage, profile);
-            } else if let Some(profile) = profile.filter(|profile| !neighbours.is_replaced(profile))
-            {
+            } else if !neighbours.is_replaced(&one.profile) {
                 add_callers(
                     &mut report,
                     &neighbours,
-                    (&one.name, profile),
-                    Some(one.reason),
+                    (&one.name, &one.profile),
+                    Some((one.reason, one.is_over)),
                 );
             }
         }
@@ -199,7 +209,7 @@ impl Agent {
                     place: self.place(tracked, profile),
                 };
                 let copies = &mut report.second_copies;
-                if *holder != copy.place
+                if (*holder != copy.place || profile.is_further_replica)
                     && copies.last() != Some(&copy)
                     && copies.len() < ENTRIES_MAX
                 {
@@ -210,24 +220,28 @@ impl Agent {
     }
 }
 
-/// Adds one caller for each of a container's grants. `outage` is the reason why a link does not run.
+/// Adds one caller for each of a container's grants. `outage` says why a link does not work, and whether it was removed.
 fn add_callers(
     report: &mut Report,
     neighbours: &Neighbours<'_>,
     (name, profile): (&str, &Profile),
-    outage: Option<&str>,
+    outage: Option<(&str, bool)>,
 ) {
     let Some((grants, link)) = profile.calls.as_deref() else {
         return;
     };
     let users = neighbours.users(profile);
     let is_replaced = |other: &Caller| {
-        other.link == *link && users.iter().all(|user| other.users.contains(*user))
+        other.link == *link
+            && grants.contains(&other.grant)
+            && users.iter().all(|user| other.users.contains(*user))
     };
+    let has_project = profile
+        .project()
+        .is_some_and(|name| neighbours.projects.contains(name));
     // A link that has stopped with its project is missed by nothing.
-    if outage.is_some()
-        && (users.is_disjoint(&neighbours.running) || report.callers.iter().any(is_replaced))
-    {
+    let is_alone = !has_project && users.is_disjoint(&neighbours.running);
+    if outage.is_some() && (is_alone || report.callers.iter().any(is_replaced)) {
         return;
     }
     let unknown = grants.is_empty().then(String::new);
@@ -243,7 +257,8 @@ fn add_callers(
                     .take(USERS_MAX)
                     .map(|user| (*user).to_owned())
                     .collect(),
-                outage: outage.map(str::to_owned),
+                outage: outage.map(|(reason, _)| reason.to_owned()),
+                is_missed: has_project && outage.is_some_and(|(_, is_removed)| !is_removed),
             });
         }
     }

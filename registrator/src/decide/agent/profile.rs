@@ -19,6 +19,9 @@ pub(super) struct Profile {
     pub(super) calls: Option<Box<(Vec<String>, Option<Service>)>>,
     /// The label `muster.single`.
     pub(super) single: Option<bool>,
+    pub(super) is_further_replica: bool,
+    /// Whether it was disconnected from all its networks.
+    pub(super) is_detached: bool,
     pub(super) has_volume: bool,
     pub(super) has_succeeded: bool,
 }
@@ -56,6 +59,9 @@ impl Profile {
             networks: names.map(hash).collect(),
             calls: is_caller.then(|| Box::new((setup.grants.clone(), setup.link.clone()))),
             single: scheme::single(&container.labels),
+            is_further_replica: container.is_further_replica(),
+            is_detached: container.network_mode == NetworkMode::Own
+                && container.networks.is_empty(),
             has_volume: setup.has_volume,
             has_succeeded: setup.has_succeeded,
         }

@@ -193,14 +193,14 @@ impl Draft<'_> {
         };
         if settings.name.is_some()
             && rules.place.is_some()
-            && catalog::merged::has_image_name(&record)
+            && catalog::merged::may_have_image_name(&record)
         {
             record.origin.get_or_insert_default().named = true;
         }
         (record, out)
     }
 
-    /// Returns a reason if another place holds the record's service. A single service takes no traffic until it has a holder.
+    /// Returns a reason if another place or replica holds the record's service. A single service takes no traffic until it has a holder.
     pub(super) fn apply_holder(
         &self,
         record: &mut Record,
@@ -215,11 +215,17 @@ impl Draft<'_> {
             }
             return None;
         };
-        let text = format!(
-            "it is a second copy of {}, which belongs to {holder}",
+        let reason = match *holder == Holder::of(record) {
+            true if self.container.is_further_replica() => {
+                "whose first replica gets all connections".to_owned()
+            }
+            true => return None,
+            false => format!("which belongs to {holder}"),
+        };
+        Some(SkipReason::SecondCopy(format!(
+            "it is a second copy of {}, {reason}",
             record.name
-        );
-        (*holder != Holder::of(record)).then_some(SkipReason::SecondCopy(text))
+        )))
     }
 
     /// Returns the check defined by the labels.

@@ -128,7 +128,7 @@ impl Counter {
         let mut servers = route.servers.iter_mut();
         let server = servers.find(|one| one.names.iter().any(|name| name == request.server));
         let series = server.map_or(&mut route.own, |one| &mut one.series);
-        series.count(step_of(now_ms), request.class, request.duration_ms);
+        series.count(step_of(now_ms), request);
     }
 
     pub(super) fn sample(&mut self, now_ms: u64, query: &Query) -> Sample {
@@ -144,7 +144,9 @@ impl Counter {
             };
             is_named
                 && (query.services.is_empty() || query.services.contains(&route.service))
-                && (!query.only_errors || route.tally(recent).errors > 0)
+                && (!query.only_errors
+                    || route.tally(recent).errors > 0
+                    || route.series().any(|one| one.abandoned(recent) > 0))
         };
         let routes = self.routes.iter().filter(is_wanted).map(|route| {
             let mut sample = route.sample(now_ms, first);
@@ -247,7 +249,8 @@ impl Route {
         let seconds = Duration::from_millis(now_ms - u64::from(first) * STEP_MS)
             .as_secs_f64()
             .max(1.0);
-        let sample = |series: &Series, serves, recent| {
+        let recent = self.recent(step_of(now_ms));
+        let sample = |series: &Series, serves, tally| {
             let mut window = Counts::default();
             series
                 .since(first)
@@ -255,11 +258,11 @@ impl Route {
             InstanceSample {
                 serves,
                 window,
-                recent: if serves { recent } else { Tally::default() },
+                recent: if serves { tally } else { Tally::default() },
+                abandoned: if serves { series.abandoned(recent) } else { 0 },
                 total: Tally::of(&series.classes),
             }
         };
-        let recent = self.recent(step_of(now_ms));
         let servers = self.servers.iter().map(|one| {
             (
                 Some(one.instance.clone()),

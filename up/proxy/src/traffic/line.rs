@@ -8,6 +8,8 @@
 
 /// nginx's status for a client that has left before the response.
 const CLIENT_LEFT: u16 = 499;
+/// A client that leaves sooner has changed its mind.
+const PATIENCE_MS: u32 = 1000;
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Request<'a> {
@@ -18,6 +20,8 @@ pub(super) struct Request<'a> {
     pub(super) class: u8,
     /// `None` after a 101, when it would be the life of a WebSocket.
     pub(super) duration_ms: Option<u32>,
+    /// Whether the client has waited for a response, and given up.
+    pub(super) is_abandoned: bool,
 }
 
 /// Whether the line has the facility `uucp`, at any level. An operator's own log is unlikely to use it.
@@ -44,6 +48,9 @@ pub(super) fn parse<'a>(line: &'a str, mark: &str) -> Option<Request<'a>> {
     };
     // nginx has seconds with three decimals.
     let digits = duration.chars().filter_map(|char| char.to_digit(10));
+    let ms = digits.fold(0, |ms: u32, digit| {
+        ms.saturating_mul(10).saturating_add(digit)
+    });
     Some(Request {
         route,
         // An internal redirect, as to an error page, adds a colon and the servers of that page.
@@ -52,10 +59,7 @@ pub(super) fn parse<'a>(line: &'a str, mark: &str) -> Option<Request<'a>> {
             .last()
             .unwrap_or_default(),
         class: (status / 100).min(5) as u8 - 1,
-        duration_ms: (status >= 200).then(|| {
-            digits.fold(0, |ms: u32, digit| {
-                ms.saturating_mul(10).saturating_add(digit)
-            })
-        }),
+        duration_ms: (status >= 200).then_some(ms),
+        is_abandoned: status == CLIENT_LEFT && ms >= PATIENCE_MS,
     })
 }

@@ -5,6 +5,8 @@ use std::collections::VecDeque;
 
 use catalog::traffic::{Counts, Tally};
 
+use super::line::Request;
+
 /// The upper bounds of the buckets. A percentile is the mean of its bucket.
 const BOUNDS_MS: [u32; 27] = [
     1,
@@ -48,13 +50,20 @@ pub(super) struct Series {
 pub(super) struct Cell {
     pub(super) step: u32,
     class: u8,
+    is_abandoned: bool,
     bucket: Option<u8>,
     requests: u32,
     sum_ms: u32,
 }
 
 impl Series {
-    pub(super) fn count(&mut self, step: u32, class: u8, duration_ms: Option<u32>) {
+    pub(super) fn count(&mut self, step: u32, request: &Request<'_>) {
+        let Request {
+            class,
+            duration_ms,
+            is_abandoned,
+            ..
+        } = *request;
         self.classes[usize::from(class)] += 1;
         let bucket = duration_ms.map(|ms| BOUNDS_MS.partition_point(|bound| *bound < ms) as u8);
         let duration_ms = duration_ms.unwrap_or(0);
@@ -63,13 +72,16 @@ impl Series {
             .iter_mut()
             .rev()
             .take_while(|cell| cell.step == step);
-        if let Some(cell) = current.find(|cell| (cell.class, cell.bucket) == (class, bucket)) {
+        if let Some(cell) = current.find(|cell| {
+            (cell.class, cell.bucket, cell.is_abandoned) == (class, bucket, is_abandoned)
+        }) {
             cell.requests += 1;
             cell.sum_ms = cell.sum_ms.saturating_add(duration_ms);
         } else {
             self.cells.push_back(Cell {
                 step,
                 class,
+                is_abandoned,
                 bucket,
                 requests: 1,
                 sum_ms: duration_ms,
@@ -91,6 +103,11 @@ impl Series {
             .iter()
             .rev()
             .take_while(move |cell| cell.step >= first)
+    }
+
+    pub(super) fn abandoned(&self, first: u32) -> u64 {
+        let cells = self.since(first).filter(|cell| cell.is_abandoned);
+        cells.map(|cell| u64::from(cell.requests)).sum()
     }
 
     pub(super) fn tally(&self, first: u32) -> Tally {

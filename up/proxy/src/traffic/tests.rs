@@ -155,6 +155,20 @@ fn a_quiet_instance_fails_with_its_third_error_until_it_is_out() {
 }
 
 #[test]
+fn an_instance_hangs_if_nearly_all_its_clients_give_up_after_waiting() {
+    let mut counter = counter();
+    count(&mut counter, 1, 5, "r 499 0.020 - 1");
+    count(&mut counter, 1, 9, "r 499 5.000 - 2");
+    assert_eq!(
+        problems(&mut counter, 2),
+        "9 of the last 9 requests to b on h got no response before their clients gave up"
+    );
+    assert_eq!(counter.sample(2000, &Query::of_errors()).routes.len(), 1);
+    count(&mut counter, 2, 2, "r 200 0.020 - 2");
+    assert_eq!(problems(&mut counter, 3), "");
+}
+
+#[test]
 fn a_new_container_at_an_old_address_begins_at_zero() {
     let mut counter = counter();
     count(&mut counter, 1, 5, "r 500 1 - 2");
@@ -202,6 +216,7 @@ fn a_million_names_add_no_series() {
                 counter.count(
                     1000,
                     &line::Request {
+                        is_abandoned: false,
                         route,
                         server: &name,
                         class: 3,

@@ -2,11 +2,13 @@
 //! A cause stands first, because the steps after it only show its effect on the route's own containers.
 
 use super::{Trace, Verdict};
-use crate::diagnosis::{Chain, Evidence, Node};
+use crate::diagnosis::{Chain, Evidence, Node, listed};
 use crate::timestamp::parse_nanos;
 
 /// The steps that fail when a service behind the route does.
 const EFFECTS: [&str; 4] = ["response", "traffic", "instances", "container"];
+/// A service that has run for longer has hardly caused a new failure by its start.
+const NEW_SECONDS: i64 = 180;
 
 impl Trace {
     /// Call this after all other steps. `now` is in nanoseconds since 1970.
@@ -22,7 +24,7 @@ impl Trace {
             match cause.evidence {
                 Evidence::Possible if !has_effect => continue,
                 Evidence::Possible => self.note("cause", format!("perhaps: {}", cause.text)),
-                evidence if evidence == Evidence::Refusing || has_effect => {
+                _ if has_effect => {
                     self.line(Verdict::Failed, "cause", &cause.text);
                     (self.has_failed, has_cause) = (true, true);
                 }
@@ -65,18 +67,22 @@ impl Trace {
             .nodes
             .iter()
             .filter_map(|node| Some((started(node)?, node)));
-        if let Some((at, node)) = all.max_by_key(|(at, _)| *at) {
-            let age = match now.saturating_sub(at).max(0) / 1_000_000_000 {
-                seconds @ ..120 => format!("{seconds} s"),
-                seconds @ ..7200 => format!("{} min", seconds / 60),
-                seconds => format!("{} h", seconds / 3600),
-            };
-            let text = format!(
-                "no call is known to fail; the last service to start was {}, {age} ago",
+        let newest = all.max_by_key(|(at, _)| *at);
+        let newest = newest.map(|(at, node)| (now.saturating_sub(at).max(0) / 1_000_000_000, node));
+        let text = match newest.filter(|(seconds, _)| *seconds < NEW_SECONDS) {
+            Some((seconds, node)) => format!(
+                "the last service to start was {}, {seconds} s ago",
                 describe(node)
-            );
-            self.note("calls", text);
-        }
+            ),
+            None => format!(
+                "read the logs of {}",
+                listed(chain.nodes.iter().rev().map(|one| &one.service))
+            ),
+        };
+        self.note(
+            "calls",
+            format!("no call is known to fail, but muster does not see the answers; {text}"),
+        );
     }
 }
 
