@@ -92,7 +92,7 @@ fix: deps ## apply clippy's fixes, then format
 # `packaging::demo::program` is no test, but a program that other tests start.
 .PHONY: long
 long: deps ## run the long end-to-end tests: faults, load, the package, the demo
-	$(WITH_DOCKER) cargo test --test all -- --ignored $(ELSEWHERE) $(addprefix --skip ,$(PEER_TESTS) $(SOAK_TESTS) $(RELEASED_FLEET_TESTS) packaging::demo::program)
+	$(WITH_DOCKER) cargo test --test all -- --ignored $(ELSEWHERE) $(addprefix --skip ,$(PEER_TESTS) $(SOAK_TESTS) $(RELEASED_FLEET_TESTS) random:: packaging::demo::program)
 
 .PHONY: engine
 engine: deps ## run the main job on Docker 28 or newer
@@ -118,6 +118,10 @@ simulate: ## simulate faults of stores and fleets (SEEDS=100)
 	cargo build --quiet -p muster -p sim --bin simulate
 	target/debug/simulate --seeds $(or $(SEEDS),100)
 	target/debug/simulate --fleet --seeds $(or $(SEEDS),100)
+
+.PHONY: random
+random: deps ## run seeded operations and faults on a real fleet (SEED=1, MINUTES=10)
+	$(WITH_DOCKER) cargo test --test all random:: -- --ignored --nocapture
 
 .PHONY: torture
 torture: long ## run every test of faults at length (MINUTES=10 for each scenario)

@@ -14,6 +14,7 @@ mod grants;
 mod guides;
 mod hosts;
 mod packaging;
+mod random;
 mod registrator;
 mod relay;
 mod routes;

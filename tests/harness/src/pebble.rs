@@ -1,7 +1,7 @@
 //! Pebble, Let's Encrypt's test CA, with the DNS server that it asks. Every name resolves to 127.0.0.1 until a test says
-//! otherwise. Both listen on loopback only.
+//! otherwise. Both listen on loopback, unless the API is given another address.
 
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -22,7 +22,7 @@ pub enum Release {
 
 pub struct Pebble {
     pub address: SocketAddr,
-    /// The certificate of its API, for 127.0.0.1.
+    /// The certificate of its API.
     pub identity: Pair,
     /// Where the DNS server takes records.
     pub dns: SocketAddr,
@@ -39,10 +39,24 @@ impl Pebble {
     /// When it is missing or does not start.
     #[must_use]
     pub fn start(release: Release, http_port: u16, settings: &Value) -> Self {
+        Self::start_at(Ipv4Addr::LOCALHOST, release, http_port, settings)
+    }
+
+    /// The same with its API at an address that the hosts of a test's network reach.
+    ///
+    /// # Panics
+    /// As [`Self::start`].
+    #[must_use]
+    pub fn start_at(api: Ipv4Addr, release: Release, http_port: u16, settings: &Value) -> Self {
         let folder = tempfile::tempdir().expect("temporary folder");
-        let identity = Authority::new(folder.path(), "api-ca").issue("api", Holder::default());
-        let [address, management, dns, resolver] =
-            [(); 4].map(|()| SocketAddr::from(([127, 0, 0, 1], port::free())));
+        let holder = Holder {
+            hosts: &["localhost", "127.0.0.1", &api.to_string()],
+            ..Holder::default()
+        };
+        let identity = Authority::new(folder.path(), "api-ca").issue("api", holder);
+        let address = SocketAddr::from((api, port::free()));
+        let [management, dns, resolver] =
+            [(); 3].map(|()| SocketAddr::from(([127, 0, 0, 1], port::free())));
         let program = |name: &str| match release {
             Release::Distribution => programs::system(name),
             Release::Newest => programs::peer(&format!("pebble/{name}")),

@@ -1,0 +1,171 @@
+//! Which requests the steps of a round may cost. A request that fails beyond that has no cause.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use super::clients::Failure;
+use super::shop::{self, HOSTS, PROGRAMS};
+use super::steps::{Kind, Step};
+
+/// From the repair until a service that had no instance answers again.
+const RETURN: Duration = Duration::from_secs(15);
+/// How long the records of a muster that does not run are sure to last.
+const LEASE: Duration = Duration::from_secs(20);
+
+/// A step with its times.
+#[derive(Clone, Debug)]
+pub(super) struct Taken {
+    pub(super) step: Step,
+    pub(super) action: Range<Instant>,
+    pub(super) repair: Range<Instant>,
+}
+
+/// The seconds after a step, or after its repair, in which any request may fail. With `None`, the step costs only the requests
+/// that nothing else can serve.
+fn seconds(step: &Step) -> Option<u64> {
+    match step.kind {
+        Kind::Stop | Kind::Kill | Kind::Recreate | Kind::Swap | Kind::Engine => Some(2),
+        Kind::Relay | Kind::Reboot | Kind::Partition | Kind::Rejoin => Some(10),
+        _ => None,
+    }
+}
+
+/// How long a version that fails some requests may have traffic.
+const BAD_VERSION: Duration = Duration::from_secs(20);
+
+/// What the steps take away until their repair.
+#[derive(Debug, Default)]
+struct Damage {
+    instances: BTreeSet<(usize, String)>,
+    /// The programs that cannot call.
+    callers: BTreeSet<(usize, String)>,
+    cuts: BTreeSet<(usize, usize)>,
+    fronts: BTreeSet<usize>,
+}
+
+impl Damage {
+    fn add(&mut self, taken: &Taken) {
+        let (step, host) = (&taken.step, taken.step.host);
+        let is_long = taken.repair.end - taken.action.start > LEASE;
+        match step.kind {
+            Kind::Stop | Kind::Kill | Kind::Recreate | Kind::Swap | Kind::Deploy => {
+                match step.word(0).strip_suffix("-link") {
+                    Some(caller) => self.callers.insert((host, caller.to_owned())),
+                    None => self.instances.insert((host, step.word(0).to_owned())),
+                };
+            }
+            Kind::Grant => (self.callers).extend(HOSTS.map(|host| (host, step.word(0).to_owned()))),
+            Kind::Drain | Kind::Engine => self.empty(host),
+            Kind::Muster | Kind::Disk if is_long => self.empty(host),
+            Kind::Proxy => self.fronts.extend([host]),
+            Kind::Partition => self.cuts.extend(step.cuts()),
+            Kind::Relay | Kind::Rejoin => self.cuts.extend(HOSTS.map(|other| (host, other))),
+            Kind::Reboot => {
+                self.fronts.extend(step.hosts());
+                step.hosts().into_iter().for_each(|host| self.empty(host));
+            }
+            _ => {}
+        }
+    }
+
+    fn empty(&mut self, host: usize) {
+        (self.instances).extend(PROGRAMS.map(|one| (host, one.0.to_owned())));
+    }
+
+    /// Whether a call from a host finds no instance, or may find one whose own calls fail.
+    fn may_fail(&self, from: usize, service: &str) -> bool {
+        let is_reached =
+            |to: usize| !self.cuts.contains(&(from, to)) && !self.cuts.contains(&(to, from));
+        let hosts = shop::hosts_of(service).iter().copied();
+        let left =
+            Vec::from_iter(hosts.filter(|&to| {
+                is_reached(to) && !self.instances.contains(&(to, service.to_owned()))
+            }));
+        let is_broken = |host: usize| {
+            self.callers.contains(&(host, service.to_owned()))
+                || shop::callee(service).is_some_and(|next| self.may_fail(host, next))
+        };
+        left.is_empty() || left.into_iter().any(is_broken)
+    }
+}
+
+/// The failures that no step explains.
+pub(super) fn unexplained<'a>(taken: &[Taken], failures: &'a [Failure]) -> Vec<&'a Failure> {
+    let mut damage = Damage::default();
+    taken.iter().for_each(|one| damage.add(one));
+    let is_bad_version = |one: &&Failure| one.text.contains("-failing");
+    let first_bad = failures
+        .iter()
+        .filter(is_bad_version)
+        .map(|one| one.time.start)
+        .min();
+    let is_judged = taken.iter().all(|one| one.step.spares_clients());
+    let is_explained = |failure: &Failure, one: &Taken| {
+        let overlaps =
+            |start: Instant, end: Instant| failure.time.end >= start && failure.time.start <= end;
+        let is_near = |seconds| {
+            let after = Duration::from_secs(seconds);
+            [&one.action, &one.repair]
+                .iter()
+                .any(|time| overlaps(time.start, time.end + after))
+        };
+        let is_lost = damage.fronts.contains(&failure.front)
+            || damage.may_fail(failure.front, failure.service)
+            // A stream cannot move to another instance.
+            || failure.instance.is_some_and(|host| {
+                damage.instances.contains(&(host, failure.service.to_owned()))
+                    || damage.cuts.iter().any(|cut| [(host, failure.front), (failure.front, host)].contains(cut))
+            });
+        seconds(&one.step).is_some_and(is_near)
+            || (is_lost && overlaps(one.action.start, one.repair.end + RETURN))
+    };
+    let all =
+        failures.iter().filter(
+            |failure| match first_bad.filter(|_| is_bad_version(failure)) {
+                Some(first) => is_judged && failure.time.start > first + BAD_VERSION,
+                None => !taken.iter().any(|one| is_explained(failure, one)),
+            },
+        );
+    all.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::random::steps::Round;
+
+    /// Whether a round of a minute explains a failure at h1 in its middle.
+    fn explains(steps: &str, service: &'static str) -> bool {
+        let start = Instant::now();
+        let at = |seconds| {
+            start + Duration::from_secs(seconds)..start + Duration::from_secs(seconds + 1)
+        };
+        let steps = Round::parse(&format!("{steps}, line 0, 60 s"))
+            .steps
+            .into_iter();
+        let taken = Vec::from_iter(steps.map(|step| Taken {
+            step,
+            action: at(0),
+            repair: at(60),
+        }));
+        let failure = Failure {
+            front: 0,
+            service,
+            instance: None,
+            time: at(30),
+            text: String::new(),
+        };
+        unexplained(&taken, &[failure]).is_empty()
+    }
+
+    #[test]
+    fn only_a_request_that_nothing_can_serve_may_fail_for_long() {
+        assert!(explains("kill h3 db", "web"));
+        assert!(!explains("kill h3 db", "pub"));
+        assert!(!explains("kill h2 api", "web"));
+        assert!(explains("kill h2 api + stop h3 api", "web"));
+        assert!(!explains("reboot h2 one", "web"));
+        assert!(explains("reboot h1 one", "pub"));
+    }
+}
