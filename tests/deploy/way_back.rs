@@ -33,6 +33,9 @@ fn description(site: &Site) -> (Value, String) {
     }
     let mut mounts = all["Mounts"].as_array().cloned().expect("mounts");
     mounts.sort_by_key(|one| one["Destination"].to_string());
+    // Podman lists them in any order.
+    let variables = all["Config"]["Env"].as_array_mut().expect("variables");
+    variables.sort_by_key(|one| one.to_string().replace(&id[..12], "ID"));
     // An anonymous volume is now given by its name.
     all["HostConfig"]["Mounts"].take();
     let kept = ["Name", "Image", "Config", "HostConfig"].map(|key| all[key].take());
@@ -87,11 +90,15 @@ fn the_old_version_returns_with_its_settings_and_files_and_nothing_of_the_new_fi
         );
     }
     site.compose("VERSION=v3 kill web");
-    ends(
-        run,
-        1,
-        &["there is no way back", "the old one cannot be created"],
-    );
+    let is_podman = docker(&["version"]).contains("Podman");
+    let expected = match is_podman {
+        true => [
+            "mounts an empty folder in place of",
+            "the old version runs again",
+        ],
+        false => ["there is no way back", "the old one cannot be created"],
+    };
+    ends(run, 1, &expected);
     site.deploy("VERSION=v4", 0, &[]);
     assert!(description(&site).1.starts_with("v1\n"));
 }

@@ -132,10 +132,13 @@ impl Context<'_> {
         old: &[Container],
     ) -> Result<Option<String>, Failure> {
         let service = &self.project.services[name];
-        let mounts = old.iter().flat_map(|one| one.list("/HostConfig/Mounts"));
-        let mut bound = mounts
-            .filter(|one| one["Type"] == "bind")
-            .filter_map(|one| one["Source"].as_str());
+        let lost_source = |list: &'static str| {
+            let mounts = old.iter().flat_map(|one| one.list(list));
+            let mut bound = mounts
+                .filter(|one| one["Type"] == "bind")
+                .filter_map(|one| one["Source"].as_str());
+            bound.find(|path| matches!(Path::new(path).try_exists(), Ok(false)))
+        };
         Ok(if !service.goes_back() {
             Some("failure_action asks for no way back".to_owned())
         } else if let Some(one) = self.without_image(old).await? {
@@ -143,11 +146,14 @@ impl Context<'_> {
                 "there is no way back, because the image of {} is gone",
                 one.name()
             ))
-        } else if let Some(path) =
-            bound.find(|path| matches!(Path::new(path).try_exists(), Ok(false)))
-        {
+        } else if let Some(path) = lost_source("/HostConfig/Mounts") {
             Some(format!(
                 "there is no way back, because the old version mounts {path}, which is gone"
+            ))
+        } else if let Some(path) = lost_source("/Mounts") {
+            // The engine makes a folder for the short form of a mount, and Podman for every form.
+            Some(format!(
+                "the way back mounts an empty folder in place of {path}, which is gone"
             ))
         } else {
             (!service.post_start.is_empty())

@@ -28,6 +28,11 @@ pub(crate) fn requests(original: &Container, successors: &BTreeMap<String, Strin
     if shares_network || short_id(original) == Some(original.text("/Config/Hostname")) {
         create["Hostname"] = Value::Null;
     }
+    // Podman lists the variable for the default host name among the container's own.
+    if let Some(variables) = create.get_mut("Env").and_then(Value::as_array_mut) {
+        let default = short_id(original).map(|id| format!("HOSTNAME={id}"));
+        variables.retain(|one| one.as_str() != default.as_deref());
+    }
     if shares_network {
         create["ExposedPorts"] = Value::Null;
     }
