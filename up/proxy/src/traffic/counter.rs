@@ -259,14 +259,20 @@ impl Route {
                 serves,
                 window,
                 recent: if serves { tally } else { Tally::default() },
-                abandoned: if serves { series.abandoned(recent) } else { 0 },
+                abandoned: if serves {
+                    series.abandoned(series.hangs_since(recent).unwrap_or(recent))
+                } else {
+                    0
+                },
                 total: Tally::of(&series.classes),
             }
         };
         let servers = self.servers.iter().map(|one| {
+            // Clients that wait send few requests, so the earlier responses would hide a hang for long.
+            let first = one.series.hangs_since(recent).unwrap_or(recent);
             (
                 Some(one.instance.clone()),
-                sample(&one.series, one.serves, one.series.tally(recent)),
+                sample(&one.series, one.serves, one.series.tally(first)),
             )
         });
         let own = (self.own.classes != [0; 5]).then(|| {

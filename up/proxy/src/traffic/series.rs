@@ -7,6 +7,9 @@ use catalog::traffic::{Counts, Tally};
 
 use super::line::Request;
 
+/// So many clients in a row must give up before the earlier responses no longer count.
+const ABANDONED_MIN: u64 = 3;
+
 /// The upper bounds of the buckets. A percentile is the mean of its bucket.
 const BOUNDS_MS: [u32; 27] = [
     1,
@@ -103,6 +106,13 @@ impl Series {
             .iter()
             .rev()
             .take_while(move |cell| cell.step >= first)
+    }
+
+    /// The step after the last one with a response, if several clients have given up since `first` and since that step.
+    pub(super) fn hangs_since(&self, first: u32) -> Option<u32> {
+        let answered = self.since(first).find(|cell| !cell.is_abandoned)?;
+        let next = answered.step + 1;
+        (self.abandoned(next) >= ABANDONED_MIN).then_some(next)
     }
 
     pub(super) fn abandoned(&self, first: u32) -> u64 {

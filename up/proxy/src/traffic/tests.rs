@@ -166,6 +166,8 @@ fn an_instance_hangs_if_nearly_all_its_clients_give_up_after_waiting() {
     assert_eq!(counter.sample(2000, &Query::of_errors()).routes.len(), 1);
     count(&mut counter, 2, 2, "r 200 0.020 - 2");
     assert_eq!(problems(&mut counter, 3), "");
+    count(&mut counter, 9, 3, "r 499 3.000 - 2");
+    assert!(problems(&mut counter, 10).starts_with("3 of the last 3 requests to b"));
 }
 
 #[test]
