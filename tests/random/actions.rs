@@ -325,5 +325,7 @@ impl<'a> Stage<'a> {
                 .then_some(())
                 .ok_or_else(String::new)
         });
+        // The containers' network namespaces outlast their processes, and would keep their addresses.
+        let _ = machine.host.try_run("sh -c 'ip -o link show type veth | grep -o veth[0-9a-f]*@ | tr -d @ | xargs -n1 ip link delete'");
     }
 }
