@@ -5,7 +5,7 @@ use catalog::diagnosis::{self, Finding, Graph, Keys};
 use catalog::grant::RECORDS;
 use catalog::layout::Layout;
 use catalog::merged;
-use catalog::record::{Record, State};
+use catalog::record::{Container, Record, State};
 use serde_json::{Value, json};
 
 use super::table::{Cell, Style, Tone, age, format_seconds, printable, render_table};
@@ -66,20 +66,16 @@ impl Row {
         }
     }
 
+    fn described(&self) -> Option<&Container> {
+        self.record.as_ref()?.container.as_ref()
+    }
+
     fn container(&self) -> &str {
-        let container = self
-            .record
-            .as_ref()
-            .and_then(|record| record.container.as_ref());
-        container.map_or("", |container| &container.name)
+        self.described().map_or("", |container| &container.name)
     }
 
     fn image(&self) -> &str {
-        let container = self
-            .record
-            .as_ref()
-            .and_then(|record| record.container.as_ref());
-        container.map_or("", |container| &container.image)
+        self.described().map_or("", |container| &container.image)
     }
 
     /// Seconds since the container started or, without a container, since the record changed.

@@ -250,7 +250,7 @@ impl Route {
             .as_secs_f64()
             .max(1.0);
         let recent = self.recent(step_of(now_ms));
-        let sample = |series: &Series, serves, tally| {
+        let sample = |series: &Series, serves, tally, abandoned| {
             let mut window = Counts::default();
             series
                 .since(first)
@@ -259,11 +259,7 @@ impl Route {
                 serves,
                 window,
                 recent: if serves { tally } else { Tally::default() },
-                abandoned: if serves {
-                    series.abandoned(series.hangs_since(recent).unwrap_or(recent))
-                } else {
-                    0
-                },
+                abandoned: if serves { abandoned } else { 0 },
                 total: Tally::of(&series.classes),
             }
         };
@@ -272,7 +268,12 @@ impl Route {
             let first = one.series.hangs_since(recent).unwrap_or(recent);
             (
                 Some(one.instance.clone()),
-                sample(&one.series, one.serves, one.series.tally(first)),
+                sample(
+                    &one.series,
+                    one.serves,
+                    one.series.tally(first),
+                    one.series.abandoned(first),
+                ),
             )
         });
         let own = (self.own.classes != [0; 5]).then(|| {
@@ -287,6 +288,7 @@ impl Route {
                     &self.own,
                     self.left.is_none() && self.name != NO_ROUTE,
                     tally,
+                    0,
                 ),
             )
         });
