@@ -3,12 +3,13 @@
 use std::fmt;
 
 use catalog::certificate::{Stored, VERSION};
+use catalog::hash::hex;
 use ring::digest::{SHA256, digest};
 
 use crate::key::PrivateKey;
 use crate::leaf::Leaf;
 use crate::pem;
-use crate::sealing::{SealError, SealingKey, hex};
+use crate::sealing::{SealError, SealingKey};
 
 /// Longer than any chain in use. It ends a loop of certificates that sign each other.
 const ISSUERS_MAX: usize = 8;

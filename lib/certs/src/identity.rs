@@ -7,6 +7,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use catalog::fleet::{HOST_ID_BYTES, id_in, server_name};
+use catalog::hash::hex;
 use ring::digest::{SHA256, digest};
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -23,8 +24,6 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use transport::{Socket, Stream};
 use x509_parser::extensions::{GeneralName, ParsedExtension};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
-
-use crate::sealing::hex;
 
 /// Twice the size of a host's certificate.
 const CERTIFICATE_BYTES_MAX: usize = 1024;

@@ -1,13 +1,14 @@
 //! The sealing key, which keeps private keys unreadable in the store, its log and its backups. It lives in a file outside
 //! the store. A sealed text is the key's id, a colon, and base64 of a nonce and the ChaCha20-Poly1305 ciphertext.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use catalog::hash::hex;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::hmac;
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -144,16 +145,6 @@ fn derive(secret: &str, purpose: &str) -> [u8; KEY_BYTES] {
     let mut derived = [0; KEY_BYTES];
     derived.copy_from_slice(hmac::sign(&key, purpose.as_bytes()).as_ref());
     derived
-}
-
-/// In lower case.
-#[must_use]
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 /// The file appears complete or not at all, and only its owner can read it.

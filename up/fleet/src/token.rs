@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use catalog::fleet::HOST_ID_BYTES;
 use catalog::fleet::Role;
-pub(crate) use certs::sealing::hex;
+pub(crate) use catalog::hash::hex;
 use ring::digest::{SHA256, digest};
 
 const PREFIX: &str = "muster1_";
