@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
+use std::process::Command;
 
 use end_to_end::browser::Browser;
+use end_to_end::process::Process;
 use end_to_end::{http, wait};
 use serde_json::{Value, json};
 
@@ -12,6 +14,8 @@ use crate::fleet::Host;
 use crate::grants::services::{await_server, link, server};
 use crate::grants::store::{await_text, refused, run};
 use crate::relay::{Session, loopback, pair, record, register};
+use crate::routes::node::Node;
+use crate::routes::service::{self, Service};
 
 #[track_caller]
 fn await_metric(address: SocketAddr, line: &str) -> String {
@@ -141,6 +145,26 @@ fn a_record_outside_the_holder_gets_no_connection_and_a_move_ends_the_open_ones(
         run(first, "ctl get --prefix /muster/overrides/").unwrap(),
         ""
     );
+}
+
+#[test]
+fn a_move_ends_only_when_the_front_end_serves_the_new_copy() {
+    let mut node = Node::new("n", Some("nginx"));
+    node.start();
+    node.put("/muster/overrides/single/shop", r#"{"host":"gone"}"#);
+    let (copy, store) = (Service::start("new"), node.endpoint.clone());
+    let put = |fields| service::put(&store, ("shop", "n"), copy.port, &fields);
+    // A registrator withholds the routes of a second copy.
+    put(json!({"state": "starting", "protected_routes": []}));
+    let mut command = Command::new(crate::routes::MUSTER);
+    command.args(["services", "shop", "--move-to=n", "--endpoints", &store]);
+    let mut command = Process::spawn("move", &mut command);
+    command.wait_line("now belongs to", wait::LONG);
+    put(json!({}));
+    assert!(command.wait_exit(wait::LONG).success());
+    let response = http::get_from(node.plain, "shop.test", "/").unwrap();
+    assert_eq!(response.status, 200);
+    assert!(!command.tail().contains("note"), "{}", command.tail());
 }
 
 #[test]

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use catalog::agent::{Agent, CONFD_PREFIX, Resource};
 use catalog::diagnosis::{Graph, Keys, listed};
-use catalog::record::State;
+use catalog::record::{Record, State};
 use catalog::single::{self, Holder};
 use store_client::link::{Link, Retry};
 use store_client::mirror::KeyRange;
@@ -17,7 +18,7 @@ use tokio::time::sleep;
 
 use crate::printable;
 
-/// For a copy to be reported, and again for it to come up. A registrator reports at most every 3 s.
+/// For a copy to be reported, again for it to come up, and again for the front ends. A registrator reports at most every 3 s.
 const WAIT: Duration = Duration::from_secs(10);
 const POLL_PAUSE: Duration = Duration::from_millis(250);
 
@@ -28,10 +29,8 @@ pub(crate) async fn move_to(
     target: &str,
 ) -> Result<ExitCode, Failure> {
     let (holder, revision) = holder(link, service).await?;
-    let place = poll(link, registry, |keys| {
-        choose(keys, service, &holder, target)
-    })
-    .await?;
+    let place = poll(async || choose(&read_keys(link, registry).await?, service, &holder, target));
+    let place = place.await?;
     let key = single::key(service);
     let write = ops::txn(
         [ops::modified_at(&key, revision)],
@@ -47,11 +46,10 @@ pub(crate) async fn move_to(
         )));
     }
     print_line(printable(&format!("{service} now belongs to {place}")))?;
-    let silent = poll(link, registry, |keys| {
-        let mut own = keys
-            .records
-            .iter()
-            .filter(|one| one.name == service && Holder::of(one) == place);
+    let is_own = |one: &Record| one.name == service && Holder::of(one) == place;
+    let silent = poll(async || {
+        let keys = read_keys(link, registry).await?;
+        let mut own = keys.records.iter().filter(|one| is_own(one));
         let hint = format!(
             "it gets the connections once it is; `muster explain {service}` says what it lacks"
         );
@@ -67,7 +65,53 @@ pub(crate) async fn move_to(
             printable(&host)
         );
     }
+    let started = Instant::now();
+    let mut lagging = lagging_front_ends(link, registry, is_own).await?;
+    while !lagging.is_empty() && started.elapsed() < WAIT {
+        sleep(POLL_PAUSE).await;
+        lagging = lagging_front_ends(link, registry, is_own).await?;
+    }
+    for (host, resource) in lagging {
+        let text = printable(&format!(
+            "the front end on {host} has not confirmed the new copy"
+        ));
+        match resource.failure {
+            Some(failure) => return Err(Failure::error(text).hint(printable(&failure.message))),
+            // A front end whose file stays the same reports its progress only once a minute.
+            None => eprintln!("note: {text}"),
+        }
+    }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The front ends whose files are older than one of these records that has a route, each with its host.
+async fn lagging_front_ends(
+    link: &Link,
+    registry: &str,
+    is_own: impl Fn(&Record) -> bool,
+) -> Result<Vec<(String, Resource)>, Failure> {
+    let below = |prefix: &str| {
+        link.range(
+            Retry::Short,
+            ops::read(&KeyRange::prefix(prefix.as_bytes())),
+        )
+    };
+    let is_routed = |one: Record| is_own(&one) && !one.routes.is_empty();
+    let records = below(registry).await?.kvs.into_iter();
+    let records = records.filter(|pair| Record::from_json(&pair.value).is_ok_and(is_routed));
+    let revision = records.map(|pair| pair.mod_revision).max().unwrap_or(0);
+    let is_lagging = |one: &Resource| {
+        one.revision < revision
+            && (one.proxy.as_ref()).is_some_and(|proxy| proxy.registry == registry)
+    };
+    let mut lagging = Vec::new();
+    for status in below(CONFD_PREFIX).await?.kvs {
+        if let Some(Agent::Confd(confd)) = Agent::from_json(&status.value) {
+            let resources = confd.resources.into_iter().filter(is_lagging);
+            lagging.extend(resources.map(|one| (confd.node.clone(), one)));
+        }
+    }
+    Ok(lagging)
 }
 
 pub(crate) async fn forget(link: &Link, service: &str) -> Result<ExitCode, Failure> {
@@ -99,19 +143,19 @@ async fn holder(link: &Link, service: &str) -> Result<(Holder, i64), Failure> {
     })
 }
 
-/// Reads the keys until `check` passes, and returns its last failure after [`WAIT`].
-async fn poll<T>(
-    link: &Link,
-    registry: &str,
-    check: impl Fn(&Keys) -> Result<T, Failure>,
-) -> Result<T, Failure> {
+async fn read_keys(link: &Link, registry: &str) -> Result<Keys, Failure> {
+    let keys = store_client::diagnosis::read_all(&link.client().kv_client(), registry).await;
+    match keys.unread.first() {
+        Some(prefix) => Err(Failure::error(format!("cannot read {prefix}"))),
+        None => Ok(keys),
+    }
+}
+
+/// Repeats `check` until it passes, and returns its last failure after [`WAIT`].
+async fn poll<T>(check: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
     let started = Instant::now();
     loop {
-        let keys = store_client::diagnosis::read_all(&link.client().kv_client(), registry).await;
-        let result = match keys.unread.first() {
-            Some(prefix) => Err(Failure::error(format!("cannot read {prefix}"))),
-            None => check(&keys),
-        };
+        let result = check().await;
         if result.is_ok() || started.elapsed() >= WAIT {
             return result;
         }
