@@ -236,15 +236,29 @@ fn haproxy_counts_and_never_waits_for_muster() {
 
 #[test]
 fn an_instance_whose_clients_give_up_is_a_problem_behind_either_proxy() {
-    for proxy in ["nginx", "haproxy"] {
+    for (proxy, is_balanced) in [("nginx", false), ("haproxy", false), ("haproxy", true)] {
         let mut node = Node::new("n", Some(proxy));
+        let balanced = SocketAddr::from(([127, 0, 0, 1], port::free()));
+        let flags = [
+            "--trusted-proxies=127.0.0.1".to_owned(),
+            format!("--proxy-protocol={balanced}"),
+        ];
+        node.flags.extend(flags);
         node.start();
         let service = super::service::Service::start("frozen");
         super::service::put(&node.endpoint, ("shop", "n"), service.port, &json!({}));
         echo::wait_until_served(&node.endpoint, node.plain);
         let clients = [(); 3].map(|()| {
-            let mut stream = TcpStream::connect(node.plain).unwrap();
-            write!(stream, "GET /freeze HTTP/1.1\r\nHost: shop.test\r\n\r\n").unwrap();
+            let (address, header) = match is_balanced {
+                true => (balanced, "PROXY TCP4 192.0.2.7 192.0.2.1 5555 80\r\n"),
+                false => (node.plain, ""),
+            };
+            let mut stream = TcpStream::connect(address).unwrap();
+            write!(
+                stream,
+                "{header}GET /freeze HTTP/1.1\r\nHost: shop.test\r\n\r\n"
+            )
+            .unwrap();
             stream
                 .set_read_timeout(Some(std::time::Duration::from_millis(1200)))
                 .unwrap();

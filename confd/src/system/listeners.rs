@@ -2,14 +2,12 @@
 //! All of it comes from `/proc` (proc_net(5)).
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
-use std::io::{BufRead as _, BufReader};
+use std::fs;
 use std::path::PathBuf;
 
 use agent::process::{Stat, all_pids, listed_children};
+use transport::socket_table::{OWN, tcp_listeners};
 
-/// The state of a listening socket.
-const LISTEN: &str = "0A";
 const CONTAINER_ID_DIGITS: usize = 64;
 
 pub(crate) fn all() -> BTreeSet<u16> {
@@ -55,16 +53,8 @@ pub(crate) fn container() -> Option<String> {
         .map(str::to_owned)
 }
 
-/// Each listener's port, with the target of a link to its descriptor. The kernel lists them before all connections.
+/// Each listener's port, with the target of a link to its descriptor.
 fn sockets() -> impl Iterator<Item = (u16, PathBuf)> {
-    let listener = |line: std::io::Result<String>| {
-        let line = line.ok()?;
-        let fields = Vec::from_iter(line.split_whitespace());
-        let port = u16::from_str_radix(fields.get(1)?.rsplit(':').next()?, 16).ok()?;
-        (*fields.get(3)? == LISTEN).then_some((port, format!("socket:[{}]", fields.get(9)?).into()))
-    };
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"]
-        .into_iter()
-        .flat_map(File::open);
-    tables.flat_map(move |table| BufReader::new(table).lines().skip(1).map_while(listener))
+    let listeners = tcp_listeners(OWN).into_iter().flatten();
+    listeners.map(|one| (one.local.port(), one.link().into()))
 }

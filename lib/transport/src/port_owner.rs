@@ -1,12 +1,10 @@
 //! Finds the process that listens on a port, for "port in use" errors.
 //! Uses Linux's `/proc` and finds nothing on other systems.
 
-use std::fs::{self, File};
-use std::io::{BufRead, BufReader};
+use std::fs;
 use std::path::Path;
 
-/// The state "listening" in the kernel's tables.
-const LISTEN: &str = "0A";
+use crate::socket_table::{OWN, tcp_listeners};
 
 #[derive(Debug)]
 pub struct PortOwner {
@@ -24,33 +22,12 @@ impl std::fmt::Display for PortOwner {
 /// the oldest process, its master.
 #[must_use]
 pub fn find(port: u16) -> Option<PortOwner> {
-    let inode = ["/proc/net/tcp", "/proc/net/tcp6"]
-        .iter()
-        .filter_map(|table| File::open(table).ok())
-        .find_map(|table| inode_of_listener(BufReader::new(table), port))?;
-    let socket = format!("socket:[{inode}]");
+    let mut listeners = tcp_listeners(OWN).ok()?.into_iter();
+    let socket = listeners.find(|one| one.local.port() == port)?.link();
     let processes = fs::read_dir("/proc").ok()?.flatten();
     let owners = processes.filter_map(|process| owner(&process.path(), &socket));
     let (_, oldest) = owners.min_by_key(|(started, _)| *started)?;
     Some(oldest)
-}
-
-/// Finds the socket's inode in a table such as `/proc/net/tcp`:
-/// `sl local_address rem_address st tx_queue:rx_queue tr:tm->when retrnsmt uid timeout inode …`.
-/// Reads line by line: a busy host's table has many MiB, which the allocator would keep.
-fn inode_of_listener(table: impl BufRead, port: u16) -> Option<String> {
-    table
-        .lines()
-        .map_while(Result::ok)
-        .skip(1)
-        .find_map(|line| {
-            let mut fields = line.split_ascii_whitespace();
-            let (_, local_port) = fields.nth(1)?.rsplit_once(':')?;
-            let state = fields.nth(1)?;
-            let inode = fields.nth(5)?;
-            let found = state == LISTEN && u16::from_str_radix(local_port, 16) == Ok(port);
-            found.then(|| inode.to_owned())
-        })
 }
 
 /// Returns the process with its start time, if it holds the socket.
@@ -77,19 +54,6 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-
-    #[test]
-    fn a_table_of_the_kernel_is_read() {
-        let table: &[u8] = b"  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode
-   0: 0100007F:094B 0100007F:8A2C 01 00000000:00000000 00:00000000 00000000     0        0 111 1 0000000000000000 20 4 30 10 -1
-   1: 0100007F:094B 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 222 1 0000000000000000 100 0 0 10 0
-   2: 00000000000000000000000001000000:0016 00000000000000000000000000000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 333 1 0 100 0 0 10 0
-short line
-";
-        assert_eq!(inode_of_listener(table, 2379), Some("222".to_owned()));
-        assert_eq!(inode_of_listener(table, 22), Some("333".to_owned()));
-        assert_eq!(inode_of_listener(table, 23), None);
-    }
 
     #[test]
     fn this_process_finds_itself() {

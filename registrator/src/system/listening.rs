@@ -2,108 +2,53 @@
 //! mode, an exposed port does not imply a listener. `muster explain` looks at any container that does not answer.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::PathBuf;
+use std::net::SocketAddr;
 
 use catalog::record::Proto;
+use transport::socket_table::{self, CLOSE_WAIT, ESTABLISHED, Entry};
 
 use crate::rules::container::Port;
 
 /// Returns the non-loopback listening ports in the network of container `id`, whose process is `pid`. `None` if that
 /// process is not visible, as when the agent runs in another PID namespace.
 pub(crate) fn ports(pid: i64, id: &str) -> Option<BTreeSet<Port>> {
-    let folder = PathBuf::from(format!("/proc/{pid}"));
     // In our namespace the PID may be another process; check that its cgroup names the container.
-    let group = std::fs::read_to_string(folder.join("cgroup")).ok()?;
+    let group = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
     if !group.contains(id) {
         return None;
     }
-    let mut found = BTreeSet::new();
-    for (table, proto) in [
-        ("tcp", Proto::Tcp),
-        ("tcp6", Proto::Tcp),
-        ("udp", Proto::Udp),
-        ("udp6", Proto::Udp),
-    ] {
-        // A kernel without IPv6 has no such table.
-        let text = std::fs::read_to_string(folder.join("net").join(table)).unwrap_or_default();
-        found.extend(read(&text, proto));
-    }
-    Some(found)
+    let tcp = reachable(socket_table::tcp_listeners(pid).ok()?, Proto::Tcp);
+    let udp = reachable(socket_table::udp_listeners(pid).ok()?, Proto::Udp);
+    Some(tcp.chain(udp).collect())
 }
 
 /// Returns the TCP listeners in the network of the run that `agent::process::run_name` named. `None` if it is not visible.
 pub(crate) fn tcp_listeners(run: &str) -> Option<Vec<SocketAddr>> {
-    Some(
-        tcp_tables(run)?
-            .iter()
-            .flat_map(|table| sockets(table, Proto::Tcp))
-            .collect(),
-    )
+    let listeners = socket_table::tcp_listeners(pid_of(run)?).ok()?;
+    Some(listeners.iter().map(|one| one.local).collect())
 }
 
-/// Whether a connection to this port is open in that network (state 01), or only its peer has closed it (state 08).
+/// Whether a connection to this port is open in that network, or only its peer has closed it.
 pub(crate) fn is_called(run: &str, port: u16) -> bool {
-    let tables = tcp_tables(run).unwrap_or_default();
-    let mut open = tables
-        .iter()
-        .flat_map(|table| in_state(table, "01").chain(in_state(table, "08")));
-    open.any(|at| at.port() == port)
+    let is_call =
+        |one: &Entry| one.local.port() == port && matches!(one.state, ESTABLISHED | CLOSE_WAIT);
+    let calls = pid_of(run).and_then(|pid| socket_table::tcp(pid, is_call).ok());
+    calls.is_some_and(|calls| !calls.is_empty())
 }
 
-fn tcp_tables(run: &str) -> Option<[String; 2]> {
+fn pid_of(run: &str) -> Option<&str> {
     agent::process::is_running(run)?.then_some(())?;
-    let pid = run.rsplit('/').nth(1)?;
-    let table = |name| std::fs::read_to_string(format!("/proc/{pid}/net/{name}"));
-    Some([table("tcp").ok()?, table("tcp6").unwrap_or_default()])
+    run.rsplit('/').nth(1)
 }
 
-/// Returns the ports of the sockets, except on loopback.
-fn read(table: &str, proto: Proto) -> BTreeSet<Port> {
-    let reachable = sockets(table, proto).filter(|at| !at.ip().is_loopback());
-    reachable
-        .map(|at| Port {
-            number: at.port(),
-            proto,
-        })
-        .collect()
-}
-
-/// Returns the addresses of listening TCP (state 0A) or unconnected UDP (state 07) sockets.
-fn sockets(table: &str, proto: Proto) -> impl Iterator<Item = SocketAddr> {
-    in_state(table, if proto == Proto::Tcp { "0A" } else { "07" })
-}
-
-fn in_state(table: &str, state: &str) -> impl Iterator<Item = SocketAddr> {
-    table.lines().skip(1).filter_map(move |line| {
-        let mut words = line.split_whitespace().skip(1);
-        let (address, number) = words.next()?.split_once(':')?;
-        let at = SocketAddr::new(
-            parse_address(address)?,
-            u16::from_str_radix(number, 16).ok()?,
-        );
-        (words.nth(1)? == state && at.port() > 0).then_some(at)
+/// Returns the ports of the listeners, except on loopback.
+fn reachable(listeners: Vec<Entry>, proto: Proto) -> impl Iterator<Item = Port> {
+    let addresses = listeners.into_iter().map(|one| one.local);
+    let reachable = addresses.filter(|at| !at.ip().is_loopback());
+    reachable.map(move |at| Port {
+        number: at.port(),
+        proto,
     })
-}
-
-/// Parses an address written as 32-bit hex words in native byte order.
-fn parse_address(hex: &str) -> Option<IpAddr> {
-    let word = |at: usize| {
-        u32::from_str_radix(hex.get(at..at + 8)?, 16)
-            .ok()
-            .map(u32::to_ne_bytes)
-    };
-    match hex.len() {
-        8 => Some(Ipv4Addr::from(word(0)?).into()),
-        32 => {
-            let mut bytes = [0; 16];
-            for part in 0..4 {
-                bytes[part * 4..part * 4 + 4].copy_from_slice(&word(part * 8)?);
-            }
-            Some(Ipv6Addr::from(bytes).to_canonical())
-        }
-        _ => None,
-    }
 }
 
 #[cfg(test)]
@@ -111,21 +56,15 @@ mod tests {
     use super::*;
 
     #[test]
-    #[cfg(target_endian = "little")]
-    fn tables_of_the_kernel() {
-        let tcp = "  sl  local_address rem_address   st tx_queue\n\
-             0: 00000000:0050 00000000:0000 0A 00000000:00000000\n\
-             1: 0100007F:0CEA 00000000:0000 0A 00000000:00000000\n\
-             2: 0202000A:01BB 0302000A:D431 01 00000000:00000000\n\
-             nonsense\n";
-        let port = |text| Port::parse(text).unwrap();
-        assert_eq!(read(tcp, Proto::Tcp), [port("80")].into());
-        let tcp6 = "  sl  local_address remote_address st\n\
-             0: 00000000000000000000000000000000:1F90 00000000000000000000000000000000:0000 0A\n\
-             1: 00000000000000000000000001000000:1F91 00000000000000000000000000000000:0000 0A\n";
-        assert_eq!(read(tcp6, Proto::Tcp), [port("8080")].into());
-        let udp = "  sl  local_address rem_address   st\n   0: 00000000:0035 00000000:0000 07\n";
-        assert_eq!(read(udp, Proto::Udp), [port("53/udp")].into());
+    fn a_listener_on_loopback_is_left_out() {
+        let sockets =
+            ["0.0.0.0:0", "127.0.0.1:0"].map(|at| std::net::TcpListener::bind(at).unwrap());
+        let found = ports(std::process::id().into(), "").unwrap();
+        let is_found = sockets.map(|one| {
+            let port = one.local_addr().unwrap().port().to_string();
+            found.contains(&Port::parse(&port).unwrap())
+        });
+        assert_eq!(is_found, [true, false]);
     }
 
     #[test]

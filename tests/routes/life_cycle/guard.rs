@@ -5,11 +5,13 @@ use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::sync::mpsc::{Receiver, channel};
+use std::time::Duration;
 
 use end_to_end::process::{Signal, kill_by_pid};
 use end_to_end::{http, wait};
 
-use super::site::{Shape, Site, read};
+use super::site::{Shape, Site, container_id, read};
 use super::traffic::HOST;
 use super::{KEEP, PROXIES};
 
@@ -27,8 +29,8 @@ fn await_end(pid: i32) {
     });
 }
 
-/// The number of haproxy's old workers in which the route `gone.test` is closed.
-fn closed_in_old_workers(master: &Path) -> std::io::Result<usize> {
+/// The number of haproxy's old workers in which a route is closed.
+fn closed_in_old_workers(master: &Path, route: &str) -> std::io::Result<usize> {
     let ask = |command: &str| {
         let mut stream = UnixStream::connect(master)?;
         writeln!(stream, "{command}")?;
@@ -41,7 +43,65 @@ fn closed_in_old_workers(master: &Path) -> std::io::Result<usize> {
         .lines()
         .filter_map(|line| line.split(' ').next()?.parse::<u32>().ok());
     let lists = pids.filter_map(|pid| ask(&format!("@!{pid} show acl /dev/null")).ok());
-    Ok(lists.filter(|list| list.contains("gone.test")).count())
+    Ok(lists.filter(|list| list.contains(route)).count())
+}
+
+fn await_closed(master: &Path, route: &str) {
+    wait::until(
+        "the guard's notice to the old worker",
+        wait::LONG,
+        || match closed_in_old_workers(master, route) {
+            Ok(1..) => Ok(()),
+            other => Err(format!("{other:?}")),
+        },
+    );
+}
+
+/// Opens a connection, and sends a request without its last line.
+fn begin(site: &Site, host: &str) -> TcpStream {
+    let mut stream = TcpStream::connect(site.address).unwrap();
+    write!(stream, "GET / HTTP/1.0\r\nHost: {host}\r\n").unwrap();
+    stream
+}
+
+fn finish(mut stream: TcpStream) -> String {
+    stream.write_all(b"\r\n").unwrap();
+    status(stream)
+}
+
+fn status(stream: TcpStream) -> String {
+    stream.set_read_timeout(Some(wait::LONG)).unwrap();
+    let response = std::io::read_to_string(stream).unwrap_or_default();
+    response.split(' ').nth(1).unwrap_or("closed").to_owned()
+}
+
+/// Starts a server that answers nothing, and returns its port and the connections that have a request.
+fn holding_server() -> (u16, Receiver<TcpStream>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (port, (accepted, held)) = (listener.local_addr().unwrap().port(), channel());
+    std::thread::spawn(move || {
+        // haproxy's checks send no request.
+        let has_request =
+            |mut one: &TcpStream| one.read(&mut [0; 4096]).is_ok_and(|bytes| bytes > 0);
+        let mut all = listener.incoming().flatten().filter(has_request);
+        all.try_for_each(|stream| accepted.send(stream))
+    });
+    (port, held)
+}
+
+/// Sends requests until the holding server has one, and returns both of its connections.
+fn held_request(site: &Site, host: &str, held: &Receiver<TcpStream>) -> (TcpStream, TcpStream) {
+    wait::until("a request at the holding server", wait::LONG, || {
+        let mut stream = begin(site, host);
+        stream.write_all(b"\r\n").unwrap();
+        stream
+            .set_read_timeout(Some(Duration::from_secs(1)))
+            .unwrap();
+        match stream.peek(&mut [0]) {
+            Ok(_) => Err("another server answered".to_owned()),
+            Err(_) => Ok((stream, held.recv_timeout(wait::LONG).unwrap())),
+        }
+    })
 }
 
 /// nginx answers 502 for a route whose servers are all down, and haproxy 503.
@@ -88,31 +148,19 @@ fn a_connection_from_before_a_reload_does_not_reach_an_ended_container() {
         site.start(&[]);
         site.follows("gone");
         guard(&site, 0);
-        let begin = |host: &str| {
-            let mut stream = TcpStream::connect(site.address).unwrap();
-            stream.set_read_timeout(Some(wait::LONG)).unwrap();
-            write!(stream, "GET / HTTP/1.0\r\nHost: {host}\r\n").unwrap();
-            stream
-        };
-        let finish = |mut stream: TcpStream| {
-            stream.write_all(b"\r\n").unwrap();
-            let response = std::io::read_to_string(stream).unwrap_or_default();
-            response.split(' ').nth(1).unwrap_or("closed").to_owned()
-        };
-        let (old_route, other_route) = (begin("gone.test"), begin(HOST));
+        let (old_route, other_route) = (begin(&site, "gone.test"), begin(&site, HOST));
         // A further route needs a reload with both proxies.
         site.follows("later");
         site.end_container("gone");
         site.answers("gone.test", 503);
         let folder = site.folder().unwrap();
-        wait::until("the guard's notice to the old worker", wait::LONG, || {
-            let notice = match proxy {
-                "nginx" => std::fs::read_dir(folder.join("ended")).map_or(0, Iterator::count),
-                _ => closed_in_old_workers(&folder.join("master.sock"))
-                    .map_err(|error| error.to_string())?,
-            };
-            (notice > 0).then_some(()).ok_or_else(String::new)
-        });
+        match proxy {
+            "nginx" => wait::until("the guard's flag", wait::LONG, || {
+                let flags = std::fs::read_dir(folder.join("ended")).map_or(0, Iterator::count);
+                (flags > 0).then_some(()).ok_or_else(String::new)
+            }),
+            _ => await_closed(&folder.join("master.sock"), "gone.test"),
+        }
         assert_eq!([finish(old_route), finish(other_route)], ["closed", "200"]);
     }
 }
@@ -128,6 +176,59 @@ fn has_limited_worker(site: &Site) -> bool {
     })
 }
 
+fn await_limited_worker(site: &Site) {
+    wait::until("a limited worker", wait::LONG, || {
+        has_limited_worker(site)
+            .then_some(())
+            .ok_or_else(String::new)
+    });
+}
+
+#[test]
+fn a_request_that_waits_for_its_login_is_not_sent_to_an_ended_container() {
+    let mut site = Site::new(Shape::Up, "nginx");
+    site.start(&[]);
+    guard(&site, 0);
+    let (port, held) = holding_server();
+    site.labels = vec![(
+        "muster.route.forward-auth",
+        format!("http://127.0.0.1:{port}/"),
+    )];
+    site.run_container("members");
+    site.labels.clear();
+    let (client, mut login) = held_request(&site, "members.test", &held);
+    site.follows("later");
+    site.end_container("members");
+    await_limited_worker(&site);
+    write!(login, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").unwrap();
+    assert_eq!(status(client), "503");
+    site.answers(HOST, 200);
+}
+
+#[test]
+fn a_response_under_way_does_not_close_the_other_routes_of_haproxy() {
+    let mut site = Site::new(Shape::Up, "haproxy");
+    site.start(&[]);
+    site.follows("pair");
+    guard(&site, 0);
+    let (port, held) = holding_server();
+    site.run_instance("slow", ("pair", port));
+    let (client, mut upstream) = held_request(&site, "pair.test", &held);
+    write!(upstream, "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\npart").unwrap();
+    client.set_read_timeout(Some(wait::LONG)).unwrap();
+    client.peek(&mut [0]).unwrap();
+    let other_route = begin(&site, HOST);
+    site.follows("later");
+    site.end_container("pair");
+    let master = site.folder().unwrap().join("master.sock");
+    await_closed(&master, "pair.test");
+    // The guard has finished that step when it acts on a further container.
+    site.end_container("later");
+    site.answers("later.test", 503);
+    assert!(!has_limited_worker(&site));
+    assert_eq!(finish(other_route), "200");
+}
+
 #[test]
 fn a_request_that_waits_for_another_instance_is_not_repeated_to_an_ended_container() {
     for proxy in PROXIES {
@@ -135,54 +236,45 @@ fn a_request_that_waits_for_another_instance_is_not_repeated_to_an_ended_contain
         site.start(&[]);
         site.follows("pair");
         guard(&site, 0);
-        let slow = TcpListener::bind("127.0.0.1:0").unwrap();
-        site.run_instance("slow", ("pair", slow.local_addr().unwrap().port()));
-        let (accepted, held) = std::sync::mpsc::channel();
-        std::thread::spawn(move || {
-            // haproxy's checks send no request.
-            let all = slow.incoming().flatten();
-            for stream in
-                all.filter(|mut one| one.read(&mut [0; 4096]).is_ok_and(|bytes| bytes > 0))
-            {
-                accepted.send(stream).unwrap();
-            }
-        });
-        let waiting = std::cell::RefCell::new(Vec::new());
-        let mut upstreams = wait::until("two requests at the slow instance", wait::LONG, || {
-            let mut stream = TcpStream::connect(site.address).unwrap();
-            stream
-                .set_read_timeout(Some(std::time::Duration::from_secs(1)))
-                .unwrap();
-            write!(stream, "GET / HTTP/1.0\r\nHost: pair.test\r\n\r\n").unwrap();
-            let mut waiting = waiting.borrow_mut();
-            if stream.peek(&mut [0]).is_err() {
-                waiting.push((stream, held.recv_timeout(wait::LONG).unwrap()));
-            }
-            (waiting.len() == 2)
-                .then(|| std::mem::take(&mut *waiting))
-                .ok_or_else(String::new)
-        });
+        let (port, held) = holding_server();
+        site.run_instance("slow", ("pair", port));
+        let mut upstreams = [(); 2].map(|()| held_request(&site, "pair.test", &held));
+        let other_route = begin(&site, HOST);
         site.follows("later");
         assert!(!has_limited_worker(&site));
         site.end_container("pair");
-        wait::until("a limited worker", wait::LONG, || {
-            has_limited_worker(&site)
+        await_limited_worker(&site);
+        // A client then asks a current worker. It would not after an error.
+        let folder = site.folder().unwrap();
+        wait::until("the guard's note of that worker", wait::LONG, || {
+            let state = read(&folder.join("guard.json"));
+            (state.ends_with('}') && !state.contains(r#""limited":[]"#))
                 .then_some(())
-                .ok_or_else(String::new)
+                .ok_or(state)
+        });
+        assert_eq!(finish(other_route), "closed");
+        site.run(&[
+            "drain",
+            &container_id("slow"),
+            "--docker-host",
+            &site.docker_host,
+        ]);
+        wait::until("the drain to count both requests", wait::LONG, || {
+            let status = site.run(&["ctl", "get", "--prefix", "/muster/status/confd/"]);
+            let count = format!(r#""drained":{{"127.0.0.1:{port}":2}}"#);
+            status.contains(&count).then_some(()).ok_or(status)
         });
         write!(
             upstreams[0].1,
             "HTTP/1.1 201 Late\r\nContent-Length: 0\r\n\r\n"
         )
         .unwrap();
-        let statuses = upstreams.drain(..).map(|(client, upstream)| {
+        let statuses = upstreams.map(|(client, upstream)| {
             drop(upstream);
-            client.set_read_timeout(Some(wait::LONG)).unwrap();
-            let response = std::io::read_to_string(client).unwrap();
-            response.split(' ').nth(1).unwrap().to_owned()
+            status(client)
         });
         let failure = if proxy == "nginx" { "500" } else { "503" };
-        assert_eq!(Vec::from_iter(statuses), ["201", failure]);
+        assert_eq!(statuses, ["201", failure]);
         site.answers(HOST, 200);
     }
 }

@@ -40,6 +40,8 @@ pub(super) struct Site {
     pub(super) docker_host: String,
     /// Shell commands that run before muster.
     pub(super) prelude: String,
+    /// Further labels of the next containers.
+    pub(super) labels: Vec<(&'static str, String)>,
     pub(super) muster: Option<Process>,
     pub(super) store: Option<Store>,
     pub(super) engine: FakeEngine,
@@ -66,6 +68,7 @@ impl Site {
             listen: address.to_string(),
             docker_host: engine.address(),
             prelude: String::new(),
+            labels: Vec::new(),
             muster: None,
             endpoint: store.as_ref().map_or_else(own, Store::endpoint),
             store,
@@ -127,6 +130,9 @@ impl Site {
         container["NetworkSettings"]["Ports"] = json!({&port: null});
         container["Config"]["Labels"] =
             json!({"muster.name": service, "muster.route": format!("{service}.test")});
+        for (name, value) in &self.labels {
+            container["Config"]["Labels"][name] = value.as_str().into();
+        }
         self.engine.put(container);
         self.engine.emit_action("start", &id);
     }
@@ -204,6 +210,18 @@ impl Site {
             "{}",
             muster.tail()
         );
+    }
+
+    /// Runs a command against the store, and returns its output.
+    pub(super) fn run(&self, words: &[&str]) -> String {
+        let mut command = Command::new(MUSTER);
+        let output = command
+            .args(words)
+            .args(["--endpoints", &self.endpoint])
+            .output();
+        let output = output.expect("it runs");
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
     pub(super) fn stop_proxy(&self) -> std::process::Output {
@@ -300,7 +318,7 @@ fn folders_of_root() -> impl Iterator<Item = PathBuf> {
     entries.flatten().map(|entry| entry.path())
 }
 
-fn container_id(name: &str) -> String {
+pub(super) fn container_id(name: &str) -> String {
     let digits: String = name.bytes().map(|byte| byte.to_string()).collect();
     format!("{digits:0<64}")
 }

@@ -1,7 +1,7 @@
 //! The built-in proxy: an nginx or haproxy that confd configures, and that can outlive it. muster itself forwards no request.
 //! confd knows this crate only as a [`confd::BuiltIn`].
 //!
-//! Each module imports only from those before it: `refusals`, `traffic`, `repeats`, `output`, `sockets`, `folder`, `ports`, `requests`, `proxy`, `process`, `generations`, `old_workers`, `marks`, `exits`, `take_out`, `tcp_table`, `unix_table`, `abandoned`, `waiting`, `stale`, `guard`, `supervisor`, `flags`, `setup`, `hook`, `lint`.
+//! Each module imports only from those before it: `refusals`, `traffic`, `repeats`, `output`, `sockets`, `folder`, `ports`, `requests`, `proxy`, `process`, `generations`, `old_workers`, `marks`, `exits`, `take_out`, `streams`, `unix_table`, `abandoned`, `waiting`, `stale`, `guard`, `supervisor`, `flags`, `setup`, `hook`, `lint`.
 
 mod abandoned;
 mod exits;
@@ -23,9 +23,9 @@ mod requests;
 mod setup;
 mod sockets;
 mod stale;
+mod streams;
 mod supervisor;
 mod take_out;
-mod tcp_table;
 pub mod traffic;
 mod unix_table;
 mod waiting;

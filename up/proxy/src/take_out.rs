@@ -15,6 +15,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::marks::{Mark, haproxy_servers, nginx_edits};
 use crate::process::Process;
 
+/// In place of a backend's name.
+pub(crate) const ALL_ROUTES: &str = "all";
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// A proxy that has done nothing for this long has rejected or missed its order.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -114,13 +116,17 @@ impl Haproxy {
     }
 }
 
-/// A worker that is stopping changes no server, but it still changes an ACL. `haproxy.d/backends.tera` tests this one.
 fn close_in_old_workers(old: &[(i32, u64)], folder: &Path, server: &str) {
     let backend = server.split('/').next().unwrap_or_default();
     for (pid, _) in old {
-        // The worker may have ended.
-        let _ = ask_worker(folder, *pid, &format!("add acl /dev/null {backend}"), "");
+        close_in_old_worker(folder, *pid, backend);
     }
+}
+
+/// A worker that is stopping changes no server, but it still changes an ACL. `haproxy.d/backends.tera` tests this one.
+pub(crate) fn close_in_old_worker(folder: &Path, pid: i32, backend: &str) {
+    // The worker may have ended.
+    let _ = ask_worker(folder, pid, &format!("add acl /dev/null {backend}"), "");
 }
 
 /// Has an old worker execute a command, whose response must contain `expected`. The master passes it on, and drops its

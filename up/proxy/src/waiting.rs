@@ -9,14 +9,18 @@ use std::{fs, io};
 
 use rustix::process::{Gid, Pid, Resource, Rlimit, Uid, prlimit};
 use rustix::thread::{set_thread_res_gid, set_thread_res_uid};
+use transport::socket_table::{self, Entry, OWN};
 
 use crate::marks::ANY_PEER;
 use crate::proxy::Proxy;
+use crate::streams::Stream;
 use crate::take_out;
-use crate::tcp_table;
 use crate::unix_table;
 
-/// Limits the `old` workers that have a connection to one of `peers`, and returns their PIDs. `marks::peers` names those.
+/// Each needs a command, and the guard has little time. A further stream counts as waiting.
+const STREAMS_MAX: usize = 500;
+
+/// Limits the `old` workers in which a request may wait for one of `peers`, and returns their PIDs. `marks::peers` names those.
 /// A worker whose connections cannot be listed is limited too.
 pub(crate) fn stop_connecting(
     (kind, folder): (Proxy, &Path),
@@ -39,6 +43,11 @@ pub(crate) fn stop_connecting(
         maximum: Some(0),
     };
     let limit = |pid: &i32| {
+        if kind == Proxy::Haproxy {
+            // A further request would get an error. After a closed connection, its client asks a current worker.
+            // A limited worker takes no command.
+            take_out::close_in_old_worker(folder, *pid, take_out::ALL_ROUTES);
+        }
         let lower = || Ok(prlimit(Pid::from_raw(*pid), Resource::Nofile, none)?);
         let result = as_owner(*pid, lower);
         if let Err(error) = &result
@@ -57,7 +66,8 @@ fn sockets_to(peers: &BTreeSet<String>) -> io::Result<BTreeSet<u64>> {
     if peers.contains(ANY_PEER) {
         return Err(io::Error::other("a login service has no known address"));
     }
-    let tcp = tcp_table::read().into_iter();
+    let is_wanted = |one: &Entry| peers.contains(&one.peer.to_string());
+    let tcp = socket_table::tcp(OWN, is_wanted)?.into_iter();
     let mut all = Vec::from_iter(tcp.map(|one| (one.peer.to_string(), one.inode)));
     if peers.iter().any(|peer| peer.starts_with('/')) {
         all.extend(unix_table::read()?);
@@ -81,15 +91,19 @@ fn has_socket(pid: i32, inodes: &BTreeSet<u64>) -> io::Result<bool> {
     Ok(false)
 }
 
-/// haproxy hides its files from its own account, but lists its streams.
+/// haproxy lists its streams, so a WebSocket or a download does not count. nginx has no such list.
 fn has_stream(folder: &Path, pid: i32, peers: &BTreeSet<String>) -> io::Result<bool> {
     // The command's own stream is always among them.
-    let streams = take_out::ask_worker(folder, pid, "show sess", " proto=")?;
-    let mut servers = streams.lines().filter_map(|line| {
-        let field = |name| line.split(' ').find_map(|word| word.strip_prefix(name));
-        Some(format!("{}/{}", field("be=")?, field("srv=")?))
-    });
-    Ok(servers.any(|server| peers.contains(&server)))
+    let text = take_out::ask_worker(folder, pid, "show sess", " proto=")?;
+    let streams = text.lines().filter_map(Stream::parse);
+    let streams = streams.filter(|one| peers.contains(&format!("{}/{}", one.backend, one.server)));
+    for (index, stream) in streams.enumerate() {
+        let ask = |command: &str| take_out::ask_worker(folder, pid, command, "\n");
+        if index >= STREAMS_MAX || stream.is_unanswered(ask)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Runs `work` in a thread that has the account of a process. As root, muster's unit and its container lack the

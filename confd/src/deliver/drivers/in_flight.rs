@@ -4,10 +4,11 @@
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 
 use catalog::relay::Address;
+use transport::socket_table::{self, ESTABLISHED, Entry, FIN_WAIT1, FIN_WAIT2, OWN};
 
 use super::fault;
 use super::haproxy::send_command;
@@ -15,10 +16,8 @@ use crate::decide::agent::Fault;
 use crate::decide::reload::Driver;
 use crate::decide::reload::master::parse_processes;
 
-/// A state in the kernel's tables of TCP sockets.
-const ESTABLISHED: &str = "01";
-/// The same, `FIN_WAIT1` and `FIN_WAIT2`.
-const RECEIVING: [&str; 3] = [ESTABLISHED, "04", "05"];
+/// In these states a process may still receive, even if it has ended its own direction.
+const RECEIVING: [u8; 3] = [ESTABLISHED, FIN_WAIT1, FIN_WAIT2];
 
 /// Returns one count per instance; zero if the proxy cannot be inspected.
 pub(crate) async fn in_flight(
@@ -33,12 +32,18 @@ pub(crate) async fn in_flight(
                 ..
             },
         ) => all_streams(socket).await?,
-        Some(Driver::HaproxyRuntime { socket, .. }) => send_command(socket, "show sess").await?,
+        Some(Driver::HaproxyRuntime { socket, .. }) => {
+            Some(send_command(socket, "show sess").await?)
+        }
         _ => {
             let instances = instances.to_vec();
             let counted = tokio::task::spawn_blocking(move || nginx_in_flight(&instances)).await;
             return counted.map_err(|error| fault(error.to_string()));
         }
+    };
+    let Some(streams) = streams else {
+        let addresses = instances.iter().copied().map(Address::Tcp).collect();
+        return relayed_in_flight(None, addresses).await;
     };
     let count = |instance: &SocketAddr| {
         // The shipped template names each server `ip:port`.
@@ -57,29 +62,20 @@ pub(crate) async fn relayed_in_flight(
     if let Some(Driver::HaproxyRuntime { socket, master, .. }) = driver {
         let streams = match master {
             Some(master) => all_streams(master).await?,
-            None => send_command(socket, "show sess").await?,
+            None => Some(send_command(socket, "show sess").await?),
         };
-        haproxy = Some((send_command(socket, "show servers state").await?, streams));
+        haproxy = Some(send_command(socket, "show servers state").await?).zip(streams);
     }
     let count = move || {
-        let read = |file| std::fs::read_to_string(file).unwrap_or_default();
-        let (tcp, unix) = (
-            LazyCell::new(|| read("/proc/net/tcp")),
-            LazyCell::new(|| read("/proc/net/unix")),
-        );
-        let tcp6 = LazyCell::new(|| read("/proc/net/tcp6"));
+        let unix = LazyCell::new(|| std::fs::read_to_string("/proc/net/unix").unwrap_or_default());
+        let tcp = LazyCell::new(|| connections(&RECEIVING));
         let count = |address: &Address| {
             let streams = haproxy
                 .as_ref()
                 .and_then(|(servers, streams)| streams_to(address, servers, streams));
             streams.unwrap_or_else(|| match address {
                 Address::Unix(path) => accepted(&unix, path),
-                Address::Tcp(SocketAddr::V4(v4)) => {
-                    // Some programs connect to IPv4 addresses from IPv6 sockets.
-                    let mapped = (v4.ip().to_ipv6_mapped(), v4.port()).into();
-                    held(&tcp, (*v4).into()) + held(&tcp6, mapped)
-                }
-                Address::Tcp(v6) => held(&tcp6, *v6),
+                Address::Tcp(peer) => to(&tcp, *peer).count(),
             })
         };
         addresses.iter().map(count).collect()
@@ -125,29 +121,21 @@ fn accepted(table: &str, path: &Path) -> usize {
 }
 
 /// The streams of all workers (haproxy's management guide, "show sess" and "Master CLI").
-async fn all_streams(master: &Path) -> Result<String, Fault> {
+/// `None` if one takes no command, as when the guard of the built-in proxy has forbidden it to open connections.
+async fn all_streams(master: &Path) -> Result<Option<String>, Fault> {
     let all = parse_processes(&send_command(master, "show proc").await?);
     let mut streams = String::new();
     for pid in all.workers.iter().chain(&all.old_workers) {
         streams.push_str(&send_command(master, &format!("@!{pid} show sess")).await?);
     }
-    Ok(streams)
+    Ok((!streams.contains("Can't connect to the target CLI")).then_some(streams))
 }
 
 fn nginx_in_flight(instances: &[SocketAddr]) -> Vec<usize> {
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"]
-        .map(|file| std::fs::read_to_string(file).unwrap_or_default());
-    let (table, sockets) = (tables.concat(), nginx_sockets());
-    let is_nginx_socket = |inode: &&str| {
-        sockets
-            .as_ref()
-            .is_none_or(|all| all.contains(&format!("socket:[{inode}]")))
-    };
-    let count = |instance: &SocketAddr| {
-        connections(&table, *instance)
-            .filter(is_nginx_socket)
-            .count()
-    };
+    let (table, sockets) = (connections(&[ESTABLISHED]), nginx_sockets());
+    let is_nginx_socket =
+        |one: &&Entry| sockets.as_ref().is_none_or(|all| all.contains(&one.link()));
+    let count = |instance: &SocketAddr| to(&table, *instance).filter(is_nginx_socket).count();
     instances.iter().map(count).collect()
 }
 
@@ -174,40 +162,20 @@ fn nginx_sockets() -> Option<BTreeSet<String>> {
     Some(sockets)
 }
 
-/// Inodes of the established connections to `peer`.
-fn connections(table: &str, peer: SocketAddr) -> impl Iterator<Item = &str> {
-    sockets(table, peer).filter_map(|(state, inode)| (state == ESTABLISHED).then_some(inode))
+/// The connections in these states that a process holds.
+fn connections(states: &[u8]) -> Vec<Entry> {
+    let is_wanted = |one: &Entry| one.inode != 0 && states.contains(&one.state);
+    socket_table::tcp(OWN, is_wanted).unwrap_or_default()
 }
 
-/// The connections to `peer` on which a process may still receive. One that has ended its own direction counts.
-fn held(table: &str, peer: SocketAddr) -> usize {
-    let is_held = |(state, inode): &(&str, &str)| *inode != "0" && RECEIVING.contains(state);
-    sockets(table, peer).filter(is_held).count()
-}
-
-/// The state and the inode of each connection to `peer` in a table of the kernel (proc_net(5)).
-fn sockets(table: &str, peer: SocketAddr) -> impl Iterator<Item = (&str, &str)> {
-    let bytes = match peer.ip() {
-        IpAddr::V4(address) => address.octets().to_vec(),
-        IpAddr::V6(address) => address.octets().to_vec(),
-    };
-    let words = bytes
-        .as_chunks()
-        .0
-        .iter()
-        .map(|word| format!("{:08X}", u32::from_ne_bytes(*word)));
-    let peer = format!("{}:{:04X}", words.collect::<String>(), peer.port());
-    table.lines().filter_map(move |line| {
-        let mut fields = line.split_whitespace();
-        fields.nth(2).filter(|remote| *remote == peer)?;
-        fields.next().zip(fields.nth(5))
-    })
+fn to(table: &[Entry], peer: SocketAddr) -> impl Iterator<Item = &Entry> {
+    let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+    table.iter().filter(move |one| one.peer == peer)
 }
 
 #[cfg(test)]
 mod tests {
     use std::net::{TcpListener, TcpStream};
-    use std::os::fd::AsRawFd as _;
     use std::os::unix::net::{UnixListener, UnixStream};
 
     use super::*;
@@ -222,19 +190,6 @@ mod tests {
             streams_to(&address, "1 h:web:ab -", "a srv=h:web:ab b"),
             Some(1)
         );
-    }
-
-    #[test]
-    fn a_connection_is_found_in_the_kernel_s_table() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let peer = listener.local_addr().unwrap();
-        let stream = TcpStream::connect(peer).unwrap();
-        let socket = std::fs::read_link(format!("/proc/self/fd/{}", stream.as_raw_fd())).unwrap();
-        let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
-        let found: BTreeSet<_> = connections(&table, peer)
-            .map(|inode| format!("socket:[{inode}]"))
-            .collect();
-        assert_eq!(found, [socket.display().to_string()].into());
     }
 
     #[tokio::test]
