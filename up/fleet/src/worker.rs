@@ -98,11 +98,16 @@ impl Guard for Worker {
             // The lock of a route is the only key on its lease.
             let key = lease.and_then(|lease| <[_; 1]>::try_from(lease.keys).ok());
             if let Some([key]) = key {
-                let lock = read(store, vec![KeyRange::single(key.clone())]).await?;
-                if let Some(records) = lock.records_of_owner(&key)
-                    && rights.has_record(&read(store, vec![records]).await?)
-                {
-                    return Ok(());
+                // Each host renews each of its routes, so this member's own state decides unless it would refuse.
+                // A stale state allows one more renewal, and a host that leaves a route makes one anyway.
+                for consistency in [Consistency::Serializable, Consistency::Linearizable] {
+                    let read = |range| read_with(store, vec![range], consistency);
+                    let lock = read(KeyRange::single(key.clone())).await?;
+                    if let Some(records) = lock.records_of_owner(&key)
+                        && rights.has_record(&read(records).await?)
+                    {
+                        return Ok(());
+                    }
                 }
             }
             Err(Rejection::Denied(
@@ -115,6 +120,14 @@ impl Guard for Worker {
 
 /// Reads the ranges at one revision.
 pub async fn read(store: &Handle, ranges: Vec<KeyRange>) -> Result<Stored, Failure> {
+    read_with(store, ranges, Consistency::Linearizable).await
+}
+
+async fn read_with(
+    store: &Handle,
+    ranges: Vec<KeyRange>,
+    consistency: Consistency,
+) -> Result<Stored, Failure> {
     if ranges.is_empty() {
         return Ok(Stored::default());
     }
@@ -123,7 +136,7 @@ pub async fn read(store: &Handle, ranges: Vec<KeyRange>) -> Result<Stored, Failu
         success: reads.map(TxnOp::Range).collect(),
         ..TxnRequest::default()
     };
-    let reply = store.read_txn(request, Consistency::Linearizable).await?;
+    let reply = store.read_txn(request, consistency).await?;
     let pairs = reply
         .body
         .replies
