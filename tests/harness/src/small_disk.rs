@@ -8,9 +8,6 @@ use tempfile::TempDir;
 
 use crate::programs;
 
-/// The prefix of the folder names; the process id of the owner follows.
-const PREFIX: &str = "muster-disk-";
-
 /// The file that fills the disk.
 const BALLAST: &str = "ballast";
 
@@ -29,7 +26,7 @@ impl SmallDisk {
     pub fn new(mebibytes: u64) -> Self {
         remove_leftovers();
         let folder = tempfile::Builder::new()
-            .prefix(&format!("{PREFIX}{}-", std::process::id()))
+            .prefix(&format!("{}{}-", prefix(), std::process::id()))
             .tempdir()
             .expect("temporary folder");
         let image = folder.path().join("image");
@@ -122,12 +119,19 @@ fn unmount(mount: &Path) {
         .status();
 }
 
+/// The start of a folder's name; the process id of the owner follows. That id means nothing in another PID namespace.
+fn prefix() -> String {
+    let namespace = rustix::fs::stat("/proc/self/ns/pid").map_or(0, |file| file.st_ino);
+    format!("muster-disk-{namespace}-")
+}
+
 fn remove_leftovers() {
+    let prefix = prefix();
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();
     for mount in mounts.lines().filter_map(|line| line.split(' ').nth(1)) {
         let owner = mount
             .split('/')
-            .find_map(|part| part.strip_prefix(PREFIX))
+            .find_map(|part| part.strip_prefix(&prefix))
             .and_then(|rest| rest.split('-').next());
         if owner.is_some_and(|owner| !Path::new("/proc").join(owner).exists()) {
             unmount(Path::new(mount));
