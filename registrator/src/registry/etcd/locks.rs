@@ -10,6 +10,7 @@ use catalog::layout::{Kind, Layout};
 use catalog::record::Record;
 use catalog::route::lock::{self, Lock, Mark, Owners};
 use etcd_client::{Client, Compare, CompareOp, KeyValue, PutOptions, Txn, TxnOp};
+use futures::future::try_join_all;
 use store_client::mirror::{Event, Follow};
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -23,6 +24,8 @@ use crate::rules::routes::ownership::{Claimant, acquisitions, unprotected};
 
 /// 20 s between two renewals at most: the host that granted a lease may have a shorter `--route-hold`.
 const RENEWAL_MAX: Duration = Duration::from_secs(20);
+/// Renewals that arrive together share their packets, and the store's rounds between its members.
+const RENEWALS_AT_ONCE: usize = 50;
 /// 1 s after a failed call. A lost connection also ends the session, which has its own backoff.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -131,14 +134,21 @@ impl LockTable {
         client: &Client,
         claimants: Vec<&Claimant>,
     ) -> Result<(), RegistryError> {
+        let mut leases = Vec::new();
         for claimant in claimants {
-            if let Some(lease) = self
-                .lease(client, &claimant.lock, &claimant.service)
-                .await?
-            {
-                // Opening the stream sends one renewal and waits for its answer.
-                attempt(client.lease_client().keep_alive(lease)).await?;
-            }
+            leases.extend(
+                self.lease(client, &claimant.lock, &claimant.service)
+                    .await?,
+            );
+        }
+        for batch in leases.chunks(RENEWALS_AT_ONCE) {
+            // Opening the stream sends one renewal and waits for its answer.
+            let renew = async |lease: i64| {
+                attempt(client.lease_client().keep_alive(lease))
+                    .await
+                    .map(drop)
+            };
+            try_join_all(batch.iter().copied().map(renew)).await?;
         }
         Ok(())
     }
