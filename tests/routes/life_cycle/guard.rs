@@ -1,6 +1,8 @@
 //! The proxy's guard, while muster is away. The service keeps answering on the address of a container that has ended, so a
 //! status of 200 means that a request reached the stranger.
 
+#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
+
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
