@@ -160,6 +160,8 @@ fn a_move_ends_only_when_the_front_end_serves_the_new_copy() {
     command.args(["services", "shop", "--move-to=n", "--endpoints", &store]);
     let mut command = Process::spawn("move", &mut command);
     command.wait_line("now belongs to", wait::LONG);
+    // After this pause between its writes, confd announces a change at once, even during its reload.
+    std::thread::sleep(std::time::Duration::from_secs(4));
     put(json!({}));
     assert!(command.wait_exit(wait::LONG).success());
     let response = http::get_from(node.plain, "shop.test", "/").unwrap();

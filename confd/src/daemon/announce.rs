@@ -5,6 +5,7 @@ mod drains;
 pub(super) mod orders;
 mod proxies;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use catalog::agent::{self, Agent, Confd, Failure, RESOURCES_MAX};
@@ -30,6 +31,8 @@ struct Summarizer {
     since: String,
     proxies: Proxies,
     drains: drains::Counts,
+    /// The announced content of each resource. It changes only when a pass has ended, so that one write has the new revision too.
+    contents: BTreeMap<String, Option<String>>,
 }
 
 /// The tasks that keep the status key up to date.
@@ -68,6 +71,7 @@ impl Announcement {
         let mut summarizer = Summarizer {
             proxies: Proxies::default(),
             drains: drains::Counts::default(),
+            contents: BTreeMap::new(),
             node,
             confdir: config.confdir.display().to_string(),
             since: format_millis(u64::try_from(started_unix.as_millis()).unwrap_or(0)),
@@ -118,7 +122,8 @@ impl Announcement {
 }
 
 impl Summarizer {
-    fn summary(&self, status: &Status) -> StatusValue {
+    fn summary(&mut self, status: &Status) -> StatusValue {
+        let earlier = std::mem::take(&mut self.contents);
         let announced = |one: &Resource| {
             let proxy = self
                 .proxies
@@ -128,7 +133,15 @@ impl Summarizer {
                     old_workers: proxy.http.and(status.old_workers),
                     ..proxy.clone()
                 });
-            resource(one, proxy.map(|proxy| self.drains.add_to(&one.name, proxy)))
+            let mut new = resource(one, proxy.map(|proxy| self.drains.add_to(&one.name, proxy)));
+            if let Some(content) = earlier
+                .get(&one.name)
+                .filter(|_| one.state == Phase::Working)
+            {
+                new.content.clone_from(content);
+            }
+            self.contents.insert(one.name.clone(), new.content.clone());
+            new
         };
         let mut resources: Vec<agent::Resource> = status.resources.iter().map(announced).collect();
         // Failures first, then proxies. The sort is stable, so ties keep their order by name.
@@ -243,6 +256,7 @@ mod tests {
         Summarizer {
             proxies: Proxies::default(),
             drains: drains::Counts::default(),
+            contents: BTreeMap::new(),
             node: "n1".into(),
             confdir: "/etc/confd".into(),
             since: "2026-11-20T04:48:44.123Z".into(),
@@ -275,6 +289,25 @@ mod tests {
             r#"{"agent":"confd","version":1,"node":"n1","program":"VERSION","since":"2026-11-20T04:48:44.123Z","confdir":"/etc/confd","revision":9,"resources":[{"name":"b","dest":"/out/b","state":"retrying","revision":7,"content":"0123456789ab","succeeded":"1970-01-01T00:00:01.500Z","failure":{"step":"check","message":"exit 1","since":"1970-01-01T00:00:01.000Z"}},{"name":"a","dest":"/out/a","state":"current","revision":7,"content":"0123456789ab","succeeded":"1970-01-01T00:00:01.500Z"}],"left_out":0}"#
                 .replace("VERSION", env!("CARGO_PKG_VERSION"))
         );
+    }
+
+    #[test]
+    fn a_new_content_is_announced_when_its_pass_has_ended() {
+        let mut summarizer = summarizer();
+        let mut part = |state, content: &str| {
+            let resource = Resource {
+                applied: Some(content.to_owned()),
+                ..of("a", state)
+            };
+            let status = Status {
+                resources: vec![resource],
+                ..Status::default()
+            };
+            summarizer.summary(&status).stable_part
+        };
+        let before = part(Phase::Current, "old");
+        assert_eq!(part(Phase::Working, "new"), before);
+        assert_ne!(part(Phase::Current, "new"), before);
     }
 
     #[test]
