@@ -76,7 +76,7 @@ pub(crate) async fn connect(own: &Identity, id: &str, to: SocketAddr) -> io::Res
         Err(elapsed) => elapsed.into(),
     };
     let cause = match error.kind() {
-        io::ErrorKind::TimedOut => {
+        io::ErrorKind::TimedOut | io::ErrorKind::HostUnreachable => {
             "does not answer: the host is off, or a firewall blocks the port".to_owned()
         }
         io::ErrorKind::ConnectionRefused => {

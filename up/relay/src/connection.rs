@@ -64,7 +64,8 @@ pub(crate) async fn dial(
         Err(elapsed) => elapsed.into(),
     };
     let cause = match (error.kind(), has_connected) {
-        (io::ErrorKind::TimedOut, false) => {
+        // A dead host on the same network causes each of them in turn.
+        (io::ErrorKind::TimedOut | io::ErrorKind::HostUnreachable, false) => {
             "does not answer: the host is off, or a firewall blocks the port".to_owned()
         }
         (io::ErrorKind::ConnectionRefused, _) => {

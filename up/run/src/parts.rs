@@ -367,9 +367,12 @@ impl Parts {
             .map(|causes| causes.borrow().clone())
             .unwrap_or_default();
         if self.front.is_some() {
-            board
-                .problems
-                .extend(super::traffic::problems(&causes.of_services));
+            let report = self.relay.as_ref().map(Relay::report);
+            let unreached = report.and_then(|report| report.borrow().clone().ok());
+            board.problems.extend(super::traffic::problems(
+                &causes.of_services,
+                &unreached.unwrap_or_default(),
+            ));
         }
         if let Some(grants) = &self.grants {
             for text in grants.problems() {

@@ -24,10 +24,19 @@ pub(super) fn failing_services() -> Vec<String> {
 }
 
 /// The messages have no figures, because each new text is printed as a new problem. `causes` replace the hints, by service.
-pub(super) fn problems(causes: &BTreeMap<String, String>) -> Vec<Problem> {
+/// Without a cause, the instances on `unreached` hosts are left out: they are not at fault, and the board names those hosts.
+pub(super) fn problems(
+    causes: &BTreeMap<String, String>,
+    unreached: &BTreeMap<String, String>,
+) -> Vec<Problem> {
     let mut problems = Vec::new();
     for route in &summary().routes {
         for (one, _) in route.problems() {
+            let is_unreached =
+                (one.instance.as_ref()).is_some_and(|one| unreached.contains_key(&one.host));
+            if is_unreached && !causes.contains_key(&route.service) {
+                continue;
+            }
             let place = one.instance.as_ref().map_or_else(
                 || "and reach no instance".to_owned(),
                 |one| format!("at {one}"),
