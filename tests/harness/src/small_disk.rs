@@ -8,6 +8,10 @@ use tempfile::TempDir;
 
 use crate::programs;
 
+/// The prefix of the folder names; the owner's process id and its [`namespace`] follow. The tests of earlier releases remove a
+/// disk whose first number is no process.
+const PREFIX: &str = "muster-disk-";
+
 /// The file that fills the disk.
 const BALLAST: &str = "ballast";
 
@@ -26,7 +30,7 @@ impl SmallDisk {
     pub fn new(mebibytes: u64) -> Self {
         remove_leftovers();
         let folder = tempfile::Builder::new()
-            .prefix(&format!("{}{}-", prefix(), std::process::id()))
+            .prefix(&format!("{PREFIX}{}-{}-", std::process::id(), namespace()))
             .tempdir()
             .expect("temporary folder");
         let image = folder.path().join("image");
@@ -119,20 +123,21 @@ fn unmount(mount: &Path) {
         .status();
 }
 
-/// The start of a folder's name; the process id of the owner follows. That id means nothing in another PID namespace.
-fn prefix() -> String {
-    let namespace = rustix::fs::stat("/proc/self/ns/pid").map_or(0, |file| file.st_ino);
-    format!("muster-disk-{namespace}-")
+/// A process id means nothing in another PID namespace.
+fn namespace() -> String {
+    let file = rustix::fs::stat("/proc/self/ns/pid");
+    file.map_or(0, |file| file.st_ino).to_string()
 }
 
 fn remove_leftovers() {
-    let prefix = prefix();
+    let own = namespace();
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();
     for mount in mounts.lines().filter_map(|line| line.split(' ').nth(1)) {
         let owner = mount
             .split('/')
-            .find_map(|part| part.strip_prefix(&prefix))
-            .and_then(|rest| rest.split('-').next());
+            .find_map(|part| part.strip_prefix(PREFIX))
+            .and_then(|rest| rest.split_once(&format!("-{own}-")))
+            .map(|(owner, _)| owner);
         if owner.is_some_and(|owner| !Path::new("/proc").join(owner).exists()) {
             unmount(Path::new(mount));
             if let Some(folder) = Path::new(mount).parent() {
