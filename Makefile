@@ -89,10 +89,10 @@ fix: deps ## apply clippy's fixes, then format
 
 ## More tests
 
-# `packaging::demo::program` is no test, but a program that other tests start.
+# `packaging::demo::program` is no test, but a program that other tests start. SKIP names further tests to leave out.
 .PHONY: long
 long: deps ## run the long end-to-end tests: faults, load, the package, the demo
-	$(WITH_DOCKER) cargo test --test all -- --ignored $(ELSEWHERE) $(addprefix --skip ,$(PEER_TESTS) $(SOAK_TESTS) $(RELEASED_FLEET_TESTS) random::a_fleet packaging::demo::program)
+	$(WITH_DOCKER) cargo test --test all -- --ignored $(ELSEWHERE) $(addprefix --skip ,$(SKIP) $(PEER_TESTS) $(SOAK_TESTS) $(RELEASED_FLEET_TESTS) random::a_fleet packaging::demo::program)
 
 .PHONY: engine
 engine: deps ## run the main job on Docker 28 or newer
