@@ -189,7 +189,7 @@ fn services_agents_and_keys_are_shown_and_stay_live() {
             &["put", "/services/copy/n4-1", &late],
         ],
     );
-    browser.wait("main .services", "shop 1 up 10.0.0.4:80");
+    browser.wait("main .services", "shop 1 shop.example.com up 10.0.0.4:80");
     browser.click("main [data-key=shop] a.row");
     browser.wait("main .instances", "up 10.0.0.4:80 a-host-with-a-long-name");
     browser.wait("main .instances", "port web (80)");
@@ -199,7 +199,7 @@ fn services_agents_and_keys_are_shown_and_stay_live() {
     browser.press(key::ESCAPE.to_string());
     browser.click("main .summary [data-name=down]");
     browser.wait("main .services", "copy 0 of 1 up");
-    vanishes(&browser, "shop 1 up");
+    vanishes(&browser, "shop 1 shop.example.com");
     browser.click("main .summary [data-name=down]");
     browser.run("location.hash = '#/service/copy'");
     browser.wait(
