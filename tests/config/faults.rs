@@ -107,3 +107,25 @@ fn a_change_says_once_that_it_cannot_see_the_responses_of_a_front_end() {
     front_end.stop();
     assert_eq!(found, [1, 0, 0]);
 }
+
+#[test]
+fn containers_that_the_engine_does_not_list_are_not_restarted() {
+    let shop = Shop::new(0);
+    let folder = Confdir::new();
+    let socket = folder.path().join("engine.sock");
+    let reload = format!(
+        "reload: {{driver: docker, label: shop, action: restart, socket: {}}}",
+        socket.display()
+    );
+    folder.add_raw("app", "/shop/", "{{ getv(key='/shop/workers') }}", &reload);
+    let _agent = Agent::confd(MUSTER, folder.path(), &shop.store.endpoint()).started();
+    wait::until("the agent's status", wait::LONG, || {
+        let found = shop.ok("ctl get --prefix /muster/status/confd/");
+        found.contains("/shop/").then_some(()).ok_or(found)
+    });
+    shop.expect(
+        1,
+        "config set /shop/workers=8 --dry-run",
+        &["Docker does not answer at", "no key was changed"],
+    );
+}

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use end_to_end::host::Host;
 use end_to_end::net::Net;
@@ -11,10 +11,16 @@ use end_to_end::{http, wait};
 use crate::hosts::projects::Projects;
 use crate::hosts::{await_instances, hosts_in};
 
-/// Needs half a second to start and a tenth for a request, and drops its requests when it is stopped.
+/// Needs half a second to start and a tenth for a request, and drops its requests when it is stopped. With `silent`, its port
+/// first answers nothing, as in a network that is still coming up.
 const PROGRAM: &str = r#"
-import http.server, sys, time
+import http.server, socket, sys, time
 workers = int(open("/config/workers").read())
+if "silent" in sys.argv:
+    with socket.create_server(("", 8080), backlog=0), socket.socket() as filler:
+        filler.setblocking(False)
+        filler.connect_ex(("127.0.0.1", 8080))
+        time.sleep(3)
 time.sleep(0.5)
 class Page(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
@@ -51,14 +57,22 @@ fn confdir(host: &Host, resource: &str) -> String {
 
 /// Runs a command under POSTs, which no proxy repeats, until all copies run with `workers`. Returns its result and the number of failures.
 fn under_requests(hosts: &[Host], line: &str, workers: u32) -> (Result<String, String>, usize) {
+    let start = Instant::now();
     let clients = Vec::from_iter(hosts.iter().chain(hosts).map(|host| {
         let ((running, ended), front_end) = (mpsc::channel::<()>(), host.front_end());
         let client = std::thread::spawn(move || {
             let mut results = Vec::new();
             while ended.recv_timeout(Duration::from_millis(25)) == Err(RecvTimeoutError::Timeout) {
-                results.push(
-                    http::request(front_end, POST).is_ok_and(|response| response.status == 200),
-                );
+                let sent = start.elapsed();
+                let status = http::request(front_end, POST).map(|response| response.status);
+                let is_good = matches!(status, Ok(200));
+                if !is_good {
+                    println!(
+                        "{sent:.2?} to {:.2?}, {front_end}: {status:?}",
+                        start.elapsed()
+                    );
+                }
+                results.push(is_good);
             }
             results
         });
@@ -174,7 +188,7 @@ fn containers_that_the_confd_of_up_restarts_lose_no_request() {
         });
         let (name, folder) = (&host.name, host.folder().join("shop").display().to_string());
         let file = format!(
-            "services: {{app: {{image: python, command: 'python3 /shop/program.py {name}', expose: [8080], stop_signal: SIGKILL, \
+            "services: {{app: {{image: python, command: 'python3 /shop/program.py {name} silent', expose: [8080], stop_signal: SIGKILL, \
              labels: {LABELS}, volumes: ['{folder}:/shop:ro', '{folder}/out:/config:ro']}}}}"
         );
         projects.up(host, "shop", &file);

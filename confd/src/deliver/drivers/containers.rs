@@ -1,11 +1,15 @@
 //! Finds settings of the containers that the `docker` driver signals, with which a reload does not do what it seems to.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use serde_json::Value;
 
 use super::http;
 use crate::decide::reload::{DockerAction, Driver};
+
+/// The answer only serves warnings, so a slow engine must not hold up the pass.
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One line for each such setting; `dests` are the files that the driver reloads for, and `reaches_fleet` says that one of
 /// them has `reach: fleet`.
@@ -28,7 +32,10 @@ pub(crate) async fn container_warnings(
         return Vec::new();
     }
     let mut found = Vec::new();
-    for container in http::inspect(label, socket).await.unwrap_or_default() {
+    for container in http::inspect(label, socket, INSPECT_TIMEOUT)
+        .await
+        .unwrap_or_default()
+    {
         let name = container["Name"].as_str().unwrap_or_default();
         let name = name.trim_start_matches('/');
         if signals {

@@ -17,8 +17,6 @@ use crate::decide::resource::socket_file;
 
 /// Long enough for a service that reloads before it responds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The answer only serves warnings, so a slow engine must not hold up the pass.
-const INSPECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Sends a request and returns the response body. Fails unless the status is 2xx.
 pub(super) async fn request(method: &str, url: &str) -> Result<String, Fault> {
@@ -128,17 +126,22 @@ fn list_path(label: &str) -> String {
     format!("/containers/json?filters={}", percent::component(&filters))
 }
 
-/// The engine's descriptions of the running containers with the label; `None` if it does not list them.
-pub(crate) async fn inspect(label: &str, socket: &Path) -> Option<Vec<serde_json::Value>> {
+/// The engine's descriptions of the running containers with the label; `None` if one of its answers is not there
+/// within `limit`.
+pub(crate) async fn inspect(
+    label: &str,
+    socket: &Path,
+    limit: Duration,
+) -> Option<Vec<serde_json::Value>> {
     let client = Client::with_tls(unix_target(socket, "docker"), None);
     let get = async |path: String| {
-        let response = client.get(&path, INSPECT_TIMEOUT).await.ok()?;
+        let response = client.get(&path, limit).await.ok()?;
         serde_json::from_slice::<serde_json::Value>(&response.body).ok()
     };
     let mut found = Vec::new();
     for container in get(list_path(label)).await?.as_array()? {
         let id = container["Id"].as_str()?;
-        found.extend(get(format!("/containers/{id}/json")).await);
+        found.push(get(format!("/containers/{id}/json")).await?);
     }
     Some(found)
 }

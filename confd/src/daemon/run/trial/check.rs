@@ -80,7 +80,11 @@ impl Check {
             }
         }
         let resources = Vec::from_iter(changed.iter().map(|one| &*one.compiled.resource));
-        let mut service = Service::find(&resources, self.child.as_ref()).await;
+        let found = Service::find(&resources, self.child.as_ref()).await;
+        let mut service = found.unwrap_or_else(|error| {
+            reply.error.get_or_insert(line(&error));
+            Service::default()
+        });
         for one in changed
             .iter()
             .map(|one| &one.compiled)

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::change::Restarts;
+use futures::future::join_all;
 use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -26,8 +27,13 @@ use crate::system::listeners;
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// The same if a look also runs a verification. By then, a server that reloads in the background has its new workers.
 const VERIFY_INTERVAL: Duration = Duration::from_millis(400);
-/// A container on this host accepts or refuses at once. Silence means that confd has no way to it.
+/// A container on this host accepts or refuses at once. It is silent if confd has no way to it, or while its network comes up.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// A port that hardly any container serves. Its refusal shows that confd has a way to the container.
+const UNUSED_PORT: u16 = 9;
+/// An engine is slow while it starts containers.
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(20);
+const SILENT_ENGINE: &str = "Docker does not answer";
 
 #[derive(Debug, Clone, Default)]
 pub(in crate::daemon::run) struct Service {
@@ -42,11 +48,25 @@ pub(in crate::daemon::run) struct Service {
     verified: Vec<(Arc<Resource>, Secrets)>,
     /// For each driver `docker`: its label and socket, and the ids of the containers that ran.
     labelled: BTreeSet<(String, PathBuf, Vec<String>)>,
+    /// The ids of those that answered confd before the change.
+    reached: BTreeSet<String>,
+}
+
+/// Of several ports, the greatest counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Answer {
+    Refused,
+    Silent,
+    Accepted,
 }
 
 impl Service {
-    /// The service of these resources, before it gets the change.
-    pub(super) async fn find(resources: &[&Resource], child: Option<&Settings>) -> Self {
+    /// The service of these resources, before it gets the change. Fails if its containers are unknown, because they would
+    /// restart in traffic.
+    pub(super) async fn find(
+        resources: &[&Resource],
+        child: Option<&Settings>,
+    ) -> Result<Self, String> {
         let (mut service, mut restarts_here) = (Self::default(), false);
         for resource in resources {
             restarts_here |= match (&resource.reload, &resource.reload_cmd) {
@@ -58,7 +78,15 @@ impl Service {
                     }),
                     _,
                 ) => {
-                    let running = drivers::inspect(label, socket).await.unwrap_or_default();
+                    let running = drivers::inspect(label, socket, ENGINE_TIMEOUT).await;
+                    let running = running.ok_or_else(|| {
+                        format!(
+                            "{}: {SILENT_ENGINE} at {}",
+                            resource.dest.display(),
+                            socket.display()
+                        )
+                    })?;
+                    service.reached.extend(reached(&running).await);
                     let ids = Vec::from_iter(
                         running
                             .iter()
@@ -82,7 +110,7 @@ impl Service {
             };
         }
         if !restarts_here {
-            return service;
+            return Ok(service);
         }
         let urls = resources
             .iter()
@@ -113,7 +141,7 @@ impl Service {
             ports
         };
         service.restarts.containers.extend(container);
-        service
+        Ok(service)
     }
 
     /// Repeats this resource's verification at each look.
@@ -141,8 +169,8 @@ impl Service {
             return Readiness::Waiting("the --exec service listens on no port".to_owned());
         }
         for (label, socket, ids) in &self.labelled {
-            let Some(running) = drivers::inspect(label, socket).await else {
-                return Readiness::Waiting("Docker does not answer".to_owned());
+            let Some(running) = drivers::inspect(label, socket, ENGINE_TIMEOUT).await else {
+                return Readiness::Waiting(SILENT_ENGINE.to_owned());
             };
             if running.len() < ids.len() {
                 // The driver reaches only running containers, so it cannot bring back one that the values have ended.
@@ -152,11 +180,15 @@ impl Service {
                 return Readiness::Dead(format!("a container with the label {label} has exited"));
             }
             for container in &running {
-                if refuses_all(container, ports).await {
-                    return Readiness::Waiting(format!(
-                        "a container with the label {label} refuses connections"
-                    ));
-                }
+                let was_reached = container["Id"]
+                    .as_str()
+                    .is_some_and(|id| self.reached.contains(id));
+                let lack = match connect(container, ports).await {
+                    Some(Answer::Refused) => "refuses connections",
+                    Some(Answer::Silent) if was_reached => "does not answer",
+                    _ => continue,
+                };
+                return Readiness::Waiting(format!("a container with the label {label} {lack}"));
             }
         }
         for (resource, secrets) in self.verified.iter().filter(|_| !is_returning) {
@@ -170,21 +202,28 @@ impl Service {
     }
 }
 
-async fn refuses_all(container: &Value, ports: &BTreeSet<u16>) -> bool {
+/// The ids of the containers that confd has a way to.
+async fn reached(containers: &[Value]) -> Vec<String> {
+    let ports = BTreeSet::from([UNUSED_PORT]);
+    let answers = join_all(containers.iter().map(|one| connect(one, &ports))).await;
+    (containers.iter().zip(answers))
+        .filter(|(_, answer)| matches!(answer, Some(Answer::Accepted | Answer::Refused)))
+        .filter_map(|(one, _)| one["Id"].as_str().map(str::to_owned))
+        .collect()
+}
+
+/// `None` without an address or a port.
+async fn connect(container: &Value, ports: &BTreeSet<u16>) -> Option<Answer> {
     let mut networks = container["NetworkSettings"]["Networks"]
-        .as_object()
-        .into_iter()
-        .flatten();
-    let Some(address) =
-        networks.find_map(|(_, one)| one["IPAddress"].as_str()?.parse::<IpAddr>().ok())
-    else {
-        return false;
-    };
-    for port in ports {
-        let result = timeout(CONNECT_TIMEOUT, TcpStream::connect((address, *port))).await;
-        if !matches!(result, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused) {
-            return false;
-        }
-    }
-    !ports.is_empty()
+        .as_object()?
+        .values();
+    let address = networks.find_map(|one| one["IPAddress"].as_str()?.parse::<IpAddr>().ok())?;
+    let ask = |port: &u16| timeout(CONNECT_TIMEOUT, TcpStream::connect((address, *port)));
+    let results = join_all(ports.iter().map(ask)).await.into_iter();
+    let answers = results.map(|result| match result {
+        Ok(Ok(_)) => Answer::Accepted,
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Answer::Refused,
+        _ => Answer::Silent,
+    });
+    answers.max()
 }
