@@ -26,7 +26,8 @@ const INCIDENTS: [(usize, &str, &str, &str); 8] = [
     ),
     (
         2,
-        "docker pause shop-db",
+        // The engine gives up if the processes get no CPU to freeze on within a moment.
+        "timeout 60 sh -c 'until docker pause shop-db; do sleep 0.2; done'",
         "shop-db has no instance; it last ran on h3, where shop-db is paused",
         "docker unpause shop-db",
     ),
