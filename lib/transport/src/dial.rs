@@ -230,9 +230,33 @@ pub async fn handshake(
     Ok(Stream::Tls(Box::new(TlsStream::Client(session))))
 }
 
+/// What an operator can look for after a failed connection to muster on another host. The words follow "port 1 of HOST".
+#[must_use]
+pub fn cause(error: &io::Error) -> String {
+    match error.kind() {
+        // A dead host on the same network causes each of them in turn.
+        io::ErrorKind::TimedOut | io::ErrorKind::HostUnreachable => {
+            "does not answer: the host is off, or a firewall blocks the port".to_owned()
+        }
+        io::ErrorKind::ConnectionRefused => {
+            "is closed: muster does not run there, or a firewall rejects the port".to_owned()
+        }
+        io::ErrorKind::InvalidData => "belongs to another host or program".to_owned(),
+        _ => format!("is not reachable: {error}"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_dead_host_has_one_cause() {
+        let kinds = [io::ErrorKind::TimedOut, io::ErrorKind::HostUnreachable];
+        for kind in kinds {
+            assert!(cause(&kind.into()).starts_with("does not answer"));
+        }
+    }
 
     #[tokio::test]
     async fn a_stream_uses_the_configured_source_address() {

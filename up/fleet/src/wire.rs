@@ -75,16 +75,7 @@ pub(crate) async fn connect(own: &Identity, id: &str, to: SocketAddr) -> io::Res
         Ok(Err(error)) => error,
         Err(elapsed) => elapsed.into(),
     };
-    let cause = match error.kind() {
-        io::ErrorKind::TimedOut | io::ErrorKind::HostUnreachable => {
-            "does not answer: the host is off, or a firewall blocks the port".to_owned()
-        }
-        io::ErrorKind::ConnectionRefused => {
-            "is closed: muster does not run there, or a firewall rejects the port".to_owned()
-        }
-        io::ErrorKind::InvalidData => "belongs to another host or program".to_owned(),
-        _ => format!("is not reachable: {error}"),
-    };
+    let cause = transport::dial::cause(&error);
     Err(io::Error::new(
         error.kind(),
         format!("port {} of {} {cause}", to.port(), to.ip()),

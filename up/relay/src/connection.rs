@@ -63,19 +63,9 @@ pub(crate) async fn dial(
         Ok(Err(error)) => error,
         Err(elapsed) => elapsed.into(),
     };
-    let cause = match (error.kind(), has_connected) {
-        // A dead host on the same network causes each of them in turn.
-        (io::ErrorKind::TimedOut | io::ErrorKind::HostUnreachable, false) => {
-            "does not answer: the host is off, or a firewall blocks the port".to_owned()
-        }
-        (io::ErrorKind::ConnectionRefused, _) => {
-            "is closed: muster does not run there, or a firewall rejects the port".to_owned()
-        }
-        (_, false) => format!("is not reachable: {error}"),
-        (io::ErrorKind::InvalidData, true) => "belongs to another host or program".to_owned(),
-        (_, true) => {
-            "is open, but the relay there does not run or does not know this host".to_owned()
-        }
+    let cause = match has_connected && error.kind() != io::ErrorKind::InvalidData {
+        true => "is open, but the relay there does not run or does not know this host".to_owned(),
+        false => transport::dial::cause(&error),
     };
     let socket = peer.socket;
     Err(format!("port {} of {} {cause}", socket.port(), socket.ip()))
