@@ -65,13 +65,13 @@ pub(crate) async fn move_to(
             printable(&host)
         );
     }
-    let started = Instant::now();
-    let mut lagging = lagging_front_ends(link, registry, is_own).await?;
-    while !lagging.is_empty() && started.elapsed() < WAIT {
-        sleep(POLL_PAUSE).await;
-        lagging = lagging_front_ends(link, registry, is_own).await?;
-    }
-    for (host, resource) in lagging {
+    let lagging = poll(
+        async || match lagging_front_ends(link, registry, is_own).await {
+            Ok(lagging) if lagging.is_empty() => Ok(()),
+            other => Err(other),
+        },
+    );
+    for (host, resource) in lagging.await.err().transpose()?.into_iter().flatten() {
         let text = printable(&format!(
             "the front end on {host} has not confirmed the new copy"
         ));
@@ -152,7 +152,7 @@ async fn read_keys(link: &Link, registry: &str) -> Result<Keys, Failure> {
 }
 
 /// Repeats `check` until it passes, and returns its last failure after [`WAIT`].
-async fn poll<T>(check: impl AsyncFn() -> Result<T, Failure>) -> Result<T, Failure> {
+async fn poll<T, E>(check: impl AsyncFn() -> Result<T, E>) -> Result<T, E> {
     let started = Instant::now();
     loop {
         let result = check().await;
