@@ -98,6 +98,19 @@ impl Machine {
         self.muster.lock().unwrap()
     }
 
+    /// Prints the logs, and why containers have ended. A fault may be the engine's.
+    pub(super) fn print_state(&self) {
+        let (name, log) = (&self.host.name, self.muster().as_ref().map(Process::tail));
+        println!("---- {name}\n{}", log.unwrap_or_default());
+        println!(
+            "---- {name}, its engine\n{}",
+            self.engine.lock().unwrap().0.tail()
+        );
+        let ended = "sh -c 'for id in $(docker ps --quiet --filter status=exited --filter status=created); do \
+            docker inspect --format \"{{.Name}} {{json .State}}\" $id; docker logs --tail 5 $id 2>&1; done'";
+        println!("{}", self.host.try_run(ended).unwrap_or_else(|text| text));
+    }
+
     /// Starts `muster up` as the package does, unless it runs.
     pub(super) fn start(&self) {
         let mut line = format!("muster up {}", self.flags);

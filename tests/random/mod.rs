@@ -244,13 +244,7 @@ fn run(rounds: impl Iterator<Item = Round>, duration: Duration) -> (Vec<Round>, 
                 all.push(format!("{round}: {text}"));
             }
             if !is_whole {
-                for machine in &fleet.machines {
-                    let log = machine
-                        .muster()
-                        .as_ref()
-                        .map(end_to_end::process::Process::tail);
-                    println!("---- {}\n{}", machine.host.name, log.unwrap_or_default());
-                }
+                fleet.machines.iter().for_each(fleet::Machine::print_state);
                 break;
             }
         }

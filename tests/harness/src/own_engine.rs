@@ -106,6 +106,12 @@ impl OwnEngine {
         engine
     }
 
+    /// The end of the daemon's output since its last start.
+    #[must_use]
+    pub fn tail(&self) -> String {
+        self.process.as_ref().map(Process::tail).unwrap_or_default()
+    }
+
     /// The socket's path.
     #[must_use]
     pub fn socket(&self) -> PathBuf {
