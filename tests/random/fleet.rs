@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use end_to_end::host::Host;
 use end_to_end::net::Net;
@@ -102,10 +102,9 @@ impl Machine {
     pub(super) fn print_state(&self) {
         let (name, log) = (&self.host.name, self.muster().as_ref().map(Process::tail));
         println!("---- {name}\n{}", log.unwrap_or_default());
-        println!(
-            "---- {name}, its engine\n{}",
-            self.engine.lock().unwrap().0.tail()
-        );
+        // A restart that has failed poisons the lock.
+        let engine = self.engine.lock().unwrap_or_else(PoisonError::into_inner);
+        println!("---- {name}, its engine\n{}", engine.0.tail());
         let ended = "sh -c 'for id in $(docker ps --quiet --filter status=exited --filter status=created); do \
             docker inspect --format \"{{.Name}} {{json .State}}\" $id; docker logs --tail 5 $id 2>&1; done'";
         println!("{}", self.host.try_run(ended).unwrap_or_else(|text| text));

@@ -200,6 +200,8 @@ impl OwnEngine {
         if let Some(process) = &mut self.process {
             process.kill();
         }
+        // The next daemon would not start if another process got that PID meanwhile.
+        let _ = std::fs::remove_file(self.folder.path().join("pid"));
     }
 }
 
