@@ -2,7 +2,7 @@
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use end_to_end::process::Signal;
 use end_to_end::wait;
@@ -25,6 +25,8 @@ pub(super) struct Stage<'a> {
     pub(super) lines: AtomicUsize,
     kills_command: AtomicBool,
     pub(super) violations: Mutex<Vec<String>>,
+    /// When each `muster deploy` of a step began.
+    pub(super) deploys: Mutex<Vec<Instant>>,
 }
 
 impl<'a> Stage<'a> {
@@ -36,6 +38,7 @@ impl<'a> Stage<'a> {
             lines: AtomicUsize::new(0),
             kills_command: AtomicBool::new(false),
             violations: Mutex::default(),
+            deploys: Mutex::default(),
         }
     }
 
@@ -219,6 +222,7 @@ impl<'a> Stage<'a> {
             service.to_uppercase(),
             step.word(2)
         );
+        self.deploys.lock().unwrap().push(Instant::now());
         let (status, output) = self.command(machine, &line);
         let is_alone = self.round.steps.len() == 1;
         match (status, step.word(1) == "good") {

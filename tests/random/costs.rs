@@ -60,6 +60,8 @@ struct Damage {
     callers: BTreeSet<(usize, String)>,
     cuts: BTreeSet<(usize, usize)>,
     fronts: BTreeSet<usize>,
+    /// Whether the copies of `conf` restart, one at a time.
+    is_configured: bool,
 }
 
 impl Damage {
@@ -94,6 +96,7 @@ impl Damage {
                 };
             }
             Kind::Grant => (self.callers).extend(HOSTS.map(|host| (host, step.word(0).to_owned()))),
+            Kind::Config => self.is_configured = true,
             Kind::Engine => self.empty(host),
             Kind::Drain => self.withdrawn.extend([host]),
             Kind::Muster | Kind::Disk if is_long => self.withdrawn.extend([host]),
@@ -126,18 +129,29 @@ impl Damage {
             self.callers.contains(&(host, service.to_owned()))
                 || shop::callee(service).is_some_and(|next| self.may_fail(host, next))
         };
-        left.is_empty() || left.into_iter().any(is_broken)
+        let restarting = usize::from(self.is_configured && service == "conf");
+        left.len() <= restarting || left.into_iter().any(is_broken)
     }
 }
 
-/// The failures that no step explains.
-pub(super) fn unexplained<'a>(taken: &[Taken], failures: &'a [Failure]) -> Vec<&'a Failure> {
+/// The failures that no step explains. `deploys` has the start of each `muster deploy`, which tries a bad version anew.
+pub(super) fn unexplained<'a>(
+    taken: &[Taken],
+    deploys: &[Instant],
+    failures: &'a [Failure],
+) -> Vec<&'a Failure> {
     let is_bad_version = |one: &&Failure| one.text.contains("-failing");
-    let first_bad = failures
-        .iter()
-        .filter(is_bad_version)
-        .map(|one| one.time.start)
-        .min();
+    let first_bad = |failure: &Failure| {
+        let deploy = deploys
+            .iter()
+            .filter(|start| **start <= failure.time.start)
+            .max();
+        let times = failures
+            .iter()
+            .filter(is_bad_version)
+            .map(|one| one.time.start);
+        times.filter(|time| Some(time) >= deploy).min()
+    };
     let is_judged = taken.iter().all(|one| one.step.spares_clients());
     let is_explained = |failure: &Failure| {
         let overlaps =
@@ -172,13 +186,12 @@ pub(super) fn unexplained<'a>(taken: &[Taken], failures: &'a [Failure]) -> Vec<&
         taken.iter().any(|one| is_near(one) || is_race(one))
             || groups.any(|steps| Damage::of(steps).explains(failure))
     };
-    let all =
-        failures.iter().filter(
-            |failure| match first_bad.filter(|_| is_bad_version(failure)) {
-                Some(first) => is_judged && failure.time.start > first + stated("has traffic for"),
-                None => !is_explained(failure),
-            },
-        );
+    let all = failures.iter().filter(|failure| {
+        match first_bad(failure).filter(|_| is_bad_version(failure)) {
+            Some(first) => is_judged && failure.time.start > first + stated("has traffic for"),
+            None => !is_explained(failure),
+        }
+    });
     all.collect()
 }
 
@@ -208,7 +221,7 @@ mod tests {
             time: at(30),
             text: String::new(),
         };
-        unexplained(&taken, &[failure]).is_empty()
+        unexplained(&taken, &[], &[failure]).is_empty()
     }
 
     #[test]
@@ -226,5 +239,8 @@ mod tests {
         assert!(explains("relay h4 pause + kill h4 web-link", "web"));
         assert!(!explains("reboot h2 one", "web"));
         assert!(explains("reboot h1 one", "pub"));
+        assert!(!explains("config h1 fatal", "conf"));
+        assert!(!explains("kill h2 conf", "conf"));
+        assert!(explains("kill h2 conf + config h1 fatal", "conf"));
     }
 }

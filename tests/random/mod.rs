@@ -146,7 +146,8 @@ fn judge(
         violations.extend(checks::orders(fleet, &seen.orders).err());
     }
     let at = |time: Instant| time.saturating_duration_since(start).as_secs_f64();
-    let unexplained = costs::unexplained(&taken, &seen.failures);
+    let unexplained =
+        costs::unexplained(&taken, &stage.deploys.into_inner().unwrap(), &seen.failures);
     let judged = if kept_up {
         ""
     } else {
