@@ -194,6 +194,26 @@ fn a_new_route_that_answers_500_fails_this_run_and_the_next() {
 }
 
 #[test]
+fn an_unchanged_version_fails_the_run_while_its_clients_get_5xx() {
+    let site = Site::serving("nginx", "services: {}");
+    // It answers the command's own requests.
+    let bad = "INSTANCE=bad STATUS=500";
+    site.compose(&format!("{bad} up --detach"));
+    site.under(&["POST /"], || {
+        wait::until("counted errors", wait::LONG, || {
+            let text = site
+                .host()
+                .try_run(&["traffic"])
+                .unwrap_or_else(|text| text);
+            text.contains("failed with 5xx").then_some(()).ok_or(text)
+        });
+        site.deploy(bad, 1, &["web: unchanged, but", "requests with 5xx"]);
+    });
+    // Errors that have ended do not count.
+    site.deploy(bad, 0, &["web: unchanged"]);
+}
+
+#[test]
 fn a_route_that_is_held_for_an_absent_service_fails_this_run_and_the_next() {
     let site = Site::with_stand_ins();
     let lock = format!("/muster/routes/services/{}.test/", site.name);

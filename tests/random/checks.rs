@@ -5,6 +5,7 @@ use std::fs;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use end_to_end::http::Response;
 
 use super::clients::{ask, makers};
 use super::fleet::Fleet;
@@ -200,8 +201,12 @@ pub(super) fn verdicts(fleet: &Fleet, is_whole: bool) -> Verdict {
             .cycle()
             .take(9)
             .map(|front| fleet.machines[*front].host.front_end());
-        let mut statuses =
-            fronts.map(|front| ask(front, service, "GET /", "").map(|one| one.status));
+        // A failing version answers only GETs.
+        let status = |one: Response| match one.body.contains("-failing") {
+            true => 500,
+            false => one.status,
+        };
+        let mut statuses = fronts.map(|front| ask(front, service, "GET /", "").map(status));
         let failure = statuses.find(|one| !matches!(one, Ok(200 | 401)));
         let explained = host.try_run(&format!("muster explain {service}.test"));
         ensure(explained.is_err() == failure.is_some(), || {

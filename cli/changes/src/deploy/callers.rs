@@ -5,9 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use agent::Failure;
+use catalog::traffic::Tally;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
+use crate::baseline;
 use crate::deploy::context::Deployer;
 use crate::deploy::decide::baseline::Answers;
 use crate::deploy::decide::container::Container;
@@ -18,6 +20,7 @@ use crate::deploy::observer::Callers;
 use crate::deploy::prober::{Prober, measure};
 use crate::deploy::terminal::say;
 use crate::deploy::watchdog::Watchdog;
+use crate::errors::is_worse;
 use crate::store::POLL_INTERVAL;
 
 /// The running, routed containers of some services.
@@ -88,6 +91,38 @@ impl Deployer<'_> {
             answers.add(&target, target.fault(&result).is_none());
         }
         Ok(answers)
+    }
+
+    /// Those of these services whose clients keep getting 5xx from a container, each with a description. The command's own
+    /// requests try only one path.
+    pub(crate) async fn failing_clients(
+        self,
+        is_wanted: impl Fn(&str) -> bool,
+    ) -> Result<Vec<(String, String)>, Failure> {
+        let routes = self.routes_of(is_wanted).await?;
+        if routes.peers.is_empty() {
+            return Ok(Vec::new());
+        }
+        let mut first = self.observe_with(&[], &[], &routes.callers).await?.routed();
+        let mut last = first.clone();
+        let observe = async || {
+            let observation = self.observe_with(&[], &[], &routes.callers).await;
+            last = observation.unwrap_or_default().routed();
+            last.clone()
+        };
+        baseline::complete(&mut first, observe).await;
+        let failing = last
+            .since(&first)
+            .filter(|(_, now)| is_worse(now, &Tally::default(), true));
+        let describe = |(name, Tally { requests, errors }): (&String, _)| {
+            let peer = routes
+                .peers
+                .iter()
+                .find(|one| one.instances.contains(name))?;
+            let text = format!("{name} answered {errors} of {requests} requests with 5xx");
+            Some((peer.service.clone(), text))
+        };
+        Ok(failing.filter_map(describe).collect())
     }
 
     /// Restarts the services whose routes have answered `before` and fail now, since the services in `moved` got other

@@ -74,6 +74,9 @@ impl<'a, 'c> Run<'a, 'c> {
         if done.is_ok() {
             done = Box::pin(self.check_project()).await;
         }
+        if done.is_ok() && !self.has_failed {
+            done = Box::pin(self.check_clients()).await;
+        }
         if self.context.is_interrupted() {
             Box::pin(self.undo_provisional("the command was interrupted")).await?;
         }
@@ -376,6 +379,22 @@ impl<'a, 'c> Run<'a, 'c> {
             }
             return Ok(());
         }
+    }
+
+    /// An earlier run may have left a bad version running, because it had none to go back to. A run that updates something
+    /// excuses the errors that were going on before it.
+    async fn check_clients(&mut self) -> Result<(), Failure> {
+        if (self.plan.steps.iter()).any(|step| matches!(step.action, Action::Update(_))) {
+            return Ok(());
+        }
+        let is_judged = |name: &str| {
+            self.progress.get(name) == Some(&Progress::Checked)
+                && self.context.project.services[name].is_watched()
+        };
+        for (name, text) in self.deployer().failing_clients(is_judged).await? {
+            self.fail_route(&name, &format!("unchanged, but {text}"));
+        }
+        Ok(())
     }
 
     /// Whether a 5xx for the command's request means that clients are not served.
