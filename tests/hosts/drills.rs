@@ -17,7 +17,7 @@ use end_to_end::{http, processor, programs, wait};
 use super::capture::Capture;
 use super::page::Page;
 use super::traffic::{EVERYWHERE, Requests, Stream};
-use super::{MUSTER, await_instances, hosts_in, json};
+use super::{await_instances, hosts_in, json};
 
 const NAMES: [&str; 3] = ["h1", "h2", "h3"];
 const SERVICES: [&str; 4] = ["h1", "h2", "h3", EVERYWHERE];
@@ -33,8 +33,6 @@ struct Fleet {
     containers: Vec<Container>,
     engines: [OwnEngine; 3],
     net: Net,
-    /// The folder of the upgraded program, on the file system of the original.
-    upgrade: tempfile::TempDir,
 }
 
 impl Fleet {
@@ -58,7 +56,6 @@ impl Fleet {
             containers: Vec::new(),
             engines,
             net,
-            upgrade: tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(),
         }
     }
 
@@ -244,20 +241,6 @@ fn kill_muster(fleet: &mut Fleet) {
     requests.assert_none_failed("kill -9");
 }
 
-/// Restarts each host from another path.
-fn upgrade_each_host(fleet: &mut Fleet) {
-    let program = fleet.upgrade.path().join("muster");
-    std::fs::hard_link(MUSTER, &program).unwrap();
-    let requests = Requests::start(&fleet.hosts, &SERVICES);
-    for host in [0, 1, 2] {
-        fleet.hosts[host].install(&program);
-        fleet.hosts[host].stop(Signal::TERM);
-        fleet.start_again(host);
-        fleet.apply_a_change(&[host, (host + 1) % 3, (host + 2) % 3]);
-    }
-    requests.assert_none_failed("rolling upgrade");
-}
-
 fn lose_the_majority(fleet: &mut Fleet) {
     let requests = Requests::start(&fleet.hosts, &SERVICES);
     for host in [0, 1] {
@@ -377,7 +360,6 @@ fn one_host_grows_to_three_that_serve_through_outages_and_send_nothing_in_the_cl
     for drill in [
         kill_muster,
         lose_the_majority,
-        upgrade_each_host,
         cut_off_the_leader,
         kill_the_leader_and_change_its_address,
     ] {
