@@ -31,6 +31,7 @@ jobs:
           - make compatible FROM=521edd2
           - make upgrade-fleet
           - make systems
+          - make arm64
     uses: ./.github/workflows/check.yml
     with:
       command: ${{ matrix.command }}

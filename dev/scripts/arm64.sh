@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds muster for arm64, static and without optimisation, and tests it under qemu: the store's tests of its disk formats,
+# Builds the published program for arm64, and tests it under qemu: the store's tests of its disk formats,
 # the data folders that earlier releases wrote on amd64, and a route through nginx over HTTP and HTTPS.
 #
 #   dev/scripts/arm64.sh
@@ -13,7 +13,7 @@ export PATH="${HOME:-/root}/.cargo/bin:$PATH:/usr/sbin:/sbin"
 readonly TARGET=aarch64-unknown-linux-gnu
 # A folder of its own, so that the build does not hold cargo's lock on the regular one.
 readonly BUILD=$PWD/target/arm64
-readonly MUSTER=$BUILD/$TARGET/debug/muster
+readonly MUSTER=$BUILD/$TARGET/dist/muster
 # Each step takes seconds. The rest is for emulation on a busy machine.
 readonly WAIT_SECONDS=120
 
@@ -30,15 +30,15 @@ expect() {
 
 build() {
     rustup target add $TARGET
-    export CARGO_TARGET_DIR=$BUILD CARGO_INCREMENTAL=0
-    export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
-    export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER=qemu-aarch64
-    export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUSTFLAGS='-C target-feature=+crt-static'
-    cargo build --locked --target $TARGET -p muster
+    MUSTER_DIST_DIR=$BUILD dev/scripts/dist.sh $TARGET
 }
 
 # The log and its snapshots, the encoding of commands and state, and etcd's snapshot files.
 test_formats() {
+    export CARGO_TARGET_DIR=$BUILD CARGO_INCREMENTAL=0
+    export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
+    export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUNNER=qemu-aarch64
+    export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_RUSTFLAGS='-C target-feature=+crt-static'
     cargo test --locked --target $TARGET --no-fail-fast --quiet --tests -p store-wal -p store-machine -p store-bolt
 }
 

@@ -65,6 +65,7 @@ fn the_scheduled_workflow_runs_existing_targets_and_the_tests_of_every_release()
     let compatible = |release| format!("make compatible FROM={release}");
     let others = [
         "make advisories",
+        "make arm64",
         "make peers",
         "make systems",
         "make podman",
