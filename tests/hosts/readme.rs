@@ -68,7 +68,12 @@ fn the_examples_print_what_the_readme_shows() {
     start_unit(&mut first);
     // As with a paste, the commands are the shell's standard input.
     let seconds = 2 * wait::LONG.as_secs();
-    let printed = first.run(&format!("timeout {seconds} bash -e <pasted 2>&1"));
+    let printed = first.try_run(&format!("timeout {seconds} bash -e <pasted 2>&1"));
+    let printed = printed.unwrap_or_else(|text| {
+        // The examples' curl prints no error.
+        let line = "sh -c 'curl --insecure --verbose https://hello.localhost/; muster explain hello.localhost' 2>&1";
+        panic!("{text}\n{}", first.try_run(line).unwrap_or_else(|text| text))
+    });
 
     for (at, expected) in outputs.iter().enumerate() {
         let block = printed.split(END_OF_BLOCK).nth(at).expect(&printed);
