@@ -134,7 +134,8 @@ impl Damage {
     }
 }
 
-/// The failures that no step explains. `deploys` has the start of each `muster deploy`, which tries a bad version anew.
+/// The failures that no step explains. `deploys` lists when each `muster deploy` began.
+/// The time that a bad version may have traffic starts again with each deploy.
 pub(super) fn unexplained<'a>(
     taken: &[Taken],
     deploys: &[Instant],
