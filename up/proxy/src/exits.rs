@@ -42,8 +42,8 @@ impl Exits {
         matches!(self.0.get(run), Some(State::Ended))
     }
 
-    /// Blocks until a process may have ended, `other` can be read, or `limit` has passed.
-    pub(crate) fn wait(&self, other: Option<BorrowedFd<'_>>, mut limit: Option<Duration>) {
+    /// Blocks until a process may have ended, `other` can be read, or `limit` has passed. Returns false only in the last case.
+    pub(crate) fn wait(&self, other: Option<BorrowedFd<'_>>, mut limit: Option<Duration>) -> bool {
         let mut files =
             Vec::from_iter(other.map(|file| PollFd::from_borrowed_fd(file, PollFlags::IN)));
         for state in self.0.values() {
@@ -54,9 +54,11 @@ impl Exits {
             }
         }
         let limit = limit.and_then(|limit| Timespec::try_from(limit).ok());
-        if poll(&mut files, limit.as_ref()).is_err() {
+        let ready = poll(&mut files, limit.as_ref());
+        if ready.is_err() {
             std::thread::sleep(POLL_INTERVAL);
         }
+        ready != Ok(0) || self.0.values().any(|state| matches!(state, State::Polled))
     }
 }
 

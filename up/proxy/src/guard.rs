@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -22,13 +22,16 @@ use crate::marks::{Mark, marks};
 use crate::output;
 use crate::process::{self, Process};
 use crate::proxy::Proxy;
-use crate::stale::{Stale, accepts};
+use crate::reuse::accepting;
+use crate::stale::Stale;
 use crate::take_out::{self, Haproxy};
 
 /// Names the current guard. A guard ends when this file changes.
 const PID_FILE: &str = "guard.pid";
 /// How long a running confd has to replace the file, which saves a reload. An engine needs longer to start a container.
 const CONFD_WAIT: Duration = Duration::from_millis(150);
+/// A step reads the proxy's whole file, so it is rare while the guard only looks for a reused address.
+const STEP_PAUSE: Duration = Duration::from_millis(500);
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 
 /// The arguments of the guard's process.
@@ -119,7 +122,7 @@ pub fn run(args: &Args) {
             limit = limit.or(Some(POLL_INTERVAL));
         }
         let file = changes.as_ref().map(|changes| changes.as_fd());
-        guard.exits.wait(file, limit);
+        guard.wait(file, limit);
         while file.is_some_and(|file| rustix::io::read(file, &mut [0_u8; 4096]).is_ok()) {}
     }
 }
@@ -132,6 +135,18 @@ fn watch(folder: &Path) -> io::Result<OwnedFd> {
 }
 
 impl Guard<'_> {
+    /// Blocks until the next step is due. `changes` reports a new file.
+    fn wait(&self, changes: Option<BorrowedFd<'_>>, limit: Option<Duration>) {
+        let is_idle = self.due_since.is_none() && !self.has_failed && changes.is_some();
+        let start = Instant::now();
+        while !self.exits.wait(changes, limit)
+            && is_idle
+            && limit != Some(Duration::ZERO)
+            && start.elapsed() < STEP_PAUSE
+            && self.stale.awaits_reuse(&self.exits)
+        {}
+    }
+
     /// Brings the proxy in line with the processes. Returns when the next step is due without an event.
     fn step(&mut self) -> io::Result<Option<Duration>> {
         let (folder, kind) = (&self.args.folder, self.proxy.kind());
@@ -193,7 +208,7 @@ impl Guard<'_> {
         }
         if self.has_failed
             && !self.is_muster_running()
-            && ended.iter().any(|mark| accepts(mark.address))
+            && !accepting(ended.iter().map(|mark| mark.address)).is_empty()
         {
             tracing::error!(
                 "stopping the proxy, because it would send a route's requests to another container; start muster"

@@ -1,7 +1,7 @@
 //! The built-in proxy: an nginx or haproxy that confd configures, and that can outlive it. muster itself forwards no request.
 //! confd knows this crate only as a [`confd::BuiltIn`].
 //!
-//! Each module imports only from those before it: `refusals`, `traffic`, `repeats`, `output`, `sockets`, `folder`, `ports`, `requests`, `proxy`, `process`, `generations`, `old_workers`, `marks`, `exits`, `take_out`, `streams`, `unix_table`, `abandoned`, `waiting`, `stale`, `guard`, `supervisor`, `flags`, `setup`, `hook`, `lint`.
+//! Each module imports only from those before it: `refusals`, `traffic`, `repeats`, `output`, `sockets`, `folder`, `ports`, `requests`, `proxy`, `process`, `generations`, `old_workers`, `marks`, `exits`, `take_out`, `streams`, `unix_table`, `abandoned`, `waiting`, `reuse`, `stale`, `guard`, `supervisor`, `flags`, `setup`, `hook`, `lint`.
 
 mod abandoned;
 mod exits;
@@ -20,6 +20,7 @@ mod proxy;
 mod refusals;
 mod repeats;
 mod requests;
+mod reuse;
 mod setup;
 mod sockets;
 mod stale;

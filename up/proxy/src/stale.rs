@@ -5,10 +5,9 @@
 //! the worker closes the connection, and the client opens one to a current worker. `waiting.rs` covers the requests that
 //! have passed that test already.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::OsString;
 use std::fs;
-use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime};
@@ -20,6 +19,7 @@ use crate::exits::Exits;
 use crate::marks::{Mark, haproxy_marked, peers};
 use crate::process::Process;
 use crate::proxy::Proxy;
+use crate::reuse::{Interfaces, POLL_INTERVAL, accepting};
 use crate::take_out::Haproxy;
 use crate::waiting;
 
@@ -27,20 +27,16 @@ use crate::waiting;
 const FILE: &str = "guard.json";
 /// `nginx.d/forward.tera` names it too.
 const FLAGS_FOLDER: &str = "ended";
-/// Shorter than the time from a container's new interface to its first listening socket.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// A flag costs a client a connection, so it waits for a sign of the next container, but no longer than this. A newer nginx
-/// keeps idle connections for 10 s after a reload.
-const FLAG_DELAY_MAX: Duration = Duration::from_secs(12);
 /// A request to an address without a container is repeated after a second, and needs a new connection for that.
 const RETRY_TIME: Duration = Duration::from_secs(2);
 /// The clocks of files and of processes count in steps of up to 10 ms.
 const CLOCK_TOLERANCE: Duration = Duration::from_millis(30);
 /// A worker that has not been replaced by then has taken the change at run time.
 const RELOAD_TIME_MAX: Duration = Duration::from_secs(60);
+/// For this long after a change of the file, the newest workers may come from a reload that had begun before it.
+const RELOAD_OVERLAP: Duration = Duration::from_secs(2);
 /// Longer than an old worker lives.
 const FLAG_AGE_MAX: Duration = Duration::from_secs(2 * 3600);
-const INTERFACES: &str = "/sys/class/net";
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct Server {
@@ -65,19 +61,15 @@ pub(crate) struct Stale {
     /// The ended servers that take no new request, each with the time since then. `None` once `waiting.rs` has run.
     #[serde(skip)]
     closed: BTreeMap<Server, Option<Instant>>,
+    /// For an ended server of nginx, the start of the first workers that are known to lack it.
+    #[serde(skip)]
+    dropped: BTreeMap<Server, u64>,
     /// The workers that open no more connections. nginx has a flag for each, named by its PID.
     #[serde(default)]
     limited: BTreeSet<i32>,
     /// Taken when the first container of an unfinished step ended.
     #[serde(skip)]
     interfaces: Option<Interfaces>,
-}
-
-/// The host's network interfaces at one time.
-struct Interfaces {
-    taken: Instant,
-    names: BTreeSet<OsString>,
-    index_max: Option<u32>,
 }
 
 impl Stale {
@@ -143,6 +135,37 @@ impl Stale {
         }
     }
 
+    /// Whether a step waits for a sign that an address is reused, and there is none.
+    pub(crate) fn awaits_reuse(&self, exits: &Exits) -> bool {
+        let pending = self.pending(exits);
+        !pending.is_empty()
+            && !self.has_new_interface()
+            && accepting(pending.iter().map(String::as_str)).is_empty()
+    }
+
+    /// The addresses of the ended servers on which a step has yet to act.
+    fn pending(&self, exits: &Exits) -> Vec<String> {
+        let earlier = self.earlier.iter().map(|(one, _)| one);
+        let unlimited = (self.closed.iter()).filter_map(|(one, since)| since.map(|_| one));
+        let ended = earlier
+            .chain(unlimited)
+            .filter(|one| exits.has_ended(&one.run));
+        ended.map(|one| one.address.clone()).collect()
+    }
+
+    /// Tells whether a server accepts connections at a pending address. The first question tries them all.
+    fn prober(&self, exits: &Exits) -> impl Fn(&str) -> bool + use<> {
+        let (pending, found) = (self.pending(exits), OnceCell::new());
+        move |address| {
+            let try_all = || accepting(pending.iter().map(String::as_str));
+            found.get_or_init(try_all).contains(address)
+        }
+    }
+
+    fn has_new_interface(&self) -> bool {
+        (self.interfaces.as_ref()).is_none_or(|all| all.is_outdated(Instant::now()))
+    }
+
     /// Acts on the servers of old workers whose processes have ended. Returns when the next step is due without an event.
     pub(crate) fn step(
         &mut self,
@@ -157,11 +180,11 @@ impl Stale {
                 (self.closed.entry(server.clone())).or_insert_with(|| Some(Instant::now()));
             }
         }
-        closing.or(self.limit_waiting(proxy, folder))
+        closing.or(self.limit_waiting(proxy, folder, exits))
     }
 
     /// Limits the old workers that may still send a request to a closed server, once its address may be reused.
-    fn limit_waiting(&mut self, proxy: &Process, folder: &Path) -> Option<Duration> {
+    fn limit_waiting(&mut self, proxy: &Process, folder: &Path, exits: &Exits) -> Option<Duration> {
         if self.closed.is_empty() && self.limited.is_empty() {
             return None;
         }
@@ -173,18 +196,20 @@ impl Stale {
             let _ = fs::remove_file(flag(&pid));
         }
         old.retain(|(pid, _)| !self.limited.contains(pid));
-        let is_outdated = || self.interfaces.as_ref().is_none_or(Interfaces::is_outdated);
-        let mut peers = BTreeSet::new();
+        let (is_outdated, accepts) = (self.has_new_interface(), self.prober(exits));
+        let (mut peers, mut dropped) = (BTreeSet::new(), 0);
         for (server, since) in &mut self.closed {
             let is_due = |since: &mut Instant| {
                 old.is_empty()
-                    || (since.elapsed() >= RETRY_TIME && is_outdated())
+                    || (since.elapsed() >= RETRY_TIME && is_outdated)
                     || accepts(&server.address)
             };
             if since.take_if(is_due).is_some() {
                 peers.extend(self.peers.get(&server.run).into_iter().flatten().cloned());
+                dropped = dropped.max(self.dropped.remove(server).unwrap_or(u64::MAX));
             }
         }
+        old.retain(|(_, started)| *started < dropped);
         for pid in waiting::stop_connecting((proxy.kind(), folder), &old, &peers) {
             if proxy.kind() == Proxy::Nginx {
                 // Without the flag, a further request to this worker gets a 500 instead of a closed connection.
@@ -213,10 +238,11 @@ impl Stale {
             .filter_map(|(pid, _)| Stat::of(*pid)?.started_at());
         let loaded = started.min().map(|time| time + CLOCK_TOLERANCE);
         let is_replaced = |left: SystemTime| loaded.is_none_or(|loaded| loaded >= left);
-        let is_long_ago = |left: SystemTime| left.elapsed().is_ok_and(|age| age > RELOAD_TIME_MAX);
-        let mut is_due = None;
+        let has_passed = |left: SystemTime, span| left.elapsed().is_ok_and(|age| age > span);
+        let (is_outdated, accepts) = (self.has_new_interface(), self.prober(exits));
         self.earlier.retain(|(server, left)| {
-            if old.is_empty() && (is_replaced(*left) || is_long_ago(*left)) {
+            if old.is_empty() && (is_replaced(*left) || has_passed(*left, RELOAD_TIME_MAX)) {
+                self.dropped.remove(server);
                 return false;
             }
             if !exits.has_ended(&server.run) {
@@ -227,11 +253,14 @@ impl Stale {
                 (self.closed.entry(server.clone())).or_insert_with(|| Some(Instant::now()));
                 return false;
             }
+            if let Some((_, started)) = current.first()
+                && is_replaced(*left)
+                && has_passed(*left, RELOAD_OVERLAP)
+            {
+                self.dropped.entry(server.clone()).or_insert(*started);
+            }
             // A flag would also close the connections of a current worker that has not been replaced yet.
-            let is_flagged = is_replaced(*left)
-                && (*is_due.get_or_insert_with(|| {
-                    self.interfaces.as_ref().is_none_or(Interfaces::is_outdated)
-                }) || accepts(&server.address));
+            let is_flagged = is_replaced(*left) && (is_outdated || accepts(&server.address));
             let is_closed = is_flagged && raise(folder, &server.name).is_ok();
             if is_closed {
                 self.closed.insert(server.clone(), Some(Instant::now()));
@@ -242,40 +271,6 @@ impl Stale {
             .any(|(one, _)| exits.has_ended(&one.run))
             .then_some(POLL_INTERVAL)
     }
-}
-
-impl Interfaces {
-    fn now() -> Self {
-        let names = BTreeSet::from_iter(interface_names());
-        Self {
-            taken: Instant::now(),
-            index_max: names.iter().filter_map(interface_index).max(),
-            names,
-        }
-    }
-
-    /// Whether a container may have got an address since. A removed one returns its interface to the host for a moment, under
-    /// a new name but with its old index.
-    fn is_outdated(&self) -> bool {
-        let is_new = |name| !self.names.contains(&name) && interface_index(&name) > self.index_max;
-        self.taken.elapsed() >= FLAG_DELAY_MAX || interface_names().any(is_new)
-    }
-}
-
-fn interface_names() -> impl Iterator<Item = OsString> {
-    let entries = fs::read_dir(INTERFACES).into_iter().flatten().flatten();
-    entries.map(|entry| entry.file_name())
-}
-
-fn interface_index(name: &OsString) -> Option<u32> {
-    let text = fs::read_to_string(Path::new(INTERFACES).join(name).join("ifindex"));
-    text.ok()?.trim().parse().ok()
-}
-
-/// Whether a server accepts connections at this address.
-pub(crate) fn accepts(address: &str) -> bool {
-    let address = address.parse();
-    address.is_ok_and(|address| TcpStream::connect_timeout(&address, POLL_INTERVAL).is_ok())
 }
 
 /// Creates a flag, and removes those that no worker can know any more.
