@@ -134,8 +134,18 @@ pub(crate) const fn difference(later: Tally, earlier: Tally) -> Tally {
     }
 }
 
+fn number(count: u64) -> f64 {
+    f64::from(u32::try_from(count).unwrap_or(u32::MAX))
+}
+
+/// Whether a share of 5xx is clearly above the tolerance, whatever it was before.
+pub(crate) fn is_failing(now: Tally) -> bool {
+    let tolerated = number(now.requests) * TOLERANCE;
+    let chance = DEVIATIONS * (tolerated * (1.0 - TOLERANCE)).sqrt();
+    is_worse(&now, &Tally::default(), true) && number(now.errors) > tolerated + chance
+}
+
 pub(crate) fn is_worse(new: &Tally, old: &Tally, is_last: bool) -> bool {
-    let number = |count: u64| f64::from(u32::try_from(count).unwrap_or(u32::MAX));
     let (requests, earlier) = (number(new.requests), number(old.requests.max(1)));
     let share = number(old.errors) / earlier;
     // Both shares are samples, so both add to the variance.
@@ -143,4 +153,25 @@ pub(crate) fn is_worse(new: &Tally, old: &Tally, is_last: bool) -> bool {
         DEVIATIONS * (requests * share * (1.0 - share) * (1.0 + requests / earlier)).sqrt();
     let is_enough = new.errors >= ERRORS_MIN || (is_last && new.errors * 2 > new.requests);
     is_enough && number(new.errors) > requests * (share + TOLERANCE) + chance
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_few_errors_are_no_failure() {
+        for (errors, requests, expected) in [
+            (0, 0, false),
+            (2, 3, true),
+            (4, 10, false),
+            (5, 10, true),
+            (13, 100, false),
+            (14, 100, true),
+            (600, 10_000, true),
+        ] {
+            let tally = Tally { requests, errors };
+            assert_eq!(is_failing(tally), expected, "{tally:?}");
+        }
+    }
 }

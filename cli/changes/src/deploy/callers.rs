@@ -20,7 +20,7 @@ use crate::deploy::observer::Callers;
 use crate::deploy::prober::{Prober, measure};
 use crate::deploy::terminal::say;
 use crate::deploy::watchdog::Watchdog;
-use crate::errors::is_worse;
+use crate::errors::is_failing;
 use crate::store::POLL_INTERVAL;
 
 /// The running, routed containers of some services.
@@ -111,15 +111,15 @@ impl Deployer<'_> {
             last.clone()
         };
         baseline::complete(&mut first, observe).await;
-        let failing = last
-            .since(&first)
-            .filter(|(_, now)| is_worse(now, &Tally::default(), true));
+        let failing = last.since(&first).filter(|(_, now)| is_failing(*now));
         let describe = |(name, Tally { requests, errors }): (&String, _)| {
             let peer = routes
                 .peers
                 .iter()
                 .find(|one| one.instances.contains(name))?;
-            let text = format!("{name} answered {errors} of {requests} requests with 5xx");
+            let text = format!(
+                "{name} keeps failing: it answered {errors} of {requests} requests with 5xx"
+            );
             Some((peer.service.clone(), text))
         };
         Ok(failing.filter_map(describe).collect())

@@ -346,16 +346,10 @@ impl<'a, 'c> Run<'a, 'c> {
                 &format!("{text}, although it answered before this run"),
             );
         }
-        let (project, started) = (self.context.project, Instant::now());
+        let started = Instant::now();
         let limit = Observation::default().ready_limit(self.context.args.timeout);
         loop {
-            let is_judged = |name: &str| {
-                let has_passed = matches!(
-                    self.progress.get(name),
-                    Some(Progress::Done | Progress::Checked)
-                );
-                has_passed && project.services[name].is_watched() && !failing.contains_key(name)
-            };
+            let is_judged = |name: &str| self.is_judged(name) && !failing.contains_key(name);
             let mut results = measure(self.deployer().routes_of(is_judged).await?.targets).await;
             results.retain(|(target, result)| !target.is_check && matches!(result, Ok(500..)));
             let mut broken = Vec::new();
@@ -381,20 +375,20 @@ impl<'a, 'c> Run<'a, 'c> {
         }
     }
 
-    /// An earlier run may have left a bad version running, because it had none to go back to. A run that updates something
-    /// excuses the errors that were going on before it.
+    /// A trial only asks whether a version is worse than the one before, and an earlier run may have left a bad one running.
     async fn check_clients(&mut self) -> Result<(), Failure> {
-        if (self.plan.steps.iter()).any(|step| matches!(step.action, Action::Update(_))) {
-            return Ok(());
-        }
-        let is_judged = |name: &str| {
-            self.progress.get(name) == Some(&Progress::Checked)
-                && self.context.project.services[name].is_watched()
-        };
+        let is_judged = |name: &str| self.is_judged(name);
         for (name, text) in self.deployer().failing_clients(is_judged).await? {
-            self.fail_route(&name, &format!("unchanged, but {text}"));
+            self.fail_route(&name, &text);
         }
         Ok(())
+    }
+
+    /// Whether the last checks apply to a service.
+    fn is_judged(&self, name: &str) -> bool {
+        let progress = self.progress.get(name);
+        matches!(progress, Some(Progress::Done | Progress::Checked))
+            && self.context.project.services[name].is_watched()
     }
 
     /// Whether a 5xx for the command's request means that clients are not served.
