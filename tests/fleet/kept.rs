@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use end_to_end::etcdctl::{Etcdctl, Release};
+use end_to_end::process::Process;
 use end_to_end::{programs, wait};
 use serde_json::{Value, json};
 
@@ -60,6 +61,27 @@ fn assert_certificates_are_served(host: &Host, kept: &Path) {
                 .ok_or(format!("{output:?}"))
         });
     }
+}
+
+/// Starts the registrator that wrote the route's record. A loopback address in a record is valid for one boot of its host.
+fn restart_registrator(host: &Host, folder: &Path) -> Process {
+    let services = folder.join("services.yaml");
+    let route = "kept.example.com,kept.localhost";
+    let text =
+        format!("services: [{{name: kept, address: 127.38.0.1, port: 1, route: '{route}'}}]");
+    fs::write(&services, text).expect("written");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_muster"));
+    command.args([
+        "registrator",
+        "--docker-host=none",
+        "--node=h1",
+        "--takeover",
+    ]);
+    command.arg("--services").arg(services);
+    Process::spawn(
+        "registrator",
+        command.env("MUSTER_ENDPOINTS", &host.endpoint),
+    )
 }
 
 fn assert_grant_holds(host: &Host) {
@@ -143,6 +165,9 @@ fn open(release: &str, check: impl FnOnce([&Host; 2])) {
     h2.put("new", "written");
     assert_eq!(h1.get("new"), "written");
     check([&h1, &h2]);
+    let records = run(&h1, "ctl get --prefix /services/kept/").expect("the records");
+    assert!(records.contains(r#""host":"kept.localhost""#), "{records}");
+    let _registrator = restart_registrator(&h1, kept.path());
     for host in [&mut h2, &mut h1] {
         assert_certificates_are_served(host, kept.path());
         assert!(!host.data().join("set-aside").exists());
