@@ -11,6 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 pub const OWN: &str = "self";
 
 pub const ESTABLISHED: u8 = 1;
+pub const SYN_SENT: u8 = 2;
 /// With [`FIN_WAIT2`]: this side has closed its direction.
 pub const FIN_WAIT1: u8 = 4;
 pub const FIN_WAIT2: u8 = 5;

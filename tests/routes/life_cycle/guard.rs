@@ -10,8 +10,9 @@ use std::path::Path;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
+use end_to_end::docker::{Engine, Spec};
 use end_to_end::process::{Signal, kill_by_pid};
-use end_to_end::{http, wait};
+use end_to_end::{http, port, wait, web};
 
 use super::site::{Shape, Site, container_id, read};
 use super::traffic::HOST;
@@ -205,6 +206,41 @@ fn a_request_that_waits_for_its_login_is_not_sent_to_an_ended_container() {
     write!(login, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").unwrap();
     assert_eq!(status(client), "503");
     site.answers(HOST, 200);
+}
+
+/// Waits until the guard has read a file with this many servers, and so has finished its earlier steps.
+fn await_servers(site: &Site, count: usize) {
+    wait::until("the guard's list of servers", wait::LONG, || {
+        let text = read(&site.folder().unwrap().join("guard.json"));
+        let state: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+        let found = state["current"].as_array().map(Vec::len);
+        (found == Some(count)).then_some(()).ok_or(text)
+    });
+}
+
+#[test]
+fn a_waiting_request_is_stopped_before_the_next_container_listens() {
+    let mut site = Site::new(Shape::Up, "nginx");
+    site.start(&[]);
+    guard(&site, 0);
+    let (port, held) = holding_server();
+    site.run_instance("slow", ("pair", port));
+    site.run_instance("gone", ("pair", port::free()));
+    site.follows("barrier");
+    await_servers(&site, 4);
+    let _request = held_request(&site, "pair.test", &held);
+    site.end_container("gone");
+    await_servers(&site, 3);
+    let mut strangers = Vec::new();
+    wait::until("the guard's flag", wait::LONG, || {
+        let spec = Spec::web("stranger").label("muster.enable", "false");
+        strangers.push(web::start_with(&Engine::of_machine(), &spec));
+        let flags = std::fs::read_dir(site.folder().unwrap().join("ended"));
+        flags.map(drop).map_err(|error| error.to_string())
+    });
+    site.end_container("barrier");
+    await_servers(&site, 2);
+    assert!(has_limited_worker(&site));
 }
 
 #[test]

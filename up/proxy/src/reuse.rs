@@ -2,11 +2,10 @@
 //! of its steps can cost a client its connection.
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
 use std::fs;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -18,40 +17,54 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// connection that an older nginx has overlooked takes requests for 60 s, and may then be idle for 65 s.
 const WATCH_TIME: Duration = Duration::from_secs(130);
 const INTERFACES: &str = "/sys/class/net";
+const IFF_UP: u32 = 1;
 
 /// The host's network interfaces at one time.
 pub(crate) struct Interfaces {
+    folder: PathBuf,
     taken: Instant,
-    names: BTreeSet<OsString>,
+    known: BTreeSet<PathBuf>,
     index_max: Option<u32>,
 }
 
 impl Interfaces {
     pub(crate) fn now() -> Self {
-        let names = BTreeSet::from_iter(interface_names());
+        Self::of(Path::new(INTERFACES))
+    }
+
+    fn of(folder: &Path) -> Self {
+        let known = BTreeSet::from_iter(interfaces(folder));
         Self {
+            folder: folder.to_owned(),
             taken: Instant::now(),
-            index_max: names.iter().filter_map(interface_index).max(),
-            names,
+            index_max: known.iter().filter_map(|one| index(one)).max(),
+            known,
         }
     }
 
-    /// Whether a container may have got an address since. A removed one returns its interface to the host for a moment, under
-    /// a new name but with its old index.
+    /// Whether a container may have got an address since. A removed one returns its interface to the host for a moment. That
+    /// has a new name, and with Docker 28 a new index, but it is down.
     pub(crate) fn is_outdated(&self, now: Instant) -> bool {
-        let is_new = |name| !self.names.contains(&name) && interface_index(&name) > self.index_max;
-        now.duration_since(self.taken) >= WATCH_TIME || interface_names().any(is_new)
+        let is_new = |one: PathBuf| {
+            !self.known.contains(&one) && index(&one) > self.index_max && is_up(&one)
+        };
+        now.duration_since(self.taken) >= WATCH_TIME || interfaces(&self.folder).any(is_new)
     }
 }
 
-fn interface_names() -> impl Iterator<Item = OsString> {
-    let entries = fs::read_dir(INTERFACES).into_iter().flatten().flatten();
-    entries.map(|entry| entry.file_name())
+fn interfaces(folder: &Path) -> impl Iterator<Item = PathBuf> {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    entries.map(|entry| entry.path())
 }
 
-fn interface_index(name: &OsString) -> Option<u32> {
-    let text = fs::read_to_string(Path::new(INTERFACES).join(name).join("ifindex"));
+fn index(interface: &Path) -> Option<u32> {
+    let text = fs::read_to_string(interface.join("ifindex"));
     text.ok()?.trim().parse().ok()
+}
+
+fn is_up(interface: &Path) -> bool {
+    let text = fs::read_to_string(interface.join("flags")).unwrap_or_default();
+    u32::from_str_radix(text.trim().trim_start_matches("0x"), 16).is_ok_and(|all| all & IFF_UP != 0)
 }
 
 /// Those of these addresses at which a server accepts connections. It takes at most [`POLL_INTERVAL`] for all of them.
@@ -89,14 +102,28 @@ mod tests {
 
     #[test]
     fn time_alone_is_no_sign_while_an_old_worker_may_get_requests() {
-        // No interface counts as new, whatever other tests start meanwhile.
-        let interfaces = Interfaces {
-            index_max: Some(u32::MAX),
-            ..Interfaces::now()
-        };
+        let folder = tempfile::tempdir().unwrap();
+        let interfaces = Interfaces::of(folder.path());
         let after = |seconds| interfaces.taken + Duration::from_secs(seconds);
         assert!(!interfaces.is_outdated(after(60 + 65)));
         assert!(interfaces.is_outdated(after(3600)));
+    }
+
+    #[test]
+    fn the_interface_of_a_removed_container_is_no_sign() {
+        let folder = tempfile::tempdir().unwrap();
+        let add = |name: &str, index: &str, flags: &str| {
+            let path = folder.path().join(name);
+            fs::create_dir(&path).unwrap();
+            fs::write(path.join("ifindex"), index).unwrap();
+            fs::write(path.join("flags"), flags).unwrap();
+        };
+        add("veth-old", "7\n", "0x1303\n");
+        let interfaces = Interfaces::of(folder.path());
+        add("veth-returned", "8\n", "0x1002\n");
+        assert!(!interfaces.is_outdated(interfaces.taken));
+        add("veth-next", "9\n", "0x1303\n");
+        assert!(interfaces.is_outdated(interfaces.taken));
     }
 
     #[test]

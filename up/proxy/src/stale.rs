@@ -27,7 +27,8 @@ use crate::waiting;
 const FILE: &str = "guard.json";
 /// `nginx.d/forward.tera` names it too.
 const FLAGS_FOLDER: &str = "ended";
-/// A request to an address without a container is repeated after a second, and needs a new connection for that.
+/// A request to an address without a container is repeated after a second, and needs a new connection for that. The guard
+/// waits at most this long for such requests.
 const RETRY_TIME: Duration = Duration::from_secs(2);
 /// The clocks of files and of processes count in steps of up to 10 ms.
 const CLOCK_TOLERANCE: Duration = Duration::from_millis(30);
@@ -199,10 +200,12 @@ impl Stale {
         let (is_outdated, accepts) = (self.has_new_interface(), self.prober(exits));
         let (mut peers, mut dropped) = (BTreeSet::new(), 0);
         for (server, since) in &mut self.closed {
+            // Waiting until the address accepts is too late for a request that is repeated at that moment.
             let is_due = |since: &mut Instant| {
-                old.is_empty()
-                    || (since.elapsed() >= RETRY_TIME && is_outdated)
-                    || accepts(&server.address)
+                let has_retry = || {
+                    since.elapsed() < RETRY_TIME && waiting::is_connecting(&old, &server.address)
+                };
+                old.is_empty() || (is_outdated && !has_retry()) || accepts(&server.address)
             };
             if since.take_if(is_due).is_some() {
                 peers.extend(self.peers.get(&server.run).into_iter().flatten().cloned());

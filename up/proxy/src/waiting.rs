@@ -9,7 +9,7 @@ use std::{fs, io};
 
 use rustix::process::{Gid, Pid, Resource, Rlimit, Uid, prlimit};
 use rustix::thread::{set_thread_res_gid, set_thread_res_uid};
-use transport::socket_table::{self, Entry, OWN};
+use transport::socket_table::{self, Entry, OWN, SYN_SENT};
 
 use crate::marks::ANY_PEER;
 use crate::proxy::Proxy;
@@ -59,6 +59,15 @@ pub(crate) fn stop_connecting(
     };
     let pids = old.iter().map(|(pid, _)| *pid);
     pids.filter(|pid| may_wait(*pid)).filter(limit).collect()
+}
+
+/// Whether one of the `old` workers is known to wait for `address` to accept a connection.
+pub(crate) fn is_connecting(old: &[(i32, u64)], address: &str) -> bool {
+    let is_attempt = |one: &Entry| one.state == SYN_SENT && one.peer.to_string() == address;
+    let attempts = socket_table::tcp(OWN, is_attempt).unwrap_or_default();
+    let inodes = BTreeSet::from_iter(attempts.iter().map(|one| one.inode));
+    let has_attempt = |pid| as_owner(pid, || has_socket(pid, &inodes)).unwrap_or(false);
+    !inodes.is_empty() && old.iter().any(|(pid, _)| has_attempt(*pid))
 }
 
 /// The inodes of this host's sockets that are connected, or connecting, to one of `peers`.
