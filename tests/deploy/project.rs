@@ -3,7 +3,7 @@
 use end_to_end::process::{Process, on_terminal};
 use end_to_end::{programs, wait};
 
-use super::site::{Site, ends};
+use super::site::{Site, docker, ends};
 
 const MIGRATED: &str = "
 services:
@@ -220,6 +220,30 @@ fn every_run_fails_while_the_clients_of_a_running_version_get_5xx() {
     // Errors that have ended do not count.
     let last = format!("{bad} VERSION=v2 START_MS=1");
     site.deploy(&last, 0, &["web: unchanged"]);
+}
+
+#[test]
+fn an_image_that_has_failed_in_one_service_goes_to_no_other() {
+    let site = Site::with_stand_ins();
+    site.write_project(
+        "
+services:
+  web: {<<: *app, image: $NAME-built, labels: *routed}
+  worker: {<<: *app, image: $NAME-built, depends_on: {web: {condition: service_started, required: false}}}
+  other: {<<: *app, environment: [VERSION], depends_on: {web: {condition: service_started, required: false}}}",
+    );
+    let (first, image) = (format!("{}-app", site.name), format!("{}-built", site.name));
+    docker(&["tag", &first, &image]);
+    site.deploy("VERSION=v1", 0, &[]);
+    let source = docker(&["create", &first]);
+    docker(&["commit", r#"--change=CMD ["false"]"#, source.trim(), &image]);
+    docker(&["rm", source.trim()]);
+    let parts = [
+        "worker: not updated: its new image has failed in web",
+        "left as they were: worker",
+        "other: up to date",
+    ];
+    site.deploy("VERSION=v2 --yes", 1, &parts);
 }
 
 #[test]

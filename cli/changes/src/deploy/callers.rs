@@ -111,18 +111,26 @@ impl Deployer<'_> {
             last.clone()
         };
         baseline::complete(&mut first, observe).await;
-        let failing = last.since(&first).filter(|(_, now)| is_failing(*now));
-        let describe = |(name, Tally { requests, errors }): (&String, _)| {
-            let peer = routes
-                .peers
-                .iter()
-                .find(|one| one.instances.contains(name))?;
-            let text = format!(
-                "{name} keeps failing: it answered {errors} of {requests} requests with 5xx"
-            );
-            Some((peer.service.clone(), text))
-        };
-        Ok(failing.filter_map(describe).collect())
+        let mut failing = Vec::new();
+        for (name, now) in last.since(&first) {
+            let Some(peer) = routes.peers.iter().find(|one| one.instances.contains(name)) else {
+                continue;
+            };
+            let Tally { requests, errors } = now;
+            let text = format!("answered {errors} of {requests} requests with 5xx");
+            if is_failing(now) {
+                failing.push((
+                    peer.service.clone(),
+                    format!("{name} keeps failing: it {text}"),
+                ));
+            } else if errors > 0 {
+                say(
+                    &peer.service,
+                    &format!("note: {name} {text}, too few to fail this run"),
+                );
+            }
+        }
+        Ok(failing)
     }
 
     /// Restarts the services whose routes have answered `before` and fail now, since the services in `moved` got other

@@ -12,6 +12,7 @@ use crate::deploy::context::Context;
 use crate::deploy::decide::container::Container;
 use crate::deploy::decide::image::{Fetch, ImageFacts, names_registry, split_tag};
 use crate::deploy::decide::order::Subject;
+use crate::deploy::decide::plan::{Action, Step};
 use crate::deploy::restore_point::SUFFIX;
 use crate::deploy::terminal::say;
 
@@ -265,4 +266,18 @@ fn cannot_pull(image: &str) -> Failure {
         "{image} cannot be pulled; the service is left as it is"
     ))
     .hint("check its name and `docker login`; --pull missing uses an image that is already here")
+}
+
+/// The id of the image that an update would bring, unless its service already runs that one.
+pub(crate) async fn new_image(
+    context: &Context<'_>,
+    step: &Step,
+) -> Result<Option<String>, Failure> {
+    if !matches!(step.action, Action::Update(_)) {
+        return Ok(None);
+    }
+    let name = context.project.image(&step.name);
+    let image = context.engine().image(&name).await?.unwrap_or_default();
+    let is_new = |id: &&str| step.old.iter().any(|one| one.text("/Image") != *id);
+    Ok(image["Id"].as_str().filter(is_new).map(str::to_owned))
 }

@@ -1,5 +1,6 @@
 //! Performs the steps of a plan, and then checks the whole project.
-//! A step that fails stops only those that depend on it. At the end, the run says which version of each service runs.
+//! A step that fails stops only those that depend on it or share its new image. At the end, the run says which version of each
+//! service runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,6 +15,7 @@ use crate::deploy::decide::observation::Observation;
 use crate::deploy::decide::order::Order;
 use crate::deploy::decide::plan::{Action, Step};
 use crate::deploy::decide::probe::{Target, is_outage};
+use crate::deploy::images::new_image;
 use crate::deploy::planner::{Plan, facts, not_updated, subject};
 use crate::deploy::prober::measure;
 use crate::deploy::registry::Claim;
@@ -37,7 +39,7 @@ enum Progress {
     Starting,
     Done,
     Failed,
-    /// It depends on a service that has failed.
+    /// It depends on a service that has failed, or would get the new image of one.
     Skipped,
 }
 
@@ -49,6 +51,8 @@ pub(crate) struct Run<'a, 'c> {
     /// The services whose containers this run has started or replaced, also for a short time.
     moved: Vec<&'a str>,
     provisional: Vec<Change>,
+    /// The new images whose updates have failed, by id, each with that service.
+    rejected: BTreeMap<String, String>,
     /// The routes of the project before the first step.
     answers: Answers,
     has_failed: bool,
@@ -63,6 +67,7 @@ impl<'a, 'c> Run<'a, 'c> {
             progress: BTreeMap::new(),
             moved: Vec::new(),
             provisional: Vec::new(),
+            rejected: BTreeMap::new(),
             answers: Answers::default(),
             has_failed: false,
         }
@@ -144,6 +149,9 @@ impl<'a, 'c> Run<'a, 'c> {
                 return Ok(());
             }
         };
+        if !resumes && self.skip_rejected(name, &step).await? {
+            return Ok(());
+        }
         if !resumes {
             std::mem::take(&mut point)
                 .discard(self.context.engine())
@@ -171,6 +179,20 @@ impl<'a, 'c> Run<'a, 'c> {
         };
         self.note(name, result);
         Ok(())
+    }
+
+    /// Fails an update to an image that another service has just given up. Nothing counts the errors of a worker.
+    async fn skip_rejected(&mut self, name: &'a str, step: &Step) -> Result<bool, Failure> {
+        let image = new_image(self.context, step).await?;
+        let Some(other) = image.and_then(|id| self.rejected.get(&id)) else {
+            return Ok(false);
+        };
+        let failure = Failure::new(format!("not updated: its new image has failed in {other}"));
+        let hint =
+            format!("mend {other} first, or update {name} alone with `muster deploy {name}`");
+        self.fail(name, &failure.hint(hint));
+        self.progress.insert(name, Progress::Skipped);
+        Ok(true)
     }
 
     async fn revise(&self, planned: &Step) -> Result<Step, Failure> {
@@ -202,11 +224,14 @@ impl<'a, 'c> Run<'a, 'c> {
                 _ => false,
             };
         }
+        // The name may mean the old image again after a failure.
+        let image = new_image(self.context, step).await?;
         let outcome = Box::pin(self.deployer().update(step, point, &others)).await?;
         match outcome {
             Outcome::Done => {}
             Outcome::Provisional(change) => self.provisional.push(*change),
             Outcome::Failed(fault) => {
+                self.rejected.extend(image.zip(Some(step.name.clone())));
                 // Its callers may have kept the address of the version that went. The last check reports what stays broken.
                 Box::pin(self.deployer().mend_routes(&self.answers, &[&step.name])).await?;
                 return Ok(Err(fault));

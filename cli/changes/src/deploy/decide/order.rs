@@ -70,13 +70,17 @@ impl<'a> Subject<'a> {
             ),
         };
         if chosen.is_none() {
-            if let Some(path) = self.unshared_volume() {
+            if let [path, others @ ..] = &self.unshared_volumes()[..] {
                 if reasons.is_empty() {
                     hint = format!(
                         "set {ORDER} to stop-first, which has a gap, or to start-first if two copies may write at once"
                     );
                 }
-                reasons.push(format!("it has the writable volume {path}"));
+                let also = match others {
+                    [] => String::new(),
+                    _ => format!(" (also {})", others.join(", ")),
+                };
+                reasons.push(format!("it has the writable volume {path}{also}"));
             }
             if !self.has_route && reasons.is_empty() {
                 reasons.push(
@@ -103,19 +107,19 @@ impl<'a> Subject<'a> {
     }
 
     /// A writable volume for which nothing shows that two copies may write at once.
-    fn unshared_volume(self) -> Option<String> {
+    fn unshared_volumes(self) -> Vec<String> {
         let volumes = self.project.services[self.name].writable_volumes();
-        let mut unshared = volumes.into_iter().filter(|(source, _)| {
+        let unshared = volumes.into_iter().filter(|(source, _)| {
             !self.has_route || source.is_none_or(|source| !self.is_shared(source))
         });
-        let anonymous = self
-            .containers_of(self.name)
-            .flat_map(Container::anonymous_volumes);
-        let mut anonymous = anonymous.map(|(path, _)| path.to_owned());
-        unshared
-            .next()
-            .map(|(_, path)| path)
-            .or_else(|| anonymous.next())
+        let mut paths = Vec::from_iter(unshared.map(|(_, path)| path));
+        let containers = self.containers_of(self.name);
+        for (path, _) in containers.flat_map(Container::anonymous_volumes) {
+            if paths.iter().all(|one| one != path) {
+                paths.push(path.to_owned());
+            }
+        }
+        paths
     }
 
     /// Whether two running containers of one image write to it already. Another image proves nothing: that may be a backup job.
