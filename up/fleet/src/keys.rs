@@ -203,6 +203,6 @@ impl From<Failure> for Problem {
 
 pub(crate) fn no_majority() -> Problem {
     Problem::temporary("no majority of the voters answers").hint(
-        "`muster status` names the silent ones; if they are lost for good, run `muster recover`",
+        "`muster status` names the silent ones; if that fails or they are lost for good, run `muster recover`",
     )
 }
