@@ -228,7 +228,8 @@ fn an_image_that_has_failed_in_one_service_goes_to_no_other() {
     site.write_project(
         "
 services:
-  web: {<<: *app, image: $NAME-built, labels: *routed}
+  early: {<<: *app, image: $NAME-built, command: [app]}
+  web: {<<: *app, image: $NAME-built, labels: *routed, depends_on: [early]}
   worker: {<<: *app, image: $NAME-built, depends_on: {web: {condition: service_started, required: false}}}
   other: {<<: *app, environment: [VERSION], depends_on: {web: {condition: service_started, required: false}}}",
     );
@@ -240,7 +241,8 @@ services:
     docker(&["rm", source.trim()]);
     let parts = [
         "worker: not updated: its new image has failed in web",
-        "left as they were: worker",
+        "left as they were: worker (runs the earlier ",
+        "the image that has failed in web runs in early;",
         "other: up to date",
     ];
     site.deploy("VERSION=v2 --yes", 1, &parts);

@@ -1,6 +1,8 @@
 //! Performs the steps of a plan, and then checks the whole project.
-//! A step that fails stops only those that depend on it or share its new image. At the end, the run says which version of each
+//! A step that fails stops only those that depend on it or share its new image. `summary.rs` then says which version of each
 //! service runs.
+
+mod summary;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -492,48 +494,6 @@ impl<'a, 'c> Run<'a, 'c> {
             )),
         );
         self.has_failed = true;
-    }
-
-    async fn tell_versions(&self) {
-        let containers = self.context.containers().await.unwrap_or_default();
-        let changed = self
-            .plan
-            .steps
-            .iter()
-            .filter(|step| step.action != Action::Keep);
-        let mut lists = BTreeMap::<_, Vec<_>>::new();
-        for step in changed {
-            let title = match (self.progress.get(step.name.as_str()), step.action) {
-                (Some(Progress::Done), Action::Run | Action::Await) => {
-                    "jobs that have run, and are not undone"
-                }
-                (Some(Progress::Done | Progress::Starting), _) => "at the new version",
-                (Some(Progress::Failed), _) => "failed",
-                (None, _) if self.moved.contains(&step.name.as_str()) => "unfinished",
-                _ => "left as they were",
-            };
-            let running = containers
-                .iter()
-                .filter(|one| one.service() == step.name && one.is_running());
-            let images = BTreeSet::from_iter(running.map(|one| one.text("/Config/Image")));
-            lists
-                .entry(title)
-                .or_default()
-                .push(match images.is_empty() {
-                    true => step.name.clone(),
-                    false => format!(
-                        "{} (runs {})",
-                        step.name,
-                        Vec::from_iter(images).join(" and ")
-                    ),
-                });
-        }
-        for (title, names) in lists {
-            say(
-                &self.context.project.name,
-                &format!("{title}: {}", names.join(", ")),
-            );
-        }
     }
 }
 

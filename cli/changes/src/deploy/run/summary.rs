@@ -1,0 +1,71 @@
+//! Says after a failed run which version of each service runs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Progress, Run};
+use crate::deploy::decide::container::Container;
+use crate::deploy::decide::plan::Action;
+use crate::deploy::terminal::say;
+
+/// As `docker images` prints an id.
+const ID_DIGITS: usize = 12;
+
+impl Run<'_, '_> {
+    pub(super) async fn tell_versions(&self) {
+        let mut running = self.context.containers().await.unwrap_or_default();
+        running.retain(Container::is_running);
+        let steps = self.plan.steps.iter();
+        let mut lists = BTreeMap::<_, Vec<_>>::new();
+        for step in steps.filter(|step| step.action != Action::Keep) {
+            let title = match (self.progress.get(step.name.as_str()), step.action) {
+                (Some(Progress::Done), Action::Run | Action::Await) => {
+                    "jobs that have run, and are not undone"
+                }
+                (Some(Progress::Done | Progress::Starting), _) => "at the new version",
+                (Some(Progress::Failed), _) => "failed",
+                (None, _) if self.moved.contains(&step.name.as_str()) => "unfinished",
+                _ => "left as they were",
+            };
+            let mut images = BTreeSet::new();
+            for container in running.iter().filter(|one| one.service() == step.name) {
+                images.insert(self.describe_image(container).await);
+            }
+            let images = Vec::from_iter(images).join(" and ");
+            lists
+                .entry(title)
+                .or_default()
+                .push(match images.is_empty() {
+                    true => step.name.clone(),
+                    false => format!("{} (runs {images})", step.name),
+                });
+        }
+        let project = &self.context.project.name;
+        for (title, names) in lists {
+            say(project, &format!("{title}: {}", names.join(", ")));
+        }
+        for (id, failed) in &self.rejected {
+            let users = running.iter().filter(|one| one.text("/Image") == id);
+            let users = BTreeSet::from_iter(users.map(Container::service));
+            let names = Vec::from_iter(users).join(", ");
+            if !names.is_empty() {
+                let advice = "to go back, deploy the earlier version";
+                say(
+                    project,
+                    &format!("the image that has failed in {failed} runs in {names}; {advice}"),
+                );
+            }
+        }
+    }
+
+    /// The image's name, and its id if the name now means another.
+    async fn describe_image(&self, container: &Container) -> String {
+        let (name, id) = (container.text("/Config/Image"), container.text("/Image"));
+        match self.context.engine().image(name).await {
+            Ok(Some(image)) if image["Id"] != id => {
+                let digits = id.trim_start_matches("sha256:");
+                format!("the earlier {name}, id {digits:.ID_DIGITS$}")
+            }
+            _ => name.to_owned(),
+        }
+    }
+}
