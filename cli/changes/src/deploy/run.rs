@@ -185,6 +185,9 @@ impl<'a, 'c> Run<'a, 'c> {
 
     /// Fails an update to an image that another service has just given up. Nothing counts the errors of a worker.
     async fn skip_rejected(&mut self, name: &'a str, step: &Step) -> Result<bool, Failure> {
+        if self.rejected.is_empty() {
+            return Ok(false);
+        }
         let image = new_image(self.context, step).await?;
         let Some(other) = image.and_then(|id| self.rejected.get(&id)) else {
             return Ok(false);

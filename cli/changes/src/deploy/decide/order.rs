@@ -106,7 +106,7 @@ impl<'a> Subject<'a> {
         }
     }
 
-    /// A writable volume for which nothing shows that two copies may write at once.
+    /// The writable volumes for which nothing shows that two copies may write at once.
     fn unshared_volumes(self) -> Vec<String> {
         let volumes = self.project.services[self.name].writable_volumes();
         let unshared = volumes.into_iter().filter(|(source, _)| {
