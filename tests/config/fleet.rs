@@ -30,6 +30,12 @@ class Page(http.server.BaseHTTPRequestHandler):
         self.send_header("Content-Length", "0")
         self.end_headers()
     do_POST = do_GET
+    def finish(self):
+        if not self.raw_requestline:
+            print("no request", flush=True)
+        super().finish()
+# The default of 5 overflows when a loaded machine starves the program.
+http.server.ThreadingHTTPServer.request_queue_size = 128
 http.server.ThreadingHTTPServer(("", 8080), Page).serve_forever()
 "#;
 const LABELS: &str = "[muster.name=shop, muster.route=shop.test, shop=1]";
@@ -115,7 +121,15 @@ fn start_fleet(hosts: &mut [Host], flags: impl Fn(&Host) -> String) {
 
 fn try_values(hosts: &[Host]) {
     await_copies(hosts, 4);
+    let probes = || {
+        let log = hosts[0].run("docker logs shop-app");
+        log.matches("no request").count() as u64
+    };
+    let (before, start) = (probes(), Instant::now());
     let (result, failed) = under_requests(hosts, "muster config set /shop/workers=8 --watch 1s", 8);
+    // More of them would fill the listen queue of a busy program.
+    let (count, seconds) = (probes() - before, start.elapsed().as_secs());
+    assert!(count <= 2 * seconds, "{count} probes in {seconds} s");
     assert_eq!(
         (result.unwrap().matches("applied").count(), failed),
         (hosts.len(), 0)

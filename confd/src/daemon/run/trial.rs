@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::check::{Candidate, Check, Checked};
-use self::service::Service;
+use self::service::{RECONNECT_INTERVAL, Service};
 use super::Runner;
 use crate::daemon::announce::orders::News;
 use crate::decide::agent::{Effect, Input};
@@ -31,6 +31,8 @@ pub(super) struct Trial {
     probe: Option<BoxFuture<'static, Readiness>>,
     /// The time before the next probe.
     pause: Duration,
+    /// When a probe last connected, if all probes since then have found the service ready.
+    connected: Option<Instant>,
     service: Service,
 }
 
@@ -53,6 +55,7 @@ impl Trial {
             check: None,
             probe: None,
             pause: Duration::ZERO,
+            connected: None,
             service: Service::default(),
         }
     }
@@ -121,6 +124,8 @@ impl Runner {
             }
             Fact::Probed(readiness) => {
                 (trial.probe, trial.pause) = (None, trial.service.interval());
+                trial.connected = (readiness == Readiness::Ready)
+                    .then(|| trial.connected.unwrap_or_else(Instant::now));
                 trial.participant.probed(readiness);
             }
         }
@@ -131,6 +136,7 @@ impl Runner {
         let now = self.now();
         while let Some(action) = self.trial.participant.step(now, &mut self.machine, effects) {
             (self.trial.probe, self.trial.pause) = (None, self.trial.service.lag);
+            self.trial.connected = None;
             match action {
                 Action::Check(overlay) => {
                     self.trial.check = Some(Box::pin(self.plan_check(&overlay).run()));
@@ -148,13 +154,15 @@ impl Runner {
             Some(turn) if trial.probe.is_none() => {
                 let (service, ports, pause) =
                     (trial.service.clone(), turn.ports.clone(), trial.pause);
+                (trial.connected).take_if(|at| at.elapsed() >= RECONNECT_INTERVAL);
+                let connects = trial.connected.is_none();
                 trial.probe = Some(Box::pin(async move {
                     tokio::time::sleep(pause).await;
-                    service.readiness(&ports, is_returning).await
+                    service.readiness(&ports, (is_returning, connects)).await
                 }));
             }
             Some(_) => {}
-            None => trial.probe = None,
+            None => (trial.probe, trial.connected) = (None, None),
         }
         let reply = trial.participant.reply();
         if reply != trial.reader.reply.as_ref() {

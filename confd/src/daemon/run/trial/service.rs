@@ -27,6 +27,9 @@ use crate::system::listeners;
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// The same if a look also runs a verification. By then, a server that reloads in the background has its new workers.
 const VERIFY_INTERVAL: Duration = Duration::from_millis(400);
+/// Between two connections to a container that has accepted one. More would fill the listen queue of a busy program, which then
+/// loses its clients' connections.
+pub(super) const RECONNECT_INTERVAL: Duration = Duration::from_secs(1);
 /// A container on this host accepts or refuses at once. It is silent if confd has no way to it, or while its network comes up.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// A port that hardly any container serves. Its refusal shows that confd has a way to the container.
@@ -158,8 +161,12 @@ impl Service {
         }
     }
 
-    /// `ports` are those of the service's records.
-    pub(super) async fn readiness(&self, ports: &BTreeSet<u16>, is_returning: bool) -> Readiness {
+    /// `ports` are those of the service's records. Without `connects`, a container only has to run.
+    pub(super) async fn readiness(
+        &self,
+        ports: &BTreeSet<u16>,
+        (is_returning, connects): (bool, bool),
+    ) -> Readiness {
         if !self.open.is_disjoint(ports)
             && let Some(port) = (&self.open & ports).difference(&listeners::all()).next()
         {
@@ -179,7 +186,7 @@ impl Service {
                 }
                 return Readiness::Dead(format!("a container with the label {label} has exited"));
             }
-            for container in &running {
+            for container in running.iter().filter(|_| connects) {
                 let was_reached = container["Id"]
                     .as_str()
                     .is_some_and(|id| self.reached.contains(id));
