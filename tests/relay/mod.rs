@@ -196,3 +196,20 @@ fn another_instance_stands_in_for_one_that_refuses_until_that_is_back() {
         assert_eq!(Session::await_open(address).server, b'b');
     }
 }
+
+#[test]
+fn the_only_instance_keeps_its_address_after_a_connection_that_it_had_no_room_for() {
+    let [h1, _h2] = pair();
+    let (server, at) = (TcpListener::bind(loopback()).unwrap(), loopback());
+    let busy = server.local_addr().unwrap();
+    let [busy_one, other] = [busy, echo_at(at, b'o')].map(|at| register(&h1, &record("h2", at)));
+    Session::await_open(listen(&h1, &[&other]));
+    rustix::net::listen(&server, 0).unwrap();
+    let _queued = TcpStream::connect(busy).unwrap();
+    let alone = listen(&h1, &[&busy_one]);
+    for _ in 0..3 {
+        assert_eq!(Session::open(alone).err(), Some(ErrorKind::ConnectionReset));
+    }
+    // With another instance, the proxy must go there at once.
+    await_refused(listen(&h1, &[&busy_one, &other]));
+}

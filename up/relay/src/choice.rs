@@ -7,7 +7,7 @@ use catalog::relay::Target;
 use catalog::relay::services::Choice;
 use http::StatusCode;
 
-use crate::instances::BUSY;
+use crate::instances::{BUSY, LATE};
 use crate::limits::OFFERS_MAX;
 
 /// Why an instance has not got a connection.
@@ -29,9 +29,13 @@ impl Offers {
     }
 
     /// Whether the first instance has just refused, as its own address would have. Its listener then refuses too. A busy or
-    /// silent host says nothing about the instance.
-    pub(crate) fn closes_listener(&self) -> bool {
-        matches!(self.0[..], [(_, Refusal::Status(status))] if status != BUSY)
+    /// silent host says nothing about the instance. A late one may take the next connection, which matters if it `is_alone`.
+    pub(crate) fn closes_listener(&self, is_alone: bool) -> bool {
+        match self.0[..] {
+            [(_, Refusal::Status(LATE))] => !is_alone,
+            [(_, Refusal::Status(status))] => status != BUSY,
+            _ => false,
+        }
     }
 
     /// The next instance of a listener's `group`: the first that is not known to be `refusing`, or else the first on a
@@ -90,7 +94,7 @@ impl Offers {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match *self {
-            Self::Status(StatusCode::BAD_GATEWAY) => {
+            Self::Status(StatusCode::BAD_GATEWAY | LATE) => {
                 "did not accept it; check that it listens on all addresses of its container"
             }
             Self::Status(StatusCode::FORBIDDEN) => "is not granted to this worker",
@@ -169,10 +173,10 @@ mod tests {
 
     #[test]
     fn only_a_refusal_of_its_own_instance_closes_a_listener() {
-        assert!(refused_by("a", CLOSED).closes_listener());
-        assert!(!refused_by("ab", CLOSED).closes_listener());
-        assert!(!refused_by("a", Refusal::Status(BUSY)).closes_listener());
-        assert!(!refused_by("a", Refusal::Silent).closes_listener());
+        assert!(refused_by("a", CLOSED).closes_listener(true));
+        assert!(!refused_by("ab", CLOSED).closes_listener(false));
+        assert!(!refused_by("a", Refusal::Status(BUSY)).closes_listener(false));
+        assert!(!refused_by("a", Refusal::Silent).closes_listener(false));
     }
 
     #[test]

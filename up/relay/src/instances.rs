@@ -26,6 +26,9 @@ const KEEPALIVE: Duration = Duration::from_secs(15);
 /// The status of a host that has no room for a connection. It says nothing about the instance.
 pub(crate) const BUSY: StatusCode = StatusCode::SERVICE_UNAVAILABLE;
 
+/// The status for an instance that has not answered in time. Its listen queue may only be full.
+pub(crate) const LATE: StatusCode = StatusCode::GATEWAY_TIMEOUT;
+
 pub(crate) struct Instances {
     /// By id, each with the time at which it left the table.
     known: RefCell<BTreeMap<String, (Instance, Option<Instant>)>>,
@@ -75,6 +78,7 @@ impl Instances {
             self.budget.warn(text);
             match error.kind() {
                 ErrorKind::AddrNotAvailable | ErrorKind::OutOfMemory => BUSY,
+                ErrorKind::TimedOut => LATE,
                 _ => StatusCode::BAD_GATEWAY,
             }
         })?;

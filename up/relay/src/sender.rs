@@ -291,13 +291,20 @@ impl Sender {
         loop {
             match self.open(&target).await {
                 Ok(opened) => return Some(opened),
-                Err(refusal) => offers.add(target, refusal),
+                Err(refusal) => offers.add(target.clone(), refusal),
             }
-            if offers.closes_listener() {
+            if offers.closes_listener(self.is_alone(state, &target)) {
                 state.refused.notify_waiters();
             }
             target = self.stand_in(state, &offers)?;
         }
+    }
+
+    /// Whether the proxy is known to have no other instance. Without a group, only its template knows.
+    fn is_alone(&self, state: &ListenerState, target: &Target) -> bool {
+        let (entry, groups) = (state.entry.borrow(), self.groups.borrow());
+        let group = entry.group.as_ref().and_then(|name| groups.get(name));
+        !entry.has_alternative && group.is_some_and(|all| all.iter().all(|one| one == target))
     }
 
     fn stand_in(&self, state: &ListenerState, offers: &Offers) -> Option<Target> {
