@@ -19,7 +19,7 @@ use crate::exits::Exits;
 use crate::marks::{Mark, haproxy_marked, peers};
 use crate::process::Process;
 use crate::proxy::Proxy;
-use crate::reuse::{Interfaces, POLL_INTERVAL, accepting};
+use crate::reuse::{Interfaces, POLL_INTERVAL, accepting, neighbour_table};
 use crate::take_out::Haproxy;
 use crate::waiting;
 
@@ -138,10 +138,9 @@ impl Stale {
 
     /// Whether a step waits for a sign that an address is reused, and there is none.
     pub(crate) fn awaits_reuse(&self, exits: &Exits) -> bool {
-        let pending = self.pending(exits);
-        !pending.is_empty()
+        !self.pending(exits).is_empty()
             && !self.has_new_interface()
-            && accepting(pending.iter().map(String::as_str)).is_empty()
+            && accepting(self.suspects(exits).iter().map(String::as_str)).is_empty()
     }
 
     /// The addresses of the ended servers on which a step has yet to act.
@@ -154,9 +153,20 @@ impl Stale {
         ended.map(|one| one.address.clone()).collect()
     }
 
+    /// The pending addresses that another server may have by now.
+    fn suspects(&self, exits: &Exits) -> Vec<String> {
+        let mut pending = self.pending(exits);
+        if let Some(interfaces) = &self.interfaces
+            && !self.has_new_interface()
+        {
+            interfaces.drop_vacant(&mut pending, &neighbour_table());
+        }
+        pending
+    }
+
     /// Tells whether a server accepts connections at a pending address. The first question tries them all.
     fn prober(&self, exits: &Exits) -> impl Fn(&str) -> bool + use<> {
-        let (pending, found) = (self.pending(exits), OnceCell::new());
+        let (pending, found) = (self.suspects(exits), OnceCell::new());
         move |address| {
             let try_all = || accepting(pending.iter().map(String::as_str));
             found.get_or_init(try_all).contains(address)
