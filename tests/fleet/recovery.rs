@@ -103,7 +103,7 @@ fn a_backup_restores_the_fleet_on_a_new_machine_and_no_host_needs_a_token() {
     copy_keys(&h1, &new);
     let rehearsal = new.try_ask(&restore).unwrap_err();
     assert!(
-        rehearsal.contains("the fleet is running, on h1"),
+        rehearsal.contains("the fleet is running, on h1") && !rehearsal.contains("restored"),
         "{rehearsal}"
     );
     h1.put("key", "lost");

@@ -54,6 +54,15 @@ pub struct Restore {
 impl Restore {
     /// Runs the restore. Validates all inputs before it touches the data folder.
     pub fn run(self) -> Result<(), Failure> {
+        self.restore(print_summary)
+    }
+
+    /// The same without the summary, for a caller that may still discard the folder.
+    pub fn run_quietly(self) -> Result<(), Failure> {
+        self.restore(|_, _, _, _| {})
+    }
+
+    fn restore(self, report: fn(&Plan, &Path, Revision, &Imported)) -> Result<(), Failure> {
         let [file] = self.files.as_slice() else {
             return Err(
                 Exit::BadArguments.failure("snapshot restore requires exactly one argument")
@@ -86,7 +95,7 @@ impl Restore {
             }
         })?;
         plan.write(&imported.machine)?;
-        print_summary(&plan, file, before, &imported);
+        report(&plan, file, before, &imported);
         Ok(())
     }
 }

@@ -78,11 +78,10 @@ pub async fn run(args: &RecoverArgs) -> Result<(), Failure> {
 fn unpack(snapshot: &Path, folder: &Path) -> Result<(), Failure> {
     #[derive(clap::Parser)]
     struct Line {
-        #[command(subcommand)]
-        command: store_utl::Snapshot,
+        #[command(flatten)]
+        restore: store_utl::Restore,
     }
     let words = [
-        "snapshot".as_ref(),
         "restore".as_ref(),
         "--data-dir".as_ref(),
         folder,
@@ -90,7 +89,7 @@ fn unpack(snapshot: &Path, folder: &Path) -> Result<(), Failure> {
         snapshot,
     ];
     let line = Line::try_parse_from(words).map_err(|error| Failure::usage_error(&error))?;
-    line.command.run("simple")
+    line.restore.run_quietly()
 }
 
 fn confirm(is_confirmed: bool) -> Result<(), Failure> {
