@@ -66,6 +66,22 @@ fn the_survivor_of_two_continues_with_its_copy() {
 }
 
 #[test]
+fn a_host_without_a_store_leads_to_the_recovery() {
+    let [mut h1] = fleet_of();
+    h1.invite(&[]);
+    h1.stop();
+    fs::remove_dir_all(h1.data().join("store")).unwrap();
+    h1.spawn(&[]);
+    for command in ["hosts", "status", "services"] {
+        wait::until("the hint", wait::LONG, || {
+            let text = h1.try_run(&[command, "--command-timeout=1s"]).unwrap_err();
+            assert!(!text.contains("shown without"), "{text}");
+            text.contains("`muster recover`").then_some(()).ok_or(text)
+        });
+    }
+}
+
+#[test]
 fn a_lost_majority_that_returns_follows_the_recovered_host() {
     let [h1, mut h2, mut h3] = fleet_of();
     h1.put("key", "value");

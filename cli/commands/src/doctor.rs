@@ -371,7 +371,7 @@ pub(crate) async fn identify(globals: &Globals) -> Result<Store, Finding> {
         let detail = format!("{}: {}", globals.endpoints.join(", "), failure.one_line());
         let advice = certificate_hint(&detail).unwrap_or(
             "set --endpoints to a running member, with --cacert and --user if it requires TLS or authentication. \
-             If this is the address of `muster up`, start it; if it runs without its store, `muster recover` says what to do",
+             If this is the address of `muster up`, start it",
         );
         Finding::error("store", detail, advice)
     })

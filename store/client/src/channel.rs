@@ -27,6 +27,7 @@ use crate::backoff::Backoff;
 use crate::connect::Options;
 use crate::dial::{Target, tls_config};
 use crate::error::{DEADLINE_EXCEEDED, Error, Outcome};
+use crate::failure::{HANG_UP, HANG_UP_HINT, is_hang_up};
 use crate::login::{AUTHENTICATE, Login};
 use crate::majority;
 use crate::retry::{Effect, FailureKind};
@@ -239,6 +240,7 @@ impl Connection {
         ) {
             (Some(text), _) => text.clone(),
             (None, Some(hint)) => format!("{}; {hint}", last.reason),
+            (None, None) if is_hang_up(&last.reason) => format!("{HANG_UP}; {HANG_UP_HINT}"),
             (None, None) => last.reason,
         };
         let (parts, body) = request.into_parts();

@@ -236,7 +236,12 @@ impl Connector {
             }),
             Ok(Err(source)) => Err(ConnectError::Failed {
                 endpoint: endpoint.clone(),
-                reason: failure::describe(&source),
+                reason: match failure::describe(&source) {
+                    reason if !endpoint.is_tls() && failure::is_hang_up(&reason) => {
+                        failure::HANG_UP.to_owned()
+                    }
+                    reason => reason,
+                },
                 class: failure::classify(&source),
                 source: Box::new(source),
             }),
@@ -371,9 +376,33 @@ impl ConnectError {
                     .to_owned(),
             ),
             Self::Failed { endpoint, .. } | Self::TimedOut { endpoint, .. } => {
-                let usual = "check that the store runs there; the agent keeps trying";
+                let usual = match self {
+                    Self::Failed { reason, .. } if reason == failure::HANG_UP => {
+                        failure::HANG_UP_HINT
+                    }
+                    _ => "check that the store runs there; the agent keeps trying",
+                };
                 crate::access::grant_hint(endpoint).or_else(|| Some(usual.to_owned()))
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_port_that_closes_each_connection_always_gives_the_same_reason() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = Endpoint::parse(&listener.local_addr().unwrap().to_string()).unwrap();
+        tokio::spawn(async move { while listener.accept().await.is_ok() {} });
+        let mut options = Options::new(vec![endpoint]);
+        options.connect_timeout = Duration::from_secs(60);
+        let mut connector = Connector::new(options);
+        for _ in 0..20 {
+            let text = connector.connect().await.err().unwrap().to_string();
+            assert!(text.ends_with(failure::HANG_UP), "{text}");
         }
     }
 }

@@ -96,6 +96,23 @@ pub fn is_restriction(error: &Error) -> bool {
     describe(error).starts_with("etcdserver: permission denied: ")
 }
 
+/// The one reason for all forms of [`is_hang_up`], which alternate by chance. Each new reason would be logged again.
+pub(crate) const HANG_UP: &str = "the connection was closed without an answer";
+pub(crate) const HANG_UP_HINT: &str = "check the scheme (http:// or https://); if `muster up` runs there, it reaches no \
+    voter, and `muster recover` says what to do";
+
+/// Whether a reason says that the other end has closed the connection.
+pub(crate) fn is_hang_up(reason: &str) -> bool {
+    let reason = reason.to_ascii_lowercase();
+    let forms = [
+        "broken pipe",
+        "connection reset",
+        "connection closed",
+        "connection was not ready",
+    ];
+    !reason.contains("tls") && forms.iter().any(|form| reason.contains(form))
+}
+
 /// The store's error message as one line, without the client's wrappers.
 #[must_use]
 pub fn describe(error: &Error) -> String {

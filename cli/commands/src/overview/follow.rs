@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use catalog::fleet::HOSTS_PREFIX;
+use store_client::error::DEADLINE_EXCEEDED;
 use store_client::link::{Link, Retry};
 use store_client::mirror::{Follow, KeyRange};
 use store_client::ops;
@@ -110,7 +111,7 @@ async fn session<V: View>(
 /// Connects, and returns the view's keys at one revision and their changes after it.
 async fn list<V: View>(view: &V, globals: &Globals) -> Result<(Listed, Follow), Failure> {
     let link = connect::link(globals).await?;
-    let ranges = readable_ranges(view, &link).await;
+    let ranges = readable_ranges(view, &link).await?;
     let mut follow = Follow::until_error(link.client(), ranges, globals.command_timeout);
     let first = follow.next().await?;
     let pairs = first.snapshot().iter();
@@ -120,7 +121,7 @@ async fn list<V: View>(view: &V, globals: &Globals) -> Result<(Listed, Follow), 
 }
 
 /// The view's ranges, without the optional ones that this user may not read.
-async fn readable_ranges<V: View>(view: &V, link: &Link) -> Vec<KeyRange> {
+async fn readable_ranges<V: View>(view: &V, link: &Link) -> Result<Vec<KeyRange>, Failure> {
     let range = |prefix: &String| KeyRange::prefix(prefix.as_bytes());
     let mut ranges: Vec<KeyRange> = view.prefixes().iter().map(range).collect();
     let context = view.context_prefixes();
@@ -135,10 +136,14 @@ async fn readable_ranges<V: View>(view: &V, link: &Link) -> Vec<KeyRange> {
             .map_err(Failure::from)
         {
             Ok(_) => ranges.push(range(&prefix)),
+            // Each further range would take as long.
+            Err(failure) if failure.one_line().starts_with(DEADLINE_EXCEEDED) => {
+                return Err(failure);
+            }
             // A store with users is no fleet's, so nothing is missing.
             Err(_) if prefix == HOSTS_PREFIX || context.contains(&prefix) => {}
             Err(failure) => eprintln!("note: shown without {prefix}: {}", failure.one_line()),
         }
     }
-    ranges
+    Ok(ranges)
 }
