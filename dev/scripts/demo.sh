@@ -25,12 +25,18 @@ if [ ! -x "$target/debug/demo" ] && [ "$free" -lt "$BUILD_KIB" ]; then
         "free some space, or use a folder on another disk: CARGO_TARGET_DIR=/elsewhere make demo"
 fi
 
-# Replaces cargo's per-package lines with a progress count and passes other output through.
+# Replaces cargo's per-package lines with a progress count and passes other output through. Debian's awk would hold the lines
+# back for minutes.
 count_packages() {
-    awk -v total="$(cargo tree --locked --prefix none -e normal,build "${packages[@]}" 2>/dev/null | sort -u | wc -l)" '
-        $1 == "Compiling" { if (++built % 25 == 0) { print "  built " built " of at most " total " packages"; fflush() } next }
-        $1 == "Downloaded" || $1 == "Downloading" { next }
-        { print; fflush() }'
+    local total line built=0
+    total=$(cargo tree --locked --prefix none -e normal,build "${packages[@]}" 2>/dev/null | sort -u | wc -l) || true
+    while IFS= read -r line; do
+        case $line in
+            *' Compiling '*) ((++built % 25)) || echo "  built $built of at most $total packages" ;;
+            *' Downloaded '* | *' Downloading '* | *' Blocking waiting for file lock on package cache') ;;
+            *) printf '%s\n' "$line" ;;
+        esac
+    done
 }
 
 packages=(-p muster -p demo -p demo-web)
@@ -41,7 +47,7 @@ build() {
         cargo build --locked "${packages[@]}" 2>&1 | count_packages
     fi
 }
-[ -x "$target/debug/demo" ] || echo "building muster and the demo: the first build takes about five minutes on two cores"
+[ -x "$target/debug/demo" ] || echo "building muster and the demo: the first build takes five to nine minutes on two cores"
 if ! build; then
     [ "$(free_kib "$target")" -ge "$FULL_KIB" ] ||
         fail "the disk of $target is full" "free some space, then run the same command again to resume the build"
