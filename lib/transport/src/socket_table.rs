@@ -2,6 +2,7 @@
 //!
 //! They are read line by line: a busy host's table has many MiB, which the allocator would keep.
 
+use std::collections::HashSet;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader};
@@ -63,7 +64,8 @@ fn read(
     protocol: &str,
     is_wanted: impl Fn(&Entry) -> Option<bool>,
 ) -> io::Result<Vec<Entry>> {
-    let mut found = Vec::new();
+    // A table that changes between two reads can list a socket again.
+    let (mut found, mut seen) = (Vec::new(), HashSet::new());
     for family in ["", "6"] {
         let file = match File::open(format!("/proc/{process}/net/{protocol}{family}")) {
             // A kernel without IPv6.
@@ -75,8 +77,8 @@ fn read(
                 continue;
             };
             match is_wanted(&entry) {
-                Some(true) => found.push(entry),
-                Some(false) => {}
+                Some(true) if entry.inode == 0 || seen.insert(entry.inode) => found.push(entry),
+                Some(_) => {}
                 None => break,
             }
         }

@@ -117,7 +117,13 @@ fn accepted(table: &str, path: &Path) -> usize {
         let mut fields = line.split_whitespace();
         matches!(fields.nth(5), Some("02" | "03")) && fields.nth(1).map(Path::new) == Some(path)
     };
-    table.lines().filter(is_connection).count()
+    // A table that changes between two reads can list a socket again.
+    let mut seen = BTreeSet::new();
+    let is_new = |line: &&str| match line.split_whitespace().nth(6) {
+        Some("0") => true,
+        inode => seen.insert(inode.map(str::to_owned)),
+    };
+    table.lines().filter(is_connection).filter(is_new).count()
 }
 
 /// The streams of all workers (haproxy's management guide, "show sess" and "Master CLI").
@@ -190,6 +196,13 @@ mod tests {
             streams_to(&address, "1 h:web:ab -", "a srv=h:web:ab b"),
             Some(1)
         );
+    }
+
+    #[test]
+    fn a_unix_socket_that_is_listed_twice_counts_once() {
+        let rows = ["03 7", "03 7", "03 8", "02 0", "02 0"];
+        let table = rows.map(|row| format!("0: 3 0 0 0001 {row} /a\n")).concat();
+        assert_eq!(accepted(&table, Path::new("/a")), 4);
     }
 
     #[tokio::test]
