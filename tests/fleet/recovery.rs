@@ -72,13 +72,30 @@ fn a_host_without_a_store_leads_to_the_recovery() {
     h1.stop();
     fs::remove_dir_all(h1.data().join("store")).unwrap();
     h1.spawn(&[]);
-    for command in ["hosts", "status", "services"] {
+    for command in ["hosts", "status", "services", "doctor"] {
         wait::until("the hint", wait::LONG, || {
             let text = h1.try_run(&[command, "--command-timeout=1s"]).unwrap_err();
             assert!(!text.contains("shown without"), "{text}");
             text.contains("`muster recover`").then_some(()).ok_or(text)
         });
     }
+}
+
+#[test]
+fn the_only_voter_says_that_it_has_lost_its_store_and_the_copy_is_told_to_recover() {
+    let [mut h1, h2] = fleet_of();
+    h1.put("key", "value");
+    await_copy(&h2, "value");
+    h1.stop();
+    fs::remove_dir_all(h1.data().join("store")).unwrap();
+    (h1.spawn(&[])).wait_line("this host has no copy of the store", wait::LONG);
+    wait::until("the hint", wait::LONG, || {
+        let text = h2.try_run(&["status"]).unwrap_or_else(|text| text);
+        let hint = "has lost its store, run `muster recover` on h2";
+        text.contains(hint).then_some(()).ok_or(text)
+    });
+    h2.ask(&["recover", "--yes"]);
+    assert_eq!(h2.get("key"), "value");
 }
 
 #[test]

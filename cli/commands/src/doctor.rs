@@ -27,6 +27,7 @@ use std::process::ExitCode;
 use catalog::diagnosis::Graph;
 use catalog::record::Record;
 use store_client::connect::certificate_hint;
+use store_client::failure::HANG_UP_HINT;
 use store_ctl::connect::{connect, with_timeout};
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
@@ -369,6 +370,10 @@ pub(crate) async fn identify(globals: &Globals) -> Result<Store, Finding> {
     let store = async { overview::fleet::identify(&connect(globals).await?, globals).await };
     store.await.map_err(|failure| {
         let detail = format!("{}: {}", globals.endpoints.join(", "), failure.one_line());
+        if detail.contains(HANG_UP_HINT) {
+            let detail = detail.replace(&format!("; {HANG_UP_HINT}"), "");
+            return Finding::error("store", detail, HANG_UP_HINT);
+        }
         let advice = certificate_hint(&detail).unwrap_or(
             "set --endpoints to a running member, with --cacert and --user if it requires TLS or authentication. \
              If this is the address of `muster up`, start it",

@@ -98,8 +98,8 @@ pub fn is_restriction(error: &Error) -> bool {
 
 /// The one reason for all forms of [`is_hang_up`], which alternate by chance. Each new reason would be logged again.
 pub(crate) const HANG_UP: &str = "the connection was closed without an answer";
-pub(crate) const HANG_UP_HINT: &str = "check the scheme (http:// or https://); if `muster up` runs there, it reaches no \
-    voter, and `muster recover` says what to do";
+pub const HANG_UP_HINT: &str = "if `muster up` runs there, it reaches no voter, and `muster recover` says what to do; \
+    otherwise check the scheme, http:// or https://";
 
 /// Whether a reason says that the other end has closed the connection.
 pub(crate) fn is_hang_up(reason: &str) -> bool {

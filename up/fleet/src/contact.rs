@@ -126,6 +126,10 @@ fn diagnose(node: &Node, has_leader: bool, answers: &[Result<Report, String>]) -
             Problem::new(format!("no member answers; {error}"))
                 .hint("if the members have all moved or been replaced, restart with --join and a new token")
         }
+        _ if node.is_member() && node.store.state().id.is_none() => {
+            Problem::new(format!("{}, and this host has no copy of the store", no_majority().message))
+                .hint("start the voters; if their stores are lost, `muster recover` says what to do")
+        }
         _ => no_majority(),
     }
 }

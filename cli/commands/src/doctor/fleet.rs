@@ -111,6 +111,13 @@ pub(super) fn names(fleet: &Fleet, is_wanted: impl Fn(&Row) -> bool) -> String {
     }
 }
 
+/// A host that answers and has the store's data, if possible a voter.
+fn survivor(fleet: &Fleet, is_wanted: impl Fn(&Row) -> bool) -> &str {
+    let has_data = |row: &&Row| row.vote() != Vote::None && fleet.answers(row) && is_wanted(row);
+    let best = (fleet.rows.iter().filter(has_data)).min_by_key(|row| !row.is_voter());
+    best.map_or("a host with a copy", |row| &row.host.name)
+}
+
 /// Whether there is a majority, and whether it survives a failure.
 pub(crate) fn quorum(fleet: &Fleet) -> Finding {
     const CHECK: &str = "quorum";
@@ -121,17 +128,22 @@ pub(crate) fn quorum(fleet: &Fleet) -> Finding {
     let silent = names(fleet, |row| row.is_voter() && !fleet.answers(row));
     let port = fleet.rows.first().map_or(0, |row| row.host.port);
     if !fleet.is_current && answering >= needed {
-        let advice = format!(
-            "an election takes seconds; if this lasts, open TCP port {port} between the voters in both directions, \
-             and see `muster up` on each"
-        );
+        let advice = match voters {
+            // It needs no other host for its election.
+            1 => format!(
+                "if this lasts, see `muster up` on {}; if that host has lost its store, run `muster recover` on {}",
+                names(fleet, Row::is_voter),
+                survivor(fleet, |row| !row.is_voter()),
+            ),
+            _ => format!(
+                "an election takes seconds; if this lasts, open TCP port {port} between the voters in both directions, \
+                 and see `muster up` on each"
+            ),
+        };
         return Finding::error(CHECK, format!("{detail}, but there is no leader"), advice);
     }
     if !fleet.is_current {
-        let has_data = |row: &&Row| row.vote() != Vote::None && fleet.answers(row);
-        let survivors = fleet.rows.iter().filter(has_data);
-        let survivor = survivors.min_by_key(|row| !row.is_voter());
-        let survivor = survivor.map_or("a host with a copy", |row| &row.host.name);
+        let survivor = survivor(fleet, |_| true);
         let (object, subject) = match voters - answering {
             1 => ("it", "it is"),
             _ => ("them", "they are"),
