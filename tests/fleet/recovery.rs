@@ -139,6 +139,7 @@ fn a_backup_restores_the_fleet_on_a_new_machine_and_no_host_needs_a_token() {
         rehearsal.contains("the fleet is running, on h1") && !rehearsal.contains("restored"),
         "{rehearsal}"
     );
+    assert!(rehearsal.contains("no revision is reused"), "{rehearsal}");
     h1.put("key", "lost");
     h1.kill();
     h2.kill();

@@ -4,14 +4,14 @@
 //! default raises the revision and marks all history compacted. Otherwise clients that watched or cached the store
 //! after the snapshot would see revision numbers reused with different content.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use agent::Failure;
 use clap::Args;
 use store_bolt::etcd::Imported;
 use store_machine::revision::Revision;
 
-use crate::bootstrap::{self, InitialCluster, Plan};
+use crate::bootstrap::{self, InitialCluster};
 use crate::exit::Exit;
 use crate::progress::Progress;
 use crate::source::{self, Digest as Check};
@@ -54,15 +54,15 @@ pub struct Restore {
 impl Restore {
     /// Runs the restore. Validates all inputs before it touches the data folder.
     pub fn run(self) -> Result<(), Failure> {
-        self.restore(print_summary)
+        self.restore(true)
     }
 
-    /// The same without the summary, for a caller that may still discard the folder.
-    pub fn run_quietly(self) -> Result<(), Failure> {
-        self.restore(|_, _, _, _| {})
+    /// The same, for a caller that may still discard the folder. Prints only the notes, and does not say "restored".
+    pub fn unpack(self) -> Result<(), Failure> {
+        self.restore(false)
     }
 
-    fn restore(self, report: fn(&Plan, &Path, Revision, &Imported)) -> Result<(), Failure> {
+    fn restore(self, is_final: bool) -> Result<(), Failure> {
         let [file] = self.files.as_slice() else {
             return Err(
                 Exit::BadArguments.failure("snapshot restore requires exactly one argument")
@@ -95,14 +95,16 @@ impl Restore {
             }
         })?;
         plan.write(&imported.machine)?;
-        report(&plan, file, before, &imported);
+        if is_final {
+            plan.print_summary(&format!("restored {}", file.display()), &imported.machine);
+        }
+        print_notes(before, &imported);
         Ok(())
     }
 }
 
-fn print_summary(plan: &Plan, file: &Path, before: Revision, imported: &Imported) {
+fn print_notes(before: Revision, imported: &Imported) {
     let machine = &imported.machine;
-    plan.print_summary(&format!("restored {}", file.display()), machine);
     let (revision, compacted) = (machine.revision(), machine.compacted());
     if revision != before {
         eprintln!(

@@ -89,7 +89,7 @@ fn unpack(snapshot: &Path, folder: &Path) -> Result<(), Failure> {
         snapshot,
     ];
     let line = Line::try_parse_from(words).map_err(|error| Failure::usage_error(&error))?;
-    line.restore.run_quietly()
+    line.restore.unpack()
 }
 
 fn confirm(is_confirmed: bool) -> Result<(), Failure> {
