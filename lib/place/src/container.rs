@@ -11,6 +11,7 @@ use if_addrs::Interface;
 use ipnet::IpNet;
 
 use crate::link::{self, Link};
+use crate::neighbours;
 
 const DOCKER_MARK: &str = "/.dockerenv";
 const PODMAN_MARK: &str = "/run/.containerenv";
@@ -85,7 +86,10 @@ fn default_route(routes: &str) -> Option<(&str, Ipv4Addr)> {
 
 /// Reads the neighbour table. If the container has not talked to its gateway yet, an empty datagram makes the kernel ask.
 fn hardware_address(gateway: Ipv4Addr) -> Option<String> {
-    let known = || neighbour(&fs::read_to_string("/proc/self/net/arp").ok()?, gateway);
+    let known = || {
+        let found = neighbours::read().into_iter().find(|one| one.ip == gateway);
+        found.map(|one| one.hardware_address)
+    };
     known().or_else(|| {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).ok()?;
         socket.send_to(&[], (gateway, DISCARD_PORT)).ok()?;
@@ -93,16 +97,6 @@ fn hardware_address(gateway: Ipv4Addr) -> Option<String> {
             std::thread::sleep(wait);
             known()
         })
-    })
-}
-
-/// The hardware address of a complete entry in the text of `/proc/net/arp`.
-fn neighbour(table: &str, wanted: Ipv4Addr) -> Option<String> {
-    table.lines().find_map(|line| {
-        let [address, _, flags, hardware, ..] = Vec::from_iter(line.split_whitespace())[..] else {
-            return None;
-        };
-        (address.parse() == Ok(wanted) && flags != "0x0").then(|| hardware.to_owned())
     })
 }
 
@@ -142,9 +136,5 @@ mod tests {
              eth0 00000000 {number:08X} 0003 0 0 0 00000000 0\n"
         );
         assert_eq!(default_route(&routes), Some(("eth0", gateway)));
-        let entry = |flags| format!("172.17.0.1 0x1 {flags} 02:42:0a:0b:0c:0d * eth0\n");
-        let found = neighbour(&entry("0x2"), gateway);
-        assert_eq!(found.as_deref(), Some("02:42:0a:0b:0c:0d"));
-        assert_eq!(neighbour(&entry("0x0"), gateway), None);
     }
 }

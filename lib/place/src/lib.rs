@@ -4,6 +4,7 @@
 mod container;
 pub mod grant;
 mod link;
+pub mod neighbours;
 
 use std::fs;
 use std::sync::LazyLock;

@@ -8,6 +8,7 @@ use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use place::neighbours::{self, Neighbour};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, connect, getpeername, socket_with};
 
@@ -17,7 +18,6 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// connection that an older nginx has overlooked takes requests for 60 s, and may then be idle for 65 s.
 const WATCH_TIME: Duration = Duration::from_secs(130);
 const INTERFACES: &str = "/sys/class/net";
-const NEIGHBOURS: &str = "/proc/net/arp";
 const IFF_UP: u32 = 1;
 
 /// The host's network interfaces at one time.
@@ -32,12 +32,12 @@ pub(crate) struct Interfaces {
 
 impl Interfaces {
     pub(crate) fn now() -> Self {
-        Self::of(Path::new(INTERFACES), &neighbour_table())
+        Self::of(Path::new(INTERFACES), &neighbours::read())
     }
 
-    fn of(folder: &Path, table: &str) -> Self {
-        let is_bridged = |(_, device): &(IpAddr, &str)| folder.join(device).join("bridge").exists();
-        let bridged = neighbours(table).filter(is_bridged).map(|(ip, _)| ip);
+    fn of(folder: &Path, table: &[Neighbour]) -> Self {
+        let is_bridged = |one: &&Neighbour| folder.join(&one.interface).join("bridge").exists();
+        let bridged = table.iter().filter(is_bridged).map(|one| one.ip);
         let known = BTreeSet::from_iter(interfaces(folder));
         Self {
             folder: folder.to_owned(),
@@ -59,25 +59,11 @@ impl Interfaces {
 
     /// Drops the addresses that have left their bridge, to which only a new interface can bring them back. After a connection
     /// to one, the kernel would ask for it only once a second, and the next container's first request would wait for that.
-    pub(crate) fn drop_vacant(&self, addresses: &mut Vec<String>, table: &str) {
-        let present = BTreeSet::from_iter(neighbours(table).map(|(ip, _)| ip));
+    pub(crate) fn drop_vacant(&self, addresses: &mut Vec<String>, table: &[Neighbour]) {
+        let present = BTreeSet::from_iter(table.iter().map(|one| one.ip));
         let is_vacant = |ip| self.bridged.contains(&ip) && !present.contains(&ip);
         addresses.retain(|one| !one.parse().is_ok_and(|one: SocketAddr| is_vacant(one.ip())));
     }
-}
-
-pub(crate) fn neighbour_table() -> String {
-    fs::read_to_string(NEIGHBOURS).unwrap_or_default()
-}
-
-/// The addresses that the kernel has resolved, each with its interface.
-fn neighbours(table: &str) -> impl Iterator<Item = (IpAddr, &str)> {
-    table
-        .lines()
-        .filter_map(|line| match Vec::from_iter(line.split_whitespace())[..] {
-            [ip, _, flags, _, _, device] if flags != "0x0" => Some((ip.parse().ok()?, device)),
-            _ => None,
-        })
 }
 
 fn interfaces(folder: &Path) -> impl Iterator<Item = PathBuf> {
@@ -131,7 +117,7 @@ mod tests {
     #[test]
     fn time_alone_is_no_sign_while_an_old_worker_may_get_requests() {
         let folder = tempfile::tempdir().unwrap();
-        let interfaces = Interfaces::of(folder.path(), "");
+        let interfaces = Interfaces::of(folder.path(), &[]);
         let after = |seconds| interfaces.taken + Duration::from_secs(seconds);
         assert!(!interfaces.is_outdated(after(60 + 65)));
         assert!(interfaces.is_outdated(after(3600)));
@@ -147,7 +133,7 @@ mod tests {
             fs::write(path.join("flags"), flags).unwrap();
         };
         add("veth-old", "7\n", "0x1303\n");
-        let interfaces = Interfaces::of(folder.path(), "");
+        let interfaces = Interfaces::of(folder.path(), &[]);
         add("veth-returned", "8\n", "0x1002\n");
         assert!(!interfaces.is_outdated(interfaces.taken));
         add("veth-next", "9\n", "0x1303\n");
@@ -158,17 +144,15 @@ mod tests {
     fn an_address_that_has_left_its_bridge_is_not_tried() {
         let folder = tempfile::tempdir().unwrap();
         fs::create_dir_all(folder.path().join("br/bridge")).unwrap();
-        let row = |host, flags, device| {
-            format!("10.0.0.{host} 0x1 {flags} 02:42:0a:00:00:01 * {device}\n")
+        let row = |(host, interface): (u8, &str)| Neighbour {
+            ip: IpAddr::from([10, 0, 0, host]),
+            hardware_address: String::new(),
+            interface: interface.to_owned(),
         };
-        let before = [(1, "br"), (2, "br"), (3, "br"), (4, "eth0")];
-        let before = before.map(|(host, device)| row(host, "0x2", device));
-        let interfaces = Interfaces::of(folder.path(), &before.concat());
+        let before = [(1, "br"), (2, "br"), (3, "br"), (4, "eth0")].map(row);
+        let interfaces = Interfaces::of(folder.path(), &before);
         let mut addresses = Vec::from_iter((1..=5).map(|host| format!("10.0.0.{host}:80")));
-        interfaces.drop_vacant(
-            &mut addresses,
-            &(row(1, "0x2", "br") + &row(2, "0x0", "br")),
-        );
+        interfaces.drop_vacant(&mut addresses, &before[..1]);
         assert_eq!(addresses, ["10.0.0.1:80", "10.0.0.4:80", "10.0.0.5:80"]);
     }
 

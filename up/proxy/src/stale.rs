@@ -19,7 +19,7 @@ use crate::exits::Exits;
 use crate::marks::{Mark, haproxy_marked, peers};
 use crate::process::Process;
 use crate::proxy::Proxy;
-use crate::reuse::{Interfaces, POLL_INTERVAL, accepting, neighbour_table};
+use crate::reuse::{Interfaces, POLL_INTERVAL, accepting};
 use crate::take_out::Haproxy;
 use crate::waiting;
 
@@ -140,7 +140,7 @@ impl Stale {
     pub(crate) fn awaits_reuse(&self, exits: &Exits) -> bool {
         !self.pending(exits).is_empty()
             && !self.has_new_interface()
-            && accepting(self.suspects(exits).iter().map(String::as_str)).is_empty()
+            && accepting(self.suspects(exits, false).iter().map(String::as_str)).is_empty()
     }
 
     /// The addresses of the ended servers on which a step has yet to act.
@@ -154,19 +154,20 @@ impl Stale {
     }
 
     /// The pending addresses that another server may have by now.
-    fn suspects(&self, exits: &Exits) -> Vec<String> {
+    fn suspects(&self, exits: &Exits, has_new_interface: bool) -> Vec<String> {
         let mut pending = self.pending(exits);
         if let Some(interfaces) = &self.interfaces
-            && !self.has_new_interface()
+            && !has_new_interface
+            && !pending.is_empty()
         {
-            interfaces.drop_vacant(&mut pending, &neighbour_table());
+            interfaces.drop_vacant(&mut pending, &place::neighbours::read());
         }
         pending
     }
 
     /// Tells whether a server accepts connections at a pending address. The first question tries them all.
-    fn prober(&self, exits: &Exits) -> impl Fn(&str) -> bool + use<> {
-        let (pending, found) = (self.suspects(exits), OnceCell::new());
+    fn prober(&self, exits: &Exits, has_new_interface: bool) -> impl Fn(&str) -> bool + use<> {
+        let (pending, found) = (self.suspects(exits, has_new_interface), OnceCell::new());
         move |address| {
             let try_all = || accepting(pending.iter().map(String::as_str));
             found.get_or_init(try_all).contains(address)
@@ -207,7 +208,8 @@ impl Stale {
             let _ = fs::remove_file(flag(&pid));
         }
         old.retain(|(pid, _)| !self.limited.contains(pid));
-        let (is_outdated, accepts) = (self.has_new_interface(), self.prober(exits));
+        let is_outdated = self.has_new_interface();
+        let accepts = self.prober(exits, is_outdated);
         let (mut peers, mut dropped) = (BTreeSet::new(), 0);
         for (server, since) in &mut self.closed {
             // Waiting until the address accepts is too late for a request that is repeated at that moment.
@@ -252,7 +254,8 @@ impl Stale {
         let loaded = started.min().map(|time| time + CLOCK_TOLERANCE);
         let is_replaced = |left: SystemTime| loaded.is_none_or(|loaded| loaded >= left);
         let has_passed = |left: SystemTime, span| left.elapsed().is_ok_and(|age| age > span);
-        let (is_outdated, accepts) = (self.has_new_interface(), self.prober(exits));
+        let is_outdated = self.has_new_interface();
+        let accepts = self.prober(exits, is_outdated);
         self.earlier.retain(|(server, left)| {
             if old.is_empty() && (is_replaced(*left) || has_passed(*left, RELOAD_TIME_MAX)) {
                 self.dropped.remove(server);
