@@ -88,12 +88,12 @@ else
     cp deploy/image/Dockerfile "$work/"
 fi
 rm -rf "$root"
-arguments=(--quiet --build-arg "VERSION=$version" --build-arg "REVISION=$revision"
+# A cached layer may have another architecture, and the search for one fails if another image is removed meanwhile.
+arguments=(--quiet --no-cache --build-arg "VERSION=$version" --build-arg "REVISION=$revision"
     --build-arg "CREATED=$(date --utc --date "@$epoch" +%Y-%m-%dT%H:%M:%SZ)")
 [ -z "$base" ] || arguments+=(--build-arg "BASE=$base")
 for tag in "${tags[@]}"; do arguments+=(--tag "$tag"); done
-# The engine rejects cached layers of another architecture.
-case $target in aarch64*) arguments+=(--platform linux/arm64 --no-cache) ;; esac
+case $target in aarch64*) arguments+=(--platform linux/arm64) ;; esac
 image=$(docker build "${arguments[@]}" "$work")
 echo "$image"
 [ -n "$sbom" ] && [ -z "$base" ] || exit 0

@@ -1,15 +1,17 @@
 //! An image that stands in for the parts of an application. Its services call each other, and keep data in volumes.
 
-use super::site::{Site, docker};
+use end_to_end::docker::Engine;
+
+use super::site::Site;
 
 const DOCKERFILE: &str = r#"FROM scratch
-COPY busybox /bin/busybox
+COPY root/ /
 RUN ["/bin/busybox", "--install", "-s", "/bin"]
 COPY app job /bin/
 COPY index.cgi /www/cgi-bin/
 EXPOSE 8080
-CMD ["app"]
 "#;
+const BASE_IMAGE: &str = "muster-stand-in";
 
 /// It calls the names in `CALLS`. With `CACHE` it looks them up only at its start, and with `NEEDS` it exits unless that
 /// service answers.
@@ -56,17 +58,19 @@ impl Site {
         for folder in [&context, &site.path("journal")] {
             std::fs::create_dir(folder).expect("a folder");
         }
-        std::fs::copy(end_to_end::programs::busybox(), context.join("busybox")).expect("copied");
-        for (name, text) in [
+        let files = [
             ("Dockerfile", DOCKERFILE),
             ("app", APP),
             ("index.cgi", CGI),
             ("job", JOB),
-        ] {
-            site.write_program(&format!("image/{name}"), text);
-        }
-        let tag = format!("--tag={}-app", site.name);
-        docker(&["build", "--quiet", &tag, &context.display().to_string()]);
+        ];
+        let (engine, busybox) = (Engine::of_machine(), end_to_end::programs::busybox());
+        let base = engine.shared_image(BASE_IMAGE, &files, &[(&busybox, "bin/busybox")]);
+        base.expect("the base image");
+        let own = format!("FROM {BASE_IMAGE}\nCMD [\"app\"]\n");
+        site.write("image/Dockerfile", &own);
+        let built = engine.build(&context, &[], &format!("{}-app", site.name), &[]);
+        built.expect("the site's image");
         site.add_host(&["--proxy", "nginx"], &[]);
         site
     }

@@ -73,13 +73,12 @@ impl Image {
         built.unwrap_or_else(|reason| panic!("{reason}"));
         let context = tempfile::tempdir().expect("temporary folder");
         let owner = std::process::id();
-        // The port makes the image differ from that of another test in this process.
+        // The port makes the name differ from that of another test in this process.
         let own = port::free();
         let text = format!("FROM {WEB_IMAGE}\nLABEL {OWNER_LABEL}={owner} guide={own}\n");
         std::fs::write(context.path().join("Dockerfile"), text).expect("write the Dockerfile");
         let tag = format!("muster-guide-{owner}-{own}");
-        let folder = context.path().display().to_string();
-        let built = engine.run(&["build", "--quiet", "--tag", &tag, &folder]);
+        let built = engine.build(context.path(), &[], &tag, &[]);
         built.unwrap_or_else(|reason| panic!("{reason}"));
         Self { engine, tag }
     }

@@ -138,8 +138,5 @@ fn of_program(engine: &Engine, name: &str, tag: &str) {
     std::fs::write(root.join("etc/group"), "nogroup:x:65534:\n").unwrap();
     let dockerfile = folder.path().join("Dockerfile");
     std::fs::write(dockerfile, "FROM scratch\nCOPY root/ /\n").unwrap();
-    let folder = folder.path().display().to_string();
-    engine
-        .run(&["build", "--quiet", "--tag", tag, &folder])
-        .unwrap();
+    engine.build(folder.path(), &[], tag, &[]).unwrap();
 }

@@ -2,7 +2,6 @@
 //! its own; killing that runtime leaves it no time to shut down, like `kill -9`.
 #![allow(clippy::unwrap_used, reason = "a test's own harness")]
 
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -33,7 +32,7 @@ pub(crate) struct Fixture {
 impl Fixture {
     pub(crate) fn new() -> Self {
         let engine = Engine::of_machine();
-        build_image(&engine);
+        build_image_on(&engine);
         Self::on(engine)
     }
 
@@ -318,21 +317,13 @@ impl Running {
     }
 }
 
-/// Builds the image on the machine's engine, once.
-fn build_image(engine: &Engine) {
-    static BUILT: OnceLock<()> = OnceLock::new();
-    BUILT.get_or_init(|| build_image_on(engine));
-}
-
 pub(crate) fn build_image_on(engine: &Engine) {
-    let context = tempfile::tempdir().unwrap();
-    std::fs::copy(programs::busybox(), context.path().join("busybox")).unwrap();
     // Health checks from the command line are for the shell.
-    let recipe = "FROM scratch\nCOPY busybox /bin/busybox\nCOPY busybox /bin/sh\nEXPOSE 80\nENV PATH=/bin\n\
-                  ENTRYPOINT [\"/bin/busybox\"]\n";
-    std::fs::write(context.path().join("Dockerfile"), recipe).unwrap();
-    let folder = context.path().display().to_string();
+    let recipe =
+        "FROM scratch\nCOPY root/ /\nEXPOSE 80\nENV PATH=/bin\nENTRYPOINT [\"/bin/busybox\"]\n";
+    let busybox = programs::busybox();
+    let programs = [(&*busybox, "bin/busybox"), (&*busybox, "bin/sh")];
     engine
-        .run(&["build", "--quiet", "--tag", IMAGE, &folder])
+        .shared_image(IMAGE, &[("Dockerfile", recipe)], &programs)
         .unwrap_or_else(|reason| panic!("{reason}"));
 }

@@ -2,6 +2,9 @@
 //! pid of the process that started it: a container goes by its id when its value is dropped, and the leftovers of an aborted run
 //! are removed when the next one begins.
 
+use std::fs::Permissions;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,6 +14,8 @@ use crate::programs;
 
 /// On everything that is started here; the value is the pid of the owner.
 pub const OWNER_LABEL: &str = "test.muster.owner";
+/// On a shared image; the value stands for the files that it was built from.
+const SOURCE_LABEL: &str = "test.muster.source";
 
 /// An engine that answers.
 #[derive(Clone, Debug)]
@@ -133,15 +138,42 @@ impl Engine {
     /// # Errors
     /// Returns the builder's output if the build fails.
     pub fn build_web_image(&self) -> Result<String, String> {
+        let files = [("Dockerfile", include_str!("../../../dev/demo/Dockerfile"))];
+        self.shared_image(WEB_IMAGE, &files, &[(&programs::demo_web(), "demo-web")])
+    }
+
+    /// Gives the id of an image that stays on the engine, and builds it if it is missing or outdated. `files` has the names
+    /// and texts of the Dockerfile and of scripts. `programs` is as for [`Engine::own_image`].
+    ///
+    /// # Errors
+    /// Returns the builder's output if the build fails.
+    pub fn shared_image(
+        &self,
+        tag: &str,
+        files: &[(&str, &str)],
+        programs: &[(&Path, &str)],
+    ) -> Result<String, String> {
         // In containerd's image store, two first builds fail when both set the tag.
         static BUILD: std::sync::Mutex<()> = std::sync::Mutex::new(());
         let _turn = BUILD.lock();
+        let stamp = stamp(files, programs);
+        let format = format!("{{{{.Id}}}} {{{{index .Config.Labels \"{SOURCE_LABEL}\"}}}}");
+        let found = self.run(&["image", "inspect", "--format", &format, tag]);
+        if let Some((id, built_from)) = found.unwrap_or_default().split_once(' ')
+            && built_from == stamp
+        {
+            return Ok(id.to_owned());
+        }
         let context =
             tempfile::tempdir().map_err(|cause| format!("make a build folder: {cause}"))?;
-        let dockerfile = programs::source().join("dev/demo/Dockerfile");
-        copy(&dockerfile, &context.path().join("Dockerfile"))?;
-        let server = programs::demo_web();
-        self.build(context.path(), &[(&server, "demo-web")], WEB_IMAGE, &[])
+        for (name, text) in files {
+            let path = context.path().join(name);
+            std::fs::write(&path, text)
+                .and_then(|()| std::fs::set_permissions(&path, Permissions::from_mode(0o755)))
+                .map_err(|cause| format!("write {name}: {cause}"))?;
+        }
+        let label = format!("{SOURCE_LABEL}={stamp}");
+        self.build(context.path(), programs, tag, &["--label", &label])
     }
 
     /// Builds the Dockerfile in `context` as an image of the caller's own. Each program is first copied into the context's
@@ -159,13 +191,17 @@ impl Engine {
             engine: self.clone(),
             tag: tag.to_owned(),
         };
-        // The label makes the image differ from other builds of the same files.
         let owner = format!("{OWNER_LABEL}={}", std::process::id());
         self.build(context, programs, tag, &["--label", &owner])?;
         Ok(image)
     }
 
-    fn build(
+    /// Builds without the cache. The legacy builder reads every image with the same parent to find a cached step, and fails
+    /// with "unable to find image" if another test removes one of them meanwhile.
+    ///
+    /// # Errors
+    /// Returns the builder's output if the build fails.
+    pub fn build(
         &self,
         context: &Path,
         programs: &[(&Path, &str)],
@@ -181,7 +217,7 @@ impl Engine {
             }
         }
         let folder = context.display().to_string();
-        let mut arguments = vec!["build", "--quiet", "--tag", tag];
+        let mut arguments = vec!["build", "--quiet", "--no-cache", "--tag", tag];
         arguments.extend(options);
         arguments.push(&folder);
         self.run(&arguments)
@@ -214,6 +250,17 @@ impl Engine {
         self.try_start(spec)
             .unwrap_or_else(|reason| panic!("{reason}"))
     }
+}
+
+/// Changes with each file's text, and whenever a program is rebuilt.
+fn stamp(files: &[(&str, &str)], programs: &[(&Path, &str)]) -> String {
+    let mut hasher = DefaultHasher::new();
+    files.hash(&mut hasher);
+    for (program, name) in programs {
+        let modified = program.metadata().and_then(|facts| facts.modified());
+        (program, name, modified.ok()).hash(&mut hasher);
+    }
+    format!("{:x}", hasher.finish())
 }
 
 /// Copies a file, and makes the folders of the copy.
