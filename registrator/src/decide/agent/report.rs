@@ -71,7 +71,7 @@ impl Agent {
         let store_hint = if self.standby {
             "this agent stands by; give each agent a unique --node-id, or start this one with --takeover"
         } else {
-            "check --endpoints and that the store is running; the agent keeps retrying"
+            "`muster doctor` says why the store does not answer; the agent keeps retrying"
         };
         for (subject, link, hint) in [
             ("engine", &status.engine, engine_hint),
