@@ -79,15 +79,28 @@ fn a_host_without_a_store_leads_to_the_recovery() {
             text.contains("`muster recover`").then_some(()).ok_or(text)
         });
     }
+    let text = h1.try_ask(&["recover"]).unwrap_err();
+    assert!(text.contains("set up a new fleet"), "{text}");
+    h1.stop();
+    let text = h1.try_ask(&["recover"]).unwrap_err();
+    assert!(text.contains("--from FILE"), "{text}");
 }
 
 #[test]
 fn the_only_voter_says_that_it_has_lost_its_store_and_the_copy_is_told_to_recover() {
     let [mut h1, h2] = fleet_of();
+    let backup = h1.data().join("store.db");
+    let backup = backup.to_str().unwrap();
+    h1.try_run(&["ctl", "snapshot", "save", backup]).unwrap();
     h1.put("key", "value");
     await_copy(&h2, "value");
     h1.stop();
     fs::remove_dir_all(h1.data().join("store")).unwrap();
+    wait::until("the warning before a restore", wait::LONG, || {
+        let text = h1.try_ask(&["recover", "--from", backup]).unwrap_err();
+        let warning = "A copy of the store still runs on h2";
+        text.contains(warning).then_some(()).ok_or(text)
+    });
     (h1.spawn(&[])).wait_line("this host has no copy of the store", wait::LONG);
     wait::until("the hint", wait::LONG, || {
         let text = h2.try_run(&["status"]).unwrap_or_else(|text| text);

@@ -212,7 +212,8 @@ pub(crate) fn locator(node: &Node) -> Result<Problem, Problem> {
         }],
     };
     Ok(Problem::temporary("no host can join, because no majority of the voters answers").hint(format!(
-        "`muster status` names the silent ones. If they run but all have new addresses, restart them with --join {}",
+        "`muster status` names the silent ones; if that fails, run `muster recover`. If they run but all have new \
+         addresses, restart them with --join {}",
         token.encode()
     )))
 }

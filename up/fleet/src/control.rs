@@ -69,9 +69,13 @@ pub async fn ask(folder: &Folder, command: &Command) -> Result<Outcome, Failure>
         _ => Failure::new(format!(
             "no `muster up` with its own store runs with the data folder {path}"
         ))
-        .hint(
-            "start it first; use sudo if it runs as root, or --data-dir if it has another folder",
-        ),
+        .hint(format!(
+            "start it first{}; use sudo if it runs as root, or --data-dir if it has another folder",
+            match command {
+                Command::Recover { .. } => ", unless you restore a backup with --from FILE",
+                _ => "",
+            }
+        )),
     })?;
     let exchange = async {
         stream.set_nonblocking(true)?;

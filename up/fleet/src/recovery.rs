@@ -60,8 +60,10 @@ pub(crate) async fn recover(node: &Node, confirmed: bool) -> Result<Outcome, Pro
         );
     }
     let Some(store) = node.store.state().running.filter(|_| own.applied > Some(0)) else {
-        return Err(Problem::new("this host has no copy of the store, nor has any that answers")
-            .hint("start a member that has one, or restore a backup with `muster recover --from FILE`"));
+        return Err(Problem::new("this host has no copy of the store, nor has any that answers").hint(
+            "start a member that has one, or restore a backup with `muster recover --from FILE`. With neither, stop \
+             muster on each host, move its data folder away, and set up a new fleet",
+        ));
     };
     let mut voters = store.handle.members(Consistency::Serializable).await?.body;
     voters.retain(|member| !member.learner);
@@ -91,11 +93,12 @@ pub(crate) async fn recover(node: &Node, confirmed: bool) -> Result<Outcome, Pro
 }
 
 /// Replaces the store of a stopped member. `unpack` restores the backup into the folder that it is given, and `confirm`
-/// gets the names of the backup's hosts. Returns the host's saved address if this machine lacks it and will announce it anyway.
+/// gets the names of the backup's hosts and of the running members that still have a copy. Returns the host's saved address if
+/// this machine lacks it and will announce it anyway.
 pub async fn restore(
     folder: &Folder,
     unpack: impl FnOnce(&Path) -> Result<(), Failure>,
-    confirm: impl FnOnce(&[String]) -> Result<(), Failure>,
+    confirm: impl FnOnce(&[String], &[String]) -> Result<(), Failure>,
 ) -> Result<Option<IpAddr>, Failure> {
     let mut state = folder
         .state()?
@@ -128,14 +131,9 @@ pub async fn restore(
             ))
             .hint("restore it on a member that was in the fleet at that time"));
         }
-        check_stopped(&identity, &state, &stored.hosts).await?;
-        confirm(
-            &stored
-                .hosts
-                .iter()
-                .map(|host| host.name.clone())
-                .collect::<Vec<_>>(),
-        )?;
+        let copies = check_stopped(&identity, &state, &stored.hosts).await?;
+        let hosts = Vec::from_iter(stored.hosts.iter().map(|host| host.name.clone()));
+        confirm(&hosts, &copies)?;
         Ok(stored)
     };
     // A leftover makes `unpack` fail with the reason.
@@ -162,8 +160,13 @@ pub async fn restore(
 }
 
 /// Refuses while the fleet works or this host's original runs, so that the test of a backup does not roll the fleet back.
-async fn check_stopped(identity: &Identity, state: &State, hosts: &[Host]) -> Result<(), Failure> {
-    let is_active = async |host: &Host| {
+/// Returns the names of the members that run with a copy of the store.
+async fn check_stopped(
+    identity: &Identity,
+    state: &State,
+    hosts: &[Host],
+) -> Result<Vec<String>, Failure> {
+    let ask = async |host: &Host| {
         let mut stream = wire::connect(identity, &host.id, host.socket())
             .await
             .ok()?;
@@ -174,17 +177,24 @@ async fn check_stopped(identity: &Identity, state: &State, hosts: &[Host]) -> Re
             order: None,
         };
         let hello = Hello::new(&state.fleet, state.table.version, socket, request);
-        match hello.ask(&mut stream, wire::MEMBER_BYTES_MAX).await.ok()? {
-            Reply::Pong { report, .. } if !report.has_leader && host.id != identity.id => None,
-            _ => Some(host.name.clone()),
-        }
+        hello.ask(&mut stream, wire::MEMBER_BYTES_MAX).await.ok()
     };
     let members = hosts.iter().filter(|host| host.role == Role::Member);
-    let answers =
-        join_all(members.map(|host| timeout(2 * wire::CONNECT_TIMEOUT, is_active(host)))).await;
-    let active: Vec<String> = answers.into_iter().flatten().flatten().collect();
+    let questions = members
+        .clone()
+        .map(|host| timeout(2 * wire::CONNECT_TIMEOUT, ask(host)));
+    let (mut active, mut copies) = (Vec::new(), Vec::new());
+    for (host, answer) in members.zip(join_all(questions).await) {
+        match answer.ok().flatten() {
+            None => {}
+            Some(Reply::Pong { report, .. }) if !report.has_leader && host.id != identity.id => {
+                copies.extend((report.applied > Some(0)).then(|| host.name.clone()));
+            }
+            Some(_) => active.push(host.name.clone()),
+        }
+    }
     if active.is_empty() {
-        return Ok(());
+        return Ok(copies);
     }
     Err(
         Failure::new(format!("the fleet is running, on {}", active.join(", ")))

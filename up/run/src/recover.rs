@@ -26,7 +26,7 @@ pub async fn run(args: &RecoverArgs) -> Result<(), Failure> {
         let foreign = fleet::restore(
             &args.running.folder()?,
             |folder| unpack(snapshot, folder),
-            |hosts| {
+            |hosts, copies| {
                 println!(
                     "No host that this one reaches has a majority. The whole fleet goes back to this backup, and every \
                      later write is lost."
@@ -35,6 +35,13 @@ pub async fn run(args: &RecoverArgs) -> Result<(), Failure> {
                     "Its hosts are {}. Any other host must join again.",
                     hosts.join(", ")
                 );
+                if !copies.is_empty() {
+                    println!(
+                        "A copy of the store still runs on {}. To keep its writes, run `muster recover` there \
+                         instead, without --from.",
+                        copies.join(", ")
+                    );
+                }
                 confirm(args.yes)
             },
         )
