@@ -20,11 +20,9 @@ use end_to_end::wait;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
-/// Notes each start. It exits on the value `ten`, and on its own name. confd restarts it with backoff until that value is
-/// taken back, so such a series is noted as one start.
-const PROGRAM: &str = r#"cd "$(dirname "$0")"; value=$(cat out/app)
-note() { printf '%s ' "$value" >>out/starts; }
-case $value in ten | "$1") grep -qs " $value $" out/starts || note; exit 1 ;; esac; note; exec sleep 600"#;
+/// Notes each start. It exits on the value `ten`, and on its own name.
+const PROGRAM: &str = r#"cd "$(dirname "$0")"; value=$(cat out/app); printf '%s ' "$value" >>out/starts
+case $value in ten | "$1") exit 1 ;; esac; exec sleep 600"#;
 
 struct Copy {
     agent: Agent,
