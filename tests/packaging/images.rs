@@ -120,17 +120,6 @@ fn of_program(engine: &Engine, name: &str, tag: &str) {
     let program = programs::system(name);
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path().join("root");
-    let place = |from: &Path, to: &Path| {
-        let to = root.join(to.strip_prefix("/").unwrap());
-        std::fs::create_dir_all(to.parent().unwrap()).unwrap();
-        std::fs::copy(from, to).unwrap();
-    };
-    place(&program, &Path::new("/usr/sbin").join(name));
-    let output = Command::new("ldd").arg(&program).output().unwrap();
-    let text = String::from_utf8(output.stdout).unwrap();
-    for library in text.split_whitespace().filter(|word| word.starts_with('/')) {
-        place(Path::new(library), Path::new(library));
-    }
     for made in ["etc", "tmp", "run"] {
         std::fs::create_dir_all(root.join(made)).unwrap();
     }
@@ -138,5 +127,6 @@ fn of_program(engine: &Engine, name: &str, tag: &str) {
     std::fs::write(root.join("etc/group"), "nogroup:x:65534:\n").unwrap();
     let dockerfile = folder.path().join("Dockerfile");
     std::fs::write(dockerfile, "FROM scratch\nCOPY root/ /\n").unwrap();
-    engine.build(folder.path(), &[], tag, &[]).unwrap();
+    let programs = [(&*program, &*format!("usr/sbin/{name}"))];
+    engine.build(folder.path(), &programs, tag, &[]).unwrap();
 }
