@@ -9,7 +9,7 @@ use std::ops::{Deref, DerefMut};
 use std::process::Command;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use end_to_end::process::Signal;
 use end_to_end::{http, port, wait};
@@ -166,11 +166,16 @@ pub(crate) fn assert_none_lost(loops: &[Loop], change: impl FnOnce() + Send) -> 
     let run = |one: &Loop| {
         let (mut sent, mut lost) = (0, Vec::new());
         while !is_done.load(Relaxed) {
+            let began = Instant::now();
             let found = one.ask.send(one.front_end, &one.service);
             sent += 1;
             if found != one.expected {
                 let (ask, service, at) = (one.ask, &one.service, one.front_end);
-                lost.push(format!("#{sent}, {ask:?} {service} at {at}: {found}"));
+                let time = UNIX_EPOCH.elapsed().unwrap().as_secs_f64();
+                let took = began.elapsed();
+                lost.push(format!(
+                    "{time:.3}: #{sent}, {ask:?} {service} at {at}: {found} after {took:.1?}"
+                ));
             }
             std::thread::sleep(PAUSE);
         }
@@ -183,12 +188,11 @@ pub(crate) fn assert_none_lost(loops: &[Loop], change: impl FnOnce() + Send) -> 
         changed.unwrap();
         clients.into_iter().map(|one| one.join().unwrap()).unzip()
     });
-    let (sent, lost) = (sent.iter().sum(), lost.concat());
-    let first = &lost[..lost.len().min(20)];
+    let (sent, count) = (sent.iter().sum(), lost.concat().len());
+    let first = Vec::from_iter(lost.iter().flat_map(|one| one.iter().take(3)));
     assert!(
-        lost.is_empty(),
-        "{} of {sent} failed: {first:#?}",
-        lost.len()
+        count == 0,
+        "{count} of {sent} failed; the first of each loop: {first:#?}"
     );
     sent
 }
