@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,7 @@ use super::{
     write_table,
 };
 
-fn await_exit(pid: i32) {
+pub(super) fn await_exit(pid: i32) {
     wait::until("the relay's end", wait::LONG, || {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
         let has_ended = stat.is_empty() || stat.contains(") Z ");
@@ -22,11 +23,22 @@ fn await_exit(pid: i32) {
     });
 }
 
-fn await_other_relay(host: &Host, pid: i32) {
+pub(super) fn await_other_relay(host: &Host, pid: i32) {
     wait::until("another relay", wait::LONG, || {
         let is_other = try_state(host)?.pid != pid;
         is_other.then_some(()).ok_or_else(String::new)
     });
+}
+
+/// A copy of the host's program, which counts as an upgrade.
+pub(super) fn other_build(host: &Host) -> PathBuf {
+    let copy = host.data().with_file_name("muster");
+    let copied = std::process::Command::new("cp")
+        .arg(&host.program)
+        .arg(&copy)
+        .status();
+    assert!(copied.unwrap().success());
+    copy
 }
 
 #[test]
@@ -36,12 +48,7 @@ fn a_crash_a_restart_and_an_upgrade_of_both_hosts_cut_no_connection() {
     let address = echo_through(&hosts[0], "h2", b'a');
     let pids = hosts.each_ref().map(|host| state(host).pid);
     let (mut session, is_done) = (Session::await_open(address), AtomicBool::new(false));
-    let copy = hosts[0].data().with_file_name("muster");
-    let copied = std::process::Command::new("cp")
-        .arg(&hosts[0].program)
-        .arg(&copy)
-        .status();
-    assert!(copied.unwrap().success());
+    let copy = other_build(&hosts[0]);
     std::thread::scope(|scope| {
         let calls = scope.spawn(|| {
             let mut results = Vec::new();

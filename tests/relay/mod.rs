@@ -5,6 +5,7 @@
 
 mod bad_input;
 mod containers;
+mod delays;
 mod life;
 mod listeners;
 mod requests;

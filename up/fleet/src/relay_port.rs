@@ -16,12 +16,13 @@ const WAITING_MAX: usize = 256;
 /// The hosts that the relay does not reach, each with the reason; or why the relay does not run.
 pub type RelayReport = Result<BTreeMap<String, String>, String>;
 
-/// The relay's ends.
+/// Connections from other hosts' relays. Nothing has been read from them.
+pub type RelayCallers = mpsc::Receiver<TcpStream>;
+
+/// The relay's other ends.
 pub struct RelayPort {
     /// This host's id, and the table; `None` until the host is in a fleet.
     pub hosts: watch::Receiver<Option<(String, Hosts)>>,
-    /// Connections from other hosts' relays. Nothing has been read from them.
-    pub callers: mpsc::Receiver<TcpStream>,
     /// For the other hosts to see.
     pub report: watch::Sender<RelayReport>,
 }
@@ -33,7 +34,7 @@ pub(crate) struct RelayEnds {
     pub(crate) report: watch::Receiver<RelayReport>,
 }
 
-pub(crate) fn ends() -> (RelayEnds, RelayPort) {
+pub(crate) fn ends() -> (RelayEnds, (RelayPort, RelayCallers)) {
     let (hosts, callers, report) = (
         watch::channel(None),
         mpsc::channel(WAITING_MAX),
@@ -46,10 +47,9 @@ pub(crate) fn ends() -> (RelayEnds, RelayPort) {
     };
     let port = RelayPort {
         hosts: hosts.1,
-        callers: callers.1,
         report: report.0,
     };
-    (ends, port)
+    (ends, (port, callers.1))
 }
 
 impl RelayEnds {

@@ -37,7 +37,7 @@ use crate::message::{Command, Outcome, Problem};
 use crate::node::{Node, lock, now_ms};
 use crate::orders;
 use crate::recovery;
-use crate::relay_port::{self, RelayEnds, RelayPort};
+use crate::relay_port::{self, RelayCallers, RelayEnds, RelayPort};
 use crate::table::{Table, Version, peer_url};
 use crate::token::FLEET_ID_BYTES;
 use crate::traffic::Traffic;
@@ -54,7 +54,7 @@ pub struct Fleet {
     /// Requests of the operator.
     requests: TaskTracker,
     addresses: Vec<SocketAddr>,
-    relay_port: Option<RelayPort>,
+    relay_port: Option<(RelayPort, RelayCallers)>,
 }
 
 /// A host's place in its fleet, for display.
@@ -156,7 +156,7 @@ impl Fleet {
     }
 
     /// `None` from the second call on.
-    pub const fn take_relay_port(&mut self) -> Option<RelayPort> {
+    pub const fn take_relay_port(&mut self) -> Option<(RelayPort, RelayCallers)> {
         self.relay_port.take()
     }
 

@@ -264,7 +264,7 @@ impl Keeper {
             {
                 // The folders report this failure, which must not keep a revoked socket open.
                 let _ = folders::create(&self.root);
-                folder()?.set_services(&plan.table)?;
+                tokio::task::block_in_place(|| folder()?.set_services(&plan.table))?;
             }
             self.plan = Some(plan);
         }

@@ -38,6 +38,13 @@ impl Offers {
         }
     }
 
+    /// The last instance once more, if it was only late. Call this when there is no other. A proxy would try again too,
+    /// but it takes the relay's connection for the instance's and repeats no POST.
+    pub(crate) fn late(&self) -> Option<&Target> {
+        let (target, refusal) = self.0.last()?;
+        (*refusal == Refusal::Status(LATE) && self.0.len() < OFFERS_MAX).then_some(target)
+    }
+
     /// The next instance of a listener's `group`: the first that is not known to be `refusing`, or else the first on a
     /// live host.
     pub(crate) fn stand_in<'a>(
@@ -177,6 +184,15 @@ mod tests {
         assert!(!refused_by("ab", CLOSED).closes_listener(false));
         assert!(!refused_by("a", Refusal::Status(BUSY)).closes_listener(false));
         assert!(!refused_by("a", Refusal::Silent).closes_listener(false));
+    }
+
+    #[test]
+    fn only_a_late_instance_is_asked_again_and_not_forever() {
+        let late = Refusal::Status(LATE);
+        assert_eq!(refused_by("aa", late).late(), Some(&target('a')));
+        for (tried, refusal) in [("aaa", late), ("a", CLOSED), ("a", Refusal::Silent)] {
+            assert_eq!(refused_by(tried, refusal).late(), None);
+        }
     }
 
     #[test]

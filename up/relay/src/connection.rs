@@ -27,6 +27,8 @@ pub(crate) struct PeerConnection {
     /// `None` once it takes no further streams.
     sender: RefCell<Option<SendRequest<Chunk>>>,
     streams: Cell<usize>,
+    /// Whether the other relay has been replaced or stopped. `peer.rs` then closes it.
+    is_retiring: Cell<bool>,
     /// The ticks without a byte from the other end, from [`SILENT_TICKS`] on; otherwise 0.
     silence: watch::Sender<u32>,
     pub(crate) round_trip: Duration,
@@ -43,11 +45,18 @@ pub(crate) struct Driver {
     heartbeat: Heartbeat,
 }
 
-/// Returns once the other relay has accepted this host. The error says what an operator can look for.
+pub(crate) struct DialError {
+    /// What an operator can look for.
+    pub(crate) text: String,
+    /// Whether the other host may only be slow.
+    pub(crate) is_timeout: bool,
+}
+
+/// Returns once the other relay has accepted this host.
 pub(crate) async fn dial(
     identity: &Identity,
     peer: &Peer,
-) -> Result<(Rc<PeerConnection>, Driver), String> {
+) -> Result<(Rc<PeerConnection>, Driver), DialError> {
     let mut has_connected = false;
     let dial = async {
         let began = Instant::now();
@@ -68,7 +77,10 @@ pub(crate) async fn dial(
         false => transport::dial::cause(&error),
     };
     let socket = peer.socket;
-    Err(format!("port {} of {} {cause}", socket.port(), socket.ip()))
+    Err(DialError {
+        text: format!("port {} of {} {cause}", socket.port(), socket.ip()),
+        is_timeout: error.kind() == io::ErrorKind::TimedOut,
+    })
 }
 
 async fn greet(wire: Wire, round_trip: Duration) -> io::Result<Driver> {
@@ -77,6 +89,7 @@ async fn greet(wire: Wire, round_trip: Duration) -> io::Result<Driver> {
     let connection = Rc::new(PeerConnection {
         sender: RefCell::new(Some(sender)),
         streams: Cell::default(),
+        is_retiring: Cell::default(),
         silence: watch::Sender::default(),
         round_trip,
     });
@@ -117,6 +130,10 @@ impl PeerConnection {
 
     pub(crate) fn is_silent(&self) -> bool {
         *self.silence.borrow() != 0
+    }
+
+    pub(crate) fn is_retiring(&self) -> bool {
+        self.is_retiring.get()
     }
 
     pub(crate) fn streams(&self) -> usize {
@@ -201,9 +218,10 @@ impl Driver {
             connection
                 .silence
                 .send_if_modified(|ticks| std::mem::replace(ticks, shown) != shown);
-            if self.heartbeat.is_other_retiring()
-                || (connection.is_silent() && connection.streams() == 0)
-            {
+            if self.heartbeat.is_other_retiring() {
+                connection.is_retiring.set(true);
+            }
+            if connection.is_silent() && connection.streams() == 0 {
                 connection.close();
             }
             if !connection.is_open() && connection.streams() == 0 {

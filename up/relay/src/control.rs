@@ -8,6 +8,7 @@
 //! | [`COPY`] | sends each listener with its socket, those for TCP first, and goes on |
 //! | [`STOP`] | closes its listeners, and gives its connections a limited time |
 //! | [`WAIT`] | keeps the connection open as long as it runs |
+//! | [`PING`] | closes the connection, even while it waits for the disk |
 //!
 //! Processes of different versions speak it with each other.
 
@@ -32,6 +33,7 @@ pub(crate) const TAKE_OVER: u8 = b't';
 pub(crate) const COPY: u8 = b'k';
 pub(crate) const STOP: u8 = b'q';
 pub(crate) const WAIT: u8 = b'w';
+pub(crate) const PING: u8 = b'p';
 
 /// For each step of a handover, during which both processes do nothing else.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);

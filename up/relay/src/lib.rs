@@ -4,13 +4,14 @@
 //! ```text
 //!   program ─► listener ─► sender ══ mutual TLS, one HTTP/2 stream for each connection ══► receiver ─► instance
 //! ```
-//! The relay is a process of its own with one thread (`process`), and outlives the `muster up` that runs its `supervisor`.
+//! The relay is a process of its own (`process`), which carries all connections on one thread. It outlives the `muster up` that runs its `supervisor`.
 //!
-//! Each module imports only from those before it: `limits`, `budget`, `table`, `control`, `wire`, `pipe`, `calls`, `link_socket`, `instances`, `choice`, `connection`, `peer`, `service_sockets`, `receiver`, `sender`, `listeners`, `process`, `supervisor`.
+//! Each module imports only from those before it: `limits`, `budget`, `table`, `control`, `wire`, `pipe`, `calls`, `link_socket`, `instances`, `choice`, `connection`, `peer`, `service_sockets`, `receiver`, `sender`, `listeners`, `commands`, `process`, `supervisor`.
 
 mod budget;
 mod calls;
 mod choice;
+mod commands;
 mod connection;
 mod control;
 mod instances;
@@ -29,5 +30,5 @@ mod wire;
 
 pub use self::link_socket::LinkSocket;
 pub use self::process::{Args, run};
-pub use self::supervisor::{Supervisor, counts, stop};
+pub use self::supervisor::{Supervisor, counts, pass, stop};
 pub use self::table::Folder;

@@ -28,6 +28,8 @@ pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 pub(crate) const OFFER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of instances that a connection is offered to, as in the proxies.
 pub(crate) const OFFERS_MAX: usize = 3;
+/// For a command's byte on the control socket, and for its answer.
+pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long data that came before a reset may take to be passed on.
 pub(crate) const RESET_DELAY_MAX: Duration = Duration::from_secs(2);
 

@@ -11,7 +11,7 @@ use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 
 use crate::budget::Budget;
-use crate::connection::{self, PeerConnection, StreamPermit};
+use crate::connection::{self, DialError, PeerConnection, StreamPermit};
 use crate::limits::{
     DIAL_PAUSE, FAR_CONNECTIONS, FAR_ROUND_TRIP, SILENT_TICKS, STREAMS_PER_CONNECTION_MAX,
 };
@@ -101,7 +101,7 @@ impl Peer {
 
     /// Whether a first dial has had a result.
     pub(crate) fn is_settled(&self) -> bool {
-        self.best_connection().is_some() || self.dial_error.borrow().is_some()
+        self.has_live_connection() || self.dial_error.borrow().is_some()
     }
 
     /// Waits for a peer connection with room for a stream; `None` if the host is taken for dead.
@@ -130,13 +130,15 @@ impl Peer {
         let connections = self.connections.borrow();
         let usable = connections.iter().filter(|connection| has_room(connection));
         usable
-            .min_by_key(|connection| connection.streams())
+            .min_by_key(|connection| (connection.is_retiring(), connection.streams()))
             .cloned()
     }
 
     fn lacks_connections(&self) -> bool {
         let connections = self.connections.borrow();
-        let usable = connections.iter().filter(|connection| has_room(connection));
+        let usable = connections
+            .iter()
+            .filter(|connection| is_lasting(connection));
         let is_busy_and_far = |connection: &Rc<PeerConnection>| {
             connection.streams() > 0 && connection.round_trip >= FAR_ROUND_TRIP
         };
@@ -160,7 +162,10 @@ impl Peer {
                 Some(file) => connection::dial(identity, &entry)
                     .await
                     .map(|connection| (connection, file)),
-                None => Err("this host's relay has no free file descriptor".to_owned()),
+                None => Err(DialError {
+                    text: "this host's relay has no free file descriptor".to_owned(),
+                    is_timeout: false,
+                }),
             };
             match dialled {
                 Ok(((connection, driver), file)) => {
@@ -178,7 +183,11 @@ impl Peer {
                     });
                 }
                 Err(error) => {
-                    self.dial_error.replace(Some(error));
+                    // A relay that has stopped has no successor.
+                    if !error.is_timeout {
+                        self.close_retiring();
+                    }
+                    self.dial_error.replace(Some(error.text));
                     sleep(pause).await;
                     pause = DIAL_PAUSE.1.min(2 * pause);
                 }
@@ -201,8 +210,19 @@ impl Peer {
         {
             self.give_up();
         }
+        // Not earlier, because the successor may be slow to answer.
+        if self.connections.borrow().iter().any(|one| is_lasting(one)) {
+            self.close_retiring();
+        }
         if self.lacks_connections() {
             self.changed.notify_one();
+        }
+    }
+
+    fn close_retiring(&self) {
+        let connections = self.connections.borrow();
+        for connection in connections.iter().filter(|one| one.is_retiring()) {
+            connection.close();
         }
     }
 
@@ -222,7 +242,7 @@ impl Peer {
         }
     }
 
-    fn has_live_connection(&self) -> bool {
+    pub(crate) fn has_live_connection(&self) -> bool {
         let connections = self.connections.borrow();
         connections
             .iter()
@@ -259,4 +279,8 @@ fn has_room(connection: &PeerConnection) -> bool {
     connection.is_open()
         && !connection.is_silent()
         && connection.streams() < STREAMS_PER_CONNECTION_MAX
+}
+
+fn is_lasting(connection: &PeerConnection) -> bool {
+    has_room(connection) && !connection.is_retiring()
 }

@@ -5,6 +5,7 @@ use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
@@ -15,24 +16,23 @@ use certs::identity::Identity;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::{TcpStream, UnixListener, UnixStream};
+use tokio::net::{UnixListener, UnixStream};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
-use tokio::task::{JoinSet, LocalSet, spawn_local};
+use tokio::sync::{mpsc, watch};
+use tokio::task::{LocalSet, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use crate::budget::Budget;
-use crate::control::{self, CALLER, COPY, STOP, TAKE_OVER, WAIT};
+use crate::commands::{ControlSocket, Queue};
+use crate::control::{self, COPY, STOP, TAKE_OVER, WAIT};
 use crate::instances::Instances;
-use crate::limits::{DIAL_TIMEOUT, OFFER_TIMEOUT, ORPHAN_TIMEOUT, STOP_TIMEOUT};
+use crate::limits::{COMMAND_TIMEOUT, DIAL_TIMEOUT, OFFER_TIMEOUT, ORPHAN_TIMEOUT, STOP_TIMEOUT};
 use crate::listeners::Listeners;
 use crate::receiver::Receiver;
 use crate::sender::Sender;
-use crate::table::{Folder, Table};
+use crate::table::{Folder, Table, on_disk};
 use crate::wire::ticker;
 
-/// For a command's byte, and for its answer.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_PAUSE: Duration = Duration::from_millis(10);
 
 /// The arguments of the relay's process.
@@ -50,7 +50,7 @@ pub struct Args {
 }
 
 struct Relay {
-    folder: Folder,
+    folder: Arc<Folder>,
     build: String,
     table: Table,
     hosts: watch::Sender<Hosts>,
@@ -58,14 +58,14 @@ struct Relay {
     receiver: Rc<Receiver>,
     sender: Rc<Sender>,
     listeners: Listeners,
-    /// `None` before the start and after it has retired. With the inode of its file.
-    control: Option<(UnixListener, u64)>,
+    /// `None` before the start and after it has retired.
+    control: Option<ControlSocket>,
     last_sync: Instant,
     retired: Option<Instant>,
     stopped: Option<Instant>,
 }
 
-/// Runs the relay until it is stopped or replaced.
+/// Runs the relay until it is stopped or replaced. It returns at once if the running relay has to stay.
 pub fn run(args: &Args) -> Result<(), Failure> {
     // The name and the sizes are only conveniences. The sockets' folders decide who may connect.
     let _ = rustix::thread::set_name(c"muster-relay");
@@ -111,7 +111,7 @@ impl Relay {
             sender.service_sockets.table.subscribe(),
         );
         Ok(Self {
-            folder: Folder::open(&args.data_dir)?,
+            folder: Arc::new(Folder::open(&args.data_dir)?),
             build: args.build.clone(),
             table: Table::default(),
             hosts,
@@ -128,50 +128,61 @@ impl Relay {
 
     async fn run(mut self) -> io::Result<()> {
         let mut terminate = signal(SignalKind::terminate())?;
-        self.start().await?;
-        let (mut ticker, mut commands) = (ticker(), JoinSet::new());
+        let (queue, mut commands) = mpsc::unbounded_channel();
+        self.read_table().await?;
+        let has_earlier = UnixStream::connect(self.folder.control_socket())
+            .await
+            .is_ok();
+        if has_earlier {
+            if !self.reaches_same_hosts().await {
+                return Ok(());
+            }
+            self.read_table().await?;
+        }
+        self.start(has_earlier, queue)?;
+        let mut ticker = ticker();
         loop {
-            let accept = async {
-                match &self.control {
-                    Some((control, _)) => control.accept().await,
-                    None => std::future::pending().await,
-                }
-            };
             tokio::select! {
                 // All arms are safe to cancel.
-                accepted = accept => match accepted {
-                    Ok((stream, _)) => drop(commands.spawn_local(timeout(COMMAND_TIMEOUT, async {
-                        (control::command(&stream).await, stream)
-                    }))),
-                    Err(_) => sleep(POLL_PAUSE).await,
-                },
-                Some(read) = commands.join_next() => if let Ok(Ok((Ok((command, file)), stream))) = read {
-                    self.execute(command, file, stream);
-                },
+                Some((command, stream)) = commands.recv() => self.execute(command, stream).await,
                 _ = terminate.recv() => self.stop(),
-                _ = ticker.tick() => if self.has_ended() {
+                _ = ticker.tick() => if self.has_ended().await {
                     return Ok(());
                 },
             }
         }
     }
 
-    /// Takes the place of the running relay, once the peer connections that it will need are open, or else starts alone.
-    async fn start(&mut self) -> io::Result<()> {
+    /// Dials the hosts that the table's listeners lead to. Returns false if one takes no new peer connection but still
+    /// answers the running relay, as while its muster is stopped or slow.
+    async fn reaches_same_hosts(&self) -> bool {
+        let listeners = self.table.listeners().flat_map(|one| &one.listeners);
+        let targets = Vec::from_iter(listeners.filter_map(|one| one.target()));
+        self.sender.follow(targets.into_iter());
+        let peers = self.sender.peers();
+        let settle = async {
+            while !peers.iter().all(|(_, one)| one.is_settled()) {
+                sleep(POLL_PAUSE).await;
+            }
+        };
+        // The next steps look at the result.
+        let _ = timeout(DIAL_TIMEOUT, settle).await;
+        match timeout(DIAL_TIMEOUT, control::sync(&self.folder)).await {
+            Ok(Ok(earlier)) => peers.iter().all(|(name, peer)| {
+                peer.has_live_connection() || earlier.unreached.contains_key(name)
+            }),
+            // It was stopped meanwhile. A muster that still wants a relay starts another.
+            Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => false,
+            _ => true,
+        }
+    }
+
+    /// Takes the place of the running relay, or else starts alone. It does not wait in between, because a listener refuses
+    /// connections if it runs before the relay follows its host.
+    fn start(&mut self, has_earlier: bool, queue: Queue) -> io::Result<()> {
         let path = self.folder.control_socket();
         let mut inherited = None;
-        if UnixStream::connect(&path).await.is_ok() {
-            self.read_table()?;
-            let listeners = self.table.listeners().flat_map(|one| &one.listeners);
-            let targets = Vec::from_iter(listeners.filter_map(|one| one.target()));
-            self.sender.follow(targets.into_iter());
-            let settle = async {
-                while !self.sender.peers().iter().all(|(_, one)| one.is_settled()) {
-                    sleep(POLL_PAUSE).await;
-                }
-            };
-            // A host that does not answer by then is no better off with the earlier relay.
-            let _ = timeout(DIAL_TIMEOUT, settle).await;
+        if has_earlier {
             match control::take_over(&self.folder) {
                 Ok((listeners, control)) => {
                     for (listener, socket) in listeners {
@@ -189,8 +200,9 @@ impl Relay {
             let _ = fs::remove_file(&path);
             UnixListener::bind(&path)
         });
-        self.control = Some((control?, fs::metadata(&path)?.ino()));
-        self.read_table()?;
+        let (control, inode) = (control?, fs::metadata(&path)?.ino());
+        let receiver = Rc::clone(&self.receiver);
+        self.control = Some(ControlSocket::serve(control, inode, receiver, queue));
         self.listeners.set(self.table.listeners());
         Ok(())
     }
@@ -209,8 +221,12 @@ impl Relay {
         Ok(())
     }
 
-    fn read_table(&mut self) -> io::Result<()> {
-        let [hosts, instances, listeners, services] = self.table.read(&self.folder)?;
+    async fn read_table(&mut self) -> io::Result<()> {
+        let mut table = std::mem::take(&mut self.table);
+        let read = on_disk(&self.folder, move |folder| (table.read(folder), table));
+        let changes;
+        (changes, self.table) = read.await?;
+        let [hosts, instances, listeners, services] = changes?;
         if hosts {
             let found = self.table.hosts.values().next();
             self.hosts.send_replace(found.cloned().unwrap_or_default());
@@ -235,26 +251,21 @@ impl Relay {
         Ok(())
     }
 
-    fn execute(&mut self, command: u8, file: Option<std::os::fd::OwnedFd>, mut stream: UnixStream) {
-        match (command, file) {
-            (SYNC, _) => {
+    async fn execute(&mut self, command: u8, mut stream: UnixStream) {
+        match command {
+            SYNC => {
                 self.last_sync = Instant::now();
                 // The next tick tries again.
-                let _ = self.read_table();
+                let _ = self.read_table().await;
                 self.listeners.retry();
-                self.sender.service_sockets.write_counts(&self.folder);
+                self.sender.service_sockets.write_counts(&self.folder).await;
                 let json = serde_json::to_vec(&self.state()).unwrap_or_default();
                 spawn_local(timeout(COMMAND_TIMEOUT, async move {
                     stream.write_all(&json).await
                 }));
             }
-            (CALLER, Some(file)) => {
-                if let Ok(socket) = TcpStream::from_std(file.into()) {
-                    spawn_local(Rc::clone(&self.receiver).serve(socket));
-                }
-            }
-            (TAKE_OVER, _) => self.hand_over(stream),
-            (COPY, _) => {
+            TAKE_OVER => self.hand_over(stream),
+            COPY => {
                 let mut open = Vec::from_iter(self.listeners.open());
                 open.sort_by_key(|(one, _)| matches!(one.address, Address::Unix(_)));
                 let all = open.iter().map(|(one, socket)| (one, socket.as_fd()));
@@ -263,8 +274,8 @@ impl Relay {
                     .into_std()
                     .and_then(|stream| control::send_listeners(stream, all, None));
             }
-            (STOP, _) => self.stop(),
-            (WAIT, _) => drop(spawn_local(async move { stream.read_u8().await })),
+            STOP => self.stop(),
+            WAIT => drop(spawn_local(async move { stream.read_u8().await })),
             _ => {}
         }
     }
@@ -284,7 +295,7 @@ impl Relay {
     }
 
     fn hand_over(&mut self, stream: UnixStream) {
-        let Some((control, _)) = &self.control else {
+        let Some(control) = &self.control else {
             return;
         };
         let open = Vec::from_iter(self.listeners.open());
@@ -316,19 +327,23 @@ impl Relay {
     }
 
     /// The work of each tick. Returns whether the process should end.
-    fn has_ended(&mut self) -> bool {
+    async fn has_ended(&mut self) -> bool {
         let is_missing = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
-        if self.read_table().is_err_and(|error| is_missing(&error)) {
+        if self
+            .read_table()
+            .await
+            .is_err_and(|error| is_missing(&error))
+        {
             return true;
         }
         self.listeners.expire(false);
-        self.sender.service_sockets.write_counts(&self.folder);
+        self.sender.service_sockets.write_counts(&self.folder).await;
         let is_idle = self.sender.budget.connections() == 0;
         let is_unused = is_idle && !self.receiver.has_connections();
         let is_orphan = self.listeners.is_empty() && self.last_sync.elapsed() >= ORPHAN_TIMEOUT;
         match (fs::metadata(self.folder.control_socket()), &self.control) {
             (Err(error), _) if is_missing(&error) => self.stop(),
-            (Ok(file), Some((_, inode))) if file.ino() != *inode => self.retire(),
+            (Ok(file), Some(control)) if file.ino() != control.inode => self.retire(),
             (_, Some(_)) if is_orphan && is_unused => self.stop(),
             _ => {}
         }

@@ -247,9 +247,12 @@ impl Sender {
     fn next_of_service(&self, service: &Service, offers: &Offers) -> Option<Target> {
         let (table, hosts) = (self.service_sockets.table.borrow(), self.hosts.borrow());
         let random = RandomState::new().hash_one(());
+        let choices = table.choices.get(service)?;
         let is_alive = |host: &str| self.is_alive(host);
+        let is_listed = |late: &&Target| choices.iter().any(|one| one.target == **late);
         offers
-            .next_of_service(table.choices.get(service)?, &hosts.own, is_alive, random)
+            .next_of_service(choices, &hosts.own, is_alive, random)
+            .or(offers.late().filter(is_listed))
             .cloned()
     }
 
@@ -293,10 +296,14 @@ impl Sender {
                 Ok(opened) => return Some(opened),
                 Err(refusal) => offers.add(target.clone(), refusal),
             }
-            if offers.closes_listener(self.is_alone(state, &target)) {
+            let is_alone = self.is_alone(state, &target);
+            if offers.closes_listener(is_alone) {
                 state.refused.notify_waiters();
             }
-            target = self.stand_in(state, &offers)?;
+            target = match is_alone {
+                true => offers.late()?.clone(),
+                false => self.stand_in(state, &offers)?,
+            };
         }
     }
 

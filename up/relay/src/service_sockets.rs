@@ -4,6 +4,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::time::Instant;
 
 use catalog::relay::services::{COUNTS_PREFIX, Counts, Services};
@@ -11,7 +12,7 @@ use tokio::sync::watch;
 
 use crate::budget::Tally;
 use crate::calls::{Call, CallerSocket};
-use crate::table::Folder;
+use crate::table::{Folder, on_disk};
 
 #[derive(Default)]
 pub(crate) struct ServiceSockets {
@@ -64,7 +65,7 @@ impl ServiceSockets {
     }
 
     /// Writes the counts if they have changed. After a failure, the next call tries again.
-    pub(crate) fn write_counts(&self, folder: &Folder) {
+    pub(crate) async fn write_counts(&self, folder: &Arc<Folder>) {
         let counts = Counts {
             run: String::new(),
             by_socket: self.by_socket.0.borrow().clone(),
@@ -82,10 +83,8 @@ impl ServiceSockets {
             run: agent::process::run_name(pid).unwrap_or_default(),
             ..counts.clone()
         };
-        if folder
-            .write(&format!("{COUNTS_PREFIX}{pid}.json"), &named)
-            .is_ok()
-        {
+        let name = format!("{COUNTS_PREFIX}{pid}.json");
+        if let Ok(Ok(())) = on_disk(folder, move |folder| folder.write(&name, &named)).await {
             self.written.replace(counts);
         }
     }

@@ -20,7 +20,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::control::{self, CALLER, STOP, Sockets, WAIT};
+use crate::control::{self, CALLER, PING, STOP, Sockets, WAIT};
 use crate::limits::DIAL_TIMEOUT;
 use crate::table::Folder;
 
@@ -31,6 +31,8 @@ const COPY_PAUSE: Duration = Duration::from_millis(5);
 const START_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A relay that does not answer for this long is killed.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Between two attempts to replace a relay that has to stay.
+const REPLACE_PAUSE: Duration = Duration::from_secs(2);
 /// The first restart is immediate. Further ones wait between these times, to avoid a busy loop.
 const RESTART: (Duration, Duration) = (Duration::from_millis(100), Duration::from_millis(800));
 /// A relay that runs this long is restarted immediately again.
@@ -81,33 +83,31 @@ impl Supervisor {
         self.write(&format!("{INSTANCES_PREFIX}{source}.json"), instances)
     }
 
+    /// Holds up the calling task, so that no write overtakes another, but no other task.
     fn write(&self, name: &str, value: &impl serde::Serialize) -> io::Result<()> {
-        self.folder.write(name, value)?;
+        tokio::task::block_in_place(|| self.folder.write(name, value))?;
         self.table_changed.notify_one();
         Ok(())
-    }
-
-    /// Passes on a connection to the fleet's port. It waits for a relay that is starting, as long as its caller does.
-    pub async fn pass(&self, socket: std::net::TcpStream) {
-        let pass = async {
-            while control::call(&self.folder, CALLER, Some(socket.as_fd()))
-                .await
-                .is_err()
-            {
-                sleep(START_POLL_INTERVAL).await;
-            }
-        };
-        // The caller notices the closed connection.
-        let _ = timeout(DIAL_TIMEOUT, pass).await;
     }
 
     /// Keeps a relay of this build running. Cancelling it leaves the relay as it is.
     pub async fn run(&self) {
         let (mut delay, mut held) = (Duration::ZERO, Sockets::new());
+        let mut earlier = None;
         loop {
             let since = Instant::now();
             let problem = match self.adopt_or_start(std::mem::take(&mut held)).await {
-                Ok(pid) => self.watch(pid, &mut held).await.to_owned(),
+                Ok(state) if state.build != self.build => {
+                    if earlier.replace(state.pid) != Some(state.pid) {
+                        tracing::warn!(
+                            "the earlier relay stays for now, because it reaches a host that takes no new connection; `muster hosts` shows where muster does not answer"
+                        );
+                    }
+                    self.publish(state);
+                    sleep(REPLACE_PAUSE).await;
+                    continue;
+                }
+                Ok(state) => self.watch(state.pid, &mut held).await.to_owned(),
                 Err(error) => format!("it could not be started: {error}"),
             };
             let before = self.state.send_replace(Some(Err(problem.clone())));
@@ -122,16 +122,26 @@ impl Supervisor {
         }
     }
 
-    /// The relay's pid, if one of this build answers.
-    async fn current(&self) -> Option<i32> {
-        let state = timeout(DIAL_TIMEOUT, control::sync(&self.folder)).await;
-        let state = state.ok()?.ok().filter(|state| state.build == self.build)?;
-        Some(state.pid)
+    fn publish(&self, state: State) {
+        let state = Some(Ok(state));
+        self.state
+            .send_if_modified(|last| std::mem::replace(last, state) != *last);
     }
 
-    async fn adopt_or_start(&self, held: Sockets) -> io::Result<i32> {
-        if let Some(pid) = self.current().await {
-            return Ok(pid);
+    /// The state of the relay that answers, whatever its build.
+    async fn running(&self) -> Option<State> {
+        let state = timeout(DIAL_TIMEOUT, control::sync(&self.folder)).await;
+        state.ok()?.ok()
+    }
+
+    async fn current(&self) -> Option<State> {
+        (self.running().await).filter(|state| state.build == self.build)
+    }
+
+    /// The state is that of another build if the new relay has left that one in place.
+    async fn adopt_or_start(&self, held: Sockets) -> io::Result<State> {
+        if let Some(state) = self.current().await {
+            return Ok(state);
         }
         let mut command = (self.command)()?;
         command.process_group(0);
@@ -148,14 +158,18 @@ impl Supervisor {
         let answer = async {
             loop {
                 sleep(START_POLL_INTERVAL).await;
-                if let Some(pid) = self.current().await {
-                    return pid;
+                if let Some(state) = self.current().await {
+                    return state;
                 }
             }
         };
         let started = tokio::select! {
             // Both only observe.
-            status = child.wait() => return Err(io::Error::other(status?.to_string())),
+            status = child.wait() => {
+                let status = status?;
+                let earlier = self.running().await.filter(|_| status.success());
+                return earlier.ok_or_else(|| io::Error::other(status.to_string()));
+            }
             started = timeout(2 * ANSWER_TIMEOUT, answer) => started,
         };
         if started.is_err() {
@@ -174,7 +188,7 @@ impl Supervisor {
         let ask = async {
             let (mut copied, mut copies_at) = (0, Instant::now());
             loop {
-                match timeout(ANSWER_TIMEOUT, control::sync(&self.folder)).await {
+                match timeout(ANSWER_TIMEOUT / 2, control::sync(&self.folder)).await {
                     Ok(Ok(state)) if state.pid == pid => {
                         let now = Instant::now();
                         if state.sockets != copied
@@ -185,11 +199,11 @@ impl Supervisor {
                             copies_at =
                                 now + COPY_PAUSE * u32::try_from(held.len()).unwrap_or(u32::MAX);
                         }
-                        let state = Some(Ok(state));
-                        self.state
-                            .send_if_modified(|last| std::mem::replace(last, state) != *last);
+                        self.publish(state);
                     }
                     Ok(_) => return "it has ended",
+                    // A relay that waits for the disk still carries connections.
+                    Err(_) if timeout(ANSWER_TIMEOUT / 2, self.ping()).await.is_ok() => {}
                     Err(_) => break,
                 }
                 // The relay is asked either way.
@@ -208,6 +222,25 @@ impl Supervisor {
             () = closed(life) => "it has ended",
         }
     }
+
+    /// Also completes if the relay has ended, which the next question shows.
+    async fn ping(&self) {
+        if let Ok(stream) = control::call(&self.folder, PING, None).await {
+            closed(stream).await;
+        }
+    }
+}
+
+/// Passes on a connection to the fleet's port. It waits for a relay that is starting, as long as its caller does.
+pub async fn pass(data_dir: &Path, socket: std::net::TcpStream) {
+    let call = async || control::call(&Folder::open(data_dir)?, CALLER, Some(socket.as_fd())).await;
+    let pass = async {
+        while call().await.is_err() {
+            sleep(START_POLL_INTERVAL).await;
+        }
+    };
+    // The caller notices the closed connection.
+    let _ = timeout(DIAL_TIMEOUT, pass).await;
 }
 
 /// Completes when the relay has closed a connection.

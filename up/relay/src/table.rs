@@ -6,6 +6,7 @@ use std::io::{self, Read as _};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use catalog::relay::services::{self, Services};
 use catalog::relay::{
@@ -88,6 +89,16 @@ impl Folder {
         }
         Ok(names)
     }
+}
+
+/// Runs file operations on another thread. On a busy disk they take seconds, and even a listing of the folder waits for
+/// another process's write. Other hosts would take a relay that waits with them for dead.
+pub(crate) async fn on_disk<T: Send + 'static>(
+    folder: &Arc<Folder>,
+    work: impl FnOnce(&Folder) -> T + Send + 'static,
+) -> io::Result<T> {
+    let folder = Arc::clone(folder);
+    Ok(tokio::task::spawn_blocking(move || work(&folder)).await?)
 }
 
 /// The last good content of the table's files.

@@ -25,8 +25,8 @@ use tokio_rustls::TlsStream;
 use crate::limits::{HEARTBEAT_TICKS, TICK};
 
 pub(crate) const HEARTBEAT: &str = "heartbeat";
-/// The receiver's heartbeat once another process has taken its place. The caller then opens further streams on a new peer
-/// connection.
+/// The receiver's heartbeat once it has stopped, or another process has taken its place. The caller then dials again, and
+/// opens streams here only until that dial is answered or refused.
 pub(crate) const RETIRING: u8 = 1;
 
 /// Small frames are collected up to the size of a TLS record.

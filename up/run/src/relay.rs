@@ -13,7 +13,7 @@ use std::time::Duration;
 use agent::Failure;
 use catalog::record::{Proto, Record};
 use catalog::relay::{Hosts, Instance, Instances, instance_id, logins_of};
-use fleet::{RelayPort, RelayReport};
+use fleet::{RelayCallers, RelayPort, RelayReport};
 use registrator::Status as RegistratorStatus;
 use registrator::settings::config::PREFIX_DEFAULT;
 use relay::{Folder, Supervisor};
@@ -21,7 +21,7 @@ use store_client::access::ConnectionArgs;
 use store_client::connect;
 use store_client::mirror::{Feed, FeedOptions, KeyRange};
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 
 use crate::board::{Problem, StatusBoard};
 use crate::settings::Args;
@@ -59,7 +59,7 @@ pub(crate) struct Relay {
     settings: RelaySettings,
     report: watch::Receiver<RelayReport>,
     need: Need,
-    task: JoinHandle<()>,
+    tasks: JoinSet<()>,
 }
 
 impl RelaySettings {
@@ -83,28 +83,35 @@ impl RelaySettings {
 impl Relay {
     pub(crate) fn start(
         settings: RelaySettings,
-        port: RelayPort,
+        (port, mut callers): (RelayPort, RelayCallers),
         need: Need,
         registrator: Option<watch::Receiver<RegistratorStatus>>,
     ) -> Self {
+        let (report, mut tasks) = (port.report.subscribe(), JoinSet::new());
+        let data_dir = settings.data_dir.clone();
+        // A task of its own, because the other one waits for the disk.
+        tasks.spawn(async move {
+            while let Some(socket) = callers.recv().await {
+                relay::pass(&data_dir, socket).await;
+            }
+        });
+        tasks.spawn(Box::pin(run(
+            settings.clone(),
+            port,
+            need.clone(),
+            registrator,
+        )));
         Self {
-            report: port.report.subscribe(),
-            task: tokio::spawn(Box::pin(run(
-                settings.clone(),
-                port,
-                need.clone(),
-                registrator,
-            ))),
-            need,
             settings,
+            report,
+            need,
+            tasks,
         }
     }
 
     /// A host that was removed from its fleet keeps no relay.
-    pub(crate) async fn stop(self, is_removed: bool) {
-        self.task.abort();
-        // It was cancelled.
-        let _ = self.task.await;
+    pub(crate) async fn stop(mut self, is_removed: bool) {
+        self.tasks.shutdown().await;
         let ends_container = proxy::ends_container();
         // Connections through grants outlast a restart.
         let is_kept = self.settings.keep || self.need.borrow().is_some();
@@ -195,11 +202,6 @@ async fn serve(
             persist(write).await;
         }
     };
-    let pass_callers = async {
-        while let Some(socket) = port.callers.recv().await {
-            supervisor.pass(socket).await;
-        }
-    };
     let pass_state = async {
         let mut state = supervisor.state.subscribe();
         while state.changed().await.is_ok() {
@@ -211,7 +213,6 @@ async fn serve(
     tokio::join!(
         supervisor.run(),
         pass_hosts,
-        pass_callers,
         pass_state,
         follow_store(&supervisor, settings, &hosts.own, registrator.is_some()),
         follow_registrator(&supervisor, registrator.clone()),

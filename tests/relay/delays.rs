@@ -1,0 +1,171 @@
+//! A muster, a disk or an instance that is slow for a while costs no connection between hosts.
+
+use std::fs::{DirEntry, File};
+use std::io::Write as _;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use end_to_end::process::{Signal, kill_by_pid};
+use end_to_end::wait;
+use rustix::fs::{CWD, FileType, Mode};
+
+use super::life::{await_exit, await_other_relay, other_build};
+use super::{
+    Host, Session, echo_at, echo_through, folder, listen, loopback, pair, record, register, state,
+};
+
+/// Longer than the 2.5 s for a dial and the 3 s of silence together.
+const DELAY: Duration = Duration::from_secs(7);
+
+#[track_caller]
+fn assert_served_for_the_delay(address: SocketAddr) {
+    let start = Instant::now();
+    while start.elapsed() < DELAY {
+        let echoed = Session::open(address).and_then(|mut one| one.echo());
+        assert_eq!(echoed, Ok(()), "after {:?}", start.elapsed());
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+fn upgrade(host: &mut Host) {
+    host.stop();
+    host.program = other_build(host);
+    host.start();
+}
+
+fn signal_relay(pid: i32, signal: Signal) {
+    let pid = rustix::process::Pid::from_raw(pid).unwrap();
+    rustix::process::kill_process(pid, signal).unwrap();
+}
+
+#[test]
+fn the_earlier_relay_stays_while_only_it_reaches_a_host() {
+    let _busy = end_to_end::processor::busy();
+    let [mut h1, mut h2] = pair();
+    let address = echo_through(&h1, "h2", b'a');
+    let pid = state(&h1).pid;
+    h2.stop();
+    upgrade(&mut h1);
+    assert_served_for_the_delay(address);
+    let process = h1.process.as_mut().unwrap();
+    process.wait_line("the earlier relay stays", wait::LONG);
+    h2.start();
+    await_other_relay(&h1, pid);
+    Session::open(address).unwrap().close();
+    await_exit(pid);
+}
+
+#[test]
+fn a_host_that_no_relay_reaches_delays_no_upgrade() {
+    let _busy = end_to_end::processor::busy();
+    let [mut h1, mut h2] = pair();
+    echo_through(&h1, "h2", b'a');
+    let pids = [&h1, &h2].map(|host| state(host).pid);
+    h2.stop();
+    kill_by_pid(pids[1].cast_unsigned());
+    upgrade(&mut h1);
+    await_other_relay(&h1, pids[0]);
+}
+
+#[test]
+fn a_replaced_relay_takes_connections_until_its_successor_answers() {
+    let _busy = end_to_end::processor::busy();
+    let [h1, mut h2] = pair();
+    let address = echo_through(&h1, "h2", b'a');
+    let [caller, replaced] = [&h1, &h2].map(|host| state(host).pid);
+    // The caller hears of the upgrade only when the muster that passes on its dial has stalled.
+    signal_relay(caller, Signal::STOP);
+    upgrade(&mut h2);
+    await_other_relay(&h2, replaced);
+    let muster = h2.process.as_mut().unwrap();
+    muster.signal(Signal::STOP);
+    signal_relay(caller, Signal::CONT);
+    assert_served_for_the_delay(address);
+    muster.signal(Signal::CONT);
+    await_exit(replaced);
+    Session::open(address).unwrap().close();
+}
+
+/// Stands in for a busy disk: whoever opens this file waits until the value is dropped.
+struct Stall(PathBuf);
+
+impl Stall {
+    /// Returns once a thread of the process `pid` waits, which `cause` must bring about.
+    fn of(pid: u32, file: PathBuf, cause: impl FnOnce()) -> Self {
+        rustix::fs::mknodat(CWD, &file, FileType::Fifo, Mode::RWXU, 0).unwrap();
+        let stall = Self(file);
+        cause();
+        wait::until("a thread that opens the pipe", wait::LONG, || {
+            let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();
+            let wait = |task: DirEntry| std::fs::read_to_string(task.path().join("wchan"));
+            let waits = Vec::from_iter(tasks.flatten().flat_map(wait));
+            let is_opening = |name: &String| name == "wait_for_partner" || name == "fifo_open";
+            (waits.iter().any(is_opening).then_some(())).ok_or(format!("{waits:?}"))
+        });
+        stall
+    }
+}
+
+impl Drop for Stall {
+    fn drop(&mut self) {
+        let _other_end = File::options().read(true).write(true).open(&self.0);
+        let _ = std::fs::remove_file(&self.0);
+    }
+}
+
+/// Has the host dial again.
+fn replace_relay(host: &Host) {
+    let pid = state(host).pid;
+    kill_by_pid(pid.cast_unsigned());
+    await_other_relay(host, pid);
+}
+
+#[test]
+fn a_host_accepts_other_relays_while_a_write_of_its_table_waits_for_the_disk() {
+    let [h1, h2] = pair();
+    let address = echo_through(&h1, "h2", b'a');
+    let muster = h2.process.as_ref().unwrap().pid();
+    let _stall = Stall::of(muster, folder(&h2).join("instances-stored.new"), || {
+        register(&h1, &record("h2", loopback()));
+    });
+    replace_relay(&h1);
+    Session::open(address).unwrap().close();
+}
+
+#[test]
+fn a_relay_that_waits_for_the_disk_carries_connections_and_is_not_killed() {
+    let [h1, h2] = pair();
+    let address = echo_through(&h1, "h2", b'a');
+    let (mut session, pid) = (Session::await_open(address), state(&h2).pid);
+    let file = folder(&h2).join("instances-slow.json");
+    let stall = Stall::of(pid.cast_unsigned(), file, || {});
+    assert_served_for_the_delay(address);
+    assert_eq!(session.echo(), Ok(()));
+    replace_relay(&h1);
+    // Both delays together outlast the 10 s after which a relay that hangs is killed.
+    assert_served_for_the_delay(address);
+    drop(stall);
+    assert_eq!(state(&h2).pid, pid);
+}
+
+#[test]
+fn the_only_instance_gets_a_connection_for_which_it_had_no_room_at_first() {
+    let [h1, _h2] = pair();
+    let server = TcpListener::bind(loopback()).unwrap();
+    let busy = server.local_addr().unwrap();
+    let at = [busy, echo_at(loopback(), b'o')];
+    let [busy_one, other] = at.map(|at| register(&h1, &record("h2", at)));
+    Session::await_open(listen(&h1, &[&other]));
+    rustix::net::listen(&server, 0).unwrap();
+    let _queued = TcpStream::connect(busy).unwrap();
+    let alone = listen(&h1, &[&busy_one]);
+    std::thread::spawn(move || {
+        // Longer than one attempt.
+        std::thread::sleep(Duration::from_millis(1300));
+        for mut stream in server.incoming().flatten() {
+            let _ = stream.write_all(b"b");
+        }
+    });
+    assert_eq!(Session::open(alone).map(|one| one.server), Ok(b'b'));
+}
