@@ -1,8 +1,9 @@
 //! A muster, a disk or an instance that is slow for a while costs no connection between hosts.
 
 use std::fs::{DirEntry, File};
-use std::io::Write as _;
+use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -54,6 +55,26 @@ fn the_earlier_relay_stays_while_only_it_reaches_a_host() {
     await_other_relay(&h1, pid);
     Session::open(address).unwrap().close();
     await_exit(pid);
+}
+
+#[test]
+fn the_earlier_relay_also_stays_for_the_service_of_a_grant() {
+    let _busy = end_to_end::processor::busy();
+    let [mut h1, mut h2] = pair();
+    register(&h1, &record("h2", echo_at(loopback(), b'a')));
+    h1.try_run(&["grant", "add", "shop", "--connect", "web"])
+        .unwrap();
+    let socket = h1.data().join("grants/shop/web.sock");
+    let call = || {
+        let greeting = UnixStream::connect(&socket).and_then(|mut one| one.read_exact(&mut [0]));
+        greeting.map_err(|error| error.to_string())
+    };
+    wait::until("a call through the grant", wait::LONG, call);
+    h2.stop();
+    upgrade(&mut h1);
+    let process = h1.process.as_mut().unwrap();
+    process.wait_line("the earlier relay stays", wait::LONG);
+    assert_eq!(call(), Ok(()));
 }
 
 #[test]

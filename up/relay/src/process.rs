@@ -153,11 +153,13 @@ impl Relay {
         }
     }
 
-    /// Dials the hosts that the table's listeners lead to. Returns false if one takes no new peer connection but still
+    /// Dials the hosts that the table's listeners and groups lead to. Returns false if one takes no new peer connection but still
     /// answers the running relay, as while its muster is stopped or slow.
     async fn reaches_same_hosts(&self) -> bool {
         let listeners = self.table.listeners().flat_map(|one| &one.listeners);
-        let targets = Vec::from_iter(listeners.filter_map(|one| one.target()));
+        let groups = self.table.listeners().flat_map(|one| one.groups.values());
+        let targets = listeners.filter_map(|one| one.target());
+        let targets = Vec::from_iter(targets.chain(groups.flatten()));
         self.sender.follow(targets.into_iter());
         let peers = self.sender.peers();
         let settle = async {
