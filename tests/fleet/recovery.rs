@@ -79,6 +79,8 @@ fn a_host_without_a_store_leads_to_the_recovery() {
             text.contains("`muster recover`").then_some(()).ok_or(text)
         });
     }
+    let text = h1.try_ask(&["invite"]).unwrap_err();
+    assert!(text.contains("run `muster recover`"), "{text}");
     let text = h1.try_ask(&["recover"]).unwrap_err();
     assert!(text.contains("set up a new fleet"), "{text}");
     h1.stop();
