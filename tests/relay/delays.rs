@@ -1,7 +1,7 @@
 //! A muster, a disk or an instance that is slow for a while costs no connection between hosts.
 
 use std::fs::{DirEntry, File};
-use std::io::{Read as _, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
@@ -11,9 +11,10 @@ use end_to_end::process::{Signal, kill_by_pid};
 use end_to_end::wait;
 use rustix::fs::{CWD, FileType, Mode};
 
-use super::life::{await_exit, await_other_relay, other_build};
+use super::life::{await_exit, await_held, await_other_relay, other_build};
 use super::{
-    Host, Session, echo_at, echo_through, folder, listen, loopback, pair, record, register, state,
+    Host, Session, await_refused, echo_at, echo_through, folder, listen, loopback, pair, record,
+    register, state,
 };
 
 /// Longer than the 2.5 s for a dial and the 3 s of silence together.
@@ -89,22 +90,60 @@ fn a_host_that_no_relay_reaches_delays_no_upgrade() {
     await_other_relay(&h1, pids[0]);
 }
 
+/// Upgrades the second host, whose muster gets `signal` before the first has dialled its new relay. Returns the address of
+/// a server there, and the replaced relay.
+fn interrupt_upgrade([h1, h2]: &mut [Host; 2], signal: Signal) -> (SocketAddr, i32) {
+    let address = echo_through(h1, "h2", b'a');
+    let (caller, replaced) = (state(h1).pid, state(h2).pid);
+    signal_relay(caller, Signal::STOP);
+    upgrade(h2);
+    await_other_relay(h2, replaced);
+    h2.process.as_mut().unwrap().signal(signal);
+    signal_relay(caller, Signal::CONT);
+    (address, replaced)
+}
+
 #[test]
 fn a_replaced_relay_takes_connections_until_its_successor_answers() {
     let _busy = end_to_end::processor::busy();
-    let [h1, mut h2] = pair();
-    let address = echo_through(&h1, "h2", b'a');
-    let [caller, replaced] = [&h1, &h2].map(|host| state(host).pid);
-    // The caller hears of the upgrade only when the muster that passes on its dial has stalled.
-    signal_relay(caller, Signal::STOP);
-    upgrade(&mut h2);
-    await_other_relay(&h2, replaced);
-    let muster = h2.process.as_mut().unwrap();
-    muster.signal(Signal::STOP);
-    signal_relay(caller, Signal::CONT);
+    let mut hosts = pair();
+    let (address, replaced) = interrupt_upgrade(&mut hosts, Signal::STOP);
     assert_served_for_the_delay(address);
-    muster.signal(Signal::CONT);
+    hosts[1].process.as_mut().unwrap().signal(Signal::CONT);
     await_exit(replaced);
+    Session::open(address).unwrap().close();
+}
+
+#[test]
+fn a_replaced_relay_takes_connections_without_muster_until_it_is_stopped() {
+    let _busy = end_to_end::processor::busy();
+    let mut hosts = pair();
+    let (address, replaced) = interrupt_upgrade(&mut hosts, Signal::KILL);
+    assert_served_for_the_delay(address);
+    let mut session = Session::open(address).unwrap();
+    hosts[1].ask(&["up", "--proxy-stop"]);
+    await_refused(address);
+    assert_eq!(session.echo(), Ok(()));
+    session.close();
+    await_exit(replaced);
+}
+
+#[test]
+fn the_addresses_of_an_earlier_relay_refuse_no_connection_when_it_is_killed() {
+    let _busy = end_to_end::processor::busy();
+    let [mut h1, mut h2] = pair();
+    echo_through(&h1, "h2", b'a');
+    let (mut w1, pid) = (Host::new("w1"), state(&h1).pid);
+    w1.join(&h1.invite(&["--worker"]));
+    let address = echo_through(&h1, "w1", b'c');
+    h2.stop();
+    upgrade(&mut h1);
+    let muster = h1.process.as_mut().unwrap();
+    muster.wait_line("the earlier relay stays", wait::LONG);
+    await_held(muster.pid().cast_signed(), pid);
+    let mut session = Session::open(address).unwrap();
+    kill_by_pid(pid.cast_unsigned());
+    assert_eq!(session.end(), Err(ErrorKind::ConnectionReset));
     Session::open(address).unwrap().close();
 }
 

@@ -114,6 +114,14 @@ fn sockets(pid: i32) -> BTreeSet<String> {
     names.filter(|name| name.starts_with("socket:")).collect()
 }
 
+pub(super) fn await_held(up: i32, relay: i32) {
+    wait::until("up to hold the listener", wait::LONG, || {
+        (!sockets(up).is_disjoint(&sockets(relay)))
+            .then_some(())
+            .ok_or_else(String::new)
+    });
+}
+
 #[test]
 fn the_addresses_of_a_killed_relay_refuse_no_connection() {
     let hosts = pair();
@@ -122,11 +130,7 @@ fn the_addresses_of_a_killed_relay_refuse_no_connection() {
     for _ in 0..3 {
         let (mut session, pid) = (Session::await_open(address), state(&hosts[0]).pid);
         let up = agent::process::Stat::of(pid).expect("it runs").parent;
-        wait::until("up to hold the listener", wait::LONG, || {
-            (!sockets(up).is_disjoint(&sockets(pid)))
-                .then_some(())
-                .ok_or_else(String::new)
-        });
+        await_held(up, pid);
         kill_by_pid(pid.cast_unsigned());
         assert_eq!(session.end(), Err(ErrorKind::ConnectionReset));
         Session::open(address)

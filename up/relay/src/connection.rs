@@ -21,14 +21,14 @@ use tokio::time::timeout;
 
 use crate::choice::Refusal;
 use crate::limits::{DIAL_TIMEOUT, SILENCE_TICKS_MAX, SILENT_TICKS};
-use crate::wire::{self, Chunk, HEARTBEAT, Heartbeat, Wire, configured};
+use crate::wire::{self, Chunk, HEARTBEAT, Heartbeat, Stage, Wire, configured};
 
 pub(crate) struct PeerConnection {
     /// `None` once it takes no further streams.
     sender: RefCell<Option<SendRequest<Chunk>>>,
     streams: Cell<usize>,
-    /// Whether the other relay has been replaced or stopped. `peer.rs` then closes it.
-    is_retiring: Cell<bool>,
+    /// Whether the other relay has been replaced. `peer.rs` then closes it once the successor answers.
+    is_replaced: Cell<bool>,
     /// The ticks without a byte from the other end, from [`SILENT_TICKS`] on; otherwise 0.
     silence: watch::Sender<u32>,
     pub(crate) round_trip: Duration,
@@ -45,18 +45,11 @@ pub(crate) struct Driver {
     heartbeat: Heartbeat,
 }
 
-pub(crate) struct DialError {
-    /// What an operator can look for.
-    pub(crate) text: String,
-    /// Whether the other host may only be slow.
-    pub(crate) is_timeout: bool,
-}
-
-/// Returns once the other relay has accepted this host.
+/// Returns once the other relay has accepted this host. The error says what an operator can look for.
 pub(crate) async fn dial(
     identity: &Identity,
     peer: &Peer,
-) -> Result<(Rc<PeerConnection>, Driver), DialError> {
+) -> Result<(Rc<PeerConnection>, Driver), String> {
     let mut has_connected = false;
     let dial = async {
         let began = Instant::now();
@@ -77,10 +70,7 @@ pub(crate) async fn dial(
         false => transport::dial::cause(&error),
     };
     let socket = peer.socket;
-    Err(DialError {
-        text: format!("port {} of {} {cause}", socket.port(), socket.ip()),
-        is_timeout: error.kind() == io::ErrorKind::TimedOut,
-    })
+    Err(format!("port {} of {} {cause}", socket.port(), socket.ip()))
 }
 
 async fn greet(wire: Wire, round_trip: Duration) -> io::Result<Driver> {
@@ -89,7 +79,7 @@ async fn greet(wire: Wire, round_trip: Duration) -> io::Result<Driver> {
     let connection = Rc::new(PeerConnection {
         sender: RefCell::new(Some(sender)),
         streams: Cell::default(),
-        is_retiring: Cell::default(),
+        is_replaced: Cell::default(),
         silence: watch::Sender::default(),
         round_trip,
     });
@@ -132,8 +122,8 @@ impl PeerConnection {
         *self.silence.borrow() != 0
     }
 
-    pub(crate) fn is_retiring(&self) -> bool {
-        self.is_retiring.get()
+    pub(crate) fn is_replaced(&self) -> bool {
+        self.is_replaced.get()
     }
 
     pub(crate) fn streams(&self) -> usize {
@@ -204,7 +194,7 @@ impl Driver {
             let silent_ticks = tokio::select! {
                 // Both are safe to cancel.
                 () = drive(&mut self.h2, &self.wire) => break true,
-                ticks = self.heartbeat.tick(false) => ticks,
+                ticks = self.heartbeat.tick(Stage::Current) => ticks,
             };
             if silent_ticks >= SILENCE_TICKS_MAX || *connection.silence.borrow() == u32::MAX {
                 connection.cut();
@@ -218,8 +208,10 @@ impl Driver {
             connection
                 .silence
                 .send_if_modified(|ticks| std::mem::replace(ticks, shown) != shown);
-            if self.heartbeat.is_other_retiring() {
-                connection.is_retiring.set(true);
+            match self.heartbeat.receive() {
+                Stage::Current => {}
+                Stage::Replaced => connection.is_replaced.set(true),
+                Stage::Stopped => connection.close(),
             }
             if connection.is_silent() && connection.streams() == 0 {
                 connection.close();

@@ -11,7 +11,7 @@ use tokio::task::{JoinSet, spawn_local};
 use tokio::time::sleep;
 
 use crate::budget::Budget;
-use crate::connection::{self, DialError, PeerConnection, StreamPermit};
+use crate::connection::{self, PeerConnection, StreamPermit};
 use crate::limits::{
     DIAL_PAUSE, FAR_CONNECTIONS, FAR_ROUND_TRIP, SILENT_TICKS, STREAMS_PER_CONNECTION_MAX,
 };
@@ -130,7 +130,7 @@ impl Peer {
         let connections = self.connections.borrow();
         let usable = connections.iter().filter(|connection| has_room(connection));
         usable
-            .min_by_key(|connection| (connection.is_retiring(), connection.streams()))
+            .min_by_key(|connection| (connection.is_replaced(), connection.streams()))
             .cloned()
     }
 
@@ -162,10 +162,7 @@ impl Peer {
                 Some(file) => connection::dial(identity, &entry)
                     .await
                     .map(|connection| (connection, file)),
-                None => Err(DialError {
-                    text: "this host's relay has no free file descriptor".to_owned(),
-                    is_timeout: false,
-                }),
+                None => Err("this host's relay has no free file descriptor".to_owned()),
             };
             match dialled {
                 Ok(((connection, driver), file)) => {
@@ -183,11 +180,7 @@ impl Peer {
                     });
                 }
                 Err(error) => {
-                    // A relay that has stopped has no successor.
-                    if !error.is_timeout {
-                        self.close_retiring();
-                    }
-                    self.dial_error.replace(Some(error.text));
+                    self.dial_error.replace(Some(error));
                     sleep(pause).await;
                     pause = DIAL_PAUSE.1.min(2 * pause);
                 }
@@ -210,19 +203,15 @@ impl Peer {
         {
             self.give_up();
         }
-        // Not earlier, because the successor may be slow to answer.
-        if self.connections.borrow().iter().any(|one| is_lasting(one)) {
-            self.close_retiring();
+        // Not earlier, because a dial needs the other host's muster, which may be slow or away.
+        let connections = self.connections.borrow();
+        if connections.iter().any(|one| is_lasting(one)) {
+            for connection in connections.iter().filter(|one| one.is_replaced()) {
+                connection.close();
+            }
         }
         if self.lacks_connections() {
             self.changed.notify_one();
-        }
-    }
-
-    fn close_retiring(&self) {
-        let connections = self.connections.borrow();
-        for connection in connections.iter().filter(|one| one.is_retiring()) {
-            connection.close();
         }
     }
 
@@ -282,5 +271,5 @@ fn has_room(connection: &PeerConnection) -> bool {
 }
 
 fn is_lasting(connection: &PeerConnection) -> bool {
-    has_room(connection) && !connection.is_retiring()
+    has_room(connection) && !connection.is_replaced()
 }

@@ -31,7 +31,7 @@ use crate::listeners::Listeners;
 use crate::receiver::Receiver;
 use crate::sender::Sender;
 use crate::table::{Folder, Table, on_disk};
-use crate::wire::ticker;
+use crate::wire::{Stage, ticker};
 
 const POLL_PAUSE: Duration = Duration::from_millis(10);
 
@@ -303,17 +303,17 @@ impl Relay {
         let open = Vec::from_iter(self.listeners.open());
         let listeners = open.iter().map(|(one, socket)| (one, socket.as_fd()));
         match control::hand_over(stream, listeners, control.as_fd()) {
-            Ok(()) => self.retire(),
+            Ok(()) => self.retire(Stage::Replaced),
             Err(error) => tracing::warn!(%error, "the new relay did not take over"),
         }
     }
 
     /// Takes no further connections. Other hosts open their next streams on new peer connections.
-    fn retire(&mut self) {
+    fn retire(&mut self, stage: Stage) {
         self.control = None;
         self.listeners.abandon();
         self.sender.service_sockets.failures.take();
-        self.receiver.is_retiring.set(true);
+        self.receiver.stage.update(|last| last.max(stage));
         self.retired.get_or_insert_with(Instant::now);
     }
 
@@ -324,7 +324,7 @@ impl Relay {
             let _ = fs::remove_file(self.folder.control_socket());
             self.listeners.expire(true);
         }
-        self.retire();
+        self.retire(Stage::Stopped);
         self.stopped.get_or_insert_with(Instant::now);
     }
 
@@ -345,7 +345,9 @@ impl Relay {
         let is_orphan = self.listeners.is_empty() && self.last_sync.elapsed() >= ORPHAN_TIMEOUT;
         match (fs::metadata(self.folder.control_socket()), &self.control) {
             (Err(error), _) if is_missing(&error) => self.stop(),
-            (Ok(file), Some(control)) if file.ino() != control.inode => self.retire(),
+            (Ok(file), Some(control)) if file.ino() != control.inode => {
+                self.retire(Stage::Replaced)
+            }
             (_, Some(_)) if is_orphan && is_unused => self.stop(),
             _ => {}
         }

@@ -27,7 +27,7 @@ use crate::limits::{
     STREAMS_PER_CONNECTION_MAX,
 };
 use crate::pipe::Pipe;
-use crate::wire::{self, Chunk, HEARTBEAT, Heartbeat, Wire, configured};
+use crate::wire::{self, Chunk, HEARTBEAT, Heartbeat, Stage, Wire, configured};
 
 /// Twice what a caller opens, since it may count a stream as closed before this end does.
 const STREAMS_MAX: u32 = 2 * STREAMS_PER_CONNECTION_MAX as u32;
@@ -44,7 +44,7 @@ pub(crate) struct Receiver {
     /// The streams of each worker.
     streams: Tally,
     services: watch::Receiver<Services>,
-    pub(crate) is_retiring: Cell<bool>,
+    pub(crate) stage: Cell<Stage>,
 }
 
 impl Receiver {
@@ -63,7 +63,7 @@ impl Receiver {
             counts: Tally::default(),
             streams: Tally::default(),
             services,
-            is_retiring: Cell::default(),
+            stage: Cell::default(),
         }
     }
 
@@ -138,8 +138,8 @@ impl Receiver {
                     Some(call) => drop(streams.spawn_local(Rc::clone(self).deliver_granted(call, caller.0.clone()))),
                     None => break,
                 },
-                silent_ticks = heartbeat.tick(self.is_retiring.get()) => {
-                    heartbeat.is_other_retiring();
+                silent_ticks = heartbeat.tick(self.stage.get()) => {
+                    heartbeat.receive();
                     while streams.try_join_next().is_some() {}
                     if silent_ticks >= SILENCE_TICKS_MAX {
                         return Err(io::ErrorKind::TimedOut.into());

@@ -103,9 +103,10 @@ impl Supervisor {
                             "the earlier relay stays for now, because it reaches a host that takes no new connection; `muster hosts` shows where muster does not answer"
                         );
                     }
-                    self.publish(state);
-                    sleep(REPLACE_PAUSE).await;
-                    continue;
+                    match timeout(REPLACE_PAUSE, self.watch(state.pid, &mut held)).await {
+                        Ok(reason) => reason.to_owned(),
+                        Err(_) => continue,
+                    }
                 }
                 Ok(state) => self.watch(state.pid, &mut held).await.to_owned(),
                 Err(error) => format!("it could not be started: {error}"),
@@ -120,12 +121,6 @@ impl Supervisor {
             sleep(delay).await;
             delay = (delay * 2).clamp(RESTART.0, RESTART.1);
         }
-    }
-
-    fn publish(&self, state: State) {
-        let state = Some(Ok(state));
-        self.state
-            .send_if_modified(|last| std::mem::replace(last, state) != *last);
     }
 
     /// The state of the relay that answers, whatever its build.
@@ -199,7 +194,9 @@ impl Supervisor {
                             copies_at =
                                 now + COPY_PAUSE * u32::try_from(held.len()).unwrap_or(u32::MAX);
                         }
-                        self.publish(state);
+                        let state = Some(Ok(state));
+                        self.state
+                            .send_if_modified(|last| std::mem::replace(last, state) != *last);
                     }
                     Ok(_) => return "it has ended",
                     // A relay that waits for the disk still carries connections.

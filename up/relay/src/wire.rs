@@ -25,9 +25,36 @@ use tokio_rustls::TlsStream;
 use crate::limits::{HEARTBEAT_TICKS, TICK};
 
 pub(crate) const HEARTBEAT: &str = "heartbeat";
-/// The receiver's heartbeat once it has stopped, or another process has taken its place. The caller then dials again, and
-/// opens streams here only until that dial is answered or refused.
-pub(crate) const RETIRING: u8 = 1;
+
+/// What a heartbeat says about the receiver's process.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stage {
+    #[default]
+    Current,
+    /// Another process has taken its place. The caller dials again, and opens streams here only until that is answered.
+    Replaced,
+    /// The caller opens no further stream.
+    Stopped,
+}
+
+impl Stage {
+    /// Version 0.3 knows only the byte 1, after which it opens no further stream.
+    const fn bytes(self) -> &'static [u8] {
+        match self {
+            Self::Current => &[0],
+            Self::Replaced => &[1],
+            Self::Stopped => &[1, 2],
+        }
+    }
+
+    const fn of(byte: u8) -> Self {
+        match byte {
+            1 => Self::Replaced,
+            2 => Self::Stopped,
+            _ => Self::Current,
+        }
+    }
+}
 
 /// Small frames are collected up to the size of a TLS record.
 const BATCH_BYTES_MAX: usize = 16 << 10;
@@ -209,13 +236,13 @@ impl Heartbeat {
     }
 
     /// Waits for the next tick, and returns the ticks of silence. Safe to cancel.
-    pub(crate) async fn tick(&mut self, is_retiring: bool) -> u32 {
+    pub(crate) async fn tick(&mut self, own: Stage) -> u32 {
         self.ticker.tick().await;
         self.ticks = self.ticks.wrapping_add(1);
         if let Some((send, _)) = &mut self.stream
-            && (is_retiring || self.ticks.is_multiple_of(HEARTBEAT_TICKS))
+            && (own != Stage::Current || self.ticks.is_multiple_of(HEARTBEAT_TICKS))
         {
-            let bytes = Bytes::from_static(if is_retiring { &[RETIRING] } else { &[0] });
+            let bytes = Bytes::from_static(own.bytes());
             let _sender = None;
             // Fails only if the peer connection is ending.
             let _ = send.send_data(Chunk { bytes, _sender }, false);
@@ -227,18 +254,21 @@ impl Heartbeat {
         self.silent_ticks
     }
 
-    /// Takes the heartbeats that have arrived. Returns whether the other end is retiring.
-    pub(crate) fn is_other_retiring(&mut self) -> bool {
+    /// Takes the heartbeats that have arrived. Returns the last stage that they name.
+    pub(crate) fn receive(&mut self) -> Stage {
+        let (mut cx, mut stage) = (
+            Context::from_waker(std::task::Waker::noop()),
+            Stage::Current,
+        );
         let Some((_, receive)) = &mut self.stream else {
-            return false;
+            return stage;
         };
-        let (mut cx, mut is_retiring) = (Context::from_waker(std::task::Waker::noop()), false);
         while let Poll::Ready(Some(Ok(bytes))) = receive.poll_data(&mut cx) {
-            is_retiring |= bytes.contains(&RETIRING);
+            stage = bytes.iter().copied().map(Stage::of).fold(stage, Stage::max);
             // Fails only if the peer connection is ending.
             let _ = receive.flow_control().release_capacity(bytes.len());
         }
-        is_retiring
+        stage
     }
 }
 
