@@ -95,6 +95,24 @@ fn an_instance_is_registered_while_its_command_runs() {
 }
 
 #[test]
+fn a_refused_registration_keeps_one_lease() {
+    on_both(|fixture| {
+        // Together larger than a request may be.
+        let meta =
+            Vec::from_iter((0..13).map(|at| format!("--meta=k{at}={}", "x".repeat(125_000))));
+        let meta = Vec::from_iter(meta.iter().map(String::as_str));
+        let refused = fixture.spawn(&web("1", LONG_TTL, &meta));
+        wait::until("three attempts", wait::LONG, || {
+            let lines = refused.lines();
+            let attempts = lines.iter().filter(|line| line.contains("trying again"));
+            (attempts.count() >= 3).then_some(()).ok_or(refused.tail())
+        });
+        let leases = fixture.run(&["lease", "list"]);
+        assert!(leases.starts_with("found 1 leases"), "{leases}");
+    });
+}
+
+#[test]
 fn a_dead_instance_expires_and_a_lost_registration_is_restored() {
     on_both(|fixture| {
         let mut short_lived = fixture.spawn(&web("1", SHORT_TTL, &["--", "sh", "-c", WHILE_HELD]));

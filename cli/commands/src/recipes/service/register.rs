@@ -22,6 +22,7 @@ use store_ctl::connect;
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
 use store_ctl::process::{host, print_line, validate_ttl};
+use store_proto::error::EtcdError;
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::sleep;
 use transport::dial::Destination as Dial;
@@ -299,10 +300,11 @@ async fn keep_registered(
         let created = match put {
             Ok(response) => ops::key_of(&response, 1).map_or(0, |kv| kv.create_revision),
             Err(failure) => {
+                if failure.is(EtcdError::LeaseNotFound) {
+                    *session = None;
+                }
                 warn_retry(failure);
                 sleep(RETRY_DELAY).await;
-                // The put may have failed because the lease has expired.
-                *session = None;
                 continue;
             }
         };
