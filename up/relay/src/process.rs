@@ -346,7 +346,7 @@ impl Relay {
         match (fs::metadata(self.folder.control_socket()), &self.control) {
             (Err(error), _) if is_missing(&error) => self.stop(),
             (Ok(file), Some(control)) if file.ino() != control.inode => {
-                self.retire(Stage::Replaced)
+                self.retire(Stage::Replaced);
             }
             (_, Some(_)) if is_orphan && is_unused => self.stop(),
             _ => {}
