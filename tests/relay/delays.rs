@@ -79,6 +79,18 @@ fn the_earlier_relay_also_stays_for_the_service_of_a_grant() {
 }
 
 #[test]
+fn a_muster_that_hangs_is_not_taken_for_a_firewall() {
+    let [h1, mut h2] = pair();
+    h2.process.as_mut().unwrap().signal(Signal::STOP);
+    let found = wait::until("the cause", wait::LONG, || {
+        let text = h1.try_run(&["doctor"]).unwrap_or_else(|text| text);
+        let is_named = text.contains("is open, but muster there does not answer");
+        is_named.then_some(text.clone()).ok_or(text)
+    });
+    assert!(!found.contains("firewall"), "{found}");
+}
+
+#[test]
 fn a_host_that_no_relay_reaches_delays_no_upgrade() {
     let _busy = end_to_end::processor::busy();
     let [mut h1, mut h2] = pair();

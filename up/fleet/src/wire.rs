@@ -64,8 +64,10 @@ pub(crate) async fn receive<T: DeserializeOwned>(
 
 /// Connects to the host with this id. The error says what an operator can look for.
 pub(crate) async fn connect(own: &Identity, id: &str, to: SocketAddr) -> io::Result<Stream> {
+    let mut has_connected = false;
     let connect = async {
         let socket = Socket::Tcp(TcpStream::connect(to).await?);
+        has_connected = true;
         tune(&socket);
         own.connect(id, socket).await
     };
@@ -75,7 +77,11 @@ pub(crate) async fn connect(own: &Identity, id: &str, to: SocketAddr) -> io::Res
         Ok(Err(error)) => error,
         Err(elapsed) => elapsed.into(),
     };
-    let cause = transport::dial::cause(&error);
+    let cause = match has_connected && error.kind() == io::ErrorKind::TimedOut {
+        true => "is open, but muster there does not answer: it may hang, or wait for a slow disk"
+            .to_owned(),
+        false => transport::dial::cause(&error),
+    };
     Err(io::Error::new(
         error.kind(),
         format!("port {} of {} {cause}", to.port(), to.ip()),

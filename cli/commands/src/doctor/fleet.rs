@@ -65,8 +65,8 @@ fn host(fleet: &Fleet, row: &Row, now: i64) -> Option<Finding> {
     detail.extend(row.port_problem().map(|text| format!("; {text}")));
     let mut advice = match row.port {
         Some(Port::Open) => format!(
-            "this host reaches it and the leader does not: open TCP port {port} between all hosts, and see \
-             `muster up` on {name}"
+            "this host reaches its port: see `muster up` on {name}, and if that works, open TCP port {port} between \
+             all hosts"
         ),
         Some(Port::Closed) => format!("start `muster up` on {name}"),
         _ => format!("switch it on, or open its TCP port {port} to the other hosts"),

@@ -23,7 +23,7 @@ pub(crate) fn faults(fleet: &Fleet) -> Vec<Finding> {
             let (from, at) = (&from.name, host.socket());
             found.extend(status.unreached.get(name).map(|reason| {
                 let detail = format!("the relay of {from} does not reach {name} at {at}: {reason}");
-                let advice = format!("open TCP port {port} from {from} to {name}");
+                let advice = format!("open TCP port {port} from {from} to {name}; if it is open, see `muster up` there");
                 Finding::error("relay", detail, advice)
             }));
         }
@@ -65,7 +65,7 @@ mod tests {
         assert_eq!(
             lines(&fleet),
             [
-                "the relay of h2 does not reach h3 at 10.0.0.3:4380: timed out; open TCP port 4380 from h2 to h3"
+                "the relay of h2 does not reach h3 at 10.0.0.3:4380: timed out; open TCP port 4380 from h2 to h3; if it is open, see `muster up` there"
             ]
         );
         fleet.rows[2].status.as_mut().unwrap().relay_fault = Some("it ended".into());

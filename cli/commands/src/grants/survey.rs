@@ -188,7 +188,7 @@ impl Survey {
                     .map(|reason| format!("the last connection to {service} was closed: {reason}"));
                 calls.problem.clone().or(failure)
             });
-            for problem in services.chain(one.problem.clone()) {
+            for problem in BTreeSet::from_iter(services.chain(one.problem.clone())) {
                 hosts.entry(problem).or_default().push(host.clone());
             }
         }

@@ -77,7 +77,7 @@ impl Trace {
                 faults.push((text, format!("`muster up` on {from} shows more")));
             } else if let Some(reason) = status.unreached.get(name) {
                 let text = format!("the relay of {from} does not reach {name} at {at}: {reason}");
-                faults.push((text, format!("open TCP port {port} from {from} to {name}")));
+                faults.push((text, format!("open TCP port {port} from {from} to {name}; if it is open, see `muster up` there")));
             }
         }
         // No front end reaches a relay that does not run, so that is the one cause.
@@ -190,7 +190,7 @@ mod tests {
         );
         assert_eq!(
             steps(None, block),
-            "FAILED hop the relay of h3 does not reach h2 at 10.0.0.2:4380: timed out hint open TCP port 4380 from h3 to h2"
+            "FAILED hop the relay of h3 does not reach h2 at 10.0.0.2:4380: timed out hint open TCP port 4380 from h3 to h2; if it is open, see `muster up` there"
         );
         let ended = steps(None, |fleet| {
             block(fleet);
