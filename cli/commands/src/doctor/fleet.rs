@@ -239,7 +239,7 @@ mod tests {
                 Open,
                 Error,
                 "for 5m; from the leader: timed out",
-                "the leader does not",
+                "see `muster up` on h2, and if that works, open TCP port 4380",
             ),
             (
                 false,
