@@ -159,7 +159,7 @@ fn the_addresses_of_an_earlier_relay_refuse_no_connection_when_it_is_killed() {
     Session::open(address).unwrap().close();
 }
 
-/// Stands in for a busy disk: whoever opens this file waits until the value is dropped.
+/// A named pipe that simulates a slow disk. Opening it blocks until this value is dropped.
 struct Stall(PathBuf);
 
 impl Stall {
