@@ -3,15 +3,25 @@
 //! `up` passes each connection to the relay as a file descriptor.
 
 use std::collections::BTreeMap;
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
+use agent::Failure;
 use catalog::fleet::Host;
-use catalog::relay::{GREETING, Hosts, Peer};
+use catalog::relay::{CONTROL_SOCKET, FOLDER, GREETING, Hosts, Peer};
 use tokio::sync::{mpsc, watch};
-use transport::Socket;
+use transport::{Listener, Socket};
+
+use crate::folder::Folder;
+use crate::wire;
 
 /// Connections that wait to be passed to the relay. Further ones are closed, and their hosts dial again.
 const WAITING_MAX: usize = 256;
+/// A new relay has the port for up to 5 s before its handover, and for 3 s after it.
+const RELEASE_WAIT: Duration = Duration::from_secs(10);
+const RELEASE_PAUSE: Duration = Duration::from_millis(250);
 
 /// The hosts that the relay does not reach, each with the reason; or why the relay does not run.
 pub type RelayReport = Result<BTreeMap<String, String>, String>;
@@ -23,6 +33,8 @@ pub type RelayCallers = mpsc::Receiver<TcpStream>;
 pub struct RelayPort {
     /// This host's id, and the table; `None` until the host is in a fleet.
     pub hosts: watch::Receiver<Option<(String, Hosts)>>,
+    /// The listener of the fleet's port. It is set before `hosts`.
+    pub listener: watch::Receiver<Weak<OwnedFd>>,
     /// For the other hosts to see.
     pub report: watch::Sender<RelayReport>,
 }
@@ -30,6 +42,7 @@ pub struct RelayPort {
 /// The fleet's ends.
 pub(crate) struct RelayEnds {
     hosts: watch::Sender<Option<(String, Hosts)>>,
+    listener: watch::Sender<Weak<OwnedFd>>,
     callers: mpsc::Sender<TcpStream>,
     pub(crate) report: watch::Receiver<RelayReport>,
 }
@@ -42,17 +55,42 @@ pub(crate) fn ends() -> (RelayEnds, (RelayPort, RelayCallers)) {
     );
     let ends = RelayEnds {
         hosts: hosts.0,
+        listener: watch::Sender::default(),
         callers: callers.0,
         report: report.1,
     };
     let port = RelayPort {
         hosts: hosts.1,
+        listener: ends.listener.subscribe(),
         report: report.0,
     };
     (ends, (port, callers.1))
 }
 
+/// Opens the fleet's port. A relay that the last muster has just started may still have it.
+pub(crate) async fn listen(folder: &Folder, announced: SocketAddr) -> Result<Listener, Failure> {
+    let (control, began) = (folder.path(FOLDER).join(CONTROL_SOCKET), Instant::now());
+    loop {
+        match wire::listen(announced) {
+            Err(_) if control.exists() && began.elapsed() < RELEASE_WAIT => {
+                tokio::time::sleep(RELEASE_PAUSE).await;
+            }
+            result => return result,
+        }
+    }
+}
+
 impl RelayEnds {
+    /// Offers new relays a copy of the listener, until the result is dropped.
+    pub(crate) fn share(&self, listener: &Listener) -> Option<Arc<OwnedFd>> {
+        let Listener::Tcp(listener) = listener else {
+            return None;
+        };
+        let copy = Arc::new(listener.as_fd().try_clone_to_owned().ok()?);
+        self.listener.send_replace(Arc::downgrade(&copy));
+        Some(copy)
+    }
+
     /// Waits for a connection's first byte, and returns the connection unless it is for the relay.
     pub(crate) async fn divert(&self, socket: Socket) -> std::io::Result<Option<Socket>> {
         let mut first = [0];

@@ -96,10 +96,11 @@ pub(crate) async fn copy(folder: &Folder) -> io::Result<Sockets> {
     )
 }
 
+/// `last` is the control socket in a handover, and the fleet's port for a relay that starts.
 pub(crate) fn send_listeners<'a>(
     stream: UnixStream,
     listeners: impl Iterator<Item = (&'a Listener, BorrowedFd<'a>)>,
-    control: Option<BorrowedFd<'_>>,
+    last: Option<BorrowedFd<'_>>,
 ) -> io::Result<UnixStream> {
     let mut stream = blocking(stream)?;
     for (listener, socket) in listeners {
@@ -107,11 +108,11 @@ pub(crate) fn send_listeners<'a>(
         send(&stream, b"l", Some(socket))?;
         stream.write_all(&[&(json.len() as u64).to_be_bytes()[..], &json].concat())?;
     }
-    send(&stream, b"c", control)?;
+    send(&stream, b"c", last)?;
     Ok(stream)
 }
 
-/// Also returns the control socket, if one was sent.
+/// Also returns the last socket, if one was sent.
 pub(crate) fn receive_listeners(
     stream: UnixStream,
     count_max: u64,

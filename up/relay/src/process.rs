@@ -1,7 +1,7 @@
 //! The relay's process: it takes over from an earlier one, follows its table, and ends with its last connection once another
 //! has taken its place. It needs nothing from muster but the connections to the fleet's port.
 
-use std::os::fd::AsFd as _;
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -25,6 +25,7 @@ use tokio::time::{sleep, timeout};
 use crate::budget::Budget;
 use crate::commands::{ControlSocket, Queue};
 use crate::control::{self, COPY, STOP, TAKE_OVER, WAIT};
+use crate::fleet_port;
 use crate::instances::Instances;
 use crate::limits::{COMMAND_TIMEOUT, DIAL_TIMEOUT, OFFER_TIMEOUT, ORPHAN_TIMEOUT, STOP_TIMEOUT};
 use crate::listeners::Listeners;
@@ -196,7 +197,11 @@ impl Relay {
             }
         }
         // Without them, the table's addresses are opened again.
-        let _ = self.adopt_held(inherited.is_none());
+        let port = self.adopt_held(inherited.is_none()).unwrap_or_default();
+        let has_callers = has_earlier && !self.hosts.borrow().others.is_empty();
+        if let Some(port) = port.filter(|_| has_callers) {
+            spawn_local(fleet_port::stand_in(port.into(), Rc::clone(&self.receiver)));
+        }
         let control = inherited.map(Ok).unwrap_or_else(|| {
             // Left by a killed relay, if it exists. Any other failure recurs in the next step.
             let _ = fs::remove_file(&path);
@@ -210,17 +215,18 @@ impl Relay {
     }
 
     /// Takes the listeners of a killed relay, which the supervisor has kept open and sends to the standard input. They
-    /// are read even if they are not needed, or they would stay open.
-    fn adopt_held(&mut self, is_needed: bool) -> io::Result<()> {
+    /// are read even if they are not needed, or they would stay open. Returns the listener of the fleet's port, which follows them.
+    fn adopt_held(&mut self, is_needed: bool) -> io::Result<Option<OwnedFd>> {
         let input = io::stdin().as_fd().try_clone_to_owned()?;
-        for (listener, socket) in control::receive_listeners(input.into(), u64::MAX)?.0 {
+        let (held, port) = control::receive_listeners(input.into(), u64::MAX)?;
+        for (listener, socket) in held {
             // The relay may have shut it down since it was copied.
             let mut ends = [PollFd::new(&socket, PollFlags::RDHUP)];
             if is_needed && poll(&mut ends, Some(&Timespec::default()))? == 0 {
                 self.listeners.add(listener, Some(socket));
             }
         }
-        Ok(())
+        Ok(port)
     }
 
     async fn read_table(&mut self) -> io::Result<()> {

@@ -191,6 +191,7 @@ async fn serve(
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     };
+    let listener = port.listener.borrow().clone();
     let pass_hosts = async {
         while port.hosts.changed().await.is_ok() {
             let write = || {
@@ -211,7 +212,7 @@ async fn serve(
         }
     };
     tokio::join!(
-        supervisor.run(),
+        supervisor.run(listener),
         pass_hosts,
         pass_state,
         follow_store(&supervisor, settings, &hosts.own, registrator.is_some()),
