@@ -1,14 +1,15 @@
-//! A fleet that runs the package of release b24c510 under systemd is upgraded as the manual says, under requests. It keeps its
-//! data, certificates and hosts, and can then change settings, grants and hosts.
+//! A fleet that runs the package of release b24c510 under systemd is upgraded as the manual says, under requests and with an
+//! open link. It keeps its data, certificates and hosts, and can then change settings, grants and hosts.
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;
 
 use end_to_end::docker::{Container, Engine, Spec};
-use end_to_end::{wait, web};
+use end_to_end::{port, wait, web};
 
 use crate::packaging::machine::{Machine, System};
 use crate::packaging::package;
+use crate::relay::{Session, echo_at, record};
 use crate::routes::node::{Ask, Loop, assert_none_lost};
 
 const EARLIER: &str = "b24c510";
@@ -75,6 +76,34 @@ fn add_data(first: &Machine) {
     first.until("grep before /etc/a.conf");
 }
 
+/// Opens a connection through a link on `first`, to a server that is registered for h3.
+fn open_link(first: &Machine) -> Session {
+    let link = SocketAddr::new(first.address(), 7000);
+    // Sends nothing. It only shows the address of this machine on the engine's bridge.
+    let route = UdpSocket::bind("0.0.0.0:0").unwrap();
+    route.connect(link).unwrap();
+    let server = echo_at(
+        (route.local_addr().unwrap().ip(), port::free()).into(),
+        b'a',
+    );
+    let mut record = record("h3", server);
+    record.name = "echo".to_owned();
+    let key = format!("/services/echo/{}", record.instance);
+    first.run(&["muster", "ctl", "put", &key, &record.to_json()]);
+    first.shell(&format!(
+        "muster link echo --listen {link} >/link.log 2>&1 &"
+    ));
+    Session::await_open(link)
+}
+
+/// The next restart takes longer than the records' TTL, as on a saturated disk.
+fn delay_stop(machine: &Machine) {
+    machine.shell(
+        "mkdir -p /etc/systemd/system/muster.service.d
+        printf '[Service]\\nExecStopPost=/bin/sleep 35\\n' >/etc/systemd/system/muster.service.d/slow.conf",
+    );
+}
+
 /// Waits until the proxy presents the imported certificate and those of the local CA.
 fn kept(member: &Machine) -> String {
     member.until("muster certs trust --print >/ca.pem; curl -fsS --cacert /ca.pem https://h1.localhost https://w1.localhost");
@@ -114,6 +143,9 @@ fn an_installed_fleet_keeps_its_data_certificates_and_hosts() {
 
     first.copy(&current, "/new.deb");
     first.shell("dpkg-deb --extract /new.deb /new; /new/usr/bin/muster upgrade --check");
+    let mut link = open_link(first);
+    delay_stop(first);
+    delay_stop(&machines[3]);
     let sent = assert_none_lost(&loops(members), || {
         for (machine, name) in machines.iter().zip(HOSTS) {
             machine.install(&current);
@@ -121,6 +153,7 @@ fn an_installed_fleet_keeps_its_data_certificates_and_hosts() {
             first.until(&format!(
                 "muster hosts | grep '^{name} .* {VERSION} .* now'"
             ));
+            assert_eq!(link.echo(), Ok(()), "the link after {name}");
         }
     });
     println!("the packages of four hosts were upgraded: {sent} requests, none failed");

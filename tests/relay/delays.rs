@@ -226,13 +226,17 @@ fn the_addresses_of_an_earlier_relay_refuse_no_connection_when_it_is_killed() {
 }
 
 /// A named pipe that simulates a slow disk. Opening it blocks until this value is dropped.
-struct Stall(PathBuf);
+pub(super) struct Stall(PathBuf);
 
 impl Stall {
+    pub(super) fn at(file: PathBuf) -> Self {
+        rustix::fs::mknodat(CWD, &file, FileType::Fifo, Mode::RWXU, 0).unwrap();
+        Self(file)
+    }
+
     /// Returns once a thread of the process `pid` waits, which `cause` must bring about.
     fn of(pid: u32, file: PathBuf, cause: impl FnOnce()) -> Self {
-        rustix::fs::mknodat(CWD, &file, FileType::Fifo, Mode::RWXU, 0).unwrap();
-        let stall = Self(file);
+        let stall = Self::at(file);
         cause();
         wait::until("a thread that opens the pipe", wait::LONG, || {
             let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).unwrap();

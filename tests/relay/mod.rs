@@ -9,6 +9,7 @@ mod delays;
 mod life;
 mod listeners;
 mod requests;
+mod restarts;
 mod transparency;
 
 use std::io::{ErrorKind, Read as _, Write as _};

@@ -114,6 +114,18 @@ impl Target {
     }
 }
 
+/// A client on a connection that is open already. It does not connect again.
+pub async fn over(stream: Stream) -> Result<etcd_client::Client, etcd_client::Error> {
+    let mut stream = Some(TokioIo::new(stream));
+    let connector = tower::service_fn(move |_| {
+        let closed = || io::Error::from(io::ErrorKind::NotConnected);
+        std::future::ready(stream.take().ok_or_else(closed))
+    });
+    let endpoint = Endpoint::from_static("http://localhost");
+    let channel = endpoint.connect_with_connector(connector).await?;
+    etcd_client::Client::from_channel(etcd_client::Channel::Tonic(channel), None).await
+}
+
 /// Reads the TLS files. Fails if one is unreadable or invalid.
 pub(crate) fn tls_config(options: &Options) -> Result<Arc<ClientConfig>, Error> {
     let files = options.tls.clone().unwrap_or_default().files;

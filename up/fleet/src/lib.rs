@@ -5,7 +5,7 @@
 //! other hosts, `client_port` the local clients and `control` the operator. `leader` runs on the store's leader, and `contact`
 //! on the others. `join` and `welcome` are the two sides of a join.
 //!
-//! Each module imports only from those before it: `token`, `table`, `admission`, `voters`, `address`, `wire`, `folder`, `message`, `worker`, `keys`, `removal`, `config`, `control`, `tunnel`, `local_store`, `relay_port`, `node`, `orders`, `client_port`, `grant_port`, `leader`, `contact`, `welcome`, `commands`, `recovery`, `join`, `traffic`, `listener`, `service`.
+//! Each module imports only from those before it: `token`, `table`, `admission`, `voters`, `address`, `wire`, `folder`, `message`, `voter_call`, `worker`, `keys`, `removal`, `config`, `control`, `tunnel`, `local_store`, `relay_port`, `node`, `orders`, `client_port`, `grant_port`, `leader`, `contact`, `welcome`, `commands`, `recovery`, `join`, `traffic`, `listener`, `service`.
 
 mod address;
 pub mod admission;
@@ -32,6 +32,7 @@ mod table;
 mod token;
 mod traffic;
 mod tunnel;
+mod voter_call;
 pub mod voters;
 mod welcome;
 mod wire;
@@ -48,3 +49,4 @@ pub use self::recovery::restore;
 pub use self::relay_port::{RelayCallers, RelayPort, RelayReport};
 pub use self::service::{Fleet, Status};
 pub use self::token::{Token, TokenError};
+pub use self::voter_call::VoterCall;

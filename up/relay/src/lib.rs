@@ -31,5 +31,5 @@ mod wire;
 
 pub use self::link_socket::LinkSocket;
 pub use self::process::{Args, run};
-pub use self::supervisor::{Supervisor, counts, pass, stop};
+pub use self::supervisor::{Supervisor, counts, is_listening, pass, stop};
 pub use self::table::Folder;

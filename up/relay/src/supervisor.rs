@@ -226,6 +226,12 @@ impl Supervisor {
     }
 }
 
+/// Whether a relay runs for this data folder.
+pub async fn is_listening(data_dir: &Path) -> bool {
+    let call = async { control::call(&Folder::open(data_dir)?, PING, None).await };
+    call.await.is_ok()
+}
+
 /// Passes on a connection to the fleet's port. It waits for a relay that is starting, as long as its caller does.
 pub async fn pass(data_dir: &Path, socket: std::net::TcpStream) {
     let call = async || control::call(&Folder::open(data_dir)?, CALLER, Some(socket.as_fd())).await;

@@ -19,6 +19,7 @@ mod orderer;
 mod parts;
 pub mod recover;
 mod relay;
+mod renewal;
 mod report;
 mod running;
 mod settings;
@@ -36,6 +37,7 @@ use tokio::sync::{mpsc, oneshot};
 use crate::display::Display;
 use crate::parts::Parts;
 use crate::relay::Program;
+use crate::renewal::Renewal;
 pub use crate::running::name_in_fleet;
 pub use crate::settings::Args;
 use crate::settings::Settings;
@@ -63,6 +65,10 @@ pub async fn run(args: &Args, logging: &Logging, build: &'static str) -> Result<
         }
         return Ok(status);
     }
+    if args.renew_leases {
+        Box::pin(renewal::run(&args.data_dir()?)).await;
+        return Ok(ExitCode::SUCCESS);
+    }
     let program = Program {
         build,
         log_flags: logging.flags(),
@@ -83,6 +89,8 @@ async fn run_parts(
     signals: &mut Shutdown,
 ) -> Result<Option<ExitCode>, Failure> {
     let started_at = Instant::now();
+    let renew = || args.data_dir().ok().map(Renewal::start);
+    let renewal = renew();
     let settings = tokio::select! {
         // Cancel-safe: the next start finishes an interrupted join.
         settings = Box::pin(validate_and_join(args, program)) => settings?,
@@ -95,6 +103,11 @@ async fn run_parts(
         () = signals.requested() => return Ok(Some(ExitCode::SUCCESS)),
         () = calm_watchdog() => return Ok(None),
     };
+    let has_lease = parts.has_lease();
+    tokio::spawn(async move {
+        has_lease.await;
+        drop(renewal);
+    });
     let outdated = parts.outdated(&settings);
     // Capacity 1: the watchdog waits for each answer.
     let (check, checks) = mpsc::channel(1);
@@ -109,6 +122,7 @@ async fn run_parts(
         () = systemd::watchdog(is_alive) => None,
         () = signals.requested() => None,
     };
+    let _renewal = renew();
     let restarts = outdated == Some(true);
     let rejoins = outdated.is_some() && parts.has_new_token();
     print_line(if restarts {

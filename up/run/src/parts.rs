@@ -32,6 +32,8 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 const FIRST_REGISTRATION_WAIT: Duration = Duration::from_secs(3);
 /// The same for DNS, which also forwards the queries of the whole host.
 const DNS_REGISTRATION_WAIT: Duration = Duration::from_millis(300);
+/// A registrator that has no lease by then stands by, or is refused.
+const LEASE_WAIT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Parts {
     store: Option<(Fleet, String)>,
@@ -234,6 +236,16 @@ impl Parts {
                 // Both only observe.
                 () = removed => false,
                 () = moved, if follows => true,
+            }
+        }
+    }
+
+    /// Completes when the registrator renews its lease itself, or is not expected to.
+    pub(crate) fn has_lease(&self) -> impl Future<Output = ()> + use<> {
+        let status = self.registrator.as_ref().map(|(agent, ..)| agent.status());
+        async move {
+            if let Some(mut status) = status {
+                drop(tokio::time::timeout(LEASE_WAIT, status.wait_for(|one| one.store.up)).await);
             }
         }
     }
