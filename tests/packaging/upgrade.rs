@@ -151,7 +151,7 @@ fn an_installed_fleet_keeps_its_data_certificates_and_hosts() {
             machine.install(&current);
             machine.until("muster status");
             first.until(&format!(
-                "muster hosts | grep '^{name} .* {VERSION} .* now'"
+                "muster hosts --strict && muster hosts | grep '^{name} .* {VERSION} .* now'"
             ));
             assert_eq!(link.echo(), Ok(()), "the link after {name}");
         }

@@ -91,6 +91,34 @@ fn a_muster_that_hangs_is_not_taken_for_a_firewall() {
 }
 
 #[test]
+fn a_worker_whose_relay_hangs_or_that_is_silent_has_a_problem_in_the_lists() {
+    // A relay that hangs is replaced after 10 s.
+    let _quiet = end_to_end::processor::quiet();
+    let [mut h1, mut w1] = ["h1", "w1"].map(Host::new);
+    h1.start();
+    w1.join(&h1.invite(&["--worker"]));
+    echo_through(&h1, "w1", b'a');
+    let strict = || h1.try_run(&["hosts", "--strict"]);
+    let await_problem = |words: &str| {
+        wait::until(words, wait::LONG, || {
+            match (strict(), h1.try_run(&["status"])) {
+                (Err(hosts), Ok(status)) if hosts.contains(words) && status.contains(words) => {
+                    Ok(())
+                }
+                other => Err(format!("{other:?}")),
+            }
+        });
+        h1.try_run(&["hosts"]).unwrap();
+    };
+    wait::until("a healthy fleet", wait::LONG, strict);
+    signal_relay(state(&w1).pid, Signal::STOP);
+    await_problem("no requests arrive from h1");
+    wait::until("the next relay", wait::LONG, strict);
+    w1.stop();
+    await_problem("is closed");
+}
+
+#[test]
 fn a_host_that_no_relay_reaches_delays_no_upgrade() {
     let _busy = end_to_end::processor::busy();
     let [mut h1, mut h2] = pair();

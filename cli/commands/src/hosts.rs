@@ -13,7 +13,7 @@ use crate::overview::{OutputArgs, fleet, poll};
 /// Flags of `muster hosts`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Exit statuses:\n  0  success\n  1  the store refused or cannot be reached\n  2  the connection failed\n\n\
+    after_help = "Exit statuses:\n  0  success\n  1  the store refused or cannot be reached, or --strict found a problem\n  2  the connection failed\n\n\
                   Without a majority, the list is the last one known, and the hosts' ports are probed from here. The \
                   global flags and their ETCDCTL_… variables are those of `muster ctl`.\n\n\
                   Examples:\n  muster hosts\n  muster hosts --watch\n  muster hosts --json",
@@ -21,14 +21,17 @@ use crate::overview::{OutputArgs, fleet, poll};
 )]
 #[group(id = "HostListArgs")]
 pub struct Args {
+    /// Exit with 1 if there is no majority, or a host is silent or has a problem
+    #[arg(long, conflicts_with = "watch")]
+    strict: bool,
     #[command(flatten)]
     output: OutputArgs,
 }
 
 /// Prints the list once, or until interrupted.
 pub async fn run(args: Args) -> Result<ExitCode, Failure> {
-    Box::pin(poll::show(args.output, list)).await?;
-    Ok(ExitCode::SUCCESS)
+    let fleet = Box::pin(poll::show(args.output, list)).await?;
+    Ok(ExitCode::from(u8::from(args.strict && !fleet.is_healthy())))
 }
 
 async fn list(globals: &Globals) -> Result<Fleet, Failure> {

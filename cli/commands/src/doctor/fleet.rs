@@ -102,7 +102,7 @@ pub(super) fn clocks(fleet: &Fleet) -> impl Iterator<Item = Finding> {
 }
 
 /// Such as `h1, h2 and h3`.
-pub(super) fn names(fleet: &Fleet, is_wanted: impl Fn(&Row) -> bool) -> String {
+pub(crate) fn names(fleet: &Fleet, is_wanted: impl Fn(&Row) -> bool) -> String {
     let wanted = fleet.rows.iter().filter(|row| is_wanted(row));
     let names: Vec<&str> = wanted.map(|row| row.host.name.as_str()).collect();
     match names.split_last() {

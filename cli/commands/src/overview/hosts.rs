@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use store_client::majority::Port;
 
 use super::table::{Cell, Style, Tone, age, format_seconds, printable, render_table};
-use crate::doctor::fleet::{drain, quorum, versions};
+use crate::doctor::fleet::{drain, names, quorum, versions};
 use crate::doctor::relays;
 
 const NO_FLEET: &str =
@@ -153,6 +153,28 @@ impl Fleet {
         }
     }
 
+    /// Whether there is a majority, and every host answers without a problem. Also true outside a fleet.
+    pub(crate) fn is_healthy(&self) -> bool {
+        let is_healthy = |row| self.is_current && self.answers(row) && self.problem(row).is_none();
+        self.rows.iter().all(is_healthy)
+    }
+
+    /// The host's own problem, or else why requests do not get there. The notes below the table have the details.
+    fn problem(&self, row: &Row) -> Option<String> {
+        let misses_it = |from: &Row| {
+            let mut status = from.status.iter().filter(|_| self.answers(from));
+            status.any(|one| one.unreached.contains_key(&row.host.name))
+        };
+        row.problem().or_else(|| {
+            let status = row.status.as_ref().filter(|_| self.answers(row))?;
+            if status.relay_fault.is_some() {
+                return Some("its relay does not run".to_owned());
+            }
+            let callers = names(self, misses_it);
+            (!callers.is_empty()).then(|| format!("no requests arrive from {callers}"))
+        })
+    }
+
     /// The number of voters that answer, and that of all voters.
     pub(crate) fn voters(&self) -> (usize, usize) {
         let voters = self.rows.iter().filter(|row| row.is_voter());
@@ -211,7 +233,7 @@ impl Fleet {
             row.program().into(),
             row.parts().join(",").into(),
             self.contact(row, now),
-            Cell::new(&row.problem().unwrap_or_default(), Tone::Bad),
+            Cell::new(&self.problem(row).unwrap_or_default(), Tone::Bad),
         ]
     }
 
@@ -227,7 +249,7 @@ impl Fleet {
         let matters = |row: &Row| {
             row.vote() != Vote::None
                 || !self.answers(row)
-                || row.problem().is_some()
+                || self.problem(row).is_some()
                 || row.drained.is_some()
         };
         self.table(matters, now, style)
@@ -245,7 +267,7 @@ impl Fleet {
             "PARTS",
             "LAST CONTACT",
         ];
-        if self.rows.iter().any(|row| row.problem().is_some()) {
+        if self.rows.iter().any(|row| self.problem(row).is_some()) {
             head.push("PROBLEM");
         }
         let mut text = render_table(&head, &rows, style);
