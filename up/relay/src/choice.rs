@@ -101,7 +101,8 @@ impl Offers {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match *self {
-            Self::Status(StatusCode::BAD_GATEWAY | LATE) => {
+            Self::Status(LATE) => "did not accept it in time; it may hang or be overloaded",
+            Self::Status(StatusCode::BAD_GATEWAY) => {
                 "did not accept it; check that it listens on all addresses of its container"
             }
             Self::Status(StatusCode::FORBIDDEN) => "is not granted to this worker",

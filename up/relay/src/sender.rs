@@ -180,8 +180,12 @@ impl Sender {
         let (name, count_max) = (entry.to_string(), self.budget.grant_connections_max());
         let fail = |reason: String| {
             all.refused.add(&name);
+            let way = match entry.grant.is_empty() {
+                true => format!("a link to {}", entry.service),
+                false => format!("the grant {name}"),
+            };
             self.budget.warn(format!(
-                "the relay closed a connection through the grant {name}: {reason}"
+                "the relay closed a connection through {way}: {reason}"
             ));
             all.failures.borrow_mut().insert(name.clone(), reason);
         };
