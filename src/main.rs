@@ -158,7 +158,7 @@ fn run(
             refuse_huge_pages();
             // The status block shows the state, so the log needs only warnings and errors.
             logging.start("warn");
-            runtime()?.block_on(up::run(&args, logging, BUILD))
+            up::run(&args, runtime()?, logging, BUILD)
         }
         // The store sets up logging from its own flags.
         Command::Store(store) => {

@@ -195,6 +195,16 @@ fn a_new_relay_answers_the_first_dials_if_muster_ends_or_hangs() {
 }
 
 #[test]
+fn the_port_is_free_for_an_earlier_version_when_muster_has_stopped() {
+    let [_h1, mut h2] = pair();
+    let replaced = state(&h2).pid;
+    upgrade(&mut h2);
+    await_other_relay(&h2, replaced);
+    h2.stop();
+    TcpListener::bind((h2.address, h2.port)).unwrap();
+}
+
+#[test]
 #[ignore = "run by `make upgrade-fleet`"]
 fn a_released_fleet_reaches_a_host_whose_muster_ends_right_after_its_upgrade() {
     let released = std::env::var_os("MUSTER_EARLIER").expect("the program of b24c510");

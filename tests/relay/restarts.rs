@@ -1,8 +1,9 @@
 //! The records of a host outlast a slow start of its muster, as long as its relay serves them.
 
+use std::process::Command;
 use std::time::Duration;
 
-use end_to_end::process::kill_by_pid;
+use end_to_end::process::{Process, Signal, kill_by_pid};
 use end_to_end::wait;
 
 use super::delays::Stall;
@@ -10,6 +11,14 @@ use super::life::await_exit;
 use super::{Host, key, loopback, record, state};
 
 const TTL: Duration = Duration::from_secs(8);
+
+/// Delays a process that opens the file for writing, by the kernel's 45 s for breaking a file lease.
+const DELAY_OPEN: &str = "import fcntl, signal, sys, time
+signal.signal(signal.SIGIO, lambda *_: print('delayed'))
+file = open(sys.argv[1])
+fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_RDLCK)
+print('ready')
+time.sleep(300)";
 
 /// A voter, and the host `h2` with a registrator, whose start reads the file `boot`.
 fn hosts(invitation: &[&str]) -> [Host; 2] {
@@ -79,6 +88,26 @@ fn the_records_of_a_member_outlast_its_slow_start() {
 #[test]
 fn the_records_of_a_worker_and_its_sidecars_outlast_its_slow_start() {
     assert_records_outlast_a_slow_start(&["--worker"]);
+}
+
+#[test]
+fn the_records_last_while_a_muster_that_was_told_to_stop_waits_for_its_store() {
+    let _busy = end_to_end::processor::busy();
+    let [h1, mut h2] = hosts(&[]);
+    h1.await_votes("h1=voter h2=copy");
+    let key = leased(&h1, "h2", &h2.endpoint, TTL);
+    h2.kill();
+    let mut python = Command::new("python3");
+    python
+        .args(["-uc", DELAY_OPEN])
+        .arg(h2.data().join("store/lock"));
+    let mut disk = Process::spawn("disk", &mut python);
+    disk.wait_line("ready", wait::LONG);
+    let muster = h2.spawn(&[]);
+    disk.wait_line("delayed", wait::LONG);
+    muster.signal(Signal::TERM);
+    await_expiry(&h1, &leased(&h1, "h1", &h1.endpoint, TTL + TTL / 2));
+    assert_ne!(h1.get(&key), "");
 }
 
 #[test]

@@ -46,7 +46,7 @@ pub use self::grant_port::{GrantConnection, GrantPort, GrantServer};
 pub use self::join::enter;
 pub use self::message::{Command, GrantCaller, Invite, Outcome};
 pub use self::recovery::restore;
-pub use self::relay_port::{RelayCallers, RelayPort, RelayReport};
+pub use self::relay_port::{RelayCallers, RelayPort, RelayReport, await_free_port};
 pub use self::service::{Fleet, Status};
 pub use self::token::{Token, TokenError};
 pub use self::voter_call::VoterCall;

@@ -3,7 +3,7 @@
 //! `up` passes each connection to the relay as a file descriptor.
 
 use std::collections::BTreeMap;
-use std::net::{SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -69,15 +69,30 @@ pub(crate) fn ends() -> (RelayEnds, (RelayPort, RelayCallers)) {
 
 /// Opens the fleet's port. A relay that the last muster has just started may still have it.
 pub(crate) async fn listen(folder: &Folder, announced: SocketAddr) -> Result<Listener, Failure> {
-    let (control, began) = (folder.path(FOLDER).join(CONTROL_SOCKET), Instant::now());
+    let began = Instant::now();
     loop {
         match wire::listen(announced) {
-            Err(_) if control.exists() && began.elapsed() < RELEASE_WAIT => {
+            Err(_) if may_be_shared(folder, began) => {
                 tokio::time::sleep(RELEASE_PAUSE).await;
             }
             result => return result,
         }
     }
+}
+
+/// Delays the exit while a new relay has the fleet's port, because a muster of version 0.3 would not wait for it.
+pub fn await_free_port(folder: &Folder) {
+    let (Ok(Some(state)), began) = (folder.state(), Instant::now()) else {
+        return;
+    };
+    let address = wire::bound_address(state.socket);
+    while may_be_shared(folder, began) && TcpListener::bind(address).is_err() {
+        std::thread::sleep(RELEASE_PAUSE);
+    }
+}
+
+fn may_be_shared(folder: &Folder, waiting_since: Instant) -> bool {
+    waiting_since.elapsed() < RELEASE_WAIT && folder.path(FOLDER).join(CONTROL_SOCKET).exists()
 }
 
 impl RelayEnds {

@@ -99,15 +99,19 @@ pub(crate) fn tune(socket: &Socket) {
     }
 }
 
-/// Listens on all addresses, so that the announced one may change or be a router's. A loopback address is bound alone.
-pub(crate) fn listen(announced: SocketAddr) -> Result<Listener, Failure> {
+/// A host listens on all addresses, so that the announced one may change or be a router's. A loopback address is bound alone.
+pub(crate) fn bound_address(announced: SocketAddr) -> SocketAddr {
     let ip: IpAddr = match announced.ip() {
         ip if ip.is_loopback() => ip,
         IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
     };
+    (ip, announced.port()).into()
+}
+
+pub(crate) fn listen(announced: SocketAddr) -> Result<Listener, Failure> {
     let port = announced.port();
-    let bound = Bound::tcp((ip, port).into(), Reuse::default());
+    let bound = Bound::tcp(bound_address(announced), Reuse::default());
     bound.and_then(Bound::listen).map_err(|error| {
         let owner = transport::port_owner::find(port);
         let kept = match owner.as_ref().map(|owner| &*owner.name) {

@@ -32,6 +32,7 @@ use agent::Failure;
 use agent::shutdown::{FORCED, Shutdown};
 use agent::systemd;
 use store_server::process::fatal::Exit;
+use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::display::Display;
@@ -53,30 +54,52 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 
 /// Runs until SIGTERM or Ctrl-C, then drains; a second signal forces the exit. If a component fails to start, the
 /// others are stopped. `build` is this program's build name.
-pub async fn run(args: &Args, logging: &Logging, build: &'static str) -> Result<ExitCode, Failure> {
+pub fn run(
+    args: &Args,
+    runtime: Runtime,
+    logging: &Logging,
+    build: &'static str,
+) -> Result<ExitCode, Failure> {
     if args.proxy_stop {
-        let status = confd_command::stop_proxy(Some(&args.data_dir()?.join("confd")))?;
-        match ::relay::stop(&args.data_dir()?, RELAY_STOP_WAIT).await {
-            Some(true) => print_line("the relay has stopped"),
-            Some(false) => print_line(
-                "the relay has stopped accepting connections; it ends with its last one, within 30 s",
-            ),
-            None => {}
-        }
-        return Ok(status);
+        return runtime.block_on(stop_kept(args));
     }
     if args.renew_leases {
-        Box::pin(renewal::run(&args.data_dir()?)).await;
+        runtime.block_on(renewal::run(&args.data_dir()?, print_line));
         return Ok(ExitCode::SUCCESS);
     }
     let program = Program {
         build,
         log_flags: logging.flags(),
     };
+    let status = runtime.block_on(serve(args, &program));
+    if let Ok(data_dir) = args.data_dir() {
+        let _renewal = Renewal::start(data_dir.clone());
+        // After an interrupted start, this waits until the store has opened.
+        drop(runtime);
+        if status.as_ref().is_ok_and(|code| *code == ExitCode::SUCCESS) {
+            fleet::await_free_port(&fleet::Folder(data_dir));
+        }
+    }
+    status
+}
+
+async fn stop_kept(args: &Args) -> Result<ExitCode, Failure> {
+    let status = confd_command::stop_proxy(Some(&args.data_dir()?.join("confd")))?;
+    match ::relay::stop(&args.data_dir()?, RELAY_STOP_WAIT).await {
+        Some(true) => print_line("the relay has stopped"),
+        Some(false) => print_line(
+            "the relay has stopped accepting connections; it ends with its last one, within 30 s",
+        ),
+        None => {}
+    }
+    Ok(status)
+}
+
+async fn serve(args: &Args, program: &Program) -> Result<ExitCode, Failure> {
     // Before validation, which creates the proxy's folder.
     let mut signals = Shutdown::listen()?;
     loop {
-        if let Some(status) = Box::pin(run_parts(args, &program, &mut signals)).await? {
+        if let Some(status) = Box::pin(run_parts(args, program, &mut signals)).await? {
             return Ok(status);
         }
     }

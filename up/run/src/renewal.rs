@@ -37,7 +37,7 @@ impl Renewal {
             runtime.enable_all().build()?.block_on(async {
                 tokio::select! {
                     // Both are safe to cancel.
-                    () = Box::pin(run(&data_dir)) => {}
+                    () = Box::pin(run(&data_dir, |_| {})) => {}
                     _ = ended => {}
                 }
             });
@@ -49,14 +49,22 @@ impl Renewal {
     }
 }
 
-/// Returns at once unless the host is in a fleet and its relay runs. The start itself reports a damaged folder.
-pub(crate) async fn run(data_dir: &Path) {
+/// Returns at once unless the host is in a fleet and its relay runs. `report` gets a line that says which is the case.
+pub(crate) async fn run(data_dir: &Path, report: fn(&str)) {
+    let folder = data_dir.display();
     if !relay::is_listening(data_dir).await {
-        return;
+        return report(&format!("nothing to renew: no relay runs for {folder}"));
     }
+    // The start reports a damaged folder.
     let Ok(Some(voters)) = VoterCall::new(&Folder(data_dir.to_owned())) else {
-        return;
+        return report(&format!(
+            "nothing to renew: {folder} has no state of a fleet"
+        ));
     };
+    let name = &voters.state.name;
+    report(&format!(
+        "renewing the leases of {name}; restart muster now, then end this command"
+    ));
     // A member may renew any lease. A worker renews that of a sidecar through the sidecar's grant.
     let grants = match voters.state.role {
         Role::Member => Vec::new(),
