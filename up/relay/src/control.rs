@@ -14,6 +14,7 @@
 
 use std::io::{self, IoSlice, IoSliceMut, Read as _, Write as _};
 use std::mem::MaybeUninit;
+use std::net::Shutdown;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
@@ -135,6 +136,15 @@ pub(crate) fn receive_listeners(
     Ok((listeners, None))
 }
 
+/// Like [`receive_listeners`], for a stream that stays open. After a failure it discards the rest, because a socket that
+/// waits in the stream would keep its port for the life of this process.
+pub(crate) fn receive_input(mut stream: UnixStream) -> io::Result<(Sockets, Option<OwnedFd>)> {
+    let received = receive_listeners(stream.try_clone()?, u64::MAX);
+    stream.shutdown(Shutdown::Read)?;
+    io::copy(&mut stream, &mut io::sink())?;
+    received
+}
+
 fn blocking(stream: UnixStream) -> io::Result<UnixStream> {
     stream.set_nonblocking(false)?;
     stream.set_read_timeout(Some(HANDOVER_TIMEOUT))?;
@@ -169,4 +179,23 @@ fn receive(stream: &impl AsFd) -> io::Result<(u8, Option<OwnedFd>)> {
         _ => None,
     });
     Ok((byte[0], file))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_input_keeps_no_socket_open() {
+        let (sender, input) = UnixStream::pair().unwrap();
+        let (sent, mut other_end) = UnixStream::pair().unwrap();
+        // A listener without its socket, as when this process has no free file descriptor.
+        send(&sender, b"l", None).unwrap();
+        send(&sender, b"c", Some(sent.as_fd())).unwrap();
+        drop(sent);
+        assert!(receive_input(input.try_clone().unwrap()).is_err());
+        other_end.set_nonblocking(true).unwrap();
+        assert_eq!(other_end.read(&mut [0]).unwrap(), 0);
+        assert!(send(&sender, b"c", None).is_err());
+    }
 }

@@ -218,7 +218,7 @@ impl Relay {
     /// are read even if they are not needed, or they would stay open. Returns the listener of the fleet's port, which follows them.
     fn adopt_held(&mut self, is_needed: bool) -> io::Result<Option<OwnedFd>> {
         let input = io::stdin().as_fd().try_clone_to_owned()?;
-        let (held, port) = control::receive_listeners(input.into(), u64::MAX)?;
+        let (held, port) = control::receive_input(input.into())?;
         for (listener, socket) in held {
             // The relay may have shut it down since it was copied.
             let mut ends = [PollFd::new(&socket, PollFlags::RDHUP)];
