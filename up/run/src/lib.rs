@@ -64,7 +64,7 @@ pub fn run(
         return runtime.block_on(stop_kept(args));
     }
     if args.renew_leases {
-        runtime.block_on(renewal::run(&args.data_dir()?, print_line));
+        runtime.block_on(renewal::run(&args.data_dir()?, print_line))?;
         return Ok(ExitCode::SUCCESS);
     }
     let program = Program {

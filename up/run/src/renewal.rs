@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use agent::Failure;
 use catalog::fleet::Role;
 use catalog::grant;
 use catalog::record::Record;
@@ -36,8 +37,8 @@ impl Renewal {
             let mut runtime = tokio::runtime::Builder::new_current_thread();
             runtime.enable_all().build()?.block_on(async {
                 tokio::select! {
-                    // Both are safe to cancel.
-                    () = Box::pin(run(&data_dir, |_| {})) => {}
+                    // Both are safe to cancel. A failure means that there is nothing to renew.
+                    _ = Box::pin(run(&data_dir, |_| {})) => {}
                     _ = ended => {}
                 }
             });
@@ -49,18 +50,20 @@ impl Renewal {
     }
 }
 
-/// Returns at once unless the host is in a fleet and its relay runs. `report` gets a line that says which is the case.
-pub(crate) async fn run(data_dir: &Path, report: fn(&str)) {
-    let folder = data_dir.display();
-    if !relay::is_listening(data_dir).await {
-        return report(&format!("nothing to renew: no relay runs for {folder}"));
-    }
-    // The start reports a damaged folder.
-    let Ok(Some(voters)) = VoterCall::new(&Folder(data_dir.to_owned())) else {
-        return report(&format!(
-            "nothing to renew: {folder} has no state of a fleet"
-        ));
+/// Fails unless the host is in a fleet and its relay runs. `report` gets a line when the renewals begin.
+pub(crate) async fn run(data_dir: &Path, report: fn(&str)) -> Result<(), Failure> {
+    let failure = |cause: &str| {
+        Failure::new(format!(
+            "renew the leases for {}: {cause}",
+            data_dir.display()
+        ))
+        .hint("give the --data-dir of a `muster up` that runs in a fleet")
     };
+    if !relay::is_listening(data_dir).await {
+        return Err(failure("no relay runs for this folder"));
+    }
+    let voters = VoterCall::new(&Folder(data_dir.to_owned()))?;
+    let voters = voters.ok_or_else(|| failure("this host is not in a fleet"))?;
     let name = &voters.state.name;
     report(&format!(
         "renewing the leases of {name}; restart muster now, then end this command"
@@ -83,6 +86,7 @@ pub(crate) async fn run(data_dir: &Path, report: fn(&str)) {
         }
     };
     let _ = timeout(DURATION_MAX, rounds).await;
+    Ok(())
 }
 
 fn grant_names(data_dir: &Path) -> Vec<String> {
