@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use end_to_end::process::{Signal, kill_by_pid};
 use end_to_end::wait;
 use rustix::fs::{CWD, FileType, Mode};
+use transport::socket_table::tcp_listeners;
 
 use super::life::{await_exit, await_held, await_other_relay, other_build, sockets};
 use super::{
@@ -133,15 +134,11 @@ fn a_host_that_no_relay_reaches_delays_no_upgrade() {
 /// Waits until the host's relay has closed its copy of the fleet's port.
 fn await_port_released(host: &Host) {
     let pid = state(host).pid;
-    let address = u32::from_le_bytes(host.address.octets());
-    let row = format!("{address:08X}:{:04X} 00000000:0000 0A", host.port);
+    let address = SocketAddr::from((host.address, host.port));
     wait::until("the release of the port", wait::LONG, || {
-        let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
-        let row = table
-            .lines()
-            .find(|one| one.contains(&row))
-            .ok_or("no listener")?;
-        let socket = format!("socket:[{}]", row.split_whitespace().nth(9).unwrap());
+        let listeners = tcp_listeners("self").unwrap();
+        let listener = listeners.iter().find(|one| one.local == address);
+        let socket = listener.ok_or("no listener")?.link();
         (!sockets(pid).contains(&socket))
             .then_some(())
             .ok_or(socket)
