@@ -289,6 +289,7 @@ impl Runner {
 
     /// Starts the effects, then releases the data of the resources that are gone.
     fn perform(&mut self, effects: &mut Vec<Effect>) {
+        self.hold_restart();
         for effect in effects.drain(..) {
             if let Effect::Render { name, snapshot, .. } = &effect {
                 self.save_keys(name, snapshot);

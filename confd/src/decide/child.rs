@@ -15,6 +15,8 @@ use store_client::backoff::Backoff;
 
 /// Restart backoff. 500 ms avoids a busy loop; 30 s bounds the delay once the service can start again.
 const RESTART: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
+/// The longest that a rollback delays a restart. The disk may hang, and the exit may have had another cause.
+const HOLD_MAX: Duration = Duration::from_secs(5);
 /// A child that runs this long resets the backoff.
 pub(crate) const STABLE_AFTER: Duration = Duration::from_secs(10);
 /// An exit this soon after a change is attributed to the change. 30 s covers the start of a slow runtime.
@@ -79,6 +81,8 @@ pub enum Input {
     Changed,
     /// The child exited or failed to start.
     Exited(Ending),
+    /// Whether the files may be about to be rolled back. A child that has failed on them waits for that.
+    Hold(bool),
     /// confd is shutting down.
     Stop,
     /// [`Machine::next_deadline`] has passed.
@@ -100,7 +104,7 @@ enum Phase {
     Waiting,
     Running { since: Duration },
     Stopping { kill_at: Duration, killed: bool },
-    Backoff { until: Duration },
+    Backoff { until: Duration, latest: Duration },
     Stopped,
 }
 
@@ -121,6 +125,8 @@ pub struct Machine {
     /// The length of the last run that ended by itself, until the child has recovered.
     failed_after: Option<Duration>,
     blames_files: bool,
+    /// See [`Input::Hold`].
+    is_held: bool,
     /// The child has ended with status 0 before any change, so that ending says nothing about its files.
     is_short_lived: bool,
     stopping: bool,
@@ -139,6 +145,7 @@ impl Machine {
             exits: 0,
             failed_after: None,
             blames_files: false,
+            is_held: false,
             is_short_lived: false,
             stopping: false,
             backoff: Backoff::new(RESTART.0, RESTART.1, seed),
@@ -183,6 +190,15 @@ impl Machine {
         Some(since + needed)
     }
 
+    /// When the backoff ends.
+    fn restarts_at(&self) -> Option<Duration> {
+        match self.phase {
+            Phase::Backoff { latest, .. } if self.is_held && self.blames_files => Some(latest),
+            Phase::Backoff { until, .. } => Some(until),
+            _ => None,
+        }
+    }
+
     /// When [`Input::Tick`] is due.
     pub fn next_deadline(&self) -> Option<Duration> {
         match self.phase {
@@ -190,7 +206,7 @@ impl Machine {
                 kill_at,
                 killed: false,
             } => Some(kill_at),
-            Phase::Backoff { until } => Some(until),
+            Phase::Backoff { .. } => self.restarts_at(),
             _ => self.recovers_at(),
         }
     }
@@ -199,6 +215,7 @@ impl Machine {
         match input {
             Input::Changed => self.on_change(),
             Input::Exited(ending) => self.on_exit(now, ending),
+            Input::Hold(is_held) => self.on_hold(now, is_held),
             Input::Stop => self.stopping = true,
             Input::Tick => {}
         }
@@ -215,6 +232,18 @@ impl Machine {
         self.backoff.reset();
         if matches!(self.phase, Phase::Backoff { .. }) {
             self.phase = Phase::Waiting;
+        }
+    }
+
+    /// A reload follows the restored files and starts the child. The end of a hold leaves time for it, because a reload
+    /// command would fail on a child that is just starting.
+    fn on_hold(&mut self, now: Duration, is_held: bool) {
+        let was_held = std::mem::replace(&mut self.is_held, is_held);
+        if let Phase::Backoff { until, latest } = &mut self.phase
+            && was_held
+            && self.blames_files
+        {
+            *until = (now + RESTART.0).clamp(*until, *latest);
         }
     }
 
@@ -247,8 +276,10 @@ impl Machine {
                 if ran >= STABLE_AFTER {
                     self.backoff.reset();
                 }
+                let until = now + self.backoff.delay();
                 Phase::Backoff {
-                    until: now + self.backoff.delay(),
+                    until,
+                    latest: until + HOLD_MAX,
                 }
             }
             // The exit was requested, so restart without backoff.
@@ -258,11 +289,7 @@ impl Machine {
     }
 
     fn reconcile(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        let may_start = match self.phase {
-            Phase::Waiting => true,
-            Phase::Backoff { until } => until <= now,
-            _ => false,
-        };
+        let may_start = self.restarts_at().is_none_or(|at| at <= now);
         match self.phase {
             Phase::Waiting | Phase::Backoff { .. } if self.stopping => self.phase = Phase::Stopped,
             Phase::Waiting | Phase::Backoff { .. } if may_start && self.version > 0 => {
@@ -403,6 +430,31 @@ mod tests {
         let mut child = machine(None);
         let inputs = [(0, Input::Changed), (0, CRASHED), (0, Input::Changed)];
         assert_eq!(effects_of(&mut child, &inputs), ["Start", "", "Start"]);
+    }
+
+    #[test]
+    fn a_hold_delays_only_the_restart_on_failed_files_and_not_for_long() {
+        use Input::{Changed, Hold, Tick};
+        let killed = Input::Exited(Ending::Interrupted);
+        // In each case, only the last input starts the child.
+        for inputs in [
+            &[(0, CRASHED), (3, Tick), (3, Changed)][..],
+            &[(0, CRASHED), (3, Hold(false)), (4, Tick)],
+            &[(0, CRASHED), (5, Tick), (6, Tick)],
+            &[
+                (0, CRASHED),
+                (5, Hold(false)),
+                (5, Hold(true)),
+                (6, Hold(false)),
+            ],
+            &[(0, killed), (1, Tick)],
+        ] {
+            let mut child = machine(None);
+            effects_of(&mut child, &[(0, Changed), (0, Hold(true))]);
+            let lines = effects_of(&mut child, inputs);
+            let start = lines.iter().position(|line| line == "Start");
+            assert_eq!(start, Some(inputs.len() - 1), "{inputs:?}");
+        }
     }
 
     #[test]

@@ -51,6 +51,8 @@ pub(crate) struct Link {
     pub(crate) changes: mpsc::Sender<Change>,
     /// Updated before the reply to a change, so after that reply it is not about earlier files.
     pub(crate) failure: watch::Receiver<Option<Failure>>,
+    /// See [`Input::Hold`].
+    pub(crate) hold: watch::Sender<bool>,
 }
 
 /// The supervisor's end.
@@ -58,17 +60,25 @@ pub(crate) struct Link {
 pub(crate) struct Inbox {
     pub(crate) changes: mpsc::Receiver<Change>,
     failure: watch::Sender<Option<Failure>>,
+    is_held: watch::Receiver<bool>,
 }
 
 pub(crate) fn link() -> (Link, Inbox) {
     // Capacity 1: a blocked sender would have to wait for the reply anyway.
     let (sender, changes) = mpsc::channel(1);
     let (failure, receiver) = watch::channel(None);
+    let (hold, is_held) = watch::channel(false);
     let link = Link {
         changes: sender,
         failure: receiver,
+        hold,
     };
-    (link, Inbox { changes, failure })
+    let inbox = Inbox {
+        changes,
+        failure,
+        is_held,
+    };
+    (link, inbox)
 }
 
 /// Keeps the child running until it is ordered to stop.
@@ -128,6 +138,8 @@ pub(crate) async fn supervise(
                         break Input::Changed;
                     }
                 },
+                // Cancel safe: the newest value stays in the channel.
+                Ok(()) = inbox.is_held.changed() => break Input::Hold(*inbox.is_held.borrow_and_update()),
                 // Cancel safe: the exit status stays available.
                 ended = supervisor.wait() => {
                     let is_success = ended.as_ref().is_ok_and(ExitStatus::success);

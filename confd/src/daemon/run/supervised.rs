@@ -3,13 +3,11 @@
 
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Runner;
 use crate::daemon::mark::Mark;
 use crate::decide::agent::Effect;
-use crate::decide::child::Failure;
 use crate::deliver::supervisor::Link;
 
 /// How long the service waits for new files before it starts on its last good ones. A store that runs answers within
@@ -17,7 +15,7 @@ use crate::deliver::supervisor::Link;
 const NEW_FILES_WAIT: Duration = Duration::from_secs(2);
 
 pub(super) struct Supervised {
-    failure: Option<watch::Receiver<Option<Failure>>>,
+    link: Option<Link>,
     /// Shows the failure to `muster health`.
     mark: Option<Mark>,
 }
@@ -25,15 +23,15 @@ pub(super) struct Supervised {
 impl Supervised {
     pub(super) fn new(link: Option<&Link>) -> Self {
         Self {
-            failure: link.map(|link| link.failure.clone()),
+            link: link.cloned(),
             mark: None,
         }
     }
 
     /// Waits for a new report. Cancel safe.
     pub(super) async fn changed(&mut self) {
-        if let Some(failure) = &mut self.failure
-            && failure.changed().await.is_ok()
+        if let Some(link) = &mut self.link
+            && link.failure.changed().await.is_ok()
         {
             return;
         }
@@ -78,10 +76,20 @@ impl Runner {
         None
     }
 
+    /// Tells the supervisor whether to wait for a rollback. Call this before effects that may wait for the disk.
+    pub(super) fn hold_restart(&self) {
+        if let Some(link) = &self.supervised.link {
+            let is_held = self.machine.holds_restart(self.now());
+            if *link.hold.borrow() != is_held {
+                link.hold.send_replace(is_held);
+            }
+        }
+    }
+
     /// Passes the supervisor's newest report to the machine.
     pub(super) fn follow_service(&mut self) {
-        let report = self.supervised.failure.as_ref();
-        let failure = report.and_then(|report| report.borrow().clone());
+        let link = self.supervised.link.as_ref();
+        let failure = link.and_then(|link| link.failure.borrow().clone());
         if failure.as_ref() != self.machine.service_failure() {
             self.supervised.mark = failure.as_ref().and_then(|one| Mark::new(&one.message()));
             self.machine.set_service_failure(self.now(), failure);

@@ -9,6 +9,15 @@ use crate::deliver::supervisor::{SupervisorCommand, link, supervise};
 async fn enable_exec(fixture: &Fixture) -> (Agent, mpsc::Sender<SupervisorCommand>) {
     let script = "cd \"$1\"; read_all() { cat out/* > running; }\n\
                   trap read_all USR2\ntrap 'exit 0' TERM\nsleep 0.1; read_all\nwhile :; do sleep 0.02; done\n";
+    supervise_script(fixture, script, Some("USR2")).await
+}
+
+/// The script gets the fixture's folder as its argument.
+pub(super) async fn supervise_script(
+    fixture: &Fixture,
+    script: &str,
+    reload_signal: Option<&'static str>,
+) -> (Agent, mpsc::Sender<SupervisorCommand>) {
     fixture.write("service", script);
     let settings = Settings {
         command: format!(
@@ -16,7 +25,7 @@ async fn enable_exec(fixture: &Fixture) -> (Agent, mpsc::Sender<SupervisorComman
             fixture.path("service").display(),
             fixture.path("").display()
         ),
-        reload_signal: Some("USR2"),
+        reload_signal,
         stop_signal: "TERM",
         kill_timeout: LONG,
         env_file: None,

@@ -147,6 +147,18 @@ impl Machine {
         self.exec.failure = failure.map(|failure| (failure, since));
     }
 
+    /// Whether a service that has failed on its files should wait for their rollback. This holds from the change on, because
+    /// a slow disk can keep the agent from seeing the exit.
+    pub fn holds_restart(&self, now: Duration) -> bool {
+        let has_seen_exit = self.service_failure().is_some_and(|one| one.blames_files);
+        let is_unproven = |one: &Reconciler| {
+            one.involvement() == Peers::Applying || one.trial_since(now).is_some()
+        };
+        let all = self.reconcilers.values();
+        all.filter(|one| one.exec.state.is_enabled())
+            .any(|one| one.is_restoring() || (!has_seen_exit && is_unproven(one)))
+    }
+
     /// While the service is down because of its files, undoes all changes that are still on trial. Undoing them one by one
     /// would cost a failed start for each.
     pub(super) fn blame_change(&mut self, now: Duration, effects: &mut Vec<Effect>) {
