@@ -66,7 +66,7 @@ pub async fn run(
     let link = child.is_some().then_some(link);
     let agent = match Agent::start_with_exec(config, backend, link).await {
         Ok(agent) => agent,
-        Err(error) => return fail(FAILED, &error, error.hint().as_deref()),
+        Err(error) => return fail(FAILED, &error, error.hint("--listen").as_deref()),
     };
     let code = if onetime {
         tokio::select! {

@@ -592,7 +592,12 @@ async fn a_port_in_use_is_an_error_with_a_hint() {
         "{}",
         chain(&error)
     );
-    assert!(error.hint().unwrap().contains("--listen"));
+    assert!(
+        error
+            .hint("--confd-listen")
+            .unwrap()
+            .ends_with("with --confd-listen")
+    );
 }
 
 #[tokio::test]

@@ -163,9 +163,9 @@ impl Parts {
             if let (true, Some((status, node))) = (starts_proxy, registrator.clone()) {
                 first_registration(status, node, FIRST_REGISTRATION_WAIT).await;
             }
-            let agent = confd::Agent::start(config)
-                .await
-                .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
+            let agent = confd::Agent::start(config).await.map_err(|error| {
+                Failure::from_error(&error).maybe_hint(error.hint("--confd-listen"))
+            })?;
             let status = agent.status();
             self.confd = Some((agent, status, location));
         }

@@ -24,11 +24,12 @@ pub enum StartError {
 }
 
 impl StartError {
-    pub fn hint(&self) -> Option<String> {
+    /// `listen_flag` sets the address of the status server.
+    pub fn hint(&self, listen_flag: &str) -> Option<String> {
         match self {
-            Self::Listen { source, .. } if source.kind() == std::io::ErrorKind::AddrInUse => {
-                Some("the port is in use; choose another with --listen".to_owned())
-            }
+            Self::Listen { source, .. } if source.kind() == std::io::ErrorKind::AddrInUse => Some(
+                format!("the port is in use; choose another with {listen_flag}"),
+            ),
             Self::Listen { .. } => Some("use an address of this host".to_owned()),
             Self::Thread { .. } => Some("raise the limit on threads and open files".to_owned()),
             Self::Confdir(error) => error.hint(),
