@@ -12,7 +12,7 @@ use std::sync::Arc;
 pub(crate) use self::containers::container_warnings;
 pub(crate) use self::http::{inspect, start, status};
 pub(crate) use self::in_flight::{in_flight, relayed_in_flight};
-pub(crate) use self::process::signal_number;
+pub(crate) use self::process::{nginx_master, signal_number};
 use crate::decide::agent::Fault;
 use crate::decide::reload::Driver;
 use crate::decide::resource::Resource;

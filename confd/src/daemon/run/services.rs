@@ -183,17 +183,26 @@ pub(crate) async fn reload_or_start(
     running: Option<Arc<[u8]>>,
     exec: Option<Link>,
 ) -> Outcome {
-    let outcome = reload(resource, running).await;
-    let is_down = |exec: &Link| {
-        exec.failure
-            .borrow()
-            .as_ref()
-            .is_some_and(|one| one.is_down)
+    let Some(mut exec) = exec else {
+        return reload(resource, running).await;
     };
-    match exec.filter(is_down) {
-        Some(exec) => notify_exec(exec.changes, resource.reload_cmd_timeout).await,
-        None => outcome,
+    let is_down = |failure: &Option<Failure>| failure.as_ref().is_some_and(|one| one.is_down);
+    // The driver would wait for workers that never come. A command has to finish, because it may have other work.
+    let has_lost_master = |failure: &Option<Failure>| match &resource.reload {
+        Some(Driver::Nginx(nginx)) => {
+            is_down(failure) && drivers::nginx_master(&nginx.pid_file).is_err()
+        }
+        _ => false,
+    };
+    tokio::select! {
+        // Cancelled only when no nginx is left to reload.
+        outcome = reload(resource, running) => if !is_down(&exec.failure.borrow()) {
+            return outcome;
+        },
+        // Only observes.
+        true = async { exec.failure.wait_for(has_lost_master).await.is_ok() } => {}
     }
+    notify_exec(exec.changes, resource.reload_cmd_timeout).await
 }
 
 /// Like [`verify`], but fails as soon as the `--exec` service has exited because of its files.

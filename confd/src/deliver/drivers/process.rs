@@ -202,7 +202,7 @@ async fn running_master(settings: &NginxSettings) -> Result<Pid, Fault> {
     }
 }
 
-fn nginx_master(pid_file: &Path) -> Result<Pid, Fault> {
+pub(crate) fn nginx_master(pid_file: &Path) -> Result<Pid, Fault> {
     if !is_blank(pid_file) {
         let master = read_pid(pid_file)?;
         if test_kill_process(master) != Err(rustix::io::Errno::SRCH) {
