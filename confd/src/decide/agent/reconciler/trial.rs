@@ -38,6 +38,13 @@ pub(super) struct Trial {
     retry: Retry,
 }
 
+impl Trial {
+    /// False for a file with which the service has first started.
+    fn is_undoable(&self) -> bool {
+        self.proven.is_some() || self.is_created
+    }
+}
+
 /// The second attempt of content that was rolled back together with other files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Retry {
@@ -82,7 +89,7 @@ impl Reconciler {
         manifest: &mut Manifest,
     ) -> bool {
         let running = self.trial_since(now).and(self.trial.as_ref());
-        let undoable = running.filter(|trial| trial.proven.is_some() || trial.is_created);
+        let undoable = running.filter(|trial| trial.is_undoable());
         let unproven = undoable.map(|trial| Unproven {
             content: trial.content,
             proven: trial.proven,
@@ -114,9 +121,11 @@ impl Reconciler {
         since.filter(|since| now < *since + TRIAL)
     }
 
-    /// Whether the file is on trial, and its change has not been undone.
+    /// Whether the file is on trial, and its change can still be undone.
     pub(in crate::decide::agent) fn is_suspect(&self, now: Duration, manifest: &Manifest) -> bool {
-        let is_applied = |trial: &Trial| !manifest.is_bad(&self.resource().dest, trial.content);
+        let is_applied = |trial: &Trial| {
+            trial.is_undoable() && !manifest.is_bad(&self.resource().dest, trial.content)
+        };
         self.trial_since(now).is_some() && self.trial.as_ref().is_some_and(is_applied)
     }
 
