@@ -27,6 +27,7 @@ use self::exec::Exec;
 pub use self::fault::Fault;
 use self::groups::{Groups, Reload};
 pub use self::last_good::{LastGood, LastGoodFiles};
+pub(crate) use self::proposal::Values;
 use self::reconciler::{Next, Outcome, Peers, Reconciler};
 pub use self::report::{Phase, Relaying, Report, Routing, Step};
 use crate::decide::plan::{Generation, Manifest};

@@ -16,7 +16,7 @@ use catalog::change::{Order, Reply, Step, TTL_SECONDS, Turn};
 use store_client::mirror::{Event, Snapshot};
 
 pub use self::overlay::Overlay;
-use crate::decide::agent::{Effect, Machine};
+use crate::decide::agent::{Effect, Machine, Values};
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
 
@@ -336,7 +336,7 @@ impl Part {
             *content = machine.content(name);
         }
         self.phase = Phase::Applying {
-            pass: machine.render_again(now, self.resources.keys()),
+            pass: machine.render_again(now, self.resources.keys(), Values::Proposed),
             stored,
             until: None,
         };
@@ -396,7 +396,7 @@ impl Part {
         });
         self.phase = Phase::Returning {
             tried: tried.collect(),
-            pass: machine.render_again(now, self.resources.keys()),
+            pass: machine.render_again(now, self.resources.keys(), Values::Stored),
         };
         (self.reply.step, self.reply.note, self.readiness) = (Step::Returning, None, None);
         Some(Action::Show(event))

@@ -344,6 +344,14 @@ impl Manifest {
             .is_some_and(|record| record.bad == Some(content))
     }
 
+    /// Marks content that is not in place as bad.
+    pub fn set_bad(&mut self, dest: &Path, content: ContentHash) {
+        if let Some(record) = self.records.get_mut(dest) {
+            record.bad = Some(content);
+            self.version += 1;
+        }
+    }
+
     /// Allows the bad content to be tried again, for example after the template or resource changed.
     pub fn clear_bad(&mut self, dest: &Path) {
         if let Some(record) = self.records.get_mut(dest)

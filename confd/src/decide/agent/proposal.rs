@@ -8,6 +8,15 @@ use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
 use crate::render::left_out::LeftOut;
 
+/// The values that the next passes render.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Values {
+    /// They are tried even if their content was rolled back earlier.
+    Proposed,
+    /// Their content stays rolled back if it was before the proposal.
+    Stored,
+}
+
 impl Machine {
     /// Starts no more passes of the selected resources. Returns whether none of them has one running.
     pub(crate) fn pause(&mut self, is_selected: impl Fn(&Resource) -> bool) -> bool {
@@ -30,15 +39,19 @@ impl Machine {
             .unwrap_or_default()
     }
 
-    /// Schedules a pass of each resource, also for content that was rolled back earlier. Returns the number of the last pass
-    /// before these.
+    /// Schedules a pass of each resource. Returns the number of the last pass before these.
     pub(crate) fn render_again<'a>(
         &mut self,
         now: Duration,
         names: impl Iterator<Item = &'a String>,
+        values: Values,
     ) -> u64 {
         for name in names {
             if let Some(one) = self.reconcilers.get_mut(name) {
+                match values {
+                    Values::Proposed => one.remember_rejection(now, &self.manifest),
+                    Values::Stored => one.expect_rejected(),
+                }
                 self.manifest.clear_bad(&one.resource().dest);
                 one.keys_replaced(now);
             }

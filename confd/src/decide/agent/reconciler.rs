@@ -5,6 +5,7 @@
 //! `withdrawal.rs` does that for a file without earlier content, and `trial.rs` for a service that exits after the pass.
 
 mod group;
+mod rejection;
 mod rollback;
 mod schedule;
 mod search;
@@ -24,6 +25,7 @@ use catalog::hash::fnv_1a;
 use store_client::mirror::ChangeKind;
 
 pub(super) use self::group::Peers;
+use self::rejection::Rejection;
 use self::rollback::{Rollback, RollbackPolicy};
 use self::schedule::Schedule;
 use self::search::Occasion;
@@ -72,6 +74,7 @@ pub(super) struct Reconciler {
     rollback_policy: RollbackPolicy,
     first_file: FirstFile,
     trial: Option<Trial>,
+    rejection: Option<Rejection>,
     /// The due or current pass runs without the rest of its group, to find out whether this file broke a shared reload.
     isolated: bool,
     pub(super) culprits: Culprits,
@@ -138,6 +141,7 @@ impl Reconciler {
             rollback_policy: RollbackPolicy::Allowed,
             first_file: FirstFile::No,
             trial: None,
+            rejection: None,
             isolated: false,
             culprits: Culprits::default(),
             has_searched: false,
@@ -317,7 +321,7 @@ impl Reconciler {
         now: Duration,
         output: Output,
         buffered: &[(String, ChangeKind)],
-        manifest: &Manifest,
+        manifest: &mut Manifest,
     ) -> Next {
         let reads = self.reads.insert(output.reads);
         if buffered
@@ -356,6 +360,9 @@ impl Reconciler {
             return Next::Perform(Effect::Compare { name, pass, text });
         }
         if let Some(next) = self.search_ahead(now) {
+            return next;
+        }
+        if let Some(next) = self.repeat_rejection(now, hash, manifest) {
             return next;
         }
         if manifest.is_bad(&self.resource().dest, hash) {

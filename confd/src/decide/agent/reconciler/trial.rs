@@ -43,6 +43,12 @@ impl Trial {
     fn is_undoable(&self) -> bool {
         self.proven.is_some() || self.is_created
     }
+
+    /// The same trial, for content that is rolled back again now.
+    pub(super) fn resumed(mut self, now: Duration) -> Self {
+        self.since = Some(now);
+        self
+    }
 }
 
 /// The second attempt of content that was rolled back together with other files.
