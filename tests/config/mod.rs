@@ -8,6 +8,7 @@ mod faults;
 mod files;
 mod fleet;
 mod log;
+mod rejected;
 mod values;
 
 use std::process::Command;

@@ -3,9 +3,7 @@
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::time::Duration;
 
-use end_to_end::process::Signal;
 use end_to_end::store::StoreKind;
-use end_to_end::wait;
 use serde_json::{Value, json};
 
 use super::{MUSTER, Shop};
@@ -76,34 +74,6 @@ fn a_good_value_restarts_each_copy_once_a_rejected_one_none_and_a_fatal_one_a_si
 }
 
 #[test]
-fn a_failed_change_does_not_return_to_a_stored_value_that_was_rolled_back() {
-    let shop = Shop::new(1);
-    let await_status = |is_wanted: fn(&str) -> bool| {
-        wait::until("the agent's status", wait::LONG, || {
-            let found = shop.ok("ctl get --prefix /muster/status/confd/");
-            is_wanted(&found).then_some(()).ok_or(found)
-        });
-    };
-    // Two files that fail together would each be tried again.
-    std::fs::remove_file(shop.copies[0].folder.path().join("conf.d/go.yaml")).unwrap();
-    await_status(|status| !status.contains(r#""go""#));
-    shop.ok("ctl put /shop/workers ten");
-    await_status(|status| status.contains("rolled-back"));
-
-    shop.expect(1, "config set /shop/workers=h1 --watch 1m", &["has exited"]);
-    shop.await_starts(&["4 ten 4 h1 4"]);
-
-    let mut change = shop.spawn("config set /shop/workers=8 --watch 1m");
-    shop.await_starts(&["4 ten 4 h1 4 8"]);
-    change.signal(Signal::INT);
-    assert!(!change.wait_exit(wait::LONG).success());
-    shop.await_starts(&["4 ten 4 h1 4 8 4"]);
-
-    shop.ok("config set /shop/workers=8 --watch 300ms");
-    shop.await_starts(&["4 ten 4 h1 4 8 4 8"]);
-}
-
-#[test]
 fn a_value_that_breaks_a_later_copy_is_taken_back_from_the_earlier_one() {
     let shop = Shop::new(3);
     shop.expect(
@@ -142,8 +112,8 @@ fn files_of_new_names_and_of_missing_keys_are_taken_back_too() {
         shop.spawn("config set /shop/extra=new /shop/sites/b=1 --unset /shop/sites/a --watch 10m");
     folder.becomes("extra", "new");
     folder.becomes("site-b", "b");
-    change.signal(Signal::INT);
-    assert_eq!(change.wait_exit(wait::LONG).code(), Some(1));
+    change.signal(end_to_end::process::Signal::INT);
+    assert_eq!(change.wait_exit(end_to_end::wait::LONG).code(), Some(1));
     folder.becomes("extra", "old");
     folder.becomes("site-a", "a");
     assert_eq!(folder.rendered("site-b"), None);

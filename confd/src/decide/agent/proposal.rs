@@ -49,8 +49,8 @@ impl Machine {
         for name in names {
             if let Some(one) = self.reconcilers.get_mut(name) {
                 match values {
-                    Values::Proposed => one.remember_rejection(now, &self.manifest),
-                    Values::Stored => one.expect_rejected(),
+                    Values::Proposed => one.remember_baseline(now, &self.manifest),
+                    Values::Stored => one.expect_baseline(),
                 }
                 self.manifest.clear_bad(&one.resource().dest);
                 one.keys_replaced(now);

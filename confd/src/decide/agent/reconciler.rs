@@ -3,9 +3,10 @@
 //! [`PassState`] holds the data of the pass in progress; the other fields of [`Reconciler`] outlive a pass. `schedule.rs`
 //! decides when a pass is due, `search.rs` looks for rejected routes, and `rollback.rs` handles content that the service rejects.
 //! `withdrawal.rs` does that for a file without earlier content, and `trial.rs` for a service that exits after the pass.
+//! `baseline.rs` undoes what proposed values have left in the manifest.
 
+mod baseline;
 mod group;
-mod rejection;
 mod rollback;
 mod schedule;
 mod search;
@@ -24,8 +25,8 @@ use std::time::Duration;
 use catalog::hash::fnv_1a;
 use store_client::mirror::ChangeKind;
 
+use self::baseline::Baseline;
 pub(super) use self::group::Peers;
-use self::rejection::Rejection;
 use self::rollback::{Rollback, RollbackPolicy};
 use self::schedule::Schedule;
 use self::search::Occasion;
@@ -74,7 +75,7 @@ pub(super) struct Reconciler {
     rollback_policy: RollbackPolicy,
     first_file: FirstFile,
     trial: Option<Trial>,
-    rejection: Option<Rejection>,
+    baseline: Option<Baseline>,
     /// The due or current pass runs without the rest of its group, to find out whether this file broke a shared reload.
     isolated: bool,
     pub(super) culprits: Culprits,
@@ -141,7 +142,7 @@ impl Reconciler {
             rollback_policy: RollbackPolicy::Allowed,
             first_file: FirstFile::No,
             trial: None,
-            rejection: None,
+            baseline: None,
             isolated: false,
             culprits: Culprits::default(),
             has_searched: false,
@@ -362,7 +363,7 @@ impl Reconciler {
         if let Some(next) = self.search_ahead(now) {
             return next;
         }
-        if let Some(next) = self.repeat_rejection(now, hash, manifest) {
+        if let Some(next) = self.return_to_baseline(now, hash, manifest) {
             return next;
         }
         if manifest.is_bad(&self.resource().dest, hash) {

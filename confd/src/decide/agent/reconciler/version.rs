@@ -95,7 +95,6 @@ impl Reconciler {
         }
         let resource = &loaded.resource;
         manifest.clear_bad(&resource.dest);
-        self.rejection = None;
         let scope = resource.scope();
         // Keys outside the old scope may have changed during the render. A deleted `for_each` item reads no keys.
         if scope != versions.scope && !resource.deleted {
