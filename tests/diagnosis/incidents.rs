@@ -220,9 +220,11 @@ fn each_view_names_the_cause_of_each_incident_first() {
             "left out: its host h3 is silent",
         );
         await_text(&hosts[0], "muster services | tr -s ' '", "shop-db silent");
-        await_cause(&mut hosts[0], &browser, "is silent");
+        // The row goes when the record expires, but the cause stays.
         browser.run("location.hash = '#/services'");
         browser.wait("main [data-key=shop-db]", "0 of 1 up");
+        browser.run(&format!("location.hash = '#/route/{ROUTE}'"));
+        await_cause(&mut hosts[0], &browser, "is silent");
     });
     assert_eq!(browser.console_errors(), [""; 0]);
 }
