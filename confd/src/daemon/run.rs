@@ -31,6 +31,7 @@ mod supervised;
 mod template_time;
 mod trial;
 mod versions;
+mod writer;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

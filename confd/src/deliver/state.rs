@@ -10,7 +10,7 @@ use std::sync::{Mutex, PoisonError};
 use crate::decide::plan::Manifest;
 
 /// File name in the state directory.
-const NAME: &str = "state.json";
+pub(crate) const NAME: &str = "state.json";
 
 #[derive(Debug)]
 pub(crate) struct StateFile {

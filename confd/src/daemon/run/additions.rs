@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
+use super::writer::{Subject, Writer};
 use super::{Runner, folder_poll};
 use crate::decide::agent::{Phase, Step};
 use crate::render::additions::{Additions, Texts, is_backup, names, target};
@@ -121,13 +122,16 @@ impl AdditionWatch {
         }
     }
 
-    fn save(&self) {
-        let write = |path| {
-            agent::private_file::replace(path, &serde_json::to_vec(&self.saved)?, SystemTime::now())
-        };
-        if let Some(Err(error)) = self.saved_path.as_deref().map(write) {
-            tracing::warn!(%error, "cannot save the last good additions for the next start");
-        }
+    fn save(&self, writer: &Arc<Writer>) {
+        let (saved, path) = (self.saved.clone(), self.saved_path.clone());
+        writer.write(Subject::State(SAVED_FILE), move || {
+            let write = |path| {
+                agent::private_file::replace(path, &serde_json::to_vec(&saved)?, SystemTime::now())
+            };
+            if let Some(Err(error)) = path.as_deref().map(write) {
+                tracing::warn!(%error, "cannot save the last good additions for the next start");
+            }
+        });
     }
 }
 
@@ -204,7 +208,7 @@ impl Runner {
             watch.refused_lines = lines;
         }
         if watch.saved != before {
-            watch.save();
+            watch.save(&self.jobs.writer);
             self.pass_additions();
         }
         Some(())

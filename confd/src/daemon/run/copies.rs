@@ -46,14 +46,16 @@ pub(super) fn save_original(
     write(generations, resource, hash, &content).then_some(hash)
 }
 
-/// Saves the applied content. Its hash is verified only when the copy is read.
+/// Saves the applied content. A rollback or an editor may have changed the file meanwhile, and then nothing is saved.
 pub(super) fn save(
     disk: &dyn Disk,
     generations: &Generations,
     resource: &Resource,
     hash: ContentHash,
 ) {
-    if let Some(content) = read_current(disk, resource) {
+    if let Some(content) = read_current(disk, resource)
+        && ContentHash::of(&content) == hash
+    {
         write(generations, resource, hash, &content);
     }
 }

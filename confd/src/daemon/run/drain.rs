@@ -38,6 +38,7 @@ impl Runner {
         let manifest = Arc::new(self.machine.manifest().clone());
         self.jobs.perform(Effect::Save { manifest });
         self.publish();
+        self.jobs.writer.clone().flush().await;
     }
 }
 

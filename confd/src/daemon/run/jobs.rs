@@ -4,15 +4,16 @@
 //! version of the resource that it started with. `steps.rs` has one method per effect.
 
 mod steps;
+mod storage;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use agent::chain;
 use store_client::mirror::Snapshot;
 use tokio::sync::mpsc;
 
+use self::storage::Storage;
 use super::listeners::Delivery;
 use super::redact_output::redact;
 use super::render_timer::{GRACE_MIN, PassTimer};
@@ -20,13 +21,13 @@ use super::services::Outcome;
 use super::staging;
 use super::template_time::TemplateTimes;
 use super::versions::Versions;
+use super::writer::{Subject, Writer};
 use crate::decide::agent::{Done, Effect, Fault, Output, Replaced};
-use crate::decide::plan::Manifest;
 use crate::decide::resource::Resource;
 use crate::deliver::disk::Disk;
 use crate::deliver::files::Staged;
 use crate::deliver::generations::Generations;
-use crate::deliver::state::StateFile;
+use crate::deliver::state::{self, StateFile};
 use crate::deliver::supervisor::Link;
 use crate::render::engine::Globals;
 use crate::render::reads::SideFiles;
@@ -63,17 +64,9 @@ struct Job {
     staged: Vec<Staged>,
 }
 
-/// The files and persistent state, shared with the blocking pool.
-struct Storage {
-    disk: Arc<dyn Disk>,
-    state: Arc<StateFile>,
-    generations: Generations,
-    /// The error of the last attempt to save the manifest.
-    save_error: Mutex<Option<String>>,
-}
-
 pub(super) struct Jobs {
     storage: Arc<Storage>,
+    pub(super) writer: Arc<Writer>,
     pub(super) globals: Arc<Globals>,
     times: Arc<TemplateTimes>,
     /// Unused staged files are left on disk.
@@ -120,12 +113,8 @@ impl Jobs {
     ) -> Self {
         let (results_tx, results) = mpsc::channel(RESULTS_MAX);
         Self {
-            storage: Arc::new(Storage {
-                disk,
-                state,
-                generations,
-                save_error: Mutex::default(),
-            }),
+            storage: Arc::new(Storage::new(disk, state, generations)),
+            writer: Arc::default(),
             globals: Arc::new(globals),
             times: Arc::default(),
             keep_staged,
@@ -216,11 +205,7 @@ impl Jobs {
 
     /// The last error from saving the state file.
     pub(super) fn problem(&self) -> Option<String> {
-        self.storage
-            .save_error
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        self.storage.problem()
     }
 
     /// Waits for the next finished step. Cancel safe.
@@ -293,11 +278,14 @@ impl Jobs {
                 name,
                 content,
                 retained,
-            } => self.save_copy(&name, content, &retained),
+            } => self.save_copy(name, content, retained),
             Effect::Discard { name } => self.discard(&name),
             Effect::Start => self.start_service(),
-            // The file is small and not synced: writing it inline is as fast as a thread handoff, and keeps the order.
-            Effect::Save { manifest } => self.storage.save(&manifest),
+            Effect::Save { manifest } => {
+                let storage = self.storage.clone();
+                let save = move || storage.save(&manifest);
+                self.writer.write(Subject::State(state::NAME), save);
+            }
         }
     }
 
@@ -476,25 +464,5 @@ fn run_timed(name: String, pass: u64, work: impl FnOnce() -> (Done, Vec<Staged>)
         output: String::new(),
         staged,
         elapsed: started.elapsed(),
-    }
-}
-
-impl Storage {
-    /// Saves the manifest. A failure is logged once and shown in the status, but does not stop the pass.
-    fn save(&self, manifest: &Manifest) {
-        let problem = self.state.save(manifest).err().map(|error| {
-            format!(
-                "the state of applied files cannot be saved: {}; after a crash a reload may be missed",
-                chain(&error)
-            )
-        });
-        let mut last = self
-            .save_error
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        if let Some(problem) = problem.as_ref().filter(|_| *last != problem) {
-            tracing::warn!("{problem}");
-        }
-        *last = problem;
     }
 }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, oneshot};
 
+use super::staging::blocking;
 use crate::decide::agent::Fault;
 use crate::decide::change::FAILING_MAX;
 use crate::decide::child::Failure;
@@ -40,15 +41,17 @@ pub(crate) async fn check(resource: &Resource, staged: &[Staged]) -> Outcome {
         return check_one(resource, staged.unwrap_or(&resource.dest), None).await;
     }
     let folder = switch::check_folder(resource);
-    let outcome = match link_set(resource, staged, &folder) {
-        Ok(()) => check_set(resource, staged, &folder).await,
-        Err(error) => {
+    let (set, files, path) = (resource.clone(), staged.to_vec(), folder.clone());
+    let outcome = match blocking(move || link_set(&set, &files, &path)).await {
+        Ok(Ok(())) => check_set(resource, staged, &folder).await,
+        Err(fault) => (Err(fault), String::new()),
+        Ok(Err(error)) => {
             let fault = Fault::new(format!("lay out the set in {}: {error}", folder.display()));
             (Err(fault), String::new())
         }
     };
     // If this fails, the next check removes the folder.
-    let _ = std::fs::remove_dir_all(&folder);
+    let _ = blocking(|| std::fs::remove_dir_all(folder)).await;
     outcome
 }
 
@@ -64,14 +67,22 @@ async fn check_one(resource: &Resource, staged: &Path, set: Option<&Path>) -> Ou
     };
     let wrap = match &resource.check_wrap {
         None => None,
-        Some(text) => match write_wrapper(&resource.dest, &placeholders.in_text(text)) {
-            Ok(wrap) => Some(wrap),
-            Err(fault) => return (Err(fault), String::new()),
-        },
+        Some(text) => {
+            let (dest, text) = (resource.dest.clone(), placeholders.in_text(text));
+            match blocking(move || write_wrapper(&dest, &text)).await {
+                Ok(Ok(wrap)) => Some(wrap),
+                Ok(Err(fault)) | Err(fault) => return (Err(fault), String::new()),
+            }
+        }
     };
     placeholders.wrap = wrap.as_ref().map(|wrap| wrap.0.as_path());
     let command = placeholders.in_command(command);
-    run("check_cmd", &command, resource.check_cmd_timeout).await
+    let outcome = run("check_cmd", &command, resource.check_cmd_timeout).await;
+    if let Some(wrap) = wrap {
+        // If this fails, the next check replaces the file.
+        let _ = blocking(|| drop(wrap)).await;
+    }
+    outcome
 }
 
 /// The temporary `check_wrap` file, removed on drop.

@@ -179,3 +179,18 @@ pub(crate) fn restore(
     }
     Ok(false)
 }
+
+/// Removes the files that were staged only for a check.
+pub(super) async fn discard(disk: Arc<dyn Disk>, staged: Vec<Staged>) {
+    // If this fails, the next pass replaces the files.
+    let _ = blocking(move || staged.iter().for_each(|one| files::discard(&*disk, one))).await;
+}
+
+/// Keeps slow work off the agent's thread.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Fault> {
+    tokio::task::spawn_blocking(work)
+        .await
+        .map_err(|error| Fault::new(error.to_string()))
+}

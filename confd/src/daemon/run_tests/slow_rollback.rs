@@ -13,67 +13,114 @@ const SERVICE: &str = r#"cd "$1"; value=$(cat out/app); printf '%s ' "$value" >>
 /// Twice the longest first backoff.
 const DISK_DELAY: Duration = Duration::from_secs(1);
 
-async fn await_starts(fixture: &Fixture, count: usize) -> String {
+pub(super) async fn await_file(
+    fixture: &Fixture,
+    name: &str,
+    is_wanted: impl Fn(&str) -> bool,
+) -> String {
     let deadline = Instant::now() + LONG;
     loop {
-        let starts = fixture.read("starts");
-        if starts.split_whitespace().count() >= count {
-            return starts;
+        let text = fixture.read(name);
+        if is_wanted(&text) {
+            return text;
         }
-        assert!(Instant::now() < deadline, "{starts}");
+        assert!(Instant::now() < deadline, "{name}: {text}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
-/// Starts the service on a good value, and lets `change` apply a bad one. Returns the starts up to the rollback.
-async fn starts_around(fixture: &Fixture, script: &str, change: impl AsyncFnOnce()) -> String {
-    fixture.template("app", "{{ getv(key='/a') }}");
-    fixture.memory.put(&[("/a", "good")]);
-    let (agent, order) = supervise_script(fixture, script, None).await;
-    wait_for(&agent, "start", |status| status.ready).await;
-    await_starts(fixture, 1).await;
-    change().await;
-    let is_back = |status: &Status| resource(status, "app").rolled_back == 1;
-    wait_for(&agent, "rollback", is_back).await;
-    let starts = await_starts(fixture, 3).await;
-    order.send(SupervisorCommand::Stop).await.unwrap();
-    agent.stop().await;
-    starts
+async fn await_starts(fixture: &Fixture, count: usize) -> String {
+    await_file(fixture, "starts", |starts| {
+        starts.split_whitespace().count() >= count
+    })
+    .await
 }
 
-/// The saved copy `name` blocks until `release` has opened it.
-async fn starts_with_slow_copy(name: &str, extra: &str, release: fn(PathBuf)) -> String {
-    let fixture = Fixture::new();
-    fixture.resource("app", extra);
-    let change = async || {
-        let copy = fixture.path("state/generations").join(name);
-        mknodat(CWD, fixture.path("pipe"), FileType::Fifo, Mode::RWXU, 0).unwrap();
-        std::fs::rename(fixture.path("pipe"), &copy).unwrap();
-        fixture.memory.put(&[("/a", "bad")]);
-        await_starts(&fixture, 2).await;
-        tokio::time::sleep(DISK_DELAY).await;
-        std::thread::spawn(move || release(copy));
-    };
-    starts_around(&fixture, SERVICE, change).await
+/// An agent and its service.
+pub(super) struct Supervised {
+    pub(super) agent: Agent,
+    order: mpsc::Sender<SupervisorCommand>,
+}
+
+impl Supervised {
+    async fn start(fixture: &Fixture, script: &str) -> Self {
+        let (agent, order) = supervise_script(fixture, script, None).await;
+        Self { agent, order }
+    }
+
+    pub(super) async fn on_good_value(fixture: &Fixture, script: &str) -> Self {
+        fixture.template("app", "{{ getv(key='/a') }}");
+        fixture.memory.put(&[("/a", "good")]);
+        let running = Self::start(fixture, script).await;
+        wait_for(&running.agent, "start", |status| status.ready).await;
+        await_starts(fixture, 1).await;
+        await_file(fixture, &copy_of("good"), |copy| copy == "good").await;
+        running
+    }
+
+    pub(super) async fn await_rollback(&self) {
+        let is_back = |status: &Status| resource(status, "app").rolled_back == 1;
+        wait_for(&self.agent, "rollback", is_back).await;
+    }
+
+    pub(super) async fn stop(self) {
+        self.order.send(SupervisorCommand::Stop).await.unwrap();
+        self.order.closed().await;
+        self.agent.stop().await;
+    }
+}
+
+fn copy_of(content: &str) -> String {
+    format!("state/generations/{}", ContentHash::of(content.as_bytes()))
+}
+
+/// Makes the file block until the test opens it.
+fn block(fixture: &Fixture, name: &str) -> PathBuf {
+    mknodat(CWD, fixture.path("pipe"), FileType::Fifo, Mode::RWXU, 0).unwrap();
+    std::fs::rename(fixture.path("pipe"), fixture.path(name)).unwrap();
+    fixture.path(name)
+}
+
+/// Starts the service on a good value, and lets `change` apply a bad one. Returns the starts up to the rollback.
+async fn starts_around(fixture: &Fixture, script: &str, change: impl AsyncFnOnce()) -> String {
+    let running = Supervised::on_good_value(fixture, script).await;
+    change().await;
+    running.await_rollback().await;
+    let starts = await_starts(fixture, 3).await;
+    running.stop().await;
+    starts
 }
 
 #[tokio::test]
 async fn a_restart_waits_until_the_old_file_is_back() {
-    let name = ContentHash::of(b"good").to_string();
     for extra in ["", "verify_cmd: grep good {{dest}} || sleep 60"] {
-        let release = |copy| std::fs::write(copy, "good").unwrap();
-        let starts = starts_with_slow_copy(&name, extra, release).await;
+        let fixture = Fixture::new();
+        fixture.resource("app", extra);
+        let change = async || {
+            let copy = block(&fixture, &copy_of("good"));
+            fixture.memory.put(&[("/a", "bad")]);
+            await_starts(&fixture, 2).await;
+            tokio::time::sleep(DISK_DELAY).await;
+            std::thread::spawn(move || std::fs::write(copy, "good").unwrap());
+        };
+        let starts = starts_around(&fixture, SERVICE, change).await;
         assert_eq!(starts, "good bad good ", "{extra}");
     }
 }
 
 #[tokio::test]
-async fn a_restart_waits_for_an_agent_that_has_not_seen_the_exit() {
-    // The agent's own thread saves the copy of the new file.
-    let name = format!("{}.new", ContentHash::of(b"bad"));
-    let release = |copy| drop(std::fs::read(copy).unwrap());
-    let starts = starts_with_slow_copy(&name, "", release).await;
-    assert_eq!(starts, "good bad good ");
+async fn a_hanging_write_delays_neither_the_status_nor_the_rollback() {
+    let fixture = Fixture::new();
+    fixture.resource("app", "");
+    let running = Supervised::on_good_value(&fixture, SERVICE).await;
+    let copy = block(&fixture, &format!("{}.new", copy_of("bad")));
+    fixture.memory.put(&[("/a", "bad")]);
+    running.await_rollback().await;
+    assert_eq!(await_starts(&fixture, 3).await, "good bad good ");
+    std::thread::spawn(move || std::fs::read(copy));
+    running.stop().await;
+    let bad = format!("\"bad\": \"{}\"", ContentHash::of(b"bad"));
+    assert!(fixture.read("state/state.json").contains(&bad));
 }
 
 #[tokio::test]

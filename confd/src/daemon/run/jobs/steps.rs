@@ -12,6 +12,7 @@ use super::{INLINE_RENDER_TIMEOUT, Job, Jobs, run_timed};
 use crate::daemon::run::listeners::Delivery;
 use crate::daemon::run::preview::print_diff;
 use crate::daemon::run::render_timer::{GRACE_MIN, PassTimer};
+use crate::daemon::run::writer::Subject;
 use crate::daemon::run::{copies, services, staging, versions};
 use crate::decide::additions::locate;
 use crate::decide::agent::{Done, Fault, LastGood, Output, Replaced};
@@ -115,7 +116,9 @@ impl Jobs {
             is_inconclusive: true,
             ..fault
         };
+        let await_writes = self.earlier_writes(&name);
         let stage = move || {
+            await_writes();
             let output = staging::render_all(&compiled, &snapshot, &globals);
             let text = output.result?;
             if let Some(routes) = &output.reads.routes {
@@ -125,15 +128,10 @@ impl Jobs {
             Ok((staged.map_err(inconclusive)?, text))
         };
         self.spawn(name, pass, Done::Probed, async move {
-            let (staged, text) = match tokio::task::spawn_blocking(stage).await {
+            let (staged, text) = match staging::blocking(stage).await {
                 Ok(Ok(staged)) => staged,
                 Ok(Err(fault)) => return (Err(fault), String::new()),
-                Err(error) => {
-                    return (
-                        Err(inconclusive(Fault::new(error.to_string()))),
-                        String::new(),
-                    );
-                }
+                Err(fault) => return (Err(inconclusive(fault)), String::new()),
             };
             let mut outcome = services::check(&resource, &staged).await;
             let path = staged.first().map_or(&resource.dest, |one| &one.path);
@@ -146,9 +144,7 @@ impl Jobs {
             {
                 fault.message = message;
             }
-            for one in &staged {
-                files::discard(&*storage.disk, one);
-            }
+            staging::discard(storage.disk.clone(), staged).await;
             outcome
         });
     }
@@ -172,7 +168,9 @@ impl Jobs {
         let (disk, is_guarded) = (self.storage.disk.clone(), !self.accepts_loss);
         let job = self.jobs.get(&name);
         let side_files = job.map(|job| job.side_files.clone()).unwrap_or_default();
+        let await_writes = self.earlier_writes(&name);
         self.spawn_blocking(name, pass, move || {
+            await_writes();
             if resource.is_removed() {
                 let is_gone = stage_removal(&*disk, &resource, is_guarded);
                 return (Done::Staged(is_gone), Vec::new());
@@ -217,7 +215,7 @@ impl Jobs {
             let replaced = if resource.is_removed() {
                 files::remove(disk, &resource.dest).map(|()| Replaced::default())
             } else {
-                let keep = || copies::save_original(disk, &storage.generations, &resource);
+                let keep = || storage.save_original(&resource);
                 let original = keeps_original.then(keep).flatten();
                 let is_missing =
                     |part: &Resource| matches!(files::is_missing(disk, &part.dest), Ok(true));
@@ -306,7 +304,12 @@ impl Jobs {
             return self.fail_without_pass(name, pass, Done::Restored);
         };
         let storage = self.storage.clone();
+        let await_writes = self.earlier_writes(&name);
         self.spawn_blocking(name, pass, move || {
+            // Rejected content needs no copy, and its rollback is urgent.
+            if manifest.is_some() {
+                await_writes();
+            }
             let save = || manifest.iter().for_each(|manifest| storage.save(manifest));
             let (disk, generations) = (&*storage.disk, &storage.generations);
             let restored = copies::restore(disk, generations, &resource, content, save);
@@ -337,15 +340,25 @@ impl Jobs {
             || copies::restore(disk, generations, &resource, last.content, || ()).is_ok()
     }
 
-    /// Runs inline: it copies one small file, and no step waits for it.
-    pub(super) fn save_copy(&self, name: &str, content: ContentHash, kept: &BTreeSet<ContentHash>) {
-        if let Some(resource) = self.resource(name)
+    pub(super) fn save_copy(
+        &self,
+        name: String,
+        content: ContentHash,
+        kept: Arc<BTreeSet<ContentHash>>,
+    ) {
+        if let Some(resource) = self.resource(&name)
             && self.keeps_copies(&resource)
         {
-            let generations = &self.storage.generations;
-            copies::save(&*self.storage.disk, generations, &resource, content);
-            generations.retain(kept);
+            let storage = self.storage.clone();
+            let save = move || storage.save_copy(&resource, content, &kept);
+            self.writer.write(Subject::Resource(name), save);
         }
+    }
+
+    /// Returns a function that blocks until the resource's last file is copied, and its last staged file is gone.
+    fn earlier_writes(&self, name: &str) -> impl FnOnce() + use<> {
+        let (writer, name) = (self.writer.clone(), name.to_owned());
+        move || writer.await_resource(&name)
     }
 
     pub(super) fn discard(&mut self, name: &str) {
@@ -356,7 +369,10 @@ impl Jobs {
             if self.keep_staged {
                 tracing::info!(resource = name, path = %staged.path.display(), "staged file kept");
             } else {
-                files::discard(&*self.storage.disk, &staged);
+                let disk = self.storage.disk.clone();
+                let discard = move || files::discard(&*disk, &staged);
+                self.writer
+                    .write(Subject::Resource(name.to_owned()), discard);
             }
         }
     }

@@ -12,12 +12,13 @@ use store_client::mirror::Snapshot;
 use super::service::Service;
 use crate::daemon::run::preview::secrets;
 use crate::daemon::run::redact_output::redact_fault;
-use crate::daemon::run::{services, staging, time_limit};
+use crate::daemon::run::staging::{self, blocking};
+use crate::daemon::run::{services, time_limit};
 use crate::decide::agent::{Fault, Output};
 use crate::decide::child::Settings;
 use crate::decide::resource::Resource;
 use crate::deliver::disk::OsDisk;
-use crate::deliver::{files, side_files};
+use crate::deliver::side_files;
 use crate::render::engine::Globals;
 use crate::settings::confdir::CompiledResource;
 
@@ -161,7 +162,7 @@ impl Check {
             true => services::check(&resource, &staged).await.0,
             false => Ok(()),
         };
-        staged.iter().for_each(|one| files::discard(&OsDisk, one));
+        staging::discard(Arc::new(OsDisk), staged).await;
         result
     }
 }
@@ -173,12 +174,4 @@ async fn render(one: &Candidate, keys: &Snapshot) -> Result<Output, Fault> {
         ..one.globals.clone()
     };
     blocking(move || staging::render_all(&compiled, &keys, &globals)).await
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Fault> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(|error| Fault::new(error.to_string()))
 }

@@ -1,0 +1,86 @@
+//! The files and the persistent state, shared with the blocking pool.
+//! Saving may wait for the disk, so the agent's thread leaves it to a step or to `writer.rs`.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use agent::chain;
+
+use crate::daemon::run::copies;
+use crate::decide::plan::Manifest;
+use crate::decide::resource::Resource;
+use crate::deliver::disk::Disk;
+use crate::deliver::generations::Generations;
+use crate::deliver::state::StateFile;
+use crate::render::hash::ContentHash;
+
+pub(super) struct Storage {
+    pub(super) disk: Arc<dyn Disk>,
+    state: Arc<StateFile>,
+    pub(super) generations: Generations,
+    /// The copies of original files that no list of rollback targets has named yet. An older list must not delete them.
+    originals: Mutex<BTreeSet<ContentHash>>,
+    /// The error of the last attempt to save the manifest.
+    save_error: Mutex<Option<String>>,
+}
+
+impl Storage {
+    pub(super) fn new(
+        disk: Arc<dyn Disk>,
+        state: Arc<StateFile>,
+        generations: Generations,
+    ) -> Self {
+        Self {
+            disk,
+            state,
+            generations,
+            originals: Mutex::default(),
+            save_error: Mutex::default(),
+        }
+    }
+
+    /// The last error from saving the manifest.
+    pub(super) fn problem(&self) -> Option<String> {
+        lock(&self.save_error).clone()
+    }
+
+    /// Saves the file that confd is about to replace for the first time.
+    pub(super) fn save_original(&self, resource: &Resource) -> Option<ContentHash> {
+        let mut originals = lock(&self.originals);
+        let hash = copies::save_original(&*self.disk, &self.generations, resource)?;
+        originals.insert(hash);
+        Some(hash)
+    }
+
+    /// Saves the applied content, and deletes the copies that are no rollback targets.
+    pub(super) fn save_copy(
+        &self,
+        resource: &Resource,
+        content: ContentHash,
+        targets: &BTreeSet<ContentHash>,
+    ) {
+        copies::save(&*self.disk, &self.generations, resource, content);
+        let mut originals = lock(&self.originals);
+        originals.retain(|hash| !targets.contains(hash));
+        self.generations.retain(&(targets | &originals));
+    }
+
+    /// Saves the manifest. A failure is logged once and shown in the status, but does not stop the pass.
+    pub(super) fn save(&self, manifest: &Manifest) {
+        let problem = self.state.save(manifest).err().map(|error| {
+            format!(
+                "the state of applied files cannot be saved: {}; after a crash a reload may be missed",
+                chain(&error)
+            )
+        });
+        let mut last = lock(&self.save_error);
+        if let Some(problem) = problem.as_ref().filter(|_| *last != problem) {
+            tracing::warn!("{problem}");
+        }
+        *last = problem;
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
