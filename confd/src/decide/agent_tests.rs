@@ -147,11 +147,16 @@ impl Script {
             }
             "crash" => {
                 // A restarted agent knows only the manifest.
+                self.agent.record_trials(self.now, &mut Vec::new());
                 let manifest = Manifest::from_json(&self.agent.manifest.to_json());
                 self.agent = Machine::new(options(), manifest);
+                if rest == ["exec"] {
+                    self.agent.enable_exec(None);
+                }
                 self.keys.clear();
                 String::new()
             }
+            "last-good" => format!("{:?}\n", self.agent.last_good_files().unwrap().resources),
             "resources" => {
                 let resources = rest.iter().map(|head| {
                     let mut parts = head.split(',');
@@ -390,8 +395,7 @@ fn a_restart_resumes_only_an_unfinished_trial() {
             run(&mut script, lines);
             script.agent.record_trials(script.now, &mut Vec::new());
         }
-        run(&mut script, "crash");
-        script.agent.enable_exec(None);
+        run(&mut script, "crash exec");
         run(&mut script, "resources env,hasty");
         script.agent.record_trials(script.now, &mut Vec::new());
         script.agent.start_service_now(&mut Vec::new());

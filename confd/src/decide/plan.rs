@@ -38,6 +38,31 @@ pub struct Record {
     /// Set until the `--exec` service has outlived the last change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unproven: Option<Unproven>,
+    /// Set while a rollback after an exit has not succeeded. Only the next process reads it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undoing: Option<Undoing>,
+}
+
+impl Record {
+    /// Whether a bad file may still be there that has no earlier content, because its removal was interrupted.
+    pub fn awaits_removal(&self) -> bool {
+        self.bad.is_some()
+            && self.applied == self.bad
+            && self.reloaded.is_none()
+            && self.good.is_empty()
+    }
+}
+
+/// The rollback of content on which the `--exec` service has exited.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Undoing {
+    pub content: ContentHash,
+    /// The resource version that produced it.
+    pub version: ContentHash,
+    /// The content that returns; `None` if the file is removed.
+    pub target: Option<ContentHash>,
+    /// See [`Unproven::retry`].
+    pub retry: bool,
 }
 
 /// A change that an exit of the `--exec` service would undo.
@@ -46,6 +71,9 @@ pub struct Unproven {
     pub content: ContentHash,
     /// The last content that the service has outlived; `None` if it ran without the file.
     pub proven: Option<ContentHash>,
+    /// It was rolled back although the exit may have had another cause, and is owed a second attempt.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub retry: bool,
 }
 
 /// The `for_each` resource and the name that a file was created for.
@@ -145,6 +173,38 @@ impl Manifest {
         }
     }
 
+    /// Records that a rollback has begun. Returns whether the manifest changed.
+    pub fn set_undoing(&mut self, dest: &Path, undoing: Undoing) -> bool {
+        let record = self.records.get_mut(dest);
+        let is_new = record.is_some_and(|record| record.undoing.replace(undoing) != Some(undoing));
+        self.version += u64::from(is_new);
+        is_new
+    }
+
+    /// Marks the content of the previous process's unfinished rollbacks as bad, so that the first pass finishes them. It
+    /// stays on trial, because the service may exit on the old content too.
+    pub fn resume_rollbacks(&mut self) {
+        for record in self.records.values_mut() {
+            let Some(undoing) = record.undoing.take() else {
+                continue;
+            };
+            (record.bad, record.bad_by) = (Some(undoing.content), Some(undoing.version));
+            record.good.retain(|good| good.hash != undoing.content);
+            record
+                .good
+                .sort_by_key(|good| Some(good.hash) == undoing.target);
+            record.unproven = Some(Unproven {
+                content: undoing.content,
+                proven: record
+                    .unproven
+                    .and_then(|one| one.proven)
+                    .or(undoing.target),
+                retry: undoing.retry,
+            });
+            self.version += 1;
+        }
+    }
+
     pub fn failures(&self, dest: &Path) -> Failures {
         self.trials.get(dest).copied().unwrap_or_default()
     }
@@ -201,6 +261,7 @@ impl Manifest {
         record.reloaded = None;
         record.revision = revision;
         record.generation += 1;
+        record.undoing = None;
     }
 
     /// Records the file from before the first replacement as generation 0, assuming that the service ran on it.
@@ -230,6 +291,7 @@ impl Manifest {
             return false;
         }
         (record.applied, record.reloaded, record.bad) = settled;
+        record.undoing = None;
         record.revision = revision;
         record.good.retain(|good| good.hash != content);
         record.good.push(Generation {
@@ -295,6 +357,7 @@ impl Manifest {
         record.reloaded = Some(good.hash);
         record.revision = good.revision;
         record.bad = Some(bad);
+        record.undoing = None;
         // Move `good` to the end, which makes it the next rollback target.
         record
             .good
@@ -308,6 +371,7 @@ impl Manifest {
         let record = self.records.entry(dest.to_owned()).or_default();
         (record.applied, record.reloaded) = (None, None);
         record.bad = is_bad.then_some(content);
+        record.undoing.take_if(|_| is_bad);
         record.good.retain(|good| good.hash != content);
         self.version += 1;
     }

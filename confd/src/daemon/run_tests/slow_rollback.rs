@@ -124,6 +124,29 @@ async fn a_hanging_write_delays_neither_the_status_nor_the_rollback() {
 }
 
 #[tokio::test]
+async fn the_next_agent_finishes_a_rollback_before_it_starts_the_service() {
+    for extra in ["", "verify_cmd: grep good {{dest}} || sleep 60"] {
+        let fixture = Fixture::new();
+        fixture.resource("app", extra);
+        let running = Supervised::on_good_value(&fixture, SERVICE).await;
+        let copy = block(&fixture, &copy_of("good"));
+        fixture.memory.put(&[("/a", "bad")]);
+        // This returns when the rollback reads the copy.
+        let open = tokio::task::spawn_blocking(|| std::fs::File::create(copy).unwrap());
+        let pipe = open.await.unwrap();
+        running.stop().await;
+        assert_eq!(fixture.read("out/app"), "bad");
+        fixture.write(&copy_of("good"), "good");
+        let running = Supervised::start(&fixture, SERVICE).await;
+        assert_eq!(await_starts(&fixture, 3).await, "good bad good ", "{extra}");
+        let is_back = |status: &Status| resource(status, "app").state == Phase::RolledBack;
+        wait_for(&running.agent, "rollback", is_back).await;
+        running.stop().await;
+        drop(pipe);
+    }
+}
+
+#[tokio::test]
 async fn a_rollback_does_not_wait_for_the_workers_of_a_dead_nginx() {
     // The service dies of SIGHUP. Under nohup it would ignore that signal, unless its parent has a handler.
     let _handler = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup());

@@ -11,7 +11,7 @@ use store_client::mirror::Snapshot;
 
 use super::reconciler::{Peers, Reconciler};
 use super::{Effect, Fault, Machine, Phase, Report, Step};
-use crate::decide::child::{Failure, RECOVERY_MARGIN, TRIAL};
+use crate::decide::child::{Failure, RECOVERY_MARGIN, STABLE_AFTER, TRIAL};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum ExecState {
@@ -80,6 +80,7 @@ impl Machine {
     /// Enables the `--exec` service, which reads all resources or `only` one. Call this before the first step.
     pub fn enable_exec(&mut self, only: Option<String>) {
         self.exec.only = only;
+        self.manifest.resume_rollbacks();
         self.set_exec_state(ExecState::WaitingForFiles);
     }
 
@@ -258,6 +259,10 @@ impl Machine {
         self.set_exec_state(ExecState::Started);
         for reconciler in self.reconcilers.values_mut() {
             reconciler.service_started(now, &self.manifest);
+            // Only the previous process knew how long the service took to exit.
+            if reconciler.awaits_retry(&self.manifest).is_some() {
+                (self.exec.retry_at, self.exec.retry_pause) = (Some(now + STABLE_AFTER), TRIAL);
+            }
         }
     }
 

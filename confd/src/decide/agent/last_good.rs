@@ -11,7 +11,8 @@ use crate::render::hash::ContentHash;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LastGood {
     pub name: String,
-    pub content: ContentHash,
+    /// `None` if the service last ran without the file.
+    pub content: Option<ContentHash>,
     /// No other content was put in place since, so an existing file can stay.
     pub is_newest: bool,
 }
@@ -50,7 +51,10 @@ impl Machine {
             let earlier = record.good.last().filter(|good| good.number > 0);
             files.resources.push(LastGood {
                 name: name.clone(),
-                content: record.reloaded.or(earlier.map(|good| good.hash))?,
+                content: match record.awaits_removal() {
+                    true => None,
+                    false => Some(record.reloaded.or(earlier.map(|good| good.hash))?),
+                },
                 is_newest: record.reloaded.is_some(),
             });
         }

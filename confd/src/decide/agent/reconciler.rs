@@ -298,7 +298,7 @@ impl Reconciler {
                 self.rollback_failed(now, rollback, fault, peers, manifest)
             }
             (Withdrawing(withdrawal), Done::Withdrawn(result)) => {
-                self.on_withdrawn(now, withdrawal, result)
+                self.on_withdrawn(now, withdrawal, result, manifest)
             }
             (ReloadingWithout(withdrawal), Done::Reloaded(result)) => {
                 self.on_reloaded_without(now, withdrawal, result.err().as_ref(), manifest)

@@ -323,9 +323,7 @@ impl Jobs {
         };
         let disk = self.storage.disk.clone();
         self.spawn_blocking(name, pass, move || {
-            let remove = |part: &Resource| files::remove(&*disk, &part.dest);
-            let removed = resource.parts().iter().try_for_each(remove);
-            (Done::Withdrawn(removed.map_err(Fault::from)), Vec::new())
+            (Done::Withdrawn(remove(&*disk, &resource)), Vec::new())
         });
     }
 
@@ -335,9 +333,12 @@ impl Jobs {
             return false;
         };
         let (disk, generations) = (&*self.storage.disk, &self.storage.generations);
+        let Some(content) = last.content else {
+            return remove(disk, &resource).is_ok();
+        };
         let exists = |part: &Resource| matches!(files::is_missing(disk, &part.dest), Ok(false));
         (last.is_newest && resource.parts().iter().all(exists))
-            || copies::restore(disk, generations, &resource, last.content, || ()).is_ok()
+            || copies::restore(disk, generations, &resource, content, || ()).is_ok()
     }
 
     pub(super) fn save_copy(
@@ -407,6 +408,11 @@ impl Jobs {
         )));
         self.spawn_blocking(name, pass, || (done, Vec::new()));
     }
+}
+
+fn remove(disk: &dyn Disk, resource: &Resource) -> Result<(), Fault> {
+    let mut parts = resource.parts().iter();
+    Ok(parts.try_for_each(|part| files::remove(disk, &part.dest))?)
 }
 
 fn deliver(relay: Option<&Delivery>, name: &str, render: impl Fn() -> Done) -> Done {

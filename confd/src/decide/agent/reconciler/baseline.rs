@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use super::rollback::Cause;
 use super::trial::Trial;
-use super::{FirstFile, Next, Peers, Reconciler};
-use crate::decide::agent::Fault;
+use super::{FirstFile, Next, Reconciler};
 use crate::decide::plan::{Generation, Manifest, Record};
 use crate::render::hash::ContentHash;
 
@@ -76,14 +75,7 @@ impl Reconciler {
         let has_file = record.applied.is_some();
         Some(match manifest.last_good(dest, stored) {
             Some(good) => Next::Perform(self.restore(stored, good, Cause::Recheck, manifest)),
-            None if has_file && baseline.record.applied.is_none() => {
-                // A removed file stays marked bad only after an exit.
-                let fault = Fault {
-                    is_exit: true,
-                    ..Fault::new("the service has rejected this content earlier")
-                };
-                Next::Perform(self.withdraw(stored, fault, Peers::Uninvolved))
-            }
+            None if has_file && baseline.record.applied.is_none() => self.withdraw_again(stored),
             None => {
                 self.end_rolled_back(now);
                 Next::Save

@@ -9,15 +9,15 @@ use std::time::Duration;
 
 use super::{Next, PassState, Peers, Reconciler};
 use crate::decide::agent::{Effect, Fault, Step};
-use crate::decide::plan::{Generation, Manifest};
+use crate::decide::plan::{Generation, Manifest, Record};
 use crate::render::hash::ContentHash;
 
 /// A rollback in progress: `good` replaces `bad`.
 #[derive(Debug)]
 pub(super) struct Rollback {
-    bad: ContentHash,
-    good: Generation,
-    cause: Cause,
+    pub(super) bad: ContentHash,
+    pub(super) good: Generation,
+    pub(super) cause: Cause,
 }
 
 #[derive(Debug)]
@@ -110,9 +110,13 @@ impl Reconciler {
         manifest: &Manifest,
     ) -> Next {
         let recheck = mem::take(&mut self.force_compare) || self.running(manifest).is_none();
-        match manifest.last_good(&self.resource().dest, bad) {
+        let dest = &self.resource().dest;
+        match manifest.last_good(dest, bad) {
             Some(good) if recheck => {
                 Next::Perform(self.restore(bad, good, Cause::Recheck, manifest))
+            }
+            None if manifest.record(dest).is_some_and(Record::awaits_removal) => {
+                self.withdraw_again(bad)
             }
             _ => {
                 self.end_rolled_back(now);

@@ -9,10 +9,10 @@
 use std::time::Duration;
 
 use super::rollback::Cause;
-use super::{FirstFile, PassState, Peers, Reconciler};
+use super::{FirstFile, PassState, Peers, Reconciler, Rollback, Withdrawal};
 use crate::decide::agent::{Effect, Fault, Step};
 use crate::decide::child::TRIAL;
-use crate::decide::plan::{Generation, Manifest, Unproven};
+use crate::decide::plan::{Generation, Manifest, Undoing, Unproven};
 use crate::render::hash::ContentHash;
 
 /// The wait before the new content is applied again. It doubles each time, up to 32 s.
@@ -88,7 +88,7 @@ impl Reconciler {
         });
     }
 
-    /// Records the running trial, so that it outlasts this process. Returns whether the manifest changed.
+    /// Records the running trial and rollback, so that they outlast this process. Returns whether the manifest changed.
     pub(in crate::decide::agent) fn record_trial(
         &self,
         now: Duration,
@@ -99,8 +99,38 @@ impl Reconciler {
         let unproven = undoable.map(|trial| Unproven {
             content: trial.content,
             proven: trial.proven,
+            retry: matches!(trial.retry, Retry::Due { .. }),
         });
-        manifest.set_unproven(&self.resource().dest, unproven)
+        let dest = &self.resource().dest;
+        let is_undoing = self.undoing().is_some_and(|mut undoing| {
+            undoing.retry |=
+                unproven.is_some_and(|one| one.retry && one.content == undoing.content);
+            manifest.set_undoing(dest, undoing)
+        });
+        manifest.set_unproven(dest, unproven) || is_undoing
+    }
+
+    /// The running rollback, if an exit has caused it.
+    fn undoing(&self) -> Option<Undoing> {
+        let (content, target, fault, peers) = match &self.state {
+            PassState::Restoring(Rollback {
+                bad,
+                good,
+                cause: Cause::Rejected { fault, peers, .. },
+            }) => (bad, Some(good.hash), fault, peers),
+            PassState::Withdrawing(Withdrawal {
+                content,
+                fault,
+                peers,
+            }) => (content, None, fault, peers),
+            _ => return None,
+        };
+        fault.is_exit.then_some(Undoing {
+            content: *content,
+            version: self.versions.active.version,
+            target,
+            retry: *peers != Peers::Uninvolved && !self.isolated,
+        })
     }
 
     /// Repeats a trial that the previous process did not finish. Call this when the service has started.
@@ -110,14 +140,17 @@ impl Reconciler {
         }
         let record = manifest.record(&self.resource().dest);
         let unproven = record.and_then(|record| record.unproven);
-        self.trial = unproven.map(|Unproven { content, proven }| Trial {
-            content,
+        self.trial = unproven.map(|unproven| Trial {
+            content: unproven.content,
             since: Some(now),
-            proven,
-            is_created: proven.is_none(),
+            proven: unproven.proven,
+            is_created: unproven.proven.is_none(),
             rounds: 0,
             replaced: Vec::new(),
-            retry: Retry::No,
+            retry: match unproven.retry {
+                true => Retry::Due { applied_at: now },
+                false => Retry::No,
+            },
         });
     }
 

@@ -30,10 +30,10 @@ impl FirstFile {
 /// A removal in progress.
 #[derive(Debug)]
 pub(super) struct Withdrawal {
-    content: ContentHash,
-    fault: Fault,
+    pub(super) content: ContentHash,
+    pub(super) fault: Fault,
     /// The group at the time of the rejection.
-    peers: Peers,
+    pub(super) peers: Peers,
 }
 
 impl Reconciler {
@@ -55,14 +55,27 @@ impl Reconciler {
         Effect::Withdraw { name, pass }
     }
 
+    /// Removes a file whose content is marked bad. A removed file keeps that mark only after an exit.
+    pub(super) fn withdraw_again(&mut self, content: ContentHash) -> Next {
+        let fault = Fault {
+            is_exit: true,
+            ..Fault::new("the service has rejected this content earlier")
+        };
+        Next::Perform(self.withdraw(content, fault, Peers::Uninvolved))
+    }
+
     pub(super) fn on_withdrawn(
         &mut self,
         now: Duration,
         withdrawal: Withdrawal,
         result: Result<(), Fault>,
+        manifest: &mut Manifest,
     ) -> Next {
         if let Err(fault) = result {
             return self.fail(now, Step::Restore, fault);
+        }
+        if self.exec.state.is_pending() {
+            return self.on_reloaded_without(now, withdrawal, None, manifest);
         }
         let (name, pass) = self.enter(PassState::ReloadingWithout(withdrawal));
         Next::Perform(Effect::Reload {
