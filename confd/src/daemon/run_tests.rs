@@ -4,6 +4,8 @@
 mod names;
 #[path = "run_tests/service.rs"]
 mod service;
+#[path = "run_tests/slow_commands.rs"]
+mod slow_commands;
 #[path = "run_tests/slow_rollback.rs"]
 mod slow_rollback;
 

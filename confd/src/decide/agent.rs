@@ -130,7 +130,7 @@ pub enum Input {
     Done {
         /// Name of the resource.
         name: String,
-        /// The pass that requested the step. Results of older passes are ignored.
+        /// The pass that requested the step. The result of an older pass only ends the wait for it.
         pass: u64,
         done: Done,
     },
@@ -226,9 +226,8 @@ impl Machine {
     /// Starts the passes and shared reloads that are due.
     pub fn start_due(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let known = effects.len();
-        if self.paused.is_empty() {
-            self.blame_change(now, effects);
-        }
+        self.blame_change(now, effects);
+        self.revive_service(effects);
         self.retry_change(now);
         self.start_passes(now, effects);
         self.start_group_reloads(now, effects);
@@ -282,6 +281,7 @@ impl Machine {
         due()
             .chain(slow.take_while(|_| waits))
             .chain(self.exec.retry_at)
+            .chain(self.overdue_times())
             .filter(|due| *due > self.scheduled_at)
             .chain(
                 self.groups
@@ -458,11 +458,18 @@ impl Machine {
         peers: Peers,
         effects: &mut Vec<Effect>,
     ) {
-        let reconciler = self.reconcilers.get_mut(&name);
-        let Some(reconciler) = reconciler.filter(|reconciler| reconciler.pass() == pass) else {
+        let is_well = self.service_failure().is_none();
+        let Some(reconciler) = self.reconcilers.get_mut(&name) else {
             return;
         };
-        let next = reconciler.on_step_done(now, done, peers, &mut self.manifest);
+        if is_well && matches!(done, Done::Reloaded(Ok(()))) {
+            reconciler.note_survival(&self.exec.exits);
+        }
+        let next = match reconciler.pass() == pass {
+            true => Some(reconciler.on_step_done(now, done, peers, &mut self.manifest)),
+            false => reconciler.on_abandoned_done(now, pass),
+        };
+        let Some(next) = next else { return };
         for text in reconciler.culprits.take_news() {
             let name = name.clone();
             effects.push(Effect::Warn { name, text });
@@ -474,7 +481,7 @@ impl Machine {
             (Next::Perform(effect @ Effect::Reload { .. }), Some(group)) => {
                 let reload = Reload {
                     name,
-                    pass,
+                    pass: reconciler.pass(),
                     effect,
                     is_urgent: reconciler.is_reloading_restored(),
                 };

@@ -141,6 +141,8 @@ impl Script {
                     cause: "1".to_owned(),
                     is_down: true,
                     blames_files: true,
+                    is_crash: true,
+                    ran: Duration::ZERO,
                 });
                 self.agent.set_service_failure(self.now, failure);
                 self.step(Input::Tick)
@@ -156,6 +158,7 @@ impl Script {
                 self.keys.clear();
                 String::new()
             }
+            "pause" => format!("at rest: {}\n", self.agent.pause(|_| true)),
             "last-good" => format!("{:?}\n", self.agent.last_good_files().unwrap().resources),
             "resources" => {
                 let resources = rest.iter().map(|head| {
@@ -334,6 +337,7 @@ impl Script {
                 Effect::Discard { name } => writeln!(out, "discard {name}").unwrap(),
                 Effect::Save { .. } => writeln!(out, "save").unwrap(),
                 Effect::Start => writeln!(out, "start").unwrap(),
+                Effect::Revive => writeln!(out, "revive").unwrap(),
                 Effect::Probe { .. } | Effect::Warn { .. } => panic!("no render has routes"),
             }
         }
@@ -625,7 +629,11 @@ impl World {
             }
             Effect::Save { manifest } => return self.save(&manifest),
             Effect::Discard { .. } => return self.staged = None,
-            Effect::Compare { .. } | Effect::Probe { .. } | Effect::Warn { .. } | Effect::Start => {
+            Effect::Compare { .. }
+            | Effect::Probe { .. }
+            | Effect::Warn { .. }
+            | Effect::Revive
+            | Effect::Start => {
                 panic!("not in this mode")
             }
         };

@@ -51,6 +51,10 @@ pub struct Failure {
     pub is_down: bool,
     /// It is down, and it failed after it had read the current files.
     pub blames_files: bool,
+    /// Each exit in this series was an [`Ending::Error`], so nobody seems to have stopped it.
+    pub is_crash: bool,
+    /// The length of that run.
+    pub ran: Duration,
 }
 
 impl Failure {
@@ -125,6 +129,7 @@ pub struct Machine {
     /// The length of the last run that ended by itself, until the child has recovered.
     failed_after: Option<Duration>,
     blames_files: bool,
+    is_crash: bool,
     /// See [`Input::Hold`].
     is_held: bool,
     /// The child has ended with status 0 before any change, so that ending says nothing about its files.
@@ -145,6 +150,7 @@ impl Machine {
             exits: 0,
             failed_after: None,
             blames_files: false,
+            is_crash: false,
             is_held: false,
             is_short_lived: false,
             stopping: false,
@@ -170,10 +176,12 @@ impl Machine {
     /// The child's failure, if it has one; `cause` describes its last exit.
     pub fn failure(&self, cause: &str) -> Option<Failure> {
         let is_down = matches!(self.phase, Phase::Backoff { .. });
-        self.failed_after.map(|_| Failure {
+        self.failed_after.map(|ran| Failure {
             cause: cause.to_owned(),
             is_down,
             blames_files: is_down && self.blames_files,
+            is_crash: self.is_crash,
+            ran,
         })
     }
 
@@ -259,6 +267,7 @@ impl Machine {
         };
         self.is_short_lived |= ending == Ending::Success && self.version == 1;
         self.failed_after = (ending != Ending::Detached).then_some(ran);
+        self.is_crash = ending == Ending::Error && (self.exits == 1 || self.is_crash);
         self.blames_files = (self.started_with == self.version || has_handler)
             && match ending {
                 Ending::Error => true,

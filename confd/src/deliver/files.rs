@@ -224,6 +224,24 @@ fn is_up_to_date(
 /// Writes and syncs the content next to the destination, unless the destination is up to date. An error leaves the
 /// destination unchanged but may leave a staged file.
 pub fn stage(disk: &dyn Disk, resource: &Resource, content: &[u8]) -> Result<Staging, FileError> {
+    stage_as(disk, resource, content, ".staged")
+}
+
+/// Like [`stage`], for a rollback. The name differs, because a check may still be reading newer content.
+pub(crate) fn stage_old(
+    disk: &dyn Disk,
+    resource: &Resource,
+    content: &[u8],
+) -> Result<Staging, FileError> {
+    stage_as(disk, resource, content, ".revert")
+}
+
+fn stage_as(
+    disk: &dyn Disk,
+    resource: &Resource,
+    content: &[u8],
+    suffix: &str,
+) -> Result<Staging, FileError> {
     let target = target(disk, &resource.dest)?;
     let mut notes = Vec::new();
     let attributes = attributes(resource, target.stat, &mut notes)?;
@@ -240,7 +258,7 @@ pub fn stage(disk: &dyn Disk, resource: &Resource, content: &[u8]) -> Result<Sta
             .map_err(io_error("create directory", directory))?;
         notes.push(format!("directory {} was created", directory.display()));
     }
-    let path = staged_path(&target.path);
+    let path = staged_path(&target.path, suffix);
     let written = match disk.write_new(&path, content, attributes) {
         // Left over from a crash.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
@@ -277,10 +295,10 @@ pub fn stage(disk: &dyn Disk, resource: &Resource, content: &[u8]) -> Result<Sta
 
 /// The name is fixed per target so that leftovers can be found. It starts with a dot because programs that load whole
 /// directories skip such names.
-fn staged_path(target: &Path) -> PathBuf {
+fn staged_path(target: &Path, suffix: &str) -> PathBuf {
     let mut name = std::ffi::OsString::from(".");
     name.push(target.file_name().unwrap_or_default());
-    name.push(".staged");
+    name.push(suffix);
     target.with_file_name(name)
 }
 

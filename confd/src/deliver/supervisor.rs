@@ -53,6 +53,23 @@ pub(crate) struct Link {
     pub(crate) failure: watch::Receiver<Option<Failure>>,
     /// See [`Input::Hold`].
     pub(crate) hold: watch::Sender<bool>,
+    /// Announces each reload, also one by a command or a driver.
+    pub(crate) reloads: watch::Sender<()>,
+}
+
+impl Link {
+    /// Starts a child that waits for its restart.
+    pub(crate) fn revive(&self) {
+        if self
+            .failure
+            .borrow()
+            .as_ref()
+            .is_some_and(|one| one.is_down)
+        {
+            // Fails if another change is on its way, or if the supervisor has ended.
+            let _ = self.changes.try_send(oneshot::channel().0);
+        }
+    }
 }
 
 /// The supervisor's end.
@@ -61,6 +78,7 @@ pub(crate) struct Inbox {
     pub(crate) changes: mpsc::Receiver<Change>,
     failure: watch::Sender<Option<Failure>>,
     is_held: watch::Receiver<bool>,
+    reloads: watch::Receiver<()>,
 }
 
 pub(crate) fn link() -> (Link, Inbox) {
@@ -72,11 +90,13 @@ pub(crate) fn link() -> (Link, Inbox) {
         changes: sender,
         failure: receiver,
         hold,
+        reloads: watch::Sender::new(()),
     };
     let inbox = Inbox {
         changes,
         failure,
         is_held,
+        reloads: link.reloads.subscribe(),
     };
     (link, inbox)
 }
@@ -98,6 +118,7 @@ pub(crate) async fn supervise(
         group: None,
         daemons: Vec::new(),
         run: None,
+        reloads: inbox.reloads,
         remains: None,
         cause: String::new(),
     };
@@ -198,6 +219,8 @@ struct Supervisor {
     /// They run until confd stops.
     daemons: Vec<Pid>,
     run: Option<Run>,
+    /// Has changed if this run has been reloaded.
+    reloads: watch::Receiver<()>,
     /// What the last child that went into the background has left.
     remains: Option<Remains>,
     /// How the child last ended by itself.
@@ -234,6 +257,7 @@ impl Supervisor {
                 self.child = Some(child);
                 self.group = self.pid();
                 self.run = self.group.and_then(Run::new);
+                self.reloads.mark_unchanged();
                 true
             }
             Err(error) => {
@@ -341,7 +365,9 @@ impl Supervisor {
 
     /// Ends the run, and returns a process with which it or an earlier run has gone into the background.
     fn background(&mut self, is_success: bool) -> Option<i32> {
-        let newest = self.end_run().filter(|_| is_success);
+        // A reload can end a program that is in the foreground, and leave its children.
+        let was_reloaded = self.reloads.has_changed().unwrap_or_default();
+        let newest = self.end_run().filter(|_| is_success && !was_reloaded);
         let mut candidates = self.remains.take().into_iter().chain(newest);
         let (pid, remains) = candidates.find_map(|one| Some((one.survivor()?, one)))?;
         self.remains = Some(remains);

@@ -35,6 +35,9 @@ impl Runner {
                 _ => break,
             }
         }
+        if self.config.built_in.is_none() {
+            self.machine.record_trials(self.now(), &mut Vec::new());
+        }
         let manifest = Arc::new(self.machine.manifest().clone());
         self.jobs.perform(Effect::Save { manifest });
         self.publish();

@@ -281,6 +281,7 @@ impl Jobs {
             } => self.save_copy(name, content, retained),
             Effect::Discard { name } => self.discard(&name),
             Effect::Start => self.start_service(),
+            Effect::Revive => self.exec.iter().for_each(Link::revive),
             Effect::Save { manifest } => {
                 let storage = self.storage.clone();
                 let save = move || storage.save(&manifest);

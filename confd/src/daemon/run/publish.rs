@@ -78,11 +78,13 @@ impl Runner {
             built_in.rendered(roster);
         }
         let service_failure = self.machine.service_failure().map(Failure::message);
+        // A rollback does not end the readiness of an `--exec` service, so it does not prevent it either.
+        let is_ready = |one: &status::Resource| {
+            one.succeeded_unix_ms.is_some()
+                || (self.config.built_in.is_none() && self.machine.has_rolled_back(&one.name))
+        };
         let status = Status {
-            ready: self.machine.revision().is_some()
-                && resources
-                    .iter()
-                    .all(|resource| resource.succeeded_unix_ms.is_some()),
+            ready: self.machine.revision().is_some() && resources.iter().all(is_ready),
             source: status::Source::new(
                 self.config.backend.name(),
                 feed,

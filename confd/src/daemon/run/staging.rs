@@ -104,9 +104,6 @@ pub(crate) fn stage(
     is_guarded: bool,
 ) -> Result<Vec<Staged>, Fault> {
     let parts = bundle::split(resource, text).ok_or_else(no_content)?;
-    if resource.is_set() {
-        switch::recover(disk, resource)?;
-    }
     let mut staged = Vec::new();
     for (part, text) in parts {
         // Absent files occur only in saved copies, see `restore`.
@@ -149,7 +146,7 @@ pub(crate) fn restore(
     before: impl FnOnce(),
 ) -> Result<bool, Fault> {
     if !resource.is_set() {
-        return match files::stage(disk, resource, content)? {
+        return match files::stage_old(disk, resource, content)? {
             Staging::Unchanged => Ok(true),
             Staging::Staged(staged) => {
                 before();
@@ -161,7 +158,7 @@ pub(crate) fn restore(
     let (mut staged, mut unwanted) = (Vec::new(), Vec::new());
     for (part, text) in bundle::split(resource, content).ok_or_else(no_content)? {
         match text {
-            Some(text) => match files::stage(disk, part, &text)? {
+            Some(text) => match files::stage_old(disk, part, &text)? {
                 Staging::Unchanged => {}
                 Staging::Staged(one) => staged.push(one),
             },

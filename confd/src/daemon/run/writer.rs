@@ -87,7 +87,7 @@ mod tests {
         let (writer, written) = (Arc::<Writer>::default(), Arc::new(Mutex::new(Vec::new())));
         let (release, released) = std::sync::mpsc::sync_channel(1);
         writer.write(Subject::Resource("slow".to_owned()), move || {
-            released.recv().unwrap()
+            released.recv().unwrap();
         });
         for (subject, text) in [
             (Subject::State("state"), "old"),

@@ -29,7 +29,7 @@ pub(super) async fn await_file(
     }
 }
 
-async fn await_starts(fixture: &Fixture, count: usize) -> String {
+pub(super) async fn await_starts(fixture: &Fixture, count: usize) -> String {
     await_file(fixture, "starts", |starts| {
         starts.split_whitespace().count() >= count
     })
@@ -43,7 +43,7 @@ pub(super) struct Supervised {
 }
 
 impl Supervised {
-    async fn start(fixture: &Fixture, script: &str) -> Self {
+    pub(super) async fn start(fixture: &Fixture, script: &str) -> Self {
         let (agent, order) = supervise_script(fixture, script, None).await;
         Self { agent, order }
     }
@@ -139,7 +139,8 @@ async fn the_next_agent_finishes_a_rollback_before_it_starts_the_service() {
         fixture.write(&copy_of("good"), "good");
         let running = Supervised::start(&fixture, SERVICE).await;
         assert_eq!(await_starts(&fixture, 3).await, "good bad good ", "{extra}");
-        let is_back = |status: &Status| resource(status, "app").state == Phase::RolledBack;
+        let is_back =
+            |status: &Status| status.ready && resource(status, "app").state == Phase::RolledBack;
         wait_for(&running.agent, "rollback", is_back).await;
         running.stop().await;
         drop(pipe);

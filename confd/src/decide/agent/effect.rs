@@ -10,8 +10,8 @@ use crate::decide::plan::Manifest;
 use crate::render::hash::ContentHash;
 use crate::render::left_out::LeftOut;
 
-/// An action for the caller to perform on the resource `name`. Except for `SaveCopy`, `Save`, `Discard` and `Warn`, the caller
-/// reports the result as [`super::Input::Done`] with the same `name` and `pass`.
+/// An action for the caller to perform on the resource `name`. For `Start`, and for each that has a `pass`, the caller
+/// reports the result as [`super::Input::Done`].
 #[derive(Debug, Clone)]
 pub enum Effect {
     /// Render the newest version of the resource, or the active version if only that renders.
@@ -85,4 +85,6 @@ pub enum Effect {
     Save { manifest: Arc<Manifest> },
     /// Start the `--exec` service.
     Start,
+    /// Start the `--exec` service at once, if it waits for its restart.
+    Revive,
 }

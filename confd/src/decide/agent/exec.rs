@@ -42,19 +42,46 @@ pub(super) struct Exec {
     only: Option<String>,
     /// The keys that `only` is rendered from instead of the store's; see `decide/saved_keys.rs`.
     stand_in: Option<Snapshot>,
-    /// The service's failure, and since when it has been failing.
-    failure: Option<(Failure, Duration)>,
+    failure: Option<Failure>,
+    pub(super) exits: Exits,
+    /// The service is started as soon as the old files are back, because their reloads have to wait.
+    revives: bool,
     /// When the next of the files that were rolled back together is applied again.
     pub(super) retry_at: Option<Duration>,
     /// The time between those attempts: longer than the service took to exit.
     retry_pause: Duration,
 }
 
+/// The service's last exits.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct Exits {
+    /// The first exit since it had last recovered.
+    failing_since: Duration,
+    pub(super) last: Option<Duration>,
+    /// The start of the last run that has ended.
+    pub(super) failed_start: Option<Duration>,
+    /// See [`Failure::is_crash`].
+    are_crashes: bool,
+}
+
+impl Exits {
+    /// Whether the service was well at that time, and has only crashed since.
+    pub(super) fn are_crashes_since(&self, time: Duration) -> bool {
+        self.failing_since >= time && self.are_crashes
+    }
+}
+
 impl Exec {
     /// No file is current while the service is failing.
     pub(super) fn qualify(&self, mut report: Report) -> Report {
-        if let Some((failure, since)) = &self.failure {
-            let exited = || (Step::Reload, Fault::exited(failure), *since);
+        if let Some(failure) = &self.failure {
+            let exited = || {
+                (
+                    Step::Reload,
+                    Fault::exited(failure),
+                    self.exits.failing_since,
+                )
+            };
             report.stale.get_or_insert_with(exited);
             if matches!(report.phase, Phase::Current | Phase::Waiting) {
                 report.phase = Phase::Retrying;
@@ -138,14 +165,32 @@ impl Machine {
         effects.push(Effect::Start);
     }
 
+    /// Whether the service has been given this resource's old file instead of a bad one.
+    pub fn has_rolled_back(&self, name: &str) -> bool {
+        let link = self.reconcilers.get(name).map(|one| &one.exec);
+        link.is_some_and(|link| link.has_rolled_back && link.state == ExecState::Started)
+    }
+
     pub fn service_failure(&self) -> Option<&Failure> {
-        self.exec.failure.as_ref().map(|(failure, _)| failure)
+        self.exec.failure.as_ref()
     }
 
     /// Call this with the supervisor's newest report before passing on the result of a step.
     pub fn set_service_failure(&mut self, now: Duration, failure: Option<Failure>) {
-        let since = self.exec.failure.as_ref().map_or(now, |(_, since)| *since);
-        self.exec.failure = failure.map(|failure| (failure, since));
+        let Exec {
+            failure: known,
+            exits,
+            ..
+        } = &mut self.exec;
+        if known.is_none() {
+            exits.failing_since = now;
+        }
+        if let Some(exit) = failure.as_ref().filter(|one| one.is_down) {
+            exits.last = Some(now);
+            exits.failed_start = Some(now.saturating_sub(exit.ran));
+            exits.are_crashes = exit.is_crash;
+        }
+        *known = failure;
     }
 
     /// Whether a service that has failed on its files should wait for their rollback. This holds from the change on, because
@@ -167,26 +212,33 @@ impl Machine {
             return;
         };
         let fault = Fault::exited(failure);
+        let exits = self.exec.exits;
+        let is_overdue = |one: &Reconciler| one.overdue_at(&exits).is_some_and(|at| at <= now);
+        let gives_way = |one: &Reconciler| one.leaves_file_alone() || is_overdue(one);
         // Such a pass is about to start the service again.
         let is_applying = |one: &Reconciler| {
-            one.is_busy() && one.involvement() != Peers::Uninvolved && !one.is_restoring()
+            !gives_way(one) && one.involvement() != Peers::Uninvolved && !one.is_restoring()
         };
         if self.reconcilers.values().any(is_applying) {
             return;
         }
+        for one in self.reconcilers.values_mut().filter(|one| is_overdue(one)) {
+            one.suspect_reload(&exits, &self.manifest);
+        }
         let is_suspect = |one: &Reconciler| one.is_suspect(now, &self.manifest);
         let all = self.reconcilers.values();
         let causes = all
-            .filter(|one| one.is_restoring() || is_suspect(one))
+            .filter(|one| one.is_restoring() || is_overdue(one) || is_suspect(one))
             .count();
         // Without a cause, the service has exited on content that was restored.
         let mut suspects = Vec::from_iter(self.reconcilers.values_mut().filter(|one| {
             one.trial_since(now).is_some()
                 && !one.is_restoring()
+                && !one.is_reloading_restored()
                 && (causes == 0 || is_suspect(one))
         }));
         suspects.sort_by_key(|one| one.trial_since(now));
-        if suspects.last().is_none_or(|newest| newest.is_busy()) {
+        if suspects.last().is_none_or(|newest| !gives_way(newest)) {
             return;
         }
         if causes > 1 {
@@ -195,14 +247,30 @@ impl Machine {
             self.exec.retry_at = Some(now + self.exec.retry_pause);
         }
         let mut undone = Vec::new();
-        for suspect in suspects.into_iter().filter(|one| !one.is_busy()) {
+        for suspect in suspects.into_iter().filter(|one| gives_way(one)) {
             self.passes += 1;
             let exit = (fault.clone(), causes > 1);
             undone.extend(suspect.fail_trial(now, self.passes, exit, &mut self.manifest));
+            self.exec.revives |= suspect.has_abandoned_reload();
         }
         let manifest = Arc::new(self.manifest.clone());
         effects.push(Effect::Save { manifest });
         effects.extend(undone);
+    }
+
+    /// Starts the service on the files of a rollback that has overtaken a reload.
+    pub(super) fn revive_service(&mut self, effects: &mut Vec<Effect>) {
+        if self.exec.revives && !self.reconcilers.values().any(Reconciler::is_restoring) {
+            self.exec.revives = false;
+            effects.push(Effect::Revive);
+        }
+    }
+
+    /// The times at which [`Self::blame_change`] stops waiting for a reload.
+    pub(super) fn overdue_times(&self) -> impl Iterator<Item = Duration> {
+        let all = self.reconcilers.values();
+        all.take_while(|_| self.exec.failure.is_some())
+            .filter_map(|one| one.overdue_at(&self.exec.exits))
     }
 
     /// Saves which changes are on trial, so that a restart does not make them good. Returns when the next trial ends.

@@ -166,6 +166,7 @@ impl Shop {
             Effect::Compare { .. }
             | Effect::Probe { .. }
             | Effect::Warn { .. }
+            | Effect::Revive
             | Effect::Start
             | Effect::Withdraw { .. } => {
                 panic!("not in this mode")

@@ -3,10 +3,11 @@
 //! [`PassState`] holds the data of the pass in progress; the other fields of [`Reconciler`] outlive a pass. `schedule.rs`
 //! decides when a pass is due, `search.rs` looks for rejected routes, and `rollback.rs` handles content that the service rejects.
 //! `withdrawal.rs` does that for a file without earlier content, and `trial.rs` for a service that exits after the pass.
-//! `baseline.rs` undoes what proposed values have left in the manifest.
+//! `baseline.rs` undoes what proposed values have left in the manifest, and `overtaking.rs` lets a rollback pass a slow step.
 
 mod baseline;
 mod group;
+mod overtaking;
 mod rollback;
 mod schedule;
 mod search;
@@ -27,6 +28,7 @@ use store_client::mirror::ChangeKind;
 
 use self::baseline::Baseline;
 pub(super) use self::group::Peers;
+use self::overtaking::Abandoned;
 use self::rollback::{Rollback, RollbackPolicy};
 use self::schedule::Schedule;
 use self::search::Occasion;
@@ -76,6 +78,11 @@ pub(super) struct Reconciler {
     first_file: FirstFile,
     trial: Option<Trial>,
     baseline: Option<Baseline>,
+    abandoned: Option<Abandoned>,
+    /// When the last reload was requested. It may have waited for its group.
+    reload_since: Duration,
+    /// The last `reload_cmd` during which the `--exec` service did not exit.
+    survived_command: Option<String>,
     /// The due or current pass runs without the rest of its group, to find out whether this file broke a shared reload.
     isolated: bool,
     pub(super) culprits: Culprits,
@@ -143,6 +150,9 @@ impl Reconciler {
             first_file: FirstFile::No,
             trial: None,
             baseline: None,
+            abandoned: None,
+            reload_since: now,
+            survived_command: None,
             isolated: false,
             culprits: Culprits::default(),
             has_searched: false,
@@ -161,7 +171,7 @@ impl Reconciler {
     }
 
     pub(super) fn is_busy(&self) -> bool {
-        !matches!(self.state, PassState::Idle)
+        !matches!(self.state, PassState::Idle) || self.abandoned.is_some()
     }
 
     /// The outcome of the last pass, unless another pass is running or must follow immediately.
@@ -436,6 +446,7 @@ impl Reconciler {
         if !self.has_reload() || self.exec.read_at_start {
             return self.verify(now, hash, manifest);
         }
+        self.reload_since = now;
         let is_adopted = mem::take(&mut self.exec.is_adopted);
         let (name, pass) = self.enter(PassState::Reloading(hash));
         Next::Perform(Effect::Reload {

@@ -21,7 +21,7 @@ use crate::decide::reload::Driver;
 use crate::decide::resource::Resource;
 use crate::deliver::disk::Disk;
 use crate::deliver::files::{self, Staged};
-use crate::deliver::{drivers, side_files};
+use crate::deliver::{drivers, side_files, switch};
 use crate::render::engine::Globals;
 use crate::render::hash::ContentHash;
 use crate::render::left_out::LeftOut;
@@ -175,8 +175,14 @@ impl Jobs {
                 let is_gone = stage_removal(&*disk, &resource, is_guarded);
                 return (Done::Staged(is_gone), Vec::new());
             }
-            let written = side_files::write(&resource, &side_files);
-            match written.and_then(|()| staging::stage(&*disk, &resource, &text, is_guarded)) {
+            let staged = side_files::write(&resource, &side_files).and_then(|()| {
+                // Not when staging only for a check: a rollback may be switching the set then.
+                if resource.is_set() {
+                    switch::recover(&*disk, &resource)?;
+                }
+                staging::stage(&*disk, &resource, &text, is_guarded)
+            });
+            match staged {
                 Ok(staged) => (Done::Staged(Ok(staged.is_empty())), staged),
                 Err(fault) => (Done::Staged(Err(fault)), Vec::new()),
             }
@@ -234,6 +240,9 @@ impl Jobs {
         let Some(resource) = self.resource(&name) else {
             return self.fail_without_pass(name, pass, Done::Reloaded);
         };
+        self.exec
+            .iter()
+            .for_each(|exec| exec.reloads.send_replace(()));
         if let Some(exec) = self.exec.clone().filter(|_| !resource.has_reload()) {
             let reload = services::notify_exec(exec.changes, resource.reload_cmd_timeout);
             return self.spawn(name, pass, Done::Reloaded, reload);

@@ -170,13 +170,8 @@ impl Reconciler {
             return self.verify_restored(now, rollback, manifest);
         }
         manifest.mark_unconfirmed(dest);
-        let (name, pass) = self.enter(PassState::ReloadingRestored(rollback));
-        // The service may have applied part of the rejected content.
-        Next::Perform(Effect::Reload {
-            name,
-            pass,
-            running: None,
-        })
+        self.state = PassState::ReloadingRestored(rollback);
+        self.reload_restored(now)
     }
 
     /// Verifies the old content too. Otherwise a temporarily broken `verify_cmd` would mark the new content bad permanently.
@@ -284,6 +279,7 @@ impl Reconciler {
     /// Ends the pass with the old content in place and no retry scheduled.
     pub(super) fn end_rolled_back(&mut self, now: Duration) {
         self.end_with_failure();
+        self.exec.has_rolled_back = true;
         self.exec.file_ready = true;
         self.status.stale.get_or_insert_with(|| {
             let fault = Fault::new(

@@ -14,6 +14,8 @@ pub(in crate::decide::agent) struct ExecLink {
     pub(in crate::decide::agent) state: ExecState,
     /// A pass left a usable file without succeeding: it stopped to wait for the service, or it rolled back.
     pub(super) file_ready: bool,
+    /// A pass of this process has ended with the old content in place.
+    pub(in crate::decide::agent) has_rolled_back: bool,
     /// The service read the current file when it started, so the file needs verification but no reload.
     pub(super) read_at_start: bool,
     /// The service ran before this process and has not been reloaded since, so the manifest may be wrong about it.

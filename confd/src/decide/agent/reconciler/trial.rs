@@ -197,7 +197,8 @@ impl Reconciler {
             Some(good)
         } else {
             let good = self.outlasting_generation(&trial, now.saturating_sub(since), manifest);
-            let is_running = self.running(manifest) == Some(trial.content);
+            let is_running = self.running(manifest) == Some(trial.content)
+                || matches!(self.state, PassState::Reloading(hash) if hash == trial.content);
             trial.retry = match is_shared && trial.retry != Retry::Running {
                 true => Retry::Due { applied_at: since },
                 false => Retry::No,
@@ -210,6 +211,7 @@ impl Reconciler {
         let content = trial.content;
         trial.since = Some(now);
         self.trial = Some(trial);
+        self.abandon_step();
         self.pass = pass;
         self.status.trigger = "the service exited".to_owned();
         manifest.mark_unconfirmed(&dest);

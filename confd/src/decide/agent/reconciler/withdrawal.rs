@@ -77,12 +77,8 @@ impl Reconciler {
         if self.exec.state.is_pending() {
             return self.on_reloaded_without(now, withdrawal, None, manifest);
         }
-        let (name, pass) = self.enter(PassState::ReloadingWithout(withdrawal));
-        Next::Perform(Effect::Reload {
-            name,
-            pass,
-            running: None,
-        })
+        self.state = PassState::ReloadingWithout(withdrawal);
+        self.reload_restored(now)
     }
 
     /// Ends the pass; `second` is the error of the reload without the file.

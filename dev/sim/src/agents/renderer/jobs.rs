@@ -91,6 +91,7 @@ impl Renderer {
             | Effect::Discard { .. }
             | Effect::Probe { .. }
             | Effect::Warn { .. }
+            | Effect::Revive
             | Effect::Start => return Ok(()),
         };
         if self.disk.is_dead() {

@@ -1,0 +1,136 @@
+//! A supervised service exits while a command of its resource runs. The test decides when the command ends.
+
+use super::slow_rollback::{Supervised, await_file, await_starts};
+use super::*;
+
+/// Notes the value of each start. It fails on a bad value, on one whose data is missing, and at SIGUSR1 or SIGALRM.
+/// At SIGUSR2 it exits with 0 and leaves its child.
+const SERVICE: &str = r#"cd "$1"; value=$(cat out/app); trap 'exit 1' USR1 ALRM; trap 'exit 0' USR2; echo $$ >pid
+if [ "$value" = bad ] || [ "$value" = hungry -a ! -e data ]; then printf '%s ' "$value" >>starts; exit 1; fi
+sleep 60 &
+printf '%s ' "$value" >>starts; wait"#;
+const GATE: &str = "until [ -e open ]; do sleep 0.02; done";
+
+/// Starts the service with a command that notes its beginning and its end.
+async fn serve(fixture: &Fixture, setting: &str, command: &str) -> Supervised {
+    let home = fixture.path("");
+    let command = format!(
+        "cd {}; printf '(' >>runs; {command}; printf ')' >>runs",
+        home.display()
+    );
+    fixture.resource("app", &format!("{setting}: {command:?}"));
+    Supervised::on_good_value(fixture, SERVICE).await
+}
+
+async fn await_return(fixture: &Fixture, from: &str) {
+    await_file(fixture, "starts", |starts| {
+        starts.contains(&format!("{from} good "))
+    })
+    .await;
+}
+
+async fn await_value(fixture: &Fixture, running: &Supervised, value: &str) -> Status {
+    let hash = Some(crate::render::hash::ContentHash::of(value.as_bytes()).to_string());
+    let status = wait_for(&running.agent, value, |status| {
+        resource(status, "app").reloaded == hash
+    })
+    .await;
+    await_file(fixture, "starts", |starts| {
+        starts.ends_with(&format!("{value} "))
+    })
+    .await;
+    status
+}
+
+#[tokio::test]
+async fn the_old_file_returns_while_the_reload_command_runs() {
+    // A command that names its file has no reload group.
+    for file in ["out/app", "{{dest}}"] {
+        let fixture = Fixture::new();
+        let command = format!("grep -q bad {file} && kill -USR1 $(cat pid); {GATE}");
+        let running = serve(&fixture, "reload_cmd", &command).await;
+        fixture.memory.put(&[("/a", "bad")]);
+        await_return(&fixture, "bad").await;
+        assert_eq!(fixture.read("runs"), "(");
+        fixture.write("open", "");
+        running.await_rollback().await;
+        assert_eq!(fixture.read("runs"), "()()");
+        assert!(fixture.read("starts").ends_with("bad good "));
+        running.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_command_that_stops_the_service_runs_once_and_keeps_its_file() {
+    for signal in ["TERM", "ALRM", "USR2"] {
+        let fixture = Fixture::new();
+        let command = format!("kill -{signal} $(cat pid); {GATE}; cp out/app data");
+        let running = serve(&fixture, "reload_cmd", &command).await;
+        fixture.memory.put(&[("/a", "hungry")]);
+        // Three restarts take longer than a rollback would wait.
+        assert_eq!(
+            await_starts(&fixture, 4).await,
+            "good hungry hungry hungry "
+        );
+        fixture.write("data", "");
+        await_starts(&fixture, 5).await;
+        fixture.write("open", "");
+        await_value(&fixture, &running, "hungry").await;
+        assert_eq!(
+            [fixture.read("runs"), fixture.read("data")],
+            ["()", "hungry"]
+        );
+        running.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_child_that_a_reload_has_orphaned_is_no_daemon() {
+    let fixture = Fixture::new();
+    let running = serve(
+        &fixture,
+        "reload_cmd",
+        "grep -q bad out/app && kill -USR2 $(cat pid)",
+    )
+    .await;
+    fixture.memory.put(&[("/a", "bad")]);
+    running.await_rollback().await;
+    await_return(&fixture, "bad").await;
+    running.stop().await;
+}
+
+#[tokio::test]
+async fn a_change_that_ends_during_the_shutdown_stays_on_trial() {
+    let fixture = Fixture::new();
+    // The command ends a second after the service, while the agent waits for its steps.
+    let running = serve(
+        &fixture,
+        "reload_cmd",
+        "while kill -0 $(cat pid) && grep -q bad out/app; do sleep 0.02; done; sleep 1",
+    )
+    .await;
+    fixture.memory.put(&[("/a", "bad")]);
+    await_file(&fixture, "runs", |runs| runs == "(").await;
+    running.stop().await;
+    let running = Supervised::start(&fixture, SERVICE).await;
+    await_return(&fixture, "bad").await;
+    running.stop().await;
+}
+
+#[tokio::test]
+async fn the_old_file_returns_while_a_newer_one_is_checked() {
+    let fixture = Fixture::new();
+    let command = format!(
+        "if grep -q newer {{{{src}}}}; then [ -e open ] || kill -USR1 $(cat pid); {GATE}; cat {{{{src}}}} >>seen; fi"
+    );
+    let running = serve(&fixture, "check_cmd", &command).await;
+    fixture.memory.put(&[("/a", "late")]);
+    await_value(&fixture, &running, "late").await;
+    fixture.memory.put(&[("/a", "newer")]);
+    await_return(&fixture, "late").await;
+    fixture.write("open", "");
+    await_value(&fixture, &running, "newer").await;
+    assert_eq!(fixture.read("starts"), "good late good newer ");
+    assert_eq!(fixture.read("seen"), "newernewer");
+    running.stop().await;
+}
