@@ -458,13 +458,9 @@ impl Machine {
         peers: Peers,
         effects: &mut Vec<Effect>,
     ) {
-        let is_well = self.service_failure().is_none();
         let Some(reconciler) = self.reconcilers.get_mut(&name) else {
             return;
         };
-        if is_well && matches!(done, Done::Reloaded(Ok(()))) {
-            reconciler.note_survival(&self.exec.exits);
-        }
         let next = match reconciler.pass() == pass {
             true => Some(reconciler.on_step_done(now, done, peers, &mut self.manifest)),
             false => reconciler.on_abandoned_done(now, pass),

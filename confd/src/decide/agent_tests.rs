@@ -51,6 +51,7 @@ pub(super) fn loaded(name: &str, words: &[&str]) -> LoadedResource {
             "check" => text.push_str("check_cmd: check\n"),
             "reload" => text.push_str("reload_cmd: reload {{dest}}\n"),
             "shared" => text.push_str("reload_cmd: reload\n"),
+            "waiting" => text.push_str("reload_cmd: pkill -HUP app; sleep 8\n"),
             "verify" => text.push_str("verify_cmd: verify\n"),
             "forward" => text.push_str("rollback: false\n"),
             "hasty" => text.push_str("quiet_min: 0\n"),

@@ -1,6 +1,7 @@
 //! Pure: Reload drivers: built-in ways to reload a service and to confirm that it accepted the new file. The submodules
 //! hold the logic for nginx and haproxy; `deliver/drivers.rs` performs the I/O.
 
+pub(crate) mod command;
 pub mod haproxy;
 pub mod master;
 pub mod nginx;

@@ -3,21 +3,18 @@
 use super::slow_rollback::{Supervised, await_file, await_starts};
 use super::*;
 
-/// Notes the value of each start. It fails on a bad value, on one whose data is missing, and at SIGUSR1 or SIGALRM.
+/// Notes the value of each start. It fails on a bad value, on one whose data is missing, and at SIGUSR1.
 /// At SIGUSR2 it exits with 0 and leaves its child.
-const SERVICE: &str = r#"cd "$1"; value=$(cat out/app); trap 'exit 1' USR1 ALRM; trap 'exit 0' USR2; echo $$ >pid
+const SERVICE: &str = r#"cd "$1"; value=$(cat out/app); trap 'exit 1' USR1; trap 'exit 0' USR2; echo $$ >pid
 if [ "$value" = bad ] || [ "$value" = hungry -a ! -e data ]; then printf '%s ' "$value" >>starts; exit 1; fi
 sleep 60 &
 printf '%s ' "$value" >>starts; wait"#;
 const GATE: &str = "until [ -e open ]; do sleep 0.02; done";
 
-/// Starts the service with a command that notes its beginning and its end.
+/// Starts the service with a command that runs in the fixture's folder.
 async fn serve(fixture: &Fixture, setting: &str, command: &str) -> Supervised {
     let home = fixture.path("");
-    let command = format!(
-        "cd {}; printf '(' >>runs; {command}; printf ')' >>runs",
-        home.display()
-    );
+    let command = format!("cd {}; {command}", home.display());
     fixture.resource("app", &format!("{setting}: {command:?}"));
     Supervised::on_good_value(fixture, SERVICE).await
 }
@@ -51,10 +48,12 @@ async fn the_old_file_returns_while_the_reload_command_runs() {
         let running = serve(&fixture, "reload_cmd", &command).await;
         fixture.memory.put(&[("/a", "bad")]);
         await_return(&fixture, "bad").await;
-        assert_eq!(fixture.read("runs"), "(");
+        assert_eq!(
+            resource(&running.agent.status().borrow(), "app").state,
+            Phase::Working
+        );
         fixture.write("open", "");
         running.await_rollback().await;
-        assert_eq!(fixture.read("runs"), "()()");
         assert!(fixture.read("starts").ends_with("bad good "));
         running.stop().await;
     }
@@ -62,9 +61,9 @@ async fn the_old_file_returns_while_the_reload_command_runs() {
 
 #[tokio::test]
 async fn a_command_that_stops_the_service_runs_once_and_keeps_its_file() {
-    for signal in ["TERM", "ALRM", "USR2"] {
+    for signal in ["TERM", "USR1", "USR2"] {
         let fixture = Fixture::new();
-        let command = format!("kill -{signal} $(cat pid); {GATE}; cp out/app data");
+        let command = format!("kill -{signal} $(cat pid); {GATE}; cat out/app >>data");
         let running = serve(&fixture, "reload_cmd", &command).await;
         fixture.memory.put(&[("/a", "hungry")]);
         // Three restarts take longer than a rollback would wait.
@@ -76,10 +75,7 @@ async fn a_command_that_stops_the_service_runs_once_and_keeps_its_file() {
         await_starts(&fixture, 5).await;
         fixture.write("open", "");
         await_value(&fixture, &running, "hungry").await;
-        assert_eq!(
-            [fixture.read("runs"), fixture.read("data")],
-            ["()", "hungry"]
-        );
+        assert_eq!(fixture.read("data"), "hungry");
         running.stop().await;
     }
 }
@@ -106,11 +102,11 @@ async fn a_change_that_ends_during_the_shutdown_stays_on_trial() {
     let running = serve(
         &fixture,
         "reload_cmd",
-        "while kill -0 $(cat pid) && grep -q bad out/app; do sleep 0.02; done; sleep 1",
+        "echo >began; while kill -0 $(cat pid) && grep -q bad out/app; do sleep 0.02; done; sleep 1",
     )
     .await;
     fixture.memory.put(&[("/a", "bad")]);
-    await_file(&fixture, "runs", |runs| runs == "(").await;
+    await_file(&fixture, "began", |text| !text.is_empty()).await;
     running.stop().await;
     let running = Supervised::start(&fixture, SERVICE).await;
     await_return(&fixture, "bad").await;
@@ -132,5 +128,23 @@ async fn the_old_file_returns_while_a_newer_one_is_checked() {
     await_value(&fixture, &running, "newer").await;
     assert_eq!(fixture.read("starts"), "good late good newer ");
     assert_eq!(fixture.read("seen"), "newernewer");
+    running.stop().await;
+}
+
+#[tokio::test]
+async fn a_fatal_value_stays_out_if_the_reload_of_the_old_one_fails() {
+    let fixture = Fixture::new();
+    // With the old value, the command fails once the service is back.
+    let command = "cat out/app >>runs; grep -q bad out/app && exit; until grep -q 'good good' starts; do sleep 0.02; done; sleep 0.2; false";
+    let running = serve(&fixture, "reload_cmd", command).await;
+    fixture.memory.put(&[("/a", "bad")]);
+    wait_for(&running.agent, "reload", |status| {
+        resource(status, "app").reloads == 1
+    })
+    .await;
+    let pid = rustix::process::Pid::from_raw(fixture.read("pid").trim().parse().unwrap());
+    rustix::process::kill_process(pid.unwrap(), rustix::process::Signal::USR1).unwrap();
+    let runs = await_file(&fixture, "runs", |runs| runs.len() > "badgood".len()).await;
+    assert!(runs.starts_with("badgoodgood"), "{runs}");
     running.stop().await;
 }

@@ -43,7 +43,7 @@ pub(super) struct Exec {
     /// The keys that `only` is rendered from instead of the store's; see `decide/saved_keys.rs`.
     stand_in: Option<Snapshot>,
     failure: Option<Failure>,
-    pub(super) exits: Exits,
+    exits: Exits,
     /// The service is started as soon as the old files are back, because their reloads have to wait.
     revives: bool,
     /// When the next of the files that were rolled back together is applied again.
@@ -57,7 +57,6 @@ pub(super) struct Exec {
 pub(super) struct Exits {
     /// The first exit since it had last recovered.
     failing_since: Duration,
-    pub(super) last: Option<Duration>,
     /// The start of the last run that has ended.
     pub(super) failed_start: Option<Duration>,
     /// See [`Failure::is_crash`].
@@ -186,7 +185,6 @@ impl Machine {
             exits.failing_since = now;
         }
         if let Some(exit) = failure.as_ref().filter(|one| one.is_down) {
-            exits.last = Some(now);
             exits.failed_start = Some(now.saturating_sub(exit.ran));
             exits.are_crashes = exit.is_crash;
         }

@@ -81,8 +81,6 @@ pub(super) struct Reconciler {
     abandoned: Option<Abandoned>,
     /// When the last reload was requested. It may have waited for its group.
     reload_since: Duration,
-    /// The last `reload_cmd` during which the `--exec` service did not exit.
-    survived_command: Option<String>,
     /// The due or current pass runs without the rest of its group, to find out whether this file broke a shared reload.
     isolated: bool,
     pub(super) culprits: Culprits,
@@ -152,7 +150,6 @@ impl Reconciler {
             baseline: None,
             abandoned: None,
             reload_since: now,
-            survived_command: None,
             isolated: false,
             culprits: Culprits::default(),
             has_searched: false,
@@ -303,8 +300,11 @@ impl Reconciler {
             (VerifyingRestored(rollback), Done::Verified(Ok(()))) => {
                 self.rollback_succeeded(now, rollback, manifest)
             }
-            (ReloadingRestored(rollback), Done::Reloaded(Err(fault)))
-            | (VerifyingRestored(rollback), Done::Verified(Err(fault))) => {
+            (ReloadingRestored(rollback), Done::Reloaded(Err(fault))) => {
+                self.keep_fatal_out(&rollback, manifest);
+                self.rollback_failed(now, rollback, fault, peers, manifest)
+            }
+            (VerifyingRestored(rollback), Done::Verified(Err(fault))) => {
                 self.rollback_failed(now, rollback, fault, peers, manifest)
             }
             (Withdrawing(withdrawal), Done::Withdrawn(result)) => {

@@ -240,9 +240,9 @@ impl Jobs {
         let Some(resource) = self.resource(&name) else {
             return self.fail_without_pass(name, pass, Done::Reloaded);
         };
-        self.exec
-            .iter()
-            .for_each(|exec| exec.reloads.send_replace(()));
+        if let Some(exec) = &self.exec {
+            exec.reloads.send_replace(());
+        }
         if let Some(exec) = self.exec.clone().filter(|_| !resource.has_reload()) {
             let reload = services::notify_exec(exec.changes, resource.reload_cmd_timeout);
             return self.spawn(name, pass, Done::Reloaded, reload);

@@ -3,8 +3,8 @@
 //! The step is abandoned, not killed, and no second one of its kind runs beside it. The old file returns at once. Its
 //! reload waits for an abandoned reload, and the next pass for any abandoned step.
 //!
-//! A `reload_cmd` that may have stopped the service is never overtaken. It may be preparing the start, as with a migration,
-//! and then needs the new file in place and must not run twice.
+//! A `reload_cmd` that may do more than signal and wait is never overtaken. It may be preparing the service's start, as
+//! with a migration, and then needs the new file in place and must not run twice.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use super::{FirstFile, Next, Occasion, PassState, Reconciler};
 use crate::decide::agent::Effect;
 use crate::decide::agent::exec::Exits;
 use crate::decide::plan::Manifest;
+use crate::decide::reload::command::only_signals;
 
 /// How long a rollback waits for a reload. Most take less, and then nothing has to be overtaken.
 const PATIENCE: Duration = Duration::from_secs(1);
-const RELOAD_SIGNALS: [&str; 3] = ["HUP", "USR1", "USR2"];
 
 /// A step of an earlier pass whose result is outstanding.
 #[derive(Debug, Clone, Copy)]
@@ -31,27 +31,15 @@ impl Reconciler {
         let since = self.reload_since;
         let is_reloading =
             matches!(self.state, PassState::Reloading(_)) || self.is_reloading_restored();
-        let may_overtake = self.resource().reload.is_some()
-            || (self.only_reloads() && exits.are_crashes_since(since));
-        (is_reloading && may_overtake && exits.failed_start >= Some(since))
+        let resource = self.resource();
+        // A service that was stopped may need several attempts to start, until its port or lock is free.
+        let may_overtake = || {
+            resource.reload.is_some()
+                || (exits.are_crashes_since(since)
+                    && resource.reload_cmd.as_deref().is_some_and(only_signals))
+        };
+        (is_reloading && may_overtake() && exits.failed_start >= Some(since))
             .then_some(since + PATIENCE)
-    }
-
-    /// Whether the `reload_cmd` is known not to stop the service. The exit status alone does not tell: many programs end
-    /// with an error at SIGTERM.
-    fn only_reloads(&self) -> bool {
-        self.resource().reload_cmd.as_ref().is_some_and(|command| {
-            self.survived_command.as_ref() == Some(command)
-                || RELOAD_SIGNALS.iter().any(|name| command.contains(name))
-        })
-    }
-
-    /// Call this when a reload has succeeded and the service is well.
-    pub(in crate::decide::agent) fn note_survival(&mut self, exits: &Exits) {
-        if self.abandoned.is_none() && exits.last < Some(self.reload_since) {
-            self.survived_command
-                .clone_from(&self.versions.active.resource.reload_cmd);
-        }
     }
 
     /// Whether no running step changes the file or reaches the service.

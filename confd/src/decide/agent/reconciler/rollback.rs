@@ -225,6 +225,16 @@ impl Reconciler {
         Next::Save
     }
 
+    /// A failed reload of the old content does not excuse the content on which the service has exited. Only that reload is
+    /// repeated. A resource's own reload can fail only while the service runs.
+    pub(super) fn keep_fatal_out(&self, rollback: &Rollback, manifest: &mut Manifest) {
+        let is_fatal = matches!(&rollback.cause, Cause::Rejected { fault, peers: Peers::Uninvolved, .. } if fault.is_exit);
+        if is_fatal && self.resource().has_reload() {
+            self.mark_bad(rollback.bad, rollback.good, false, manifest);
+            manifest.mark_unconfirmed(&self.resource().dest);
+        }
+    }
+
     /// Ends the pass after the service has rejected the old content with the error `second`.
     pub(super) fn rollback_failed(
         &mut self,
