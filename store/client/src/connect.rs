@@ -120,6 +120,9 @@ impl Options {
 /// 2 s: a member on the same continent responds in milliseconds, and a longer timeout only delays failover.
 pub const CONNECT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 
+/// A patient [`Connector`] waits this many times as long for the first answer: 6 s, a little more than later requests get.
+const PATIENCE: u32 = 3;
+
 /// 5 s, as in etcdctl: long enough for a leader election.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// 10 s: etcd closes connections that ping more often than every 5 s.
@@ -133,6 +136,8 @@ pub struct Connector {
     options: Options,
     /// Index of the member to try first. Moves past a member that failed.
     next: usize,
+    /// In the last round, no member could be used and one was too slow. A slow member is better than none.
+    is_patient: bool,
 }
 
 /// A client bound to one member that answered.
@@ -153,7 +158,11 @@ impl Connector {
     /// A connector that starts with the first endpoint.
     #[must_use]
     pub fn new(options: Options) -> Self {
-        Self { options, next: 0 }
+        Self {
+            options,
+            next: 0,
+            is_patient: false,
+        }
     }
 
     #[must_use]
@@ -171,25 +180,39 @@ impl Connector {
     pub async fn connect(&mut self) -> Result<Connection, ConnectError> {
         let count = self.options.endpoints.len();
         let mut last = None::<ConnectError>;
-        let mut may_lack_leader = false;
+        let factor = if std::mem::take(&mut self.is_patient) {
+            PATIENCE
+        } else {
+            1
+        };
+        let limit = self.options.connect_timeout.saturating_mul(factor);
+        let (mut is_slow, mut has_election) = (false, false);
         for offset in 0..count {
             let index = (self.next + offset) % count;
-            match self.try_endpoint(&self.options.endpoints[index]).await {
+            match self
+                .try_endpoint(&self.options.endpoints[index], limit)
+                .await
+            {
                 Ok(connection) => {
                     self.next = index;
                     return Ok(connection);
                 }
                 Err(error) => {
-                    may_lack_leader |= match &error {
-                        ConnectError::Failed { reason, .. } => EtcdError::NoLeader.matches(reason),
-                        // A login waits for a leader.
-                        _ => self.options.user.is_some(),
-                    };
+                    match &error {
+                        ConnectError::Failed { reason, .. } => {
+                            has_election |= EtcdError::NoLeader.matches(reason);
+                        }
+                        _ => is_slow = true,
+                    }
                     let refusal = last.filter(|last| last.class() != Class::Unreachable);
                     last = refusal.or(Some(error));
                 }
             }
         }
+        // During an election, waiting for a hanging member would delay the failover.
+        self.is_patient = is_slow && !has_election;
+        // A login waits for a leader.
+        let may_lack_leader = has_election || (is_slow && self.options.user.is_some());
         if may_lack_leader && let Some(text) = Box::pin(majority::missing(&self.options)).await {
             return Err(ConnectError::NoMajority(text));
         }
@@ -201,7 +224,11 @@ impl Connector {
         self.next = (self.next + 1) % self.options.endpoints.len().max(1);
     }
 
-    async fn try_endpoint(&self, endpoint: &Endpoint) -> Result<Connection, ConnectError> {
+    async fn try_endpoint(
+        &self,
+        endpoint: &Endpoint,
+        limit: Duration,
+    ) -> Result<Connection, ConnectError> {
         let connect = async {
             let options = Some(self.client_options(endpoint));
             let mut client = if endpoint.is_file() {
@@ -229,7 +256,7 @@ impl Connector {
             }
         };
         // Boxed: it holds the set-up of several kinds of connection.
-        match tokio::time::timeout(self.options.connect_timeout, Box::pin(connect)).await {
+        match tokio::time::timeout(limit, Box::pin(connect)).await {
             Ok(Ok(client)) => Ok(Connection {
                 client,
                 endpoint: endpoint.clone(),
@@ -247,6 +274,7 @@ impl Connector {
             }),
             Err(_) => Err(ConnectError::TimedOut {
                 endpoint: endpoint.clone(),
+                // The same text in each round, so that it is logged once.
                 after: self.options.connect_timeout,
             }),
         }
