@@ -4,6 +4,7 @@
 
 mod announce;
 mod backend;
+mod bridge;
 pub mod consul;
 mod error;
 mod etcd;
@@ -25,7 +26,8 @@ use crate::decide::agent::{Input, RegistryRequest};
 use crate::system::clock::rand_seed;
 pub(crate) use announce::Announcer;
 pub(crate) use backend::Backend;
-use backend::{OpenedSession, Session};
+use backend::{OpenedSession, Outcome, Session};
+use bridge::Bridge;
 pub(crate) use error::RegistryError;
 pub(crate) use etcd::{Etcd, LockTable, Presence};
 pub(crate) use identity::PREFIX as PRESENCE_PREFIX;
@@ -100,15 +102,20 @@ impl Registry {
     /// Runs sessions forever. Safe to cancel: the next session discovers the outcome of requests in flight.
     pub(crate) async fn run(&mut self) {
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, rand_seed());
+        let mut bridge = Bridge::default();
         loop {
             let error = match self.backend.open().await {
                 Ok(opened) => {
                     backoff.reset();
+                    bridge.end();
                     self.session(opened).await
                 }
                 Err(error) => error,
             };
-            self.last = None;
+            if let Some(session) = self.last.take() {
+                bridge.begin(session.renew_only());
+            }
+            bridge.on_error(&error);
             self.expiry.set(None);
             self.send(Input::StoreDown {
                 reason: error.to_string(),
@@ -157,7 +164,7 @@ impl Registry {
                         RegistryRequest::ListKeys => {
                             tasks.spawn(session.list_keys());
                         }
-                        RegistryRequest::Reload => match session.reload().await {
+                        RegistryRequest::Reload => match reload(session).await {
                             Ok(input @ Input::Leased { .. }) => {
                                 self.send_leased(input).await;
                             }
@@ -200,4 +207,11 @@ impl Registry {
         // Fails only during shutdown.
         let _ = self.inputs.send(input).await;
     }
+}
+
+/// Nothing else of the session runs during its requests, which can be many.
+async fn reload(session: Arc<dyn Session>) -> Outcome {
+    let mut bridge = Bridge::default();
+    bridge.begin(Arc::clone(&session).renew_only());
+    session.reload().await
 }

@@ -153,7 +153,8 @@ impl Machine {
 impl Drop for Machine {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            let journal = "grep -v : /etc/hosts; journalctl --no-pager --output=short-unix --lines=300 --unit='muster*'";
+            let journal =
+                "grep -v : /etc/hosts; journalctl --no-pager --output=short-unix --unit='muster*'";
             let journal = self.try_run(&["sh", "-c", journal]);
             println!("{}", journal.unwrap_or_else(|output| output));
         }

@@ -67,6 +67,10 @@ pub(crate) trait Session: Send + Sync {
         inputs: &'a Sender<Input>,
     ) -> BoxFuture<'a, RegistryError>;
 
+    /// Renews the keys and does nothing else, also after the session has failed. Ends if they have expired, or if
+    /// another agent has the node.
+    fn renew_only(self: Arc<Self>) -> BoxFuture<'static, ()>;
+
     /// Releases the node. With `revoke`, also deletes the session's keys.
     fn close(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>>;
 }

@@ -3,6 +3,7 @@
 
 mod api;
 mod kv;
+mod kv_api;
 mod override_store;
 mod pair;
 mod rate_limit;
@@ -68,6 +69,20 @@ async fn renew_until_expired<'a>(
             Err(RenewError::Expired(reason)) => return reason,
             Err(RenewError::Retry(reason)) if last.elapsed() >= ttl => return reason,
             Err(RenewError::Retry(_)) => tokio::time::sleep(RETRY).await,
+        }
+    }
+}
+
+/// Renews until Consul reports an expiry. A renewal without an answer may still have had its effect.
+async fn renew_only<'a>(
+    ttl: Duration,
+    mut renew: impl FnMut() -> BoxFuture<'a, Result<(), RenewError>> + Send,
+) {
+    loop {
+        match renew().await {
+            Ok(()) => tokio::time::sleep(ttl / RENEWALS_PER_TTL).await,
+            Err(RenewError::Retry(_)) => tokio::time::sleep(RETRY).await,
+            Err(RenewError::Expired(_)) => return,
         }
     }
 }

@@ -27,6 +27,7 @@ use tokio::sync::mpsc::Sender;
 use tokio::time::timeout;
 
 use super::backend::{Backend, OpenedSession, Outcome, Session};
+use super::bridge::{Bridge, until_replaced};
 use super::override_store::keys_denied;
 use super::{CALL_TIMEOUT, OverrideStore, RegistryError, RouteOwners, SessionExpiry, UpstreamIds};
 use crate::decide::agent::{Input, Token};
@@ -126,6 +127,8 @@ impl Etcd {
             }
         }
         let presence_revision = self.presence.claim(&client, &lease).await?;
+        let mut bridge = Bridge::default();
+        bridge.begin(renew_only(client.clone(), lease).boxed());
         // Read again: during the wait, the lease may have expired or the other agent may have written.
         let (taken, stored) = spec.read(&client, &self.presence).await?;
         let stored = match stored {
@@ -327,6 +330,13 @@ impl Session for EtcdSession {
         .boxed()
     }
 
+    fn renew_only(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        // Drops the session, whose unread watches would block the connection.
+        let (client, presence) = (self.client.clone(), self.presence.clone());
+        let renewals = renew_only(client.clone(), self.lease).boxed();
+        async move { until_replaced(renewals, || presence.is_lost(&client)).await }.boxed()
+    }
+
     fn close(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {
         async move {
             if revoke {
@@ -343,6 +353,16 @@ impl Session for EtcdSession {
 
 /// 60 s between retries of a denied read: permissions are granted by hand.
 const DENIED_RETRY: Duration = Duration::from_secs(60);
+
+/// 500 ms after a failed renewal: a quarter of the shortest TTL.
+const RENEWAL_RETRY: Duration = Duration::from_millis(500);
+
+/// The client connects again by itself, to the same member.
+async fn renew_only(client: Client, lease: Lease) {
+    while let KeepAliveEnd::Broken(_) = lease.keep_alive(&client, |_| {}).await {
+        tokio::time::sleep(RENEWAL_RETRY).await;
+    }
+}
 
 /// Creates a key unless it exists. A failure only delays a reader's start, so it must not stop the registrations.
 async fn create(client: &Client, LayoutEntry { key, value }: &LayoutEntry) {

@@ -31,6 +31,11 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
+    /// Whether the value of a presence key names this process.
+    pub(super) fn is_in(&self, value: &[u8]) -> bool {
+        serde_json::from_slice::<Self>(value).is_ok_and(|found| found == *self)
+    }
+
     /// This process.
     #[must_use]
     pub(crate) fn current(nonce: u64) -> Self {

@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use zookeeper::{Acl, Client, CreateMode, Error, Stat, State};
 
 use super::backend::{Backend, OpenedSession, Outcome, Session};
+use super::bridge::until_replaced;
 use super::identity::{Identity, PREFIX};
 use super::{CALL_TIMEOUT, OverrideStore, RegistryError, SessionExpiry};
 use crate::decide::agent::{Input, Token};
@@ -101,6 +102,7 @@ impl ZooKeeper {
             acl: self.acl(),
             presence,
             presence_version: 0,
+            identity: self.identity.clone(),
             nodes: Mutex::default(),
         };
         session.presence_version = self.claim_node(&session).await?;
@@ -244,6 +246,7 @@ struct ZooKeeperSession {
     presence: String,
     /// Its version as this process wrote it.
     presence_version: i32,
+    identity: Identity,
     /// The nodes that this session has created. Complete, because no other client can use the session.
     nodes: Mutex<BTreeSet<String>>,
 }
@@ -264,6 +267,12 @@ fn parent(key: &str) -> Option<&str> {
 impl ZooKeeperSession {
     fn owns(&self, stat: &Stat) -> bool {
         stat.ephemeral_owner == self.client.session()
+    }
+
+    /// A successor creates the presence node anew, so its version alone does not show that.
+    async fn has_presence(&self) -> Result<bool, Error> {
+        let found = self.client.exists(&self.presence).await?;
+        Ok(found.is_some_and(|stat| self.owns(&stat)))
     }
 
     fn leased(&self, adopted: bool, stored: Vec<(String, StoredKey)>) -> Input {
@@ -304,6 +313,9 @@ impl ZooKeeperSession {
     ) -> Result<TxnOutcome, Error> {
         let mut transaction = self.client.transaction();
         if let Some(version) = presence_version {
+            if !self.has_presence().await? {
+                return Ok(TxnOutcome::Conflict);
+            }
             transaction.check(&self.presence, version);
         }
         for write in writes {
@@ -486,10 +498,25 @@ impl Session for ZooKeeperSession {
         keep_alive_with_overrides(self.watch_session(expiry), &self.override_store, inputs).boxed()
     }
 
+    fn renew_only(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        // The client renews its session for as long as it exists.
+        async move {
+            let is_replaced = || async {
+                let found = self.client.get_data(&self.presence).await;
+                found.is_ok_and(|(value, _)| !self.identity.is_in(&value))
+            };
+            until_replaced(self.watch_session(&SessionExpiry::default()), is_replaced).await;
+        }
+        .boxed()
+    }
+
     fn close(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {
         async move {
             if revoke {
                 self.remove_all().await?;
+            }
+            if !self.has_presence().await? {
+                return Ok(());
             }
             match self
                 .client

@@ -210,3 +210,19 @@ fn nodes_of_an_agent_with_a_password_are_its_own() {
     agent.stop(StopPolicy::Revoke);
     nodes.wait_for_nodes("no node", <[Node]>::is_empty);
 }
+
+#[test]
+fn an_agent_that_was_replaced_writes_nothing() {
+    let (fixture, server) = (Fixture::new(), ZooKeeper::start());
+    let first = Running::start(config(&fixture, &server)).ready();
+    // With another prefix, no conflict between their nodes tells the first agent.
+    let elsewhere = fixture.config_for(&format!("zookeeper://{}/other", server.address()));
+    let _second = Running::start(Config {
+        takeover: true,
+        ..elsewhere
+    })
+    .ready();
+    let _container = fixture.container(&[], EXITS_ON_TERM);
+    first.shows("that it stands by", |status| !status.store.up);
+    assert_eq!(Nodes::new(&server, &fixture).now(), Ok(Vec::new()));
+}

@@ -18,12 +18,14 @@ use syntax::percent;
 use tokio::sync::mpsc::Sender;
 
 use super::api::Api;
+use super::kv_api::{TxnResponse, key_of, read, read_prefix};
 use super::override_store::ConsulOverrides;
 use super::pair::KvPair;
-use super::{Options, RenewError, renew_until_expired};
+use super::{Options, RenewError, renew_only, renew_until_expired};
 use crate::decide::agent::{Input, Token};
 use crate::decide::plan::{StoredKey, Txn, Write};
 use crate::registry::backend::{Backend, OpenedSession, Outcome, Session};
+use crate::registry::bridge::until_replaced;
 use crate::registry::identity::{Identity, PREFIX};
 use crate::registry::override_store::{self, keep_alive_with_overrides, keys_denied};
 use crate::registry::{OverrideStore, RegistryError, RouteOwners, SessionExpiry, UpstreamIds};
@@ -100,7 +102,7 @@ impl ConsulKv {
         };
         let (id, adopted) = self.acquire(&api, earlier).await?;
         let session = self.session(api, override_store, id, presence);
-        let presence_index = session.claim_node(&self.identity, guard).await?;
+        let presence_index = session.claim_node(guard).await?;
         let session = KvSession {
             presence_index,
             ..session
@@ -143,6 +145,7 @@ impl ConsulKv {
             owners: self.owners.clone(),
             presence,
             presence_index: 0,
+            identity: self.identity.clone(),
         }
     }
 
@@ -246,83 +249,6 @@ struct SessionInfo {
     name: String,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct TxnResponse {
-    #[serde(default)]
-    results: Option<Vec<TxnResult>>,
-    #[serde(default)]
-    errors: Option<Vec<TxnError>>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "UPPERCASE")]
-struct TxnResult {
-    kv: Option<KvPair>,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct TxnError {
-    what: String,
-}
-
-/// Strips the leading slash, which Consul's keys do not have.
-pub(super) fn key_of(key: &str) -> &str {
-    key.strip_prefix('/').unwrap_or(key)
-}
-
-async fn read(api: &Api, key: &str) -> Result<Option<KvPair>, RegistryError> {
-    let path = format!("/v1/kv/{}", percent::path(key));
-    let response = api.get(&path).await?;
-    if response.status == StatusCode::NOT_FOUND {
-        return Ok(None);
-    }
-    let found: Vec<KvPair> = response.error_for_status(&path)?.json(&path)?;
-    Ok(found.into_iter().next())
-}
-
-/// Returns all keys under `prefix`, and Consul's index.
-///
-/// A listing omits keys that the token may not read (404 if that is all of them), and only Consul 1.11 and later report
-/// that (Consul API, "Filtered results by ACLs"). So read access is verified separately: a `check-index` transaction is
-/// denied without it, whether or not the key exists.
-pub(super) async fn read_prefix(
-    api: &Api,
-    prefix: &str,
-) -> Result<(Vec<KvPair>, u64), RegistryError> {
-    let path = format!("/v1/kv/{}?recurse", percent::path(key_of(prefix)));
-    let response = api.get(&path).await?;
-    let (index, is_filtered) = (response.index, response.is_filtered);
-    let found = match response.status {
-        StatusCode::NOT_FOUND => Vec::new(),
-        StatusCode::FORBIDDEN => return Err(RegistryError::Denied(response.error_line(&path))),
-        _ => response.error_for_status(&path)?.json(&path)?,
-    };
-    let folder = format!("{}/", key_of(prefix).trim_end_matches('/'));
-    if is_filtered || !may_read(api, &folder).await? {
-        let reason = format!("{path}: Consul does not let this token read all keys below {prefix}");
-        return Err(RegistryError::Denied(reason));
-    }
-    Ok((found, index))
-}
-
-async fn may_read(api: &Api, key: &str) -> Result<bool, RegistryError> {
-    const PATH: &str = "/v1/txn";
-    let request = json!([{"KV": {"Verb": "check-index", "Key": key, "Index": 1}}]);
-    let response = api.put(PATH, request.to_string()).await?;
-    match response.status {
-        StatusCode::OK => Ok(true),
-        StatusCode::CONFLICT => {
-            let body: TxnResponse = response.json(PATH)?;
-            let errors = body.errors.unwrap_or_default();
-            Ok(errors.iter().any(|error| error.what.contains("index")))
-        }
-        StatusCode::FORBIDDEN => Ok(false),
-        _ => Err(RegistryError::Failed(response.error_line(PATH))),
-    }
-}
-
 struct KvSession {
     api: Api,
     override_store: ConsulOverrides,
@@ -335,6 +261,7 @@ struct KvSession {
     presence: String,
     /// The index at which this process wrote it.
     presence_index: i64,
+    identity: Identity,
 }
 
 /// The outcome of a transaction that got a response.
@@ -347,10 +274,22 @@ enum TxnOutcome {
 }
 
 impl KvSession {
+    /// Waits longer than other requests, because Consul may be slow.
+    async fn is_replaced(&self) -> bool {
+        let path = format!("/v1/kv/{}", percent::path(&self.presence));
+        let is_others = |pair: &KvPair| !self.identity.is_in(&pair.value());
+        self.api.wait(&path, self.ttl).await.is_ok_and(|response| {
+            response.status == StatusCode::NOT_FOUND
+                || response
+                    .json(&path)
+                    .is_ok_and(|found: Vec<KvPair>| found.iter().any(is_others))
+        })
+    }
+
     /// Writes the presence key if it is still at index `guard`. Returns the new index.
-    async fn claim_node(&self, own: &Identity, guard: i64) -> Result<i64, RegistryError> {
+    async fn claim_node(&self, guard: i64) -> Result<i64, RegistryError> {
         // Serializing strings and numbers cannot fail.
-        let value = serde_json::to_string(own).unwrap_or_default();
+        let value = serde_json::to_string(&self.identity).unwrap_or_default();
         let write = Write {
             key: self.presence.clone(),
             value: Some(value),
@@ -556,6 +495,14 @@ impl Session for KvSession {
             Some(owners) => owners.poll_during(&self.override_store, hold).boxed(),
             None => hold.boxed(),
         }
+    }
+
+    fn renew_only(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        async move {
+            let renewals = renew_only(self.ttl, || self.renew().boxed());
+            until_replaced(renewals, || self.is_replaced()).await;
+        }
+        .boxed()
     }
 
     fn close(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {

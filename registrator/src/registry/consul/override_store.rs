@@ -12,7 +12,7 @@ use hyper::StatusCode;
 use syntax::percent;
 
 use super::api::Api;
-use super::kv::{key_of, read_prefix};
+use super::kv_api::{key_of, read_prefix};
 use super::pair::KvPair;
 use super::{Options, services};
 use crate::registry::RegistryError;

@@ -19,7 +19,7 @@ use tokio::sync::mpsc::Sender;
 
 use super::api::Api;
 use super::override_store::ConsulOverrides;
-use super::{Options, RenewError, renew_until_expired};
+use super::{Options, RenewError, renew_only, renew_until_expired};
 use crate::decide::agent::{Input, Token};
 use crate::decide::plan::{StoredKey, Txn, Write};
 use crate::registry::backend::{Backend, OpenedSession, Outcome, Session};
@@ -423,6 +423,10 @@ impl Session for ConsulSession {
             || self.renew().boxed(),
         );
         keep_alive_with_overrides(alive, &self.override_store, inputs).boxed()
+    }
+
+    fn renew_only(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        async move { renew_only(self.ttl, || self.renew().boxed()).await }.boxed()
     }
 
     fn close(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {

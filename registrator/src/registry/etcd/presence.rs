@@ -101,6 +101,12 @@ impl Presence {
         }
     }
 
+    /// Whether the key is known to be no longer this agent's. It has no timeout, because the store may be slow.
+    pub(crate) async fn is_lost(&self, client: &Client) -> bool {
+        let found = client.kv_client().get(self.key.as_str(), None).await;
+        found.is_ok_and(|found| !found.kvs().iter().any(|kv| self.identity.is_in(kv.value())))
+    }
+
     /// Returns once the other agent is known to have ended.
     async fn await_exit(
         &mut self,
