@@ -121,11 +121,9 @@ fn not_ready_reasons(status: &Status, stale_max: Option<Duration>) -> Option<Str
             .unwrap_or("no keys have been read yet");
         lines.push(format!("source: {reason}"));
     }
-    for resource in status
-        .resources
-        .iter()
-        .filter(|resource| resource.succeeded_unix_ms.is_none())
-    {
+    for resource in status.resources.iter().filter(|resource| {
+        resource.succeeded_unix_ms.is_none() || (!status.ready && resource.state != Phase::Current)
+    }) {
         let problem = resource
             .stale
             .as_ref()

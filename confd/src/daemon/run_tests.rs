@@ -2,6 +2,8 @@
 
 #[path = "run_tests/names.rs"]
 mod names;
+#[path = "run_tests/restart.rs"]
+mod restart;
 #[path = "run_tests/service.rs"]
 mod service;
 #[path = "run_tests/slow_commands.rs"]

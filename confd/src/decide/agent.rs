@@ -14,6 +14,7 @@ mod last_good;
 mod proposal;
 mod reconciler;
 mod report;
+mod start_checks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -164,6 +165,7 @@ pub struct Machine {
     passes: u64,
     groups: Groups,
     exec: Exec,
+    start_checks: start_checks::StartChecks,
     /// When `start_passes` last ran. Passes that were due then but did not start wait for another pass to end.
     scheduled_at: Duration,
     /// The resources that start no pass, because a check of proposed values uses their staged files.
@@ -184,6 +186,7 @@ impl Machine {
             passes: 0,
             groups: Groups::default(),
             exec: Exec::default(),
+            start_checks: BTreeMap::new(),
             scheduled_at: Duration::ZERO,
             paused: BTreeSet::new(),
         }
@@ -231,6 +234,7 @@ impl Machine {
         self.retry_change(now);
         self.start_passes(now, effects);
         self.start_group_reloads(now, effects);
+        self.run_start_checks(now, effects);
         self.record_reloads(now, &effects[known..]);
     }
 
@@ -282,6 +286,7 @@ impl Machine {
             .chain(slow.take_while(|_| waits))
             .chain(self.exec.retry_at)
             .chain(self.overdue_times())
+            .chain(self.start_checks.values().map(|check| check.due))
             .filter(|due| *due > self.scheduled_at)
             .chain(
                 self.groups
@@ -332,11 +337,10 @@ impl Machine {
     /// The status of each resource, by name.
     pub fn reports(&self) -> BTreeMap<String, Report> {
         let newest = self.revision();
-        let reconcilers = self
-            .reconcilers
-            .iter()
-            .map(|(name, reconciler)| (name.clone(), reconciler.report(newest, &self.manifest)))
-            .map(|(name, report)| (name, self.exec.qualify(report)));
+        let reconcilers = self.reconcilers.iter().map(|(name, reconciler)| {
+            let report = self.exec.qualify(reconciler.report(newest, &self.manifest));
+            (name.clone(), self.with_start_check(name, report))
+        });
         let broken = self
             .broken
             .iter()
@@ -410,6 +414,7 @@ impl Machine {
         done: &Done,
         effects: &mut Vec<Effect>,
     ) {
+        self.record_verification(now, name, pass, done);
         let mut ended = vec![(name.to_owned(), pass)];
         if let Done::Reloaded(_) = done {
             ended.extend(self.groups.finish(name));

@@ -51,6 +51,8 @@ pub(crate) struct Link {
     pub(crate) changes: mpsc::Sender<Change>,
     /// Updated before the reply to a change, so after that reply it is not about earlier files.
     pub(crate) failure: watch::Receiver<Option<Failure>>,
+    /// Changes when the child is started, also before the reply to a change.
+    pub(crate) starts: watch::Receiver<()>,
     /// See [`Input::Hold`].
     pub(crate) hold: watch::Sender<bool>,
     /// Announces each reload, also one by a command or a driver.
@@ -77,6 +79,7 @@ impl Link {
 pub(crate) struct Inbox {
     pub(crate) changes: mpsc::Receiver<Change>,
     failure: watch::Sender<Option<Failure>>,
+    starts: watch::Sender<()>,
     is_held: watch::Receiver<bool>,
     reloads: watch::Receiver<()>,
 }
@@ -86,15 +89,18 @@ pub(crate) fn link() -> (Link, Inbox) {
     let (sender, changes) = mpsc::channel(1);
     let (failure, receiver) = watch::channel(None);
     let (hold, is_held) = watch::channel(false);
+    let starts = watch::Sender::new(());
     let link = Link {
         changes: sender,
         failure: receiver,
+        starts: starts.subscribe(),
         hold,
         reloads: watch::Sender::new(()),
     };
     let inbox = Inbox {
         changes,
         failure,
+        starts,
         is_held,
         reloads: link.reloads.subscribe(),
     };
@@ -129,6 +135,9 @@ pub(crate) async fn supervise(
     let mut input = Input::Tick;
     loop {
         machine.step(started.elapsed(), input, &mut effects);
+        if effects.contains(&Effect::Start) {
+            inbox.starts.send_replace(());
+        }
         let failed = effects.drain(..).any(|effect| !supervisor.perform(effect));
         if failed {
             input = Input::Exited(Ending::Error);

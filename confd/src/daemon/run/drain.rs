@@ -17,7 +17,7 @@ impl Runner {
     pub(super) async fn drain(&mut self) {
         self.jobs.mark_outdated(|_| true);
         let end = Instant::now() + DRAIN_TIMEOUT;
-        while self.jobs.running_steps() > 0 {
+        while self.jobs.running_steps() > self.machine.running_start_checks() {
             match tokio::time::timeout_at(end, self.jobs.step_finished()).await {
                 Ok(Some(result)) => {
                     let mut effects = Vec::new();

@@ -80,8 +80,9 @@ impl Runner {
         let service_failure = self.machine.service_failure().map(Failure::message);
         // A rollback does not end the readiness of an `--exec` service, so it does not prevent it either.
         let is_ready = |one: &status::Resource| {
-            one.succeeded_unix_ms.is_some()
-                || (self.config.built_in.is_none() && self.machine.has_rolled_back(&one.name))
+            let has_file = one.succeeded_unix_ms.is_some()
+                || (self.config.built_in.is_none() && self.machine.has_rolled_back(&one.name));
+            has_file && !self.machine.is_unverified(&one.name)
         };
         let status = Status {
             ready: self.machine.revision().is_some() && resources.iter().all(is_ready),

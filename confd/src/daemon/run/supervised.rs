@@ -94,5 +94,9 @@ impl Runner {
             self.supervised.mark = failure.as_ref().and_then(|one| Mark::new(&one.message()));
             self.machine.set_service_failure(self.now(), failure);
         }
+        let link = self.supervised.link.as_mut();
+        if link.is_some_and(|link| link.starts.borrow_and_update().has_changed()) {
+            self.machine.expect_start_checks();
+        }
     }
 }

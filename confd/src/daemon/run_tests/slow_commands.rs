@@ -9,7 +9,8 @@ const SERVICE: &str = r#"cd "$1"; value=$(cat out/app); trap 'exit 1' USR1; trap
 if [ "$value" = bad ] || [ "$value" = hungry -a ! -e data ]; then printf '%s ' "$value" >>starts; exit 1; fi
 sleep 60 &
 printf '%s ' "$value" >>starts; wait"#;
-const GATE: &str = "until [ -e open ]; do sleep 0.02; done";
+/// Also ends when a failed test removes its folder.
+const GATE: &str = "until [ -e open -o ! -e out ]; do sleep 0.02; done";
 
 /// Starts the service with a command that runs in the fixture's folder.
 async fn serve(fixture: &Fixture, setting: &str, command: &str) -> Supervised {

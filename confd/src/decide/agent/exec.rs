@@ -71,6 +71,15 @@ impl Exits {
 }
 
 impl Exec {
+    /// False for the built-in proxy.
+    pub(super) fn is_users(&self) -> bool {
+        self.state.is_enabled() && self.only.is_none()
+    }
+
+    pub(super) fn is_up(&self) -> bool {
+        self.state == ExecState::Started && !self.failure.as_ref().is_some_and(|one| one.is_down)
+    }
+
     /// No file is current while the service is failing.
     pub(super) fn qualify(&self, mut report: Report) -> Report {
         if let Some(failure) = &self.failure {
@@ -161,6 +170,7 @@ impl Machine {
         for reconciler in self.reconcilers.values_mut() {
             reconciler.service_starting();
         }
+        self.expect_start_checks();
         effects.push(Effect::Start);
     }
 

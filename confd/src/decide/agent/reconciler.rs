@@ -305,7 +305,7 @@ impl Reconciler {
                 self.rollback_failed(now, rollback, fault, peers, manifest)
             }
             (VerifyingRestored(rollback), Done::Verified(Err(fault))) => {
-                self.rollback_failed(now, rollback, fault, peers, manifest)
+                self.on_restored_unverified(now, rollback, fault, peers, manifest)
             }
             (Withdrawing(withdrawal), Done::Withdrawn(result)) => {
                 self.on_withdrawn(now, withdrawal, result, manifest)

@@ -235,6 +235,23 @@ impl Reconciler {
         }
     }
 
+    /// A `verify_cmd` may run before the restarted service answers. That does not excuse the content on which the service
+    /// has exited either; `start_checks.rs` repeats the verification.
+    pub(super) fn on_restored_unverified(
+        &mut self,
+        now: Duration,
+        rollback: Rollback,
+        second: Fault,
+        peers: Peers,
+        manifest: &mut Manifest,
+    ) -> Next {
+        let is_fatal = matches!(&rollback.cause, Cause::Rejected { fault, .. } if fault.is_exit);
+        match is_fatal && !second.is_exit && self.resource().verify_cmd.is_some() {
+            true => self.rollback_succeeded(now, rollback, manifest),
+            false => self.rollback_failed(now, rollback, second, peers, manifest),
+        }
+    }
+
     /// Ends the pass after the service has rejected the old content with the error `second`.
     pub(super) fn rollback_failed(
         &mut self,

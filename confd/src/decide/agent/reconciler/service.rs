@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use super::{Next, PassState, Reconciler, RollbackPolicy};
+use super::{Next, PassState, Peers, Reconciler, RollbackPolicy};
+use crate::decide::agent::Step;
 use crate::decide::agent::exec::ExecState;
 use crate::decide::plan::Manifest;
 use crate::render::hash::ContentHash;
@@ -43,6 +44,22 @@ impl Reconciler {
     /// The content that the service is confirmed to run on.
     pub(super) fn running(&self, manifest: &Manifest) -> Option<ContentHash> {
         manifest.record(&self.resource().dest)?.reloaded
+    }
+
+    /// Whether the resource has a verification, and a file that confd knows.
+    pub(in crate::decide::agent) fn has_file_to_verify(&self, manifest: &Manifest) -> bool {
+        let resource = self.resource();
+        let has_file = manifest
+            .record(&resource.dest)
+            .is_some_and(|record| record.applied.is_some());
+        has_file && self.has_service() && resource.is_verified() && !resource.is_removed()
+    }
+
+    /// Whether the running pass or the next one verifies the service.
+    pub(in crate::decide::agent) fn verifies_in_pass(&self, manifest: &Manifest) -> bool {
+        let gets_there =
+            !self.status.is_kept && matches!(self.status.stale, None | Some((Step::Verify, ..)));
+        self.involvement() != Peers::Uninvolved || (self.running(manifest).is_none() && gets_there)
     }
 
     /// Whether the `--exec` service can start with this resource's file.

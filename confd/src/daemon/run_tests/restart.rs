@@ -1,0 +1,133 @@
+//! A service starts again on files that have not changed.
+
+use super::slow_rollback::{Supervised, await_file, await_starts};
+use super::*;
+
+const SERVICE: &str = r#"cd "$1"; echo $$ >pid; printf '%s ' "$(cat out/app)" >>starts
+grep -q fatal out/app && { touch unwell; exit 1; }; exec sleep 60"#;
+
+/// Leaves the file `good`, and `stored` in the store. Returns a second agent, whose service fails its verification.
+async fn restart_unwell(fixture: &Fixture, stored: &str) -> Supervised {
+    let running = serve(fixture, "grep good out/app && [ ! -e unwell ]").await;
+    if stored == "bad" {
+        fixture.memory.put(&[("/a", stored)]);
+        running.await_rollback().await;
+    }
+    running.stop().await;
+    if stored == "nothing" {
+        fixture.memory.remove("/a");
+    }
+    fixture.write("unwell", "");
+    fixture.write("starts", "");
+    let running = Supervised::start(fixture, SERVICE).await;
+    assert_unverified(&running).await;
+    running
+}
+
+async fn assert_unverified(running: &Supervised) {
+    let status = wait_for(&running.agent, "a verdict", |status| {
+        status.service_failure.is_none()
+            && (status.ready || resource(status, "app").state == Phase::Retrying)
+    })
+    .await;
+    assert!(!status.ready);
+    let stale = resource(&status, "app").stale.clone();
+    assert_eq!(stale.unwrap().step, "verify");
+}
+
+/// Starts the service with a verification that runs in the fixture's folder.
+async fn serve(fixture: &Fixture, command: &str) -> Supervised {
+    let command = format!("cd {}; {command}", fixture.path("").display());
+    fixture.resource(
+        "app",
+        &format!("verify_cmd: {command:?}\nmissing_keys: keep"),
+    );
+    Supervised::on_good_value(fixture, SERVICE).await
+}
+
+#[tokio::test]
+async fn an_unchanged_file_is_ready_only_after_its_verification() {
+    for (stored, state) in [
+        ("good", Phase::Current),
+        ("bad", Phase::RolledBack),
+        ("nothing", Phase::Current),
+    ] {
+        let fixture = Fixture::new();
+        let running = restart_unwell(&fixture, stored).await;
+        std::fs::remove_file(fixture.path("unwell")).unwrap();
+        let status = wait_for(&running.agent, "ready", |status| status.ready).await;
+        let app = resource(&status, "app");
+        assert_eq!(app.state, state);
+        assert!(app.stale.as_ref().is_none_or(|one| one.step != "verify"));
+        assert_eq!((app.replaced, app.reloads, app.rolled_back), (0, 0, 0));
+        assert_eq!(await_starts(&fixture, 1).await, "good ");
+        running.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_bad_change_is_rolled_back_before_the_start_is_verified() {
+    let fixture = Fixture::new();
+    let running = restart_unwell(&fixture, "good").await;
+    fixture.memory.put(&[("/a", "bad")]);
+    std::fs::remove_file(fixture.path("unwell")).unwrap();
+    running.await_rollback().await;
+    assert_eq!(fixture.read("out/app"), "good");
+    running.stop().await;
+}
+
+#[tokio::test]
+async fn a_change_does_not_wait_for_the_verification_of_the_start() {
+    let fixture = Fixture::new();
+    let command = "if [ -e unwell ] && grep good out/app; then echo >began; while [ -e unwell ]; do sleep 0.02; done; fi";
+    serve(&fixture, command).await.stop().await;
+    fixture.write("unwell", "");
+    let running = Supervised::start(&fixture, SERVICE).await;
+    await_file(&fixture, "began", |text| !text.is_empty()).await;
+    fixture.memory.put(&[("/a", "better")]);
+    let status = wait_for(&running.agent, "ready", |status| status.ready).await;
+    assert_eq!(resource(&status, "app").failed, 0);
+    assert_eq!(fixture.read("out/app"), "better");
+    std::fs::remove_file(fixture.path("unwell")).unwrap();
+    running.stop().await;
+}
+
+#[tokio::test]
+async fn a_service_that_has_exited_is_ready_only_after_its_verification() {
+    for starts in ["good good ", "good fatal good "] {
+        let fixture = Fixture::new();
+        let running = serve(&fixture, "grep fatal out/app && sleep 60; [ ! -e unwell ]").await;
+        if starts.contains("fatal") {
+            fixture.memory.put(&[("/a", "fatal")]);
+        } else {
+            fixture.write("unwell", "");
+            let pid = rustix::process::Pid::from_raw(fixture.read("pid").trim().parse().unwrap());
+            rustix::process::kill_process(pid.unwrap(), rustix::process::Signal::KILL).unwrap();
+        }
+        wait_for(&running.agent, "exit", |status| !status.ready).await;
+        assert_unverified(&running).await;
+        std::fs::remove_file(fixture.path("unwell")).unwrap();
+        wait_for(&running.agent, "ready", |status| status.ready).await;
+        assert_eq!(fixture.read("starts"), starts);
+        running.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_service_that_a_change_restarts_is_not_ready_before_its_verification() {
+    let fixture = Fixture::new();
+    let running = serve(&fixture, "while [ -e unwell ]; do sleep 0.02; done").await;
+    fixture.write("unwell", "");
+    fixture.memory.put(&[("/a", "better")]);
+    let status = wait_for(&running.agent, "restart", |status| {
+        resource(status, "app").reloads == 1
+    })
+    .await;
+    assert_eq!(
+        (status.ready, resource(&status, "app").state),
+        (false, Phase::Waiting)
+    );
+    std::fs::remove_file(fixture.path("unwell")).unwrap();
+    wait_for(&running.agent, "ready", |status| status.ready).await;
+    running.stop().await;
+}

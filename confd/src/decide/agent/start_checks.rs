@@ -1,0 +1,127 @@
+//! Pure: Verifies the `--exec` service after each of its starts, unless a pass does. It may not work although its files
+//! have not changed.
+//!
+//! These checks run beside the passes, so they delay no change that would repair the service. A failure rolls nothing
+//! back: it only withholds readiness, and is retried.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{Done, Effect, Fault, Machine, Phase, Report, Step};
+
+/// The pause after a failure is a quarter of the time since the first one, within these limits.
+const RETRY_MIN: Duration = Duration::from_millis(500);
+const RETRY_MAX: Duration = Duration::from_secs(10);
+/// Each name of a `for_each` resource may start a process.
+const RUNNING_MAX: usize = 16;
+
+/// By resource. A successful verification removes the entry.
+pub(super) type StartChecks = BTreeMap<String, StartCheck>;
+
+#[derive(Debug, Default)]
+pub(super) struct StartCheck {
+    /// The pass number of the running verification.
+    running: Option<u64>,
+    pub(super) due: Duration,
+    /// The last failure, and the time of the first.
+    failure: Option<(Fault, Duration)>,
+}
+
+impl Machine {
+    pub fn running_start_checks(&self) -> usize {
+        self.start_checks
+            .values()
+            .filter(|check| check.running.is_some())
+            .count()
+    }
+
+    /// Call this for each start of the service, before passing on the result of a step.
+    pub fn expect_start_checks(&mut self) {
+        for (name, reconciler) in &self.reconcilers {
+            if self.exec.is_users() && reconciler.resource().is_verified() {
+                let check = self.start_checks.entry(name.clone()).or_default();
+                (check.due, check.failure) = (Duration::ZERO, None);
+            }
+        }
+    }
+
+    /// Whether the service has yet to pass this resource's verification since its last start.
+    pub fn is_unverified(&self, name: &str) -> bool {
+        let is_expected =
+            self.start_checks.contains_key(name) || (self.exec.is_users() && self.awaits_service());
+        is_expected
+            && self
+                .reconcilers
+                .get(name)
+                .is_some_and(|one| one.has_file_to_verify(&self.manifest))
+    }
+
+    pub(super) fn run_start_checks(&mut self, now: Duration, effects: &mut Vec<Effect>) {
+        if !self.exec.is_up() || self.service_failure().is_some() || !self.has_keys() {
+            return;
+        }
+        let (all, manifest) = (&self.reconcilers, &self.manifest);
+        self.start_checks.retain(|name, _| {
+            all.get(name)
+                .is_some_and(|one| one.has_file_to_verify(manifest))
+        });
+        let running = self.running_start_checks();
+        let due = self.start_checks.iter_mut().filter(|(name, check)| {
+            check.running.is_none() && check.due <= now && !all[*name].verifies_in_pass(manifest)
+        });
+        for (name, check) in due.take(RUNNING_MAX.saturating_sub(running)) {
+            self.passes += 1;
+            let (name, pass) = (name.clone(), *check.running.insert(self.passes));
+            effects.push(Effect::Verify { name, pass });
+        }
+    }
+
+    /// Takes note of any verification, also that of a pass.
+    pub(super) fn record_verification(
+        &mut self,
+        now: Duration,
+        name: &str,
+        pass: u64,
+        done: &Done,
+    ) {
+        let (Done::Verified(result), Some(check)) = (done, self.start_checks.get_mut(name)) else {
+            return;
+        };
+        let is_own = check.running.take_if(|own| *own == pass).is_some();
+        match result {
+            _ if !self.exec.is_up() => {}
+            Ok(()) => drop(self.start_checks.remove(name)),
+            Err(fault) if is_own => {
+                let since = check.failure.as_ref().map_or(now, |(_, since)| *since);
+                check.due = now + (now.saturating_sub(since) / 4).clamp(RETRY_MIN, RETRY_MAX);
+                check.failure = Some((fault.clone(), since));
+            }
+            Err(_) => {}
+        }
+    }
+
+    /// No file is current before its verification.
+    pub(super) fn with_start_check(&self, name: &str, mut report: Report) -> Report {
+        if !self.is_unverified(name) {
+            return report;
+        }
+        let failure = self
+            .start_checks
+            .get(name)
+            .and_then(|check| check.failure.clone());
+        match failure {
+            Some((fault, since)) if report.stale.is_none() || report.phase == Phase::RolledBack => {
+                (report.phase, report.stale) =
+                    (Phase::Retrying, Some((Step::Verify, fault, since)));
+            }
+            None if report.stale.is_none() && report.succeeded.is_some() => {
+                report.phase = Phase::Waiting;
+                report
+                    .notes
+                    .push("the program has not passed the verification since its start".to_owned());
+            }
+            _ => {}
+        }
+        report
+    }
+}
