@@ -20,9 +20,11 @@ pub(super) struct Bridge(JoinSet<()>);
 impl Bridge {
     pub(super) fn begin(&mut self, renewals: BoxFuture<'static, ()>) {
         self.0.spawn(async {
-if tokio::time::timeout(DURATION_MAX, renewals).await.is_err() {
-tracing::warn!("no session with the registry for {DURATION_MAX:?}: this host's records are left to expire");
-}
+            if tokio::time::timeout(DURATION_MAX, renewals).await.is_err() {
+                tracing::warn!(
+                    "no session with the registry for {DURATION_MAX:?}: this host's records are left to expire"
+                );
+            }
         });
     }
 

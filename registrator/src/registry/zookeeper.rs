@@ -269,7 +269,8 @@ impl ZooKeeperSession {
         stat.ephemeral_owner == self.client.session()
     }
 
-    /// A successor creates the presence node anew, so its version alone does not show that.
+    /// Whether this session still owns the presence node. A takeover recreates that node, which resets its version to 0,
+    /// so a check of the version would miss it.
     async fn has_presence(&self) -> Result<bool, Error> {
         let found = self.client.exists(&self.presence).await?;
         Ok(found.is_some_and(|stat| self.owns(&stat)))

@@ -63,16 +63,11 @@ impl SlowLine {
     fn assert_kept(&self, mut config: Config, time: Duration, has_record: impl Fn() -> bool) {
         config.resync = Duration::from_secs(1);
         let agent = Running::start(config).ready();
-        wait::until("the record", wait::LONG, || {
-            has_record().then_some(()).ok_or(String::new())
-        });
+        let probe = || has_record().then_some(()).ok_or("no record".to_owned());
+        wait::until("the record", wait::LONG, probe);
         self.is_slow.store(true, Relaxed);
         agent.shows("a failed session", |status| !status.store.up);
-        let since = Instant::now();
-        while since.elapsed() < time {
-            assert!(has_record(), "gone after {:?}", since.elapsed());
-            sleep(POLL);
-        }
+        wait::stays("the record", time, probe);
         assert!(!agent.status().store.up);
         self.is_slow.store(false, Relaxed);
         agent.shows("a new session", |status| status.store.up);
