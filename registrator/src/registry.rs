@@ -164,7 +164,7 @@ impl Registry {
                         RegistryRequest::ListKeys => {
                             tasks.spawn(session.list_keys());
                         }
-                        RegistryRequest::Reload => match reload(session).await {
+                        RegistryRequest::Reload => match reload(session, &mut self.announce).await {
                             Ok(input @ Input::Leased { .. }) => {
                                 self.send_leased(input).await;
                             }
@@ -210,8 +210,13 @@ impl Registry {
 }
 
 /// Nothing else of the session runs during its requests, which can be many.
-async fn reload(session: Arc<dyn Session>) -> Outcome {
-    let mut bridge = Bridge::default();
+async fn reload(session: Arc<dyn Session>, announce: &mut Announcer) -> Outcome {
+    let (began, mut bridge) = (Instant::now(), Bridge::default());
     bridge.begin(Arc::clone(&session).renew_only());
-    session.reload().await
+    let input = session.reload().await?;
+    if began.elapsed() >= catalog::agent::STALE_AFTER {
+        // The bridge has marked the status.
+        announce.reset(&input);
+    }
+    Ok(input)
 }

@@ -1,9 +1,12 @@
 //! A firewall drops one port in one direction, while a host joins or later.
 
+use std::time::Duration;
+
 use end_to_end::host::Host;
 use end_to_end::net::Net;
 use end_to_end::played_engine::PlayedEngine;
-use end_to_end::wait;
+use end_to_end::process::Signal;
+use end_to_end::{wait, web};
 
 use super::{await_instances, hosts_in};
 
@@ -132,4 +135,50 @@ fn a_voter_that_only_the_leader_cannot_reach_still_registers() {
     });
     engine.run("shop");
     await_instances(second, "shop.test", &["h3"]);
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn a_worker_that_reaches_no_voter_keeps_its_traffic_and_is_reported() {
+    let net = Net::new(2);
+    let [mut first, mut second]: [Host; 2] = hosts_in(&net);
+    let mut engine = PlayedEngine::start(&mut second);
+    engine.run("shop");
+    first.start("muster up --proxy");
+    first.muster().wait_line("muster is up", wait::LONG);
+    let token = first.run("muster invite --quiet --worker");
+    let up = format!("muster up --join {token}");
+    second.start(&up);
+    await_instances(&first, "shop.test", &["h2"]);
+    wait::until("the registrator's status", wait::LONG, || {
+        let agents = first.run("muster agents h2");
+        agents.contains("1 instance").then_some(()).ok_or(agents)
+    });
+
+    second.run("iptables --wait -A OUTPUT -p tcp --dport 4380 -j REJECT --reject-with tcp-reset");
+    second.stop(Signal::KILL);
+    second.start(&up);
+    wait::stays("the route", Duration::from_secs(35), || {
+        let found = web::instances_of(first.front_end(), "shop.test", 1)?;
+        found
+            .contains("h2")
+            .then_some(())
+            .ok_or(format!("{found:?}"))
+    });
+    let hosts = first.try_run("muster hosts --strict").unwrap_err();
+    // The first host has no engine, which is another fault.
+    assert_eq!(
+        hosts.matches("does not reach the store").count(),
+        1,
+        "{hosts}"
+    );
+    assert!(first.run("muster agents h2").contains("no session"));
+
+    second.run("iptables --wait --flush");
+    wait::until("green views", wait::LONG, || {
+        let printed = first.try_run("muster hosts --strict")? + &first.run("muster agents h2");
+        (!printed.contains("no session"))
+            .then_some(())
+            .ok_or(printed)
+    });
 }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -400,6 +401,24 @@ impl Agent {
         }
         self
     }
+}
+
+/// After this time without a session, a registrator's status is marked with [`as_stale`]. An election takes less.
+pub const STALE_AFTER: Duration = Duration::from_secs(10);
+/// How long the lease of a registrator without a session is renewed. Nothing updates its records meanwhile, and an agent
+/// that stands by waits for the renewals to end.
+pub const STALE_KEPT: Duration = Duration::from_secs(300);
+
+/// Returns a registrator's status with an error that says that it is out of date; `None` if it says so already.
+#[must_use]
+pub fn as_stale(status: &[u8]) -> Option<String> {
+    const ERROR: &str = "store: no session, so the records are not updated";
+    // Untyped, so that the fields of a later version stay.
+    let mut status: serde_json::Value = serde_json::from_slice(status).ok()?;
+    let before = status
+        .as_object_mut()?
+        .insert("error".to_owned(), ERROR.into());
+    (before != Some(ERROR.into())).then(|| status.to_string())
 }
 
 /// Status key of a node's registrator.

@@ -31,6 +31,9 @@ pub struct Status {
     pub unpublished: bool,
     pub engine: Link,
     pub store: Link,
+    /// Whether the first engine's agent fails to open a session, although no other agent has its node.
+    #[serde(skip)]
+    pub is_cut_off: bool,
     /// Whether every container that was running at startup has been inspected.
     pub synced: bool,
     /// Number of tracked containers.

@@ -3,13 +3,12 @@
 
 use std::time::Duration;
 
+use catalog::agent::STALE_KEPT;
 use futures::future::BoxFuture;
 use tokio::task::JoinSet;
 
 use super::RegistryError;
 
-/// Nothing updates the keys meanwhile, and an agent that stands by waits for the renewals to end.
-const DURATION_MAX: Duration = Duration::from_secs(300);
 /// Between two looks for a successor. Most bridges have ended before the first.
 const LOOK_PAUSE: Duration = Duration::from_secs(2);
 
@@ -20,9 +19,9 @@ pub(super) struct Bridge(JoinSet<()>);
 impl Bridge {
     pub(super) fn begin(&mut self, renewals: BoxFuture<'static, ()>) {
         self.0.spawn(async {
-            if tokio::time::timeout(DURATION_MAX, renewals).await.is_err() {
+            if tokio::time::timeout(STALE_KEPT, renewals).await.is_err() {
                 tracing::warn!(
-                    "no session with the registry for {DURATION_MAX:?}: this host's records are left to expire"
+                    "no session with the registry for {STALE_KEPT:?}: this host's records are left to expire"
                 );
             }
         });
@@ -54,7 +53,7 @@ pub(super) async fn until_replaced<F: Future<Output = bool>>(
         }
     };
     tokio::select! {
-        // Both are safe to cancel: they change no key.
+        // Both are safe to cancel: they change no record.
         _ = renewals => {}
         () = replaced => {}
     }

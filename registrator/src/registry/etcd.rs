@@ -9,6 +9,7 @@ mod locks;
 mod override_store;
 mod own_keys;
 mod presence;
+mod renewals;
 mod watched;
 
 use std::collections::BTreeMap;
@@ -20,14 +21,14 @@ use catalog::record::Record;
 use etcd_client::{Client, Compare, CompareOp, PutOptions, Txn as StoreTxn, TxnOp, TxnOpResponse};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use store_client::connect::Connector;
+use store_client::connect::{Connector, Options};
 use store_client::failure::{self, Class};
 use store_client::lease::{Acquired, KeepAliveEnd, Lease, LeaseError, LeaseId};
 use tokio::sync::mpsc::Sender;
 use tokio::time::timeout;
 
 use super::backend::{Backend, OpenedSession, Outcome, Session};
-use super::bridge::{Bridge, until_replaced};
+use super::bridge::Bridge;
 use super::override_store::keys_denied;
 use super::{CALL_TIMEOUT, OverrideStore, RegistryError, RouteOwners, SessionExpiry, UpstreamIds};
 use crate::decide::agent::{Input, Token};
@@ -128,7 +129,7 @@ impl Etcd {
         }
         let presence_revision = self.presence.claim(&client, &lease).await?;
         let mut bridge = Bridge::default();
-        bridge.begin(renew_only(client.clone(), lease).boxed());
+        bridge.begin(renewals::through(client.clone(), lease).boxed());
         // Read again: during the wait, the lease may have expired or the other agent may have written.
         let (taken, stored) = spec.read(&client, &self.presence).await?;
         let stored = match stored {
@@ -152,6 +153,7 @@ impl Etcd {
         let session = EtcdSession {
             locks: self.locks.clone(),
             client,
+            options: self.connector.options().clone(),
             lease: taken.lease,
             spec,
             presence: self.presence.clone(),
@@ -260,6 +262,7 @@ impl LeaseSpec {
 struct EtcdSession {
     locks: Option<LockKeeper>,
     client: Client,
+    options: Options,
     lease: Lease,
     spec: LeaseSpec,
     presence: Presence,
@@ -333,8 +336,7 @@ impl Session for EtcdSession {
     fn renew_only(self: Arc<Self>) -> BoxFuture<'static, ()> {
         // Drops the session, whose unread watches would block the connection.
         let (client, presence) = (self.client.clone(), self.presence.clone());
-        let renewals = renew_only(client.clone(), self.lease).boxed();
-        async move { until_replaced(renewals, || presence.is_lost(&client)).await }.boxed()
+        renewals::through_all(client, self.options.clone(), self.lease, presence).boxed()
     }
 
     fn close(&self, revoke: bool) -> BoxFuture<'_, Result<(), RegistryError>> {
@@ -353,16 +355,6 @@ impl Session for EtcdSession {
 
 /// 60 s between retries of a denied read: permissions are granted by hand.
 const DENIED_RETRY: Duration = Duration::from_secs(60);
-
-/// 500 ms after a failed renewal: a quarter of the shortest TTL.
-const RENEWAL_RETRY: Duration = Duration::from_millis(500);
-
-/// The client connects again by itself, to the same member.
-async fn renew_only(client: Client, lease: Lease) {
-    while let KeepAliveEnd::Broken(_) = lease.keep_alive(&client, |_| {}).await {
-        tokio::time::sleep(RENEWAL_RETRY).await;
-    }
-}
 
 /// Creates a key unless it exists. A failure only delays a reader's start, so it must not stop the registrations.
 async fn create(client: &Client, LayoutEntry { key, value }: &LayoutEntry) {

@@ -109,6 +109,44 @@ fn a_record_outlasts_a_slow_etcd() {
 }
 
 #[test]
+fn a_record_outlasts_a_lost_member_beside_a_slow_one_and_its_agent_shows_an_error() {
+    let fixture = Fixture::new();
+    let container = fixture.container(&[], EXITS_ON_TERM);
+    let server = fixture.store.endpoint().replace("http://", "");
+    let first = SlowLine::to(server.clone(), "");
+    // Longer than any attempt to open a session waits.
+    let second = late_first_answer(server, Duration::from_secs(7));
+    let mut config = fixture.config();
+    config.store.endpoints = Endpoint::parse_list(&format!("{},{second}", first.address)).unwrap();
+    config.store.ping_interval = Duration::from_secs(5);
+    config.store.ping_timeout = Duration::from_secs(1);
+    (config.ttl_seconds, config.publish_status) = (24, true);
+    let _agent = Running::start(config).ready();
+    fixture.becomes(&[&container]);
+    let await_error = |expected| {
+        wait::until("the agent's status", wait::LONG, || {
+            let found = fixture.keys_below(catalog::agent::PREFIX);
+            let is_right = found
+                .iter()
+                .any(|(_, status)| status.contains("no session") == expected);
+            is_right.then_some(()).ok_or(format!("{found:?}"))
+        });
+    };
+    await_error(false);
+    first.is_closed.store(true, Relaxed);
+    first.is_slow.store(true, Relaxed);
+    wait::stays("the record", Duration::from_secs(35), || {
+        (fixture.keys().len() == 1)
+            .then_some(())
+            .ok_or("no record".to_owned())
+    });
+    await_error(true);
+    first.is_slow.store(false, Relaxed);
+    first.is_closed.store(false, Relaxed);
+    await_error(false);
+}
+
+#[test]
 fn a_replaced_agent_does_not_renew_the_records_of_its_successor() {
     let fixture = Fixture::new();
     let container = fixture.container(&[], EXITS_ON_TERM);
@@ -163,26 +201,29 @@ fn a_record_outlasts_a_slow_consul() {
     });
 }
 
-#[test]
-fn an_agent_connects_although_the_first_answer_always_takes_three_seconds() {
-    let fixture = Fixture::new();
+/// Returns an address of `server` at which each connection gets its first answer after `delay`.
+fn late_first_answer(server: String, delay: Duration) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let mut config = fixture.config();
-    config.store.endpoints =
-        Endpoint::parse_list(&listener.local_addr().unwrap().to_string()).unwrap();
-    let server = fixture.store.endpoint().replace("http://", "");
+    let address = listener.local_addr().unwrap().to_string();
     spawn(move || {
         for client in listener.incoming().flatten() {
-            let (server, due) = (
-                TcpStream::connect(&server).unwrap(),
-                Instant::now() + Duration::from_secs(3),
-            );
+            let (server, due) = (TcpStream::connect(&server).unwrap(), Instant::now() + delay);
             copy(&client, &server, |_| {});
             copy(&server, &client, move |_| {
                 sleep(due.saturating_duration_since(Instant::now()));
             });
         }
     });
+    address
+}
+
+#[test]
+fn an_agent_connects_although_the_first_answer_always_takes_three_seconds() {
+    let fixture = Fixture::new();
+    let server = fixture.store.endpoint().replace("http://", "");
+    let mut config = fixture.config();
+    config.store.endpoints =
+        Endpoint::parse_list(&late_first_answer(server, Duration::from_secs(3))).unwrap();
     let _agent = Running::start(config);
     fixture.becomes(&[&fixture.container(&[], EXITS_ON_TERM)]);
 }

@@ -1,6 +1,8 @@
 //! The settings of a host's part in a fleet.
 
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use catalog::traffic::{Connections, Query, Sample};
 use certs::SealingKey;
@@ -22,6 +24,8 @@ pub struct Config {
     pub token: Option<Token>,
     /// See [`catalog::fleet::HostStatus::parts`].
     pub parts: Vec<String>,
+    /// Set while this host's registrator fails to reach the store.
+    pub is_cut_off: Arc<AtomicBool>,
     /// Asks this host's proxy for its counts, if it has one.
     pub sampler: Option<fn(&Query) -> Sample>,
     /// Gives the connections through this host's grants within some seconds.

@@ -15,6 +15,7 @@ use store_server::process::identity::added_member_id;
 use store_server::replica::handle::{Consistency, Handle};
 use tokio::time::{sleep, timeout};
 
+use crate::cut_off::{self, CutOff};
 use crate::keys::{self, Stored};
 use crate::message::{Listed, Order, Problem, Report};
 use crate::node::{Node, lock, now_ms};
@@ -47,6 +48,7 @@ struct HostMemory {
     member_id: Option<u64>,
     /// Where and when a second host with its key last answered.
     second: Option<(IpAddr, Instant)>,
+    cut_off: Option<CutOff>,
 }
 
 /// One term of leadership.
@@ -165,7 +167,8 @@ impl Leader {
             return Ok(());
         }
         // A full store refuses these writes, but must still get its voters.
-        let written = self.write(&stored, &members, &answers).await;
+        let kept = self.keep_cut_off(&stored, &answers).await;
+        let written = self.write(&stored, &members, &answers).await.and(kept);
         match view.next_change() {
             Some(change) if self.still_leads() => self.apply(change).await.and(written),
             _ => written,
@@ -221,6 +224,7 @@ impl Leader {
                 current: now,
                 member_id: None,
                 second: None,
+                cut_off: None,
             };
             let memory = self.memory.entry(host.id.clone()).or_insert(first);
             let report = answer.as_ref().ok().map(|(report, _)| report);
@@ -240,6 +244,20 @@ impl Leader {
             }
         }
         Ok(answers)
+    }
+
+    /// Only a host that has answered in this round keeps its records.
+    async fn keep_cut_off(&mut self, stored: &Stored, answers: &[Answer]) -> Result<(), Problem> {
+        let (since, revision) = (Instant::now(), stored.revision);
+        let mut hosts = Vec::new();
+        for (host, answer) in stored.hosts.iter().zip(answers) {
+            if let (Ok((report, _)), Some(memory)) = (answer, self.memory.get_mut(&host.id)) {
+                let cut_off = memory.cut_off.unwrap_or(CutOff { since, revision });
+                memory.cut_off = (report.is_cut_off && !host.leaving).then_some(cut_off);
+                hosts.extend(memory.cut_off.map(|one| (host.name.as_str(), one)));
+            }
+        }
+        cut_off::keep(&self.handle, hosts).await
     }
 
     fn has_caught_up(&self, report: &Report) -> bool {
@@ -364,6 +382,8 @@ impl Leader {
         let clone = clone.filter(|(ip, at)| at.elapsed() < CLONE_SHOWN && *ip != host.address);
         let clone = clone
             .map(|(ip, _)| format!("a second host with its key runs at {ip}; stop one of the two"));
+        let cut_off = self.memory.get(&host.id).and_then(|memory| memory.cut_off);
+        let cut_off = cut_off.and_then(|one| cut_off::problem(one.since.elapsed()));
         let before = HostStatus {
             version: VERSION,
             vote,
@@ -392,7 +412,9 @@ impl Leader {
                          `muster invite --replace {}`",
                         host.name
                     )),
-                    false => clone.or_else(|| report.problem.as_ref().map(line)),
+                    false => clone
+                        .or_else(|| report.problem.as_ref().map(line))
+                        .or(cut_off),
                 },
                 ..before
             },

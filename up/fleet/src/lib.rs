@@ -5,7 +5,7 @@
 //! other hosts, `client_port` the local clients and `control` the operator. `leader` runs on the store's leader, and `contact`
 //! on the others. `join` and `welcome` are the two sides of a join.
 //!
-//! Each module imports only from those before it: `token`, `table`, `admission`, `voters`, `address`, `wire`, `folder`, `message`, `voter_call`, `worker`, `keys`, `removal`, `config`, `control`, `tunnel`, `local_store`, `relay_port`, `node`, `orders`, `client_port`, `grant_port`, `leader`, `contact`, `welcome`, `commands`, `recovery`, `join`, `traffic`, `listener`, `service`.
+//! Each module imports only from those before it: `token`, `table`, `admission`, `voters`, `address`, `wire`, `folder`, `message`, `voter_call`, `worker`, `keys`, `cut_off`, `removal`, `config`, `control`, `tunnel`, `local_store`, `relay_port`, `node`, `orders`, `client_port`, `grant_port`, `leader`, `contact`, `welcome`, `commands`, `recovery`, `join`, `traffic`, `listener`, `service`.
 
 mod address;
 pub mod admission;
@@ -14,6 +14,7 @@ mod commands;
 mod config;
 mod contact;
 mod control;
+mod cut_off;
 mod folder;
 mod grant_port;
 mod join;
@@ -41,6 +42,7 @@ pub mod worker;
 pub use self::address::Given;
 pub use self::config::Config;
 pub use self::control::ask;
+pub use self::cut_off::is_record_of;
 pub use self::folder::{Folder, State};
 pub use self::grant_port::{GrantConnection, GrantPort, GrantServer};
 pub use self::join::enter;

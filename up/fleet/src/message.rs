@@ -159,6 +159,8 @@ pub(crate) struct Report {
     pub(crate) applied: Option<u64>,
     /// It votes and knows a leader.
     pub(crate) has_leader: bool,
+    /// See [`crate::Config::is_cut_off`].
+    pub(crate) is_cut_off: bool,
     pub(crate) problem: Option<String>,
     /// See [`catalog::relay::State::unreached`].
     pub(crate) unreached: BTreeMap<String, String>,

@@ -310,6 +310,7 @@ impl Node {
             applied: counters.map(|counters| counters.proposals_applied.get()),
             has_leader: counters
                 .is_some_and(|counters| counters.leader.get() != 0 && counters.learner.get() == 0),
+            is_cut_off: self.config.is_cut_off.load(Ordering::Relaxed),
             problem,
             relay_fault: relay.clone().err(),
             unreached: relay.unwrap_or_default(),

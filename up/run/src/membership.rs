@@ -94,6 +94,7 @@ impl Membership {
             }),
             address: args.fleet.fleet_address,
             token,
+            is_cut_off: std::sync::Arc::default(),
             parts: parts
                 .iter()
                 .filter(|(_, runs)| *runs)

@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use agent::Failure;
@@ -130,6 +131,12 @@ impl Parts {
             let agent = Registrator::start(config)
                 .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
             let status = agent.status();
+            if let Some(store) = &settings.store {
+                tokio::spawn(report_cut_off(
+                    status.clone(),
+                    Arc::clone(&store.config.is_cut_off),
+                ));
+            }
             self.registrator = Some((agent, status, policy));
         }
         let port = (self.store.as_mut()).and_then(|(fleet, _)| fleet.take_relay_port());
@@ -414,6 +421,14 @@ impl Parts {
         board.problems.splice(..0, causes.problems);
         board
     }
+}
+
+/// Keeps [`fleet::Config::is_cut_off`] current until the registrator ends.
+async fn report_cut_off(mut status: watch::Receiver<RegistratorStatus>, flag: Arc<AtomicBool>) {
+    while status.changed().await.is_ok() {
+        flag.store(status.borrow_and_update().is_cut_off, Ordering::Relaxed);
+    }
+    flag.store(false, Ordering::Relaxed);
 }
 
 /// Version 0.3 ran a proxy on a worker, and `--proxy-keep` has left it running.

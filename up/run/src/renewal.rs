@@ -10,7 +10,6 @@ use std::time::Duration;
 use agent::Failure;
 use catalog::fleet::Role;
 use catalog::grant;
-use catalog::record::Record;
 use etcd_client::{Client, GetOptions};
 use fleet::{Folder, VoterCall};
 use store_client::lease::LeaseId;
@@ -125,18 +124,11 @@ async fn leases_of(client: &Client, node: &str) -> Option<BTreeSet<LeaseId>> {
     let mut kv = client.kv_client().max_decoding_message_size(usize::MAX);
     let all = Some(GetOptions::new().with_prefix());
     let found = kv.get(grant::RECORDS, all).await.ok()?;
-    let own = found.kvs().iter().filter(|pair| {
-        pair.lease() != 0 && is_of_node(pair.key_str().unwrap_or_default(), pair.value(), node)
-    });
+    let own = found
+        .kvs()
+        .iter()
+        .filter(|pair| pair.lease() != 0 && fleet::is_record_of(&[node], pair.key(), pair.value()));
     Some(own.map(etcd_client::KeyValue::lease).collect())
-}
-
-fn is_of_node(key: &str, value: &[u8], node: &str) -> bool {
-    match Record::from_json(value) {
-        Ok(record) => record.node == node,
-        // The layout `registrator` has the node only in its keys, which end in `/NODE:CONTAINER:PORT`.
-        Err(_) => key.contains(&format!("/{node}:")),
-    }
 }
 
 /// Returns the leases that this client cannot find or renew.
@@ -159,17 +151,4 @@ async fn renew_if_due(client: &Client, id: LeaseId) -> Option<()> {
         leases.keep_alive(id).await.ok()?;
     }
     Some(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_key_of_the_layout_registrator_belongs_to_the_node_in_its_id() {
-        let is_own = |key| is_of_node(key, b"10.0.0.1:80", "h1");
-        assert!(is_own("/services/web/h1:web-1:80"));
-        assert!(!is_own("/services/web/h11:h1:80"));
-        assert!(!is_own("/services/h1/oh1:web-1:80"));
-    }
 }

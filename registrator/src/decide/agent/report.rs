@@ -66,6 +66,7 @@ impl Agent {
                 .collect(),
             ..Status::default()
         };
+        status.is_cut_off = status.store.has_failed() && !self.standby;
         let engine_hint =
             "check --docker-host and that Docker is running; existing registrations are kept";
         let store_hint = if self.standby {

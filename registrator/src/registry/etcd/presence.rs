@@ -107,6 +107,28 @@ impl Presence {
         found.is_ok_and(|found| !found.kvs().iter().any(|kv| self.identity.is_in(kv.value())))
     }
 
+    /// Says in this agent's published status that it has no session. The next session publishes a new one.
+    pub(crate) async fn mark_stale(&self, client: &Client) -> Result<(), etcd_client::Error> {
+        let (mut kv, key) = (client.kv_client(), self.status_key.as_str());
+        let found = kv.get(key, None).await?;
+        if let Some(status) = found.kvs().first()
+            && let Some(value) = agent::as_stale(status.value())
+        {
+            let identity = serde_json::to_string(&self.identity).unwrap_or_default();
+            let guards = [
+                Compare::value(self.key.as_str(), CompareOp::Equal, identity),
+                Compare::mod_revision(key, CompareOp::Equal, status.mod_revision()),
+            ];
+            let put = TxnOp::put(
+                key,
+                value,
+                Some(PutOptions::new().with_lease(status.lease())),
+            );
+            kv.txn(Txn::new().when(guards).and_then([put])).await?;
+        }
+        Ok(())
+    }
+
     /// Returns once the other agent is known to have ended.
     async fn await_exit(
         &mut self,
