@@ -330,3 +330,42 @@ fn a_program_that_goes_into_the_background_is_named_and_no_change_is_blamed() {
     );
     agent.stop();
 }
+
+#[test]
+fn a_proxy_with_only_its_driver_is_ready_once_it_has_workers() {
+    // Both listen on a Unix socket, because an open port would be enough.
+    for (command, driver, template) in [
+        (
+            "nginx -e stderr -c HERE/out/app",
+            "{driver: nginx, pid_file: HERE/pid}",
+            "daemon off; pid HERE/pid; events {} http { access_log off; server { listen unix:HERE/web; } }\n",
+        ),
+        (
+            "haproxy -W -db -S HERE/master -f HERE/out/app",
+            "{driver: haproxy_master, socket: HERE/master}",
+            "global\n maxconn 9\nfrontend web\n bind HERE/web\n",
+        ),
+    ] {
+        let fixture = Fixture::new(muster());
+        let here = |text: &str| text.replace("HERE", &fixture.confdir.path().to_string_lossy());
+        let more = here(&format!("reload: {driver}\nreload_cmd_timeout: 1s"));
+        fixture.confdir.add("app", "/n", &here(template), &more);
+        let program = format!("until [ -e HERE/go ]; do sleep 0.05; done; exec {command}");
+        fixture.confdir.write("program", &here(&program));
+        let address = SocketAddr::from(([127, 0, 0, 1], port::free()));
+        let flags = [
+            "--exec",
+            &here("sh HERE/program"),
+            "--listen",
+            &address.to_string(),
+        ];
+        let mut agent = fixture.agent().with(&flags).started();
+        let readiness = || http::get(address, "/readyz").expect("an answer").status;
+        agents_show(&fixture, "does not answer");
+        assert_eq!(readiness(), 503);
+        fixture.confdir.write("go", "");
+        agents_show(&fixture, "current");
+        assert_eq!(readiness(), 200);
+        agent.stop();
+    }
+}

@@ -27,6 +27,7 @@ mod saved_keys;
 pub(crate) mod services;
 mod settings;
 pub(crate) mod staging;
+mod start_check;
 mod supervised;
 mod template_time;
 mod trial;

@@ -242,6 +242,9 @@ impl Machine {
         for effect in effects {
             if let Effect::Reload { name, .. } = effect {
                 self.reload_started(now, name);
+                for check in self.start_checks.values_mut() {
+                    check.has_reloaded = true;
+                }
             }
         }
     }

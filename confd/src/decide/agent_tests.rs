@@ -310,7 +310,9 @@ impl Script {
                     writeln!(out, "{save}replace {name}").unwrap();
                 }
                 Effect::Reload { name, .. } => writeln!(out, "reload {name}").unwrap(),
-                Effect::Verify { name, .. } => writeln!(out, "verify {name}").unwrap(),
+                Effect::Verify { name, .. } | Effect::VerifyStart { name, .. } => {
+                    writeln!(out, "verify {name}").unwrap();
+                }
                 Effect::Withdraw { name, pass } => {
                     writeln!(out, "withdraw {name}").unwrap();
                     self.passes.insert(name, pass);
@@ -580,7 +582,7 @@ impl World {
                 };
                 (name, pass, Done::Reloaded(done))
             }
-            Effect::Verify { name, pass } => {
+            Effect::Verify { name, pass } | Effect::VerifyStart { name, pass, .. } => {
                 let runs = self.service == self.disk;
                 (
                     name,

@@ -193,6 +193,17 @@ impl Resource {
         self.verify_cmd.is_some() || self.verify_url.is_some() || self.verify_hash.is_some()
     }
 
+    /// Whether it names a URL, or a driver that needs a running nginx or haproxy.
+    pub fn should_answer(&self) -> bool {
+        match &self.reload {
+            _ if self.verify_url.is_some() || self.verify_hash.is_some() => true,
+            Some(Driver::Nginx(nginx)) => !nginx.may_be_absent,
+            Some(Driver::HaproxyMaster { may_be_absent, .. }) => !may_be_absent,
+            Some(Driver::HaproxyRuntime { .. }) => true,
+            _ => false,
+        }
+    }
+
     /// Whether the resource reloads or verifies a service.
     pub fn has_service(&self) -> bool {
         self.has_reload() || self.is_verified()

@@ -82,6 +82,27 @@ async fn perform(
     }
 }
 
+/// Whether the nginx or haproxy of the resource's driver has finished its start.
+pub(crate) async fn has_workers(resource: &Resource) -> bool {
+    match &resource.reload {
+        Some(Driver::Nginx(settings)) => process::has_workers(&settings.pid_file).await,
+        Some(
+            Driver::HaproxyMaster { socket, .. }
+            | Driver::HaproxyRuntime {
+                master: Some(socket),
+                ..
+            },
+        ) => {
+            let processes = haproxy::await_master(socket).await;
+            processes.is_ok_and(|found| !found.workers.is_empty())
+        }
+        Some(Driver::HaproxyRuntime { socket, .. }) => {
+            haproxy::send_command(socket, "show info").await.is_ok()
+        }
+        _ => false,
+    }
+}
+
 /// Polls `url` until it returns a 2xx response whose body satisfies `is_wanted`. Returns the last error when
 /// `reload_cmd_timeout` expires.
 pub(crate) async fn verify(

@@ -266,6 +266,12 @@ impl Jobs {
                 pass,
                 running,
             } => self.reload(name, pass, running),
+            Effect::VerifyStart {
+                name,
+                pass,
+                applied,
+                skips_command,
+            } => self.verify_start(name, pass, applied, skips_command),
             Effect::Verify { name, pass } => self.verify(name, pass),
             Effect::Restore {
                 name,

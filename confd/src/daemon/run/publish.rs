@@ -82,7 +82,7 @@ impl Runner {
         let is_ready = |one: &status::Resource| {
             let has_file = one.succeeded_unix_ms.is_some()
                 || (self.config.built_in.is_none() && self.machine.has_rolled_back(&one.name));
-            has_file && !self.machine.is_unverified(&one.name)
+            has_file && !self.machine.start_withholds_readiness(&one.name)
         };
         let status = Status {
             ready: self.machine.revision().is_some() && resources.iter().all(is_ready),

@@ -216,8 +216,11 @@ pub(crate) async fn reload_or_start(
     notify_exec(exec.changes, resource.reload_cmd_timeout).await
 }
 
-/// Like [`verify`], but fails as soon as the `--exec` service has exited because of its files.
-pub(crate) async fn verify_unless_exited(resource: &Resource, exec: Option<Link>) -> Outcome {
+/// Runs a verification, but fails as soon as the `--exec` service has exited because of its files.
+pub(crate) async fn unless_exited(
+    verify: impl Future<Output = Outcome>,
+    exec: Option<Link>,
+) -> Outcome {
     let exited = async {
         let mut failure = exec?.failure;
         let blames =
@@ -227,7 +230,7 @@ pub(crate) async fn verify_unless_exited(resource: &Resource, exec: Option<Link>
     };
     tokio::select! {
         // Cancelling kills `verify_cmd`.
-        outcome = verify(resource) => outcome,
+        outcome = verify => outcome,
         // Only observes.
         Some(fault) = exited => (Err(fault), String::new()),
     }

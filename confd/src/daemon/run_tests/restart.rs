@@ -131,3 +131,110 @@ async fn a_service_that_a_change_restarts_is_not_ready_before_its_verification()
     wait_for(&running.agent, "ready", |status| status.ready).await;
     running.stop().await;
 }
+
+/// Returns a URL that answers with the file `out/app`, and with status 500 while the file `unwell` exists.
+fn url_of_file(fixture: &Fixture) -> String {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    let (file, unwell) = (fixture.path("out/app"), fixture.path("unwell"));
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            BufReader::new(&stream)
+                .lines()
+                .map_while(Result::ok)
+                .find(String::is_empty);
+            let status = if unwell.exists() { 500 } else { 200 };
+            let body = std::fs::read_to_string(&file).unwrap_or_default();
+            let _ = write!(stream, "HTTP/1.0 {status} X\r\n\r\n{body}");
+        }
+    });
+    url
+}
+
+#[tokio::test]
+async fn a_service_that_starts_on_an_edited_hash_is_ready() {
+    let fixture = Fixture::new();
+    let url = url_of_file(&fixture);
+    fixture.resource("app", &format!("verify_hash: {url}\nmissing_keys: keep"));
+    fixture.template("app", "{{ getv(key='/a') }}{{ config_hash() }}");
+    fixture.memory.put(&[("/a", " ")]);
+    for _ in 0..2 {
+        let running = Supervised::start(&fixture, SERVICE).await;
+        wait_for(&running.agent, "ready", |status| status.ready).await;
+        running.stop().await;
+        fixture.memory.remove("/a");
+        fixture.write("out/app", "mine");
+    }
+}
+
+#[tokio::test]
+async fn a_service_must_answer_on_a_kept_file_that_was_never_rendered() {
+    let fixture = Fixture::new();
+    let url = url_of_file(&fixture);
+    fixture.resource(
+        "app",
+        &format!("verify_url: {url}\nmissing_keys: keep\nreload_cmd_timeout: 1s"),
+    );
+    fixture.template("app", "{{ getv(key='/a') }}");
+    fixture.write("unwell", "");
+    fixture.write("out/app", "from the image");
+    let running = Supervised::start(&fixture, SERVICE).await;
+    assert_unverified(&running).await;
+    std::fs::remove_file(fixture.path("unwell")).unwrap();
+    wait_for(&running.agent, "ready", |status| status.ready).await;
+    running.stop().await;
+}
+
+#[tokio::test]
+async fn a_command_that_has_only_succeeded_after_a_reload_is_reported_but_withholds_no_readiness() {
+    let fixture = Fixture::new();
+    let url = url_of_file(&fixture);
+    let mark = fixture.path("mark").display().to_string();
+    fixture.resource(
+        "app",
+        &format!("reload_cmd: touch {mark}\nverify_cmd: test -e {mark}\nverify_url: {url}\nreload_cmd_timeout: 2s"),
+    );
+    fixture.template("app", "{{ getv(key='/a') }}");
+    fixture.memory.put(&[("/a", "good")]);
+    let running = Supervised::start(&fixture, SERVICE).await;
+    assert_unverified(&running).await;
+    fixture.memory.put(&[("/a", "better")]);
+    wait_for(&running.agent, "ready", |status| status.ready).await;
+    running.stop().await;
+    // A success that the last reload has caused proves nothing.
+    let running = Supervised::start(&fixture, SERVICE).await;
+    let is_current =
+        |status: &Status| status.ready && resource(status, "app").state == Phase::Current;
+    wait_for(&running.agent, "the success", is_current).await;
+    running.stop().await;
+
+    std::fs::remove_file(&mark).unwrap();
+    fixture.write("unwell", "");
+    let running = Supervised::start(&fixture, SERVICE).await;
+    assert_unverified(&running).await;
+    std::fs::remove_file(fixture.path("unwell")).unwrap();
+    let has_failed =
+        |status: &Status| status.ready && resource(status, "app").state == Phase::Retrying;
+    let status = wait_for(&running.agent, "the command's failure", has_failed).await;
+    assert_eq!(resource(&status, "app").reloads, 0);
+    running.stop().await;
+}
+
+#[tokio::test]
+async fn a_command_that_has_succeeded_before_any_reload_withholds_readiness() {
+    let fixture = Fixture::new();
+    let unwell = fixture.path("unwell").display().to_string();
+    fixture.resource(
+        "app",
+        &format!("reload_cmd: ./reload\nverify_cmd: test ! -e {unwell}"),
+    );
+    Supervised::on_good_value(&fixture, SERVICE)
+        .await
+        .stop()
+        .await;
+    fixture.write("unwell", "");
+    let running = Supervised::start(&fixture, SERVICE).await;
+    assert_unverified(&running).await;
+    running.stop().await;
+}

@@ -155,7 +155,8 @@ async fn a_rollback_does_not_wait_for_the_workers_of_a_dead_nginx() {
     let pid = fixture.path("pid").display().to_string();
     let driver =
         format!("reload: {{driver: nginx, pid_file: {pid}, command: '', proof_timeout: 1m}}");
-    fixture.resource("app", &driver);
+    // The service has no workers, so the driver alone would not find it ready.
+    fixture.resource("app", &format!("{driver}\nverify_cmd: 'true'"));
     // Like nginx, it writes its PID file only if it accepts its configuration.
     let script = format!("grep -q good \"$1/out/app\" && echo $$ >{pid}\n{SERVICE}");
     let change = async || fixture.memory.put(&[("/a", "bad")]);

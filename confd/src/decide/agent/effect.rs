@@ -55,6 +55,15 @@ pub enum Effect {
     },
     /// Verify that the service runs on the file.
     Verify { name: String, pass: u64 },
+    /// Verify that the `--exec` service works after its start. The result is `Done::Verified`.
+    VerifyStart {
+        name: String,
+        pass: u64,
+        /// `None` if confd has no record of the file, which `missing_keys: keep` has left alone.
+        applied: Option<ContentHash>,
+        /// Whether to leave out `verify_cmd`.
+        skips_command: bool,
+    },
     /// Put a saved copy back in place.
     Restore {
         name: String,

@@ -143,7 +143,9 @@ impl Shop {
                 }
                 (name, pass, Done::Reloaded(result))
             }
-            Effect::Verify { name, pass } => (name, pass, Done::Verified(Ok(()))),
+            Effect::Verify { name, pass } | Effect::VerifyStart { name, pass, .. } => {
+                (name, pass, Done::Verified(Ok(())))
+            }
             Effect::Restore {
                 name,
                 pass,

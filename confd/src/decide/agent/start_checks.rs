@@ -7,7 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Done, Effect, Fault, Machine, Phase, Report, Step};
+use super::{Done, Effect, Fault, Machine, Phase, Reconciler, Report, Step};
+use crate::decide::plan::Manifest;
+use crate::decide::reload::command::only_signals;
+use crate::render::hash::ContentHash;
 
 /// The pause after a failure is a quarter of the time since the first one, within these limits.
 const RETRY_MIN: Duration = Duration::from_millis(500);
@@ -25,6 +28,19 @@ pub(super) struct StartCheck {
     pub(super) due: Duration,
     /// The last failure, and the time of the first.
     failure: Option<(Fault, Duration)>,
+    /// Whether any resource has reloaded since the start.
+    pub(super) has_reloaded: bool,
+    /// Whether all but a doubtful command has succeeded.
+    has_answered: bool,
+}
+
+impl StartCheck {
+    /// A doubtful command runs last, so that its failure hides no other.
+    fn postpones_command(&self, reconciler: &Reconciler, manifest: &Manifest) -> bool {
+        !self.has_answered
+            && reconciler.resource().should_answer()
+            && is_command_doubtful(reconciler, manifest)
+    }
 }
 
 impl Machine {
@@ -38,15 +54,18 @@ impl Machine {
     /// Call this for each start of the service, before passing on the result of a step.
     pub fn expect_start_checks(&mut self) {
         for (name, reconciler) in &self.reconcilers {
-            if self.exec.is_users() && reconciler.resource().is_verified() {
+            if self.exec.is_users() && reconciler.can_verify_start() {
                 let check = self.start_checks.entry(name.clone()).or_default();
-                (check.due, check.failure) = (Duration::ZERO, None);
+                *check = StartCheck {
+                    running: check.running,
+                    ..StartCheck::default()
+                };
             }
         }
     }
 
     /// Whether the service has yet to pass this resource's verification since its last start.
-    pub fn is_unverified(&self, name: &str) -> bool {
+    fn is_unverified(&self, name: &str) -> bool {
         let is_expected =
             self.start_checks.contains_key(name) || (self.exec.is_users() && self.awaits_service());
         is_expected
@@ -56,23 +75,41 @@ impl Machine {
                 .is_some_and(|one| one.has_file_to_verify(&self.manifest))
     }
 
+    /// The failure of a doubtful command is only reported.
+    pub fn start_withholds_readiness(&self, name: &str) -> bool {
+        let is_binding = |(check, one): (&StartCheck, &Reconciler)| {
+            !is_command_doubtful(one, &self.manifest)
+                || check.postpones_command(one, &self.manifest)
+        };
+        let both = self.start_checks.get(name).zip(self.reconcilers.get(name));
+        self.is_unverified(name) && both.is_none_or(is_binding)
+    }
+
     pub(super) fn run_start_checks(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         if !self.exec.is_up() || self.service_failure().is_some() || !self.has_keys() {
             return;
         }
         let (all, manifest) = (&self.reconcilers, &self.manifest);
-        self.start_checks.retain(|name, _| {
-            all.get(name)
-                .is_some_and(|one| one.has_file_to_verify(manifest))
-        });
+        self.start_checks
+            .retain(|name, _| all.get(name).is_some_and(Reconciler::can_verify_start));
         let running = self.running_start_checks();
         let due = self.start_checks.iter_mut().filter(|(name, check)| {
-            check.running.is_none() && check.due <= now && !all[*name].verifies_in_pass(manifest)
+            check.running.is_none()
+                && check.due <= now
+                && all[*name].has_file_to_verify(manifest)
+                && !all[*name].verifies_in_pass(manifest)
         });
         for (name, check) in due.take(RUNNING_MAX.saturating_sub(running)) {
             self.passes += 1;
             let (name, pass) = (name.clone(), *check.running.insert(self.passes));
-            effects.push(Effect::Verify { name, pass });
+            let applied = all[&name].applied(manifest);
+            let skips_command = check.postpones_command(&all[&name], manifest);
+            effects.push(Effect::VerifyStart {
+                name,
+                pass,
+                applied,
+                skips_command,
+            });
         }
     }
 
@@ -87,10 +124,22 @@ impl Machine {
         let (Done::Verified(result), Some(check)) = (done, self.start_checks.get_mut(name)) else {
             return;
         };
+        let Some(one) = self.reconcilers.get(name) else {
+            return;
+        };
         let is_own = check.running.take_if(|own| *own == pass).is_some();
         match result {
             _ if !self.exec.is_up() => {}
-            Ok(()) => drop(self.start_checks.remove(name)),
+            Ok(()) if is_own && check.postpones_command(one, &self.manifest) => {
+                (check.has_answered, check.failure) = (true, None);
+            }
+            Ok(()) => {
+                if let Some(command) = command_hash(one).filter(|_| !check.has_reloaded) {
+                    self.manifest
+                        .set_start_verified(&one.resource().dest, command);
+                }
+                self.start_checks.remove(name);
+            }
             Err(fault) if is_own => {
                 let since = check.failure.as_ref().map_or(now, |(_, since)| *since);
                 check.due = now + (now.saturating_sub(since) / 4).clamp(RETRY_MIN, RETRY_MAX);
@@ -124,4 +173,24 @@ impl Machine {
         }
         report
     }
+}
+
+/// Whether `verify_cmd` may fail after the start of a service that works: it may expect a rendered file, or an effect of
+/// `reload_cmd`.
+fn is_command_doubtful(reconciler: &Reconciler, manifest: &Manifest) -> bool {
+    let (resource, command) = (reconciler.resource(), command_hash(reconciler));
+    let has_effects = resource
+        .reload_cmd
+        .as_ref()
+        .is_some_and(|one| !only_signals(one));
+    command.is_some()
+        && manifest.record(&resource.dest).is_none_or(|record| {
+            record.applied.is_none() || (has_effects && record.start_verified_by != command)
+        })
+}
+
+fn command_hash(reconciler: &Reconciler) -> Option<ContentHash> {
+    Some(ContentHash::of(
+        reconciler.resource().verify_cmd.as_ref()?.as_bytes(),
+    ))
 }

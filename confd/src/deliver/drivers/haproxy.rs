@@ -86,7 +86,7 @@ async fn send_within(socket: &Path, command: &str, limit: Duration) -> Result<St
 }
 
 /// Returns the master's processes. A master that is starting or reloading drops connections, and would drop a `reload`.
-async fn await_master(socket: &Path) -> Result<Processes, Fault> {
+pub(super) async fn await_master(socket: &Path) -> Result<Processes, Fault> {
     let deadline = Instant::now() + CONNECT_TIMEOUT;
     loop {
         let response = send_command(socket, "show proc").await;

@@ -218,6 +218,14 @@ pub(crate) fn nginx_master(pid_file: &Path) -> Result<Pid, Fault> {
     ))
 }
 
+/// The PID file alone may be that of an earlier run.
+pub(super) async fn has_workers(pid_file: &Path) -> bool {
+    match nginx_master(pid_file) {
+        Ok(master) => took_over(&[], &children(master, &mut BTreeSet::new()).await),
+        Err(_) => false,
+    }
+}
+
 /// Lists the children of a process. `others` caches the PIDs of all other processes, to speed up the next scan.
 async fn children(parent: Pid, others: &mut BTreeSet<u32>) -> Vec<Child> {
     let (parent, known) = (parent.as_raw_nonzero().get(), std::mem::take(others));

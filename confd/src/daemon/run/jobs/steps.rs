@@ -13,7 +13,7 @@ use crate::daemon::run::listeners::Delivery;
 use crate::daemon::run::preview::print_diff;
 use crate::daemon::run::render_timer::{GRACE_MIN, PassTimer};
 use crate::daemon::run::writer::Subject;
-use crate::daemon::run::{copies, services, staging, versions};
+use crate::daemon::run::{copies, services, staging, start_check, versions};
 use crate::decide::additions::locate;
 use crate::decide::agent::{Done, Fault, LastGood, Output, Replaced};
 use crate::decide::plan::Manifest;
@@ -294,11 +294,32 @@ impl Jobs {
         let verify = async move {
             tokio::select! {
                 // Cancelling kills `verify_cmd`.
-                outcome = services::verify_unless_exited(&resource, exec) => outcome,
+                outcome = services::unless_exited(services::verify(&resource), exec) => outcome,
                 // Only observes.
                 Some(fault) = services::refuted(&resource), if is_trying => (Err(fault), String::new()),
             }
         };
+        self.spawn(name, pass, Done::Verified, verify);
+    }
+
+    pub(super) fn verify_start(
+        &mut self,
+        name: String,
+        pass: u64,
+        applied: Option<ContentHash>,
+        skips_command: bool,
+    ) {
+        let Some(mut resource) = self.resource(&name) else {
+            return self.fail_without_pass(name, pass, Done::Verified);
+        };
+        if skips_command {
+            Arc::make_mut(&mut resource).verify_cmd = None;
+        }
+        // Reads one small file inline.
+        let copy = applied.filter(|_| resource.verify_hash.is_some());
+        let copy = copy.and_then(|hash| self.storage.generations.content(hash).ok());
+        let check = Box::pin(start_check::run(resource, applied.is_some(), copy));
+        let verify = services::unless_exited(check, self.exec.clone());
         self.spawn(name, pass, Done::Verified, verify);
     }
 

@@ -46,13 +46,22 @@ impl Reconciler {
         manifest.record(&self.resource().dest)?.reloaded
     }
 
-    /// Whether the resource has a verification, and a file that confd knows.
-    pub(in crate::decide::agent) fn has_file_to_verify(&self, manifest: &Manifest) -> bool {
+    /// The content that confd has put in place last.
+    pub(in crate::decide::agent) fn applied(&self, manifest: &Manifest) -> Option<ContentHash> {
+        manifest.record(&self.resource().dest)?.applied
+    }
+
+    /// Whether the resource gives a way to tell that the service works after a start.
+    pub(in crate::decide::agent) fn can_verify_start(&self) -> bool {
         let resource = self.resource();
-        let has_file = manifest
-            .record(&resource.dest)
-            .is_some_and(|record| record.applied.is_some());
-        has_file && self.has_service() && resource.is_verified() && !resource.is_removed()
+        (resource.is_verified() || resource.should_answer())
+            && self.has_service()
+            && !resource.is_removed()
+    }
+
+    /// Whether it has such a way, and a file that confd has rendered or keeps.
+    pub(in crate::decide::agent) fn has_file_to_verify(&self, manifest: &Manifest) -> bool {
+        self.can_verify_start() && (self.applied(manifest).is_some() || self.status.is_kept)
     }
 
     /// Whether the running pass or the next one verifies the service.

@@ -91,6 +91,7 @@ impl Renderer {
             | Effect::Discard { .. }
             | Effect::Probe { .. }
             | Effect::Warn { .. }
+            | Effect::VerifyStart { .. }
             | Effect::Revive
             | Effect::Start => return Ok(()),
         };

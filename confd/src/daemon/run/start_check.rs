@@ -1,0 +1,86 @@
+//! Finds out whether the `--exec` service works after a start. `decide/agent/start_checks.rs` decides when.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::services::{self, Outcome};
+use super::staging::blocking;
+use crate::decide::agent::Fault;
+use crate::decide::bundle;
+use crate::decide::resource::Resource;
+use crate::deliver::drivers;
+use crate::system::listeners;
+
+/// Each look reads the open files of the service's processes.
+const LOOK_PAUSE: Duration = Duration::from_millis(100);
+
+/// A verification describes the rendered file. With any other file, or with only a driver, the service just has to answer.
+/// `copy` is the rendered content, if `verify_hash` needs it.
+pub(super) async fn run(
+    resource: Arc<Resource>,
+    is_rendered: bool,
+    copy: Option<Arc<[u8]>>,
+) -> Outcome {
+    if !resource.is_verified() || (!is_rendered && resource.should_answer()) {
+        return await_answer(&resource).await;
+    }
+    let files = Arc::clone(&resource);
+    if !blocking(move || copy.is_some_and(|copy| is_edited(&files, &copy)))
+        .await
+        .unwrap_or_default()
+    {
+        return services::verify(&resource).await;
+    }
+    let without_hash = Resource {
+        verify_hash: None,
+        ..Resource::clone(&resource)
+    };
+    match services::verify(&without_hash).await {
+        (Ok(()), _) => await_answer(&resource).await,
+        failed => failed,
+    }
+}
+
+fn is_edited(resource: &Resource, copy: &[u8]) -> bool {
+    let mut parts = bundle::split(resource, copy).into_iter().flatten();
+    parts.any(|(part, text)| {
+        std::fs::read(&part.dest).is_ok_and(|found| Some(&*found) != text.as_deref())
+    })
+}
+
+async fn await_answer(resource: &Resource) -> Outcome {
+    let mut last = no_answer();
+    let looks = async {
+        while let Err(fault) = answers(resource).await {
+            last = fault;
+            tokio::time::sleep(LOOK_PAUSE).await;
+        }
+    };
+    let result = tokio::time::timeout(resource.reload_cmd_timeout, looks).await;
+    (result.map_err(|_| last), String::new())
+}
+
+/// Any open port counts, because the URL or the driver's socket may exist only with another file.
+async fn answers(resource: &Resource) -> Result<(), Fault> {
+    let listens = !blocking(listeners::of_descendants).await?.is_empty();
+    if let Some(url) = resource
+        .verify_url
+        .as_ref()
+        .or(resource.verify_hash.as_ref())
+    {
+        match drivers::status(url).await {
+            Some(status @ 500..) => return Err(Fault::new(format!("GET {url}: status {status}"))),
+            Some(_) => return Ok(()),
+            None => {}
+        }
+    }
+    if listens || drivers::has_workers(resource).await {
+        return Ok(());
+    }
+    Err(no_answer())
+}
+
+fn no_answer() -> Fault {
+    Fault::new("the --exec service does not answer")
+        .with_hint("check the service's output to see what it waits for")
+}
