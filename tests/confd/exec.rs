@@ -333,10 +333,15 @@ fn a_program_that_goes_into_the_background_is_named_and_no_change_is_blamed() {
 
 #[test]
 fn a_proxy_with_only_its_driver_is_ready_once_it_has_workers() {
-    // Both listen on a Unix socket, because an open port would be enough.
+    // All listen on a Unix socket, because an open port would be enough.
     for (command, driver, template) in [
         (
             "nginx -e stderr -c HERE/out/app",
+            "{driver: nginx, pid_file: HERE/pid}",
+            "daemon off; pid HERE/pid; events {} http { access_log off; server { listen unix:HERE/web; } }\n",
+        ),
+        (
+            "nginx -e stderr -c HERE/out/app -g 'master_process off;'",
             "{driver: nginx, pid_file: HERE/pid}",
             "daemon off; pid HERE/pid; events {} http { access_log off; server { listen unix:HERE/web; } }\n",
         ),

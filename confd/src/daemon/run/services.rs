@@ -260,13 +260,7 @@ pub(crate) async fn refuted(resource: &Resource) -> Option<Fault> {
 
 /// Repeats a verification that has passed, without waiting for a URL to recover.
 pub(crate) async fn verify_again(resource: &Resource) -> Result<(), Fault> {
-    verify(&Resource {
-        verify_url: None,
-        verify_hash: None,
-        ..resource.clone()
-    })
-    .await
-    .0?;
+    run_verify_cmd(resource).await.0?;
     for url in resource.verify_url.iter().chain(&resource.verify_hash) {
         let response = tokio::time::timeout(FAILING_MAX, drivers::fetch(url)).await;
         response.map_err(|_| Fault::new(format!("GET {url}: no response")))??;
@@ -284,14 +278,19 @@ fn hash_matches(resource: &Resource, response: &str) -> bool {
         })
 }
 
+pub(super) async fn run_verify_cmd(resource: &Resource) -> Outcome {
+    let Some(command) = &resource.verify_cmd else {
+        return DONE;
+    };
+    let command = command::expand(command, &resource.dest, &resource.dest);
+    run("verify_cmd", &command, resource.reload_cmd_timeout).await
+}
+
 /// Verifies that the service runs on the current file.
 pub(crate) async fn verify(resource: &Resource) -> Outcome {
-    if let Some(command) = &resource.verify_cmd {
-        let command = command::expand(command, &resource.dest, &resource.dest);
-        let outcome = run("verify_cmd", &command, resource.reload_cmd_timeout).await;
-        if outcome.0.is_err() {
-            return outcome;
-        }
+    let outcome = run_verify_cmd(resource).await;
+    if outcome.0.is_err() {
+        return outcome;
     }
     let request = async {
         if let Some(url) = &resource.verify_url {

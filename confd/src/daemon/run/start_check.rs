@@ -21,7 +21,11 @@ pub(super) async fn run(
     is_rendered: bool,
     copy: Option<Arc<[u8]>>,
 ) -> Outcome {
-    if !resource.is_verified() || (!is_rendered && resource.should_answer()) {
+    if !is_rendered && resource.verify_cmd.is_some() {
+        // An earlier check without the command has waited for the answer.
+        return services::run_verify_cmd(&resource).await;
+    }
+    if !is_rendered || !resource.is_verified() {
         return await_answer(&resource).await;
     }
     let files = Arc::clone(&resource);

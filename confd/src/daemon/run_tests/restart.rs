@@ -238,3 +238,20 @@ async fn a_command_that_has_succeeded_before_any_reload_withholds_readiness() {
     assert_unverified(&running).await;
     running.stop().await;
 }
+
+#[tokio::test]
+async fn a_command_beside_a_url_is_reported_on_a_file_that_was_never_rendered() {
+    let fixture = Fixture::new();
+    let url = url_of_file(&fixture);
+    fixture.resource(
+        "app",
+        &format!("verify_url: {url}\nverify_cmd: exit 1\nmissing_keys: keep"),
+    );
+    fixture.template("app", "{{ getv(key='/a') }}");
+    fixture.write("out/app", "from the image");
+    let running = Supervised::start(&fixture, SERVICE).await;
+    let has_failed =
+        |status: &Status| status.ready && resource(status, "app").state == Phase::Retrying;
+    wait_for(&running.agent, "the command's failure", has_failed).await;
+    running.stop().await;
+}

@@ -218,12 +218,24 @@ pub(crate) fn nginx_master(pid_file: &Path) -> Result<Pid, Fault> {
     ))
 }
 
-/// The PID file alone may be that of an earlier run.
+/// The PID file alone may be that of an earlier run. With `master_process off`, its process is the only worker.
 pub(super) async fn has_workers(pid_file: &Path) -> bool {
+    // nginx opens its sockets before it writes the file.
+    let is_nginx = |stat: Stat| stat.name == "nginx" && !stat.has_ended;
     match nginx_master(pid_file) {
+        Ok(pid)
+            if Stat::of(pid.as_raw_nonzero().get()).is_some_and(is_nginx) && !is_master(pid) =>
+        {
+            true
+        }
         Ok(master) => took_over(&[], &children(master, &mut BTreeSet::new()).await),
         Err(_) => false,
     }
+}
+
+fn is_master(pid: Pid) -> bool {
+    let title = std::fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero()));
+    title.is_ok_and(|title| title.starts_with(b"nginx: master"))
 }
 
 /// Lists the children of a process. `others` caches the PIDs of all other processes, to speed up the next scan.
