@@ -268,6 +268,7 @@ mod tests {
         let mut stale = of("b", Phase::Working);
         stale.stale = Some(Stale {
             over_limit: false,
+            is_advisory: false,
             step: "check",
             problem: Problem {
                 message: "exit 1\nmore".to_owned(),

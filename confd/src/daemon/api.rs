@@ -94,7 +94,7 @@ fn respond(path: &str, status: &Status, stale_max: Option<Duration>) -> Response
 fn not_ready_reasons(status: &Status, stale_max: Option<Duration>) -> Option<String> {
     let now = unix_time();
     let overdue = status.resources.iter().filter_map(|resource| {
-        let stale = resource.stale.as_ref()?;
+        let stale = resource.stale.as_ref().filter(|one| !one.is_advisory)?;
         let since = now.saturating_sub(Duration::from_millis(stale.since_unix_ms));
         let (name, message) = (&resource.name, &stale.problem.message);
         let line = || {
@@ -171,6 +171,7 @@ mod tests {
             succeeded_unix_ms: Some(1),
             stale: Some(status::Stale {
                 over_limit: false,
+                is_advisory: false,
                 step: "render",
                 problem: status::Problem {
                     message: "no key".to_owned(),
@@ -191,6 +192,8 @@ mod tests {
                 "{answer}"
             );
         }
+        sender.send_modify(|status| status.resources[0].stale.as_mut().unwrap().is_advisory = true);
+        assert!(get("GET /readyz").await.starts_with("HTTP/1.1 200"));
         sender.send_modify(|status| status.resources.clear());
         assert!(get("GET /status").await.contains("\"ready\": true"));
         assert!(get("GET /metrics").await.contains("\nconfd_ready 1\n"));

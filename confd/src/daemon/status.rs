@@ -138,6 +138,9 @@ pub struct Stale {
     /// The render exceeded a limit.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub over_limit: bool,
+    /// The failure does not count for `--stale-max`.
+    #[serde(skip)]
+    pub is_advisory: bool,
     #[serde(flatten)]
     pub problem: Problem,
     /// Time of the first failure, in milliseconds since 1970.
@@ -350,6 +353,7 @@ mod tests {
             succeeded_unix_ms: Some(1_500),
             stale: Some(Stale {
                 over_limit: false,
+                is_advisory: false,
                 step: "check",
                 problem: Problem {
                     message: "m".to_owned(),

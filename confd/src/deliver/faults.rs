@@ -32,6 +32,7 @@ impl From<TemplateError> for Fault {
             is_inconclusive: false,
             is_unheard: false,
             is_over_limit: false,
+            is_advisory: false,
             is_exit: false,
         }
     }

@@ -270,8 +270,8 @@ impl Jobs {
                 name,
                 pass,
                 applied,
-                skips_command,
-            } => self.verify_start(name, pass, applied, skips_command),
+                needs_only_answer,
+            } => self.verify_start(name, pass, applied, needs_only_answer),
             Effect::Verify { name, pass } => self.verify(name, pass),
             Effect::Restore {
                 name,

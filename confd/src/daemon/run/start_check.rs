@@ -14,19 +14,15 @@ use crate::system::listeners;
 /// Each look reads the open files of the service's processes.
 const LOOK_PAUSE: Duration = Duration::from_millis(100);
 
-/// A verification describes the rendered file. With any other file, or with only a driver, the service just has to answer.
-/// `copy` is the rendered content, if `verify_hash` needs it.
-pub(super) async fn run(
+/// Runs the parts of the verification that apply to the file in place: the URLs describe a rendered file, and the hash an
+/// unedited one. `copy` is the rendered content, if `verify_hash` needs it.
+pub(super) async fn verify(
     resource: Arc<Resource>,
     is_rendered: bool,
     copy: Option<Arc<[u8]>>,
 ) -> Outcome {
-    if !is_rendered && resource.verify_cmd.is_some() {
-        // An earlier check without the command has waited for the answer.
+    if !is_rendered {
         return services::run_verify_cmd(&resource).await;
-    }
-    if !is_rendered || !resource.is_verified() {
-        return await_answer(&resource).await;
     }
     let files = Arc::clone(&resource);
     if !blocking(move || copy.is_some_and(|copy| is_edited(&files, &copy)))
@@ -40,7 +36,7 @@ pub(super) async fn run(
         ..Resource::clone(&resource)
     };
     match services::verify(&without_hash).await {
-        (Ok(()), _) => await_answer(&resource).await,
+        (Ok(()), _) => await_answer(&resource, is_rendered).await,
         failed => failed,
     }
 }
@@ -52,10 +48,10 @@ fn is_edited(resource: &Resource, copy: &[u8]) -> bool {
     })
 }
 
-async fn await_answer(resource: &Resource) -> Outcome {
+pub(super) async fn await_answer(resource: &Resource, is_rendered: bool) -> Outcome {
     let mut last = no_answer();
     let looks = async {
-        while let Err(fault) = answers(resource).await {
+        while let Err(fault) = answers(resource, is_rendered).await {
             last = fault;
             tokio::time::sleep(LOOK_PAUSE).await;
         }
@@ -64,24 +60,25 @@ async fn await_answer(resource: &Resource) -> Outcome {
     (result.map_err(|_| last), String::new())
 }
 
-/// Any open port counts, because the URL or the driver's socket may exist only with another file.
-async fn answers(resource: &Resource) -> Result<(), Fault> {
-    let listens = !blocking(listeners::of_descendants).await?.is_empty();
-    if let Some(url) = resource
-        .verify_url
-        .as_ref()
-        .or(resource.verify_hash.as_ref())
-    {
+/// `verify_url` decides, unless the file was never rendered and the URL does not exist. The status of the hash's URL says
+/// nothing about the service: a file without that location may answer it with an error.
+async fn answers(resource: &Resource, is_rendered: bool) -> Result<(), Fault> {
+    if let Some(url) = &resource.verify_url {
         match drivers::status(url).await {
             Some(status @ 500..) => return Err(Fault::new(format!("GET {url}: status {status}"))),
             Some(_) => return Ok(()),
+            None if is_rendered => return Err(no_answer()),
             None => {}
         }
     }
+    let listens = !blocking(listeners::of_descendants).await?.is_empty();
     if listens || drivers::has_workers(resource).await {
         return Ok(());
     }
-    Err(no_answer())
+    match &resource.verify_hash {
+        Some(url) if drivers::status(url).await.is_some() => Ok(()),
+        _ => Err(no_answer()),
+    }
 }
 
 fn no_answer() -> Fault {

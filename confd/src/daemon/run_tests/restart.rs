@@ -221,21 +221,72 @@ async fn a_command_that_has_only_succeeded_after_a_reload_is_reported_but_withho
     running.stop().await;
 }
 
+/// Starts the service, whose verification fails. Asserts that the failure is reported but withholds no readiness.
+async fn assert_only_reported(fixture: &Fixture) {
+    let running = Supervised::start(fixture, SERVICE).await;
+    let has_failed =
+        |status: &Status| status.ready && resource(status, "app").state == Phase::Retrying;
+    let status = wait_for(&running.agent, "ready, with the failure", has_failed).await;
+    let stale = resource(&status, "app").stale.clone().unwrap();
+    assert_eq!((stale.step, stale.is_advisory), ("verify", true));
+    running.stop().await;
+}
+
 #[tokio::test]
-async fn a_command_that_has_succeeded_before_any_reload_withholds_readiness() {
+async fn a_mark_that_a_reload_script_left_before_the_first_start_proves_nothing() {
     let fixture = Fixture::new();
-    let unwell = fixture.path("unwell").display().to_string();
+    let mark = fixture.path("mark").display().to_string();
     fixture.resource(
         "app",
-        &format!("reload_cmd: ./reload\nverify_cmd: test ! -e {unwell}"),
+        &format!("reload_cmd: touch {mark}\nverify_cmd: test -e {mark}"),
     );
-    Supervised::on_good_value(&fixture, SERVICE)
-        .await
-        .stop()
-        .await;
-    fixture.write("unwell", "");
-    let running = Supervised::start(&fixture, SERVICE).await;
+    fixture.write("mark", "");
+    let running = Supervised::on_good_value(&fixture, SERVICE).await;
+    running.stop().await;
+    std::fs::remove_file(&mark).unwrap();
+    assert_only_reported(&fixture).await;
+}
+
+#[tokio::test]
+async fn a_verification_that_needs_a_signal_withholds_no_readiness_after_a_restart() {
+    let script = "cd \"$1\"; trap 'touch mark' USR1; echo up >starts; while :; do sleep 0.02; done";
+    let fixture = Fixture::new();
+    let mark = fixture.path("mark").display().to_string();
+    fixture.resource(
+        "app",
+        &format!("verify_cmd: until test -e {mark}; do sleep 0.02; done\nreload_cmd_timeout: 2s"),
+    );
+    fixture.template("app", "{{ getv(key='/a') }}");
+    fixture.memory.put(&[("/a", "good")]);
+    let running = Supervised::with_signal(&fixture, script, Some("USR1")).await;
+    await_starts(&fixture, 1).await;
     assert_unverified(&running).await;
+    fixture.memory.put(&[("/a", "better")]);
+    wait_for(&running.agent, "ready", |status| status.ready).await;
+    running.stop().await;
+    std::fs::remove_file(&mark).unwrap();
+    assert_only_reported(&fixture).await;
+}
+
+#[tokio::test]
+async fn a_changed_verification_is_not_proven_by_the_earlier_one() {
+    let fixture = Fixture::new();
+    serve(&fixture, "true").await.stop().await;
+    fixture.resource("app", "verify_cmd: exit 1");
+    assert_only_reported(&fixture).await;
+}
+
+#[tokio::test]
+async fn an_error_at_the_url_of_the_hash_is_an_answer_on_a_kept_file() {
+    let fixture = Fixture::new();
+    let url = url_of_file(&fixture);
+    fixture.resource("app", &format!("verify_hash: {url}\nmissing_keys: keep"));
+    fixture.template("app", "{{ getv(key='/a') }}{{ config_hash() }}");
+    fixture.write("unwell", "");
+    fixture.write("out/app", "from the image");
+    let running = Supervised::start(&fixture, SERVICE).await;
+    let status = wait_for(&running.agent, "ready", |status| status.ready).await;
+    assert_eq!(resource(&status, "app").stale, None);
     running.stop().await;
 }
 
@@ -249,9 +300,5 @@ async fn a_command_beside_a_url_is_reported_on_a_file_that_was_never_rendered() 
     );
     fixture.template("app", "{{ getv(key='/a') }}");
     fixture.write("out/app", "from the image");
-    let running = Supervised::start(&fixture, SERVICE).await;
-    let has_failed =
-        |status: &Status| status.ready && resource(status, "app").state == Phase::Retrying;
-    wait_for(&running.agent, "the command's failure", has_failed).await;
-    running.stop().await;
+    assert_only_reported(&fixture).await;
 }

@@ -44,7 +44,15 @@ pub(super) struct Supervised {
 
 impl Supervised {
     pub(super) async fn start(fixture: &Fixture, script: &str) -> Self {
-        let (agent, order) = supervise_script(fixture, script, None).await;
+        Self::with_signal(fixture, script, None).await
+    }
+
+    pub(super) async fn with_signal(
+        fixture: &Fixture,
+        script: &str,
+        signal: Option<&'static str>,
+    ) -> Self {
+        let (agent, order) = supervise_script(fixture, script, signal).await;
         Self { agent, order }
     }
 

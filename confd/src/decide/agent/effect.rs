@@ -61,8 +61,8 @@ pub enum Effect {
         pass: u64,
         /// `None` if confd has no record of the file, which `missing_keys: keep` has left alone.
         applied: Option<ContentHash>,
-        /// Whether to leave out `verify_cmd`.
-        skips_command: bool,
+        /// Whether the service just has to answer, instead of passing the resource's verification.
+        needs_only_answer: bool,
     },
     /// Put a saved copy back in place.
     Restore {

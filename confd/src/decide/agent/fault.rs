@@ -20,6 +20,8 @@ pub struct Fault {
     pub is_over_limit: bool,
     /// The `--exec` service has exited.
     pub is_exit: bool,
+    /// The check may also fail for a service that works, so it withholds no readiness.
+    pub is_advisory: bool,
 }
 
 impl Fault {
@@ -32,6 +34,7 @@ impl Fault {
             is_unheard: false,
             is_over_limit: false,
             is_exit: false,
+            is_advisory: false,
         }
     }
 

@@ -2,7 +2,10 @@
 //! have not changed.
 //!
 //! These checks run beside the passes, so they delay no change that would repair the service. A failure rolls nothing
-//! back: it only withholds readiness, and is retried.
+//! back: it is reported and retried.
+//!
+//! A verification is written for a reload, and may need that reload's effect. So its failure withholds readiness only if
+//! it is known to succeed after a start alone ([`is_proven`]). Otherwise the service only has to answer.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,6 +13,7 @@ use std::time::Duration;
 use super::{Done, Effect, Fault, Machine, Phase, Reconciler, Report, Step};
 use crate::decide::plan::Manifest;
 use crate::decide::reload::command::only_signals;
+use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
 
 /// The pause after a failure is a quarter of the time since the first one, within these limits.
@@ -30,16 +34,16 @@ pub(super) struct StartCheck {
     failure: Option<(Fault, Duration)>,
     /// Whether any resource has reloaded since the start.
     pub(super) has_reloaded: bool,
-    /// Whether all but a doubtful command has succeeded.
+    /// Whether the service has answered since the start.
     has_answered: bool,
 }
 
 impl StartCheck {
-    /// A doubtful command runs last, so that its failure hides no other.
-    fn postpones_command(&self, reconciler: &Reconciler, manifest: &Manifest) -> bool {
+    /// The answer is checked before an unproven verification, so that the failure of that one hides nothing.
+    fn awaits_answer(&self, reconciler: &Reconciler, manifest: &Manifest) -> bool {
         !self.has_answered
             && reconciler.resource().should_answer()
-            && is_command_doubtful(reconciler, manifest)
+            && !is_proven(reconciler, manifest)
     }
 }
 
@@ -75,11 +79,9 @@ impl Machine {
                 .is_some_and(|one| one.has_file_to_verify(&self.manifest))
     }
 
-    /// The failure of a doubtful command is only reported.
     pub fn start_withholds_readiness(&self, name: &str) -> bool {
         let is_binding = |(check, one): (&StartCheck, &Reconciler)| {
-            !is_command_doubtful(one, &self.manifest)
-                || check.postpones_command(one, &self.manifest)
+            is_proven(one, &self.manifest) || check.awaits_answer(one, &self.manifest)
         };
         let both = self.start_checks.get(name).zip(self.reconcilers.get(name));
         self.is_unverified(name) && both.is_none_or(is_binding)
@@ -103,12 +105,12 @@ impl Machine {
             self.passes += 1;
             let (name, pass) = (name.clone(), *check.running.insert(self.passes));
             let applied = all[&name].applied(manifest);
-            let skips_command = check.postpones_command(&all[&name], manifest);
+            let needs_only_answer = check.awaits_answer(&all[&name], manifest);
             effects.push(Effect::VerifyStart {
                 name,
                 pass,
                 applied,
-                skips_command,
+                needs_only_answer,
             });
         }
     }
@@ -128,15 +130,17 @@ impl Machine {
             return;
         };
         let is_own = check.running.take_if(|own| *own == pass).is_some();
+        let is_only_answer = is_own && check.awaits_answer(one, &self.manifest);
         match result {
             _ if !self.exec.is_up() => {}
-            Ok(()) if is_own && check.postpones_command(one, &self.manifest) => {
+            Ok(()) if is_only_answer && has_verification(one, &self.manifest) => {
                 (check.has_answered, check.failure) = (true, None);
             }
             Ok(()) => {
-                if let Some(command) = command_hash(one).filter(|_| !check.has_reloaded) {
+                let resource = one.resource();
+                if !check.has_reloaded && !is_only_answer && resource.is_verified() {
                     self.manifest
-                        .set_start_verified(&one.resource().dest, command);
+                        .set_start_verified(&resource.dest, verification_hash(resource));
                 }
                 self.start_checks.remove(name);
             }
@@ -158,8 +162,13 @@ impl Machine {
             .start_checks
             .get(name)
             .and_then(|check| check.failure.clone());
+        let is_advisory = !self.start_withholds_readiness(name);
         match failure {
-            Some((fault, since)) if report.stale.is_none() || report.phase == Phase::RolledBack => {
+            Some((mut fault, since))
+                if report.stale.is_none()
+                    || (report.phase == Phase::RolledBack && !is_advisory) =>
+            {
+                fault.is_advisory = is_advisory;
                 (report.phase, report.stale) =
                     (Phase::Retrying, Some((Step::Verify, fault, since)));
             }
@@ -175,22 +184,30 @@ impl Machine {
     }
 }
 
-/// Whether `verify_cmd` may fail after the start of a service that works: it may expect a rendered file, or an effect of
-/// `reload_cmd`.
-fn is_command_doubtful(reconciler: &Reconciler, manifest: &Manifest) -> bool {
-    let (resource, command) = (reconciler.resource(), command_hash(reconciler));
-    let has_effects = resource
-        .reload_cmd
-        .as_ref()
-        .is_some_and(|one| !only_signals(one));
-    command.is_some()
-        && manifest.record(&resource.dest).is_none_or(|record| {
-            record.applied.is_none() || (has_effects && record.start_verified_by != command)
+/// Whether the verification has succeeded at the service's first start. Beside a reload script that proves nothing: the
+/// script may have run before there was a state folder.
+fn is_proven(reconciler: &Reconciler, manifest: &Manifest) -> bool {
+    let resource = reconciler.resource();
+    resource.reload_cmd.as_deref().is_none_or(only_signals)
+        && manifest.record(&resource.dest).is_some_and(|record| {
+            record.applied.is_some()
+                && record.start_verified_by == Some(verification_hash(resource))
         })
 }
 
-fn command_hash(reconciler: &Reconciler) -> Option<ContentHash> {
-    Some(ContentHash::of(
-        reconciler.resource().verify_cmd.as_ref()?.as_bytes(),
-    ))
+/// Whether there is more to check than an answer. The URLs describe only a rendered file.
+fn has_verification(reconciler: &Reconciler, manifest: &Manifest) -> bool {
+    let resource = reconciler.resource();
+    resource.verify_cmd.is_some()
+        || (resource.is_verified() && reconciler.applied(manifest).is_some())
+}
+
+fn verification_hash(resource: &Resource) -> ContentHash {
+    let parts = [
+        &resource.verify_cmd,
+        &resource.verify_url,
+        &resource.verify_hash,
+    ];
+    let text = parts.map(|part| part.as_deref().unwrap_or_default());
+    ContentHash::of(text.join("\0").as_bytes())
 }

@@ -307,18 +307,20 @@ impl Jobs {
         name: String,
         pass: u64,
         applied: Option<ContentHash>,
-        skips_command: bool,
+        needs_only_answer: bool,
     ) {
-        let Some(mut resource) = self.resource(&name) else {
+        let Some(resource) = self.resource(&name) else {
             return self.fail_without_pass(name, pass, Done::Verified);
         };
-        if skips_command {
-            Arc::make_mut(&mut resource).verify_cmd = None;
-        }
         // Reads one small file inline.
-        let copy = applied.filter(|_| resource.verify_hash.is_some());
+        let copy = applied.filter(|_| resource.verify_hash.is_some() && !needs_only_answer);
         let copy = copy.and_then(|hash| self.storage.generations.content(hash).ok());
-        let check = Box::pin(start_check::run(resource, applied.is_some(), copy));
+        let check = Box::pin(async move {
+            if needs_only_answer {
+                return start_check::await_answer(&resource, applied.is_some()).await;
+            }
+            start_check::verify(resource, applied.is_some(), copy).await
+        });
         let verify = services::unless_exited(check, self.exec.clone());
         self.spawn(name, pass, Done::Verified, verify);
     }
