@@ -422,4 +422,7 @@ fn doctor_names_a_template_that_does_not_load() {
             && found[0]["ok"] == true,
         "{found:?}"
     );
+    let mut strict = findings(&doctor(&store.endpoint(), &["--json", "--strict"]));
+    strict.retain(|one| one["what"] == "agents");
+    assert_eq!(strict[0]["state"], "warning", "{strict:?}");
 }

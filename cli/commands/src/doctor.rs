@@ -125,7 +125,7 @@ pub struct Args {
     /// when space is short
     #[arg(long, value_name = "KEYS", default_value_t = KEYS_MAX_DEFAULT)]
     keys_max: u64,
-    /// Also warn of a host that is drained or in maintenance
+    /// Also warn of a host that is drained or in maintenance, and of each agent's problems
     #[arg(long)]
     strict: bool,
     /// Print JSON: a list of objects with the fields what, ok, state, detail and advice
@@ -212,7 +212,7 @@ async fn check(args: &Args) -> Vec<Finding> {
             hosts.is_current
         }
     };
-    found.extend(drains(globals, args.strict).await);
+    found.extend(notes_unless(args.strict, drains(globals).await));
     if has_majority {
         found.extend(https::check(globals).await);
         let grants = Box::pin(crate::grants::problems(globals, &named))
@@ -220,7 +220,7 @@ async fn check(args: &Args) -> Vec<Finding> {
             .into_iter();
         found.extend(grants.map(|one| Finding::warning("grants", one, "")));
     }
-    found.extend(agents::check(globals).await);
+    found.extend(notes_unless(args.strict, agents::check(globals).await));
     found.extend(proxies::check(globals).await);
     found.extend(Box::pin(traffic::check(globals)).await);
     found.extend(exposure::published_ports(&routed, &args.docker_host).await);
@@ -256,21 +256,24 @@ async fn records(globals: &Globals) -> Vec<Record> {
     records.collect()
 }
 
-/// A drain is deliberate, so it is no warning unless `is_strict`.
-async fn drains(globals: &Globals, is_strict: bool) -> Vec<Finding> {
-    let Ok(connection) = connect(globals).await else {
-        return Vec::new();
-    };
-    let drained = overview::fleet::drained(&connection, globals).await;
-    let mut found = Vec::from_iter(
-        drained
-            .iter()
-            .map(|(node, state)| fleet::drain(node, *state)),
-    );
+/// A drain is deliberate, and a sidecar may be another team's. So these are no warnings unless `is_strict`.
+fn notes_unless(is_strict: bool, mut found: Vec<Finding>) -> Vec<Finding> {
     for one in found.iter_mut().filter(|_| !is_strict) {
         (one.state, one.detail) = (Severity::Ok, format!("note: {}", one.detail));
     }
     found
+}
+
+async fn drains(globals: &Globals) -> Vec<Finding> {
+    let Ok(connection) = connect(globals).await else {
+        return Vec::new();
+    };
+    let drained = overview::fleet::drained(&connection, globals).await;
+    Vec::from_iter(
+        drained
+            .iter()
+            .map(|(node, state)| fleet::drain(node, *state)),
+    )
 }
 
 async fn check_fleet(hosts: &Fleet, listed: &[Member], globals: &Globals) -> Vec<Finding> {

@@ -1,5 +1,5 @@
 //! Names what the agents report as wrong: their own errors, and the files that confd cannot keep current.
-//! These are notes, because the exit status speaks for the store and this machine, not for another team's sidecar.
+//! Without `--strict`, `doctor.rs` turns them into notes.
 
 use catalog::agent::{Agent, PREFIX};
 use store_ctl::flags::Globals;
@@ -19,8 +19,8 @@ pub(super) async fn check(globals: &Globals) -> Vec<Finding> {
         let name = name(&String::from_utf8_lossy(&pair.key), &agent);
         let (node, problems) = problems(agent);
         found.extend(problems.iter().map(|text| {
-            let detail = format!("note: {name} on {node}: {text}");
-            Finding::ok("agents", printable(&detail))
+            let detail = format!("{name} on {node}: {text}");
+            Finding::warning("agents", printable(&detail), "")
         }));
     }
     found
