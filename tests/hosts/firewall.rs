@@ -108,16 +108,11 @@ fn a_port_that_is_blocked_in_one_direction_is_named_with_both_hosts() {
     });
 }
 
-#[test]
-#[ignore = "run by `make long`"]
-fn a_voter_that_only_the_leader_cannot_reach_still_registers() {
-    let net = Net::new(3);
-    let mut hosts: [Host; 3] = hosts_in(&net);
-    let mut engine = PlayedEngine::start(&mut hosts[2]);
-    let [first, second, third] = &mut hosts;
+fn start_three_voters(hosts: &mut [Host; 3]) {
+    let [first, second, third] = hosts;
     first.start("muster up --proxy");
     first.muster().wait_line("muster is up", wait::LONG);
-    for host in [&mut *second, &mut *third] {
+    for host in [second, &mut *third] {
         let token = first.run("muster invite --quiet");
         host.start(&format!("muster up --proxy --join {token}"));
     }
@@ -126,6 +121,16 @@ fn a_voter_that_only_the_leader_cannot_reach_still_registers() {
         let voters = members.lines().filter(|line| line.ends_with("false"));
         (voters.count() == 3).then_some(()).ok_or(members)
     });
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn a_voter_that_only_the_leader_cannot_reach_still_registers() {
+    let net = Net::new(3);
+    let mut hosts: [Host; 3] = hosts_in(&net);
+    let mut engine = PlayedEngine::start(&mut hosts[2]);
+    start_three_voters(&mut hosts);
+    let [first, second, third] = &hosts;
     let to = third.address;
     first.run(&format!(
         "iptables --wait -A OUTPUT -d {to} -p tcp --dport 4380 -j DROP"
@@ -139,7 +144,7 @@ fn a_voter_that_only_the_leader_cannot_reach_still_registers() {
 
 #[test]
 #[ignore = "run by `make long`"]
-fn a_worker_that_reaches_no_voter_keeps_its_traffic_and_is_reported() {
+fn a_worker_that_reaches_no_voter_is_called_back_and_reported() {
     let net = Net::new(2);
     let [mut first, mut second]: [Host; 2] = hosts_in(&net);
     let mut engine = PlayedEngine::start(&mut second);
@@ -166,19 +171,44 @@ fn a_worker_that_reaches_no_voter_keeps_its_traffic_and_is_reported() {
             .ok_or(format!("{found:?}"))
     });
     let hosts = first.try_run("muster hosts --strict").unwrap_err();
-    // The first host has no engine, which is another fault.
-    assert_eq!(
-        hosts.matches("does not reach the store").count(),
-        1,
+    assert!(
+        hosts.contains("the leader calls it back: port 4380"),
         "{hosts}"
     );
-    assert!(first.run("muster agents h2").contains("no session"));
+
+    // Its records stay current, and its clients keep a worker's rights.
+    engine.run("blog");
+    await_instances(&first, "blog.test", &["h2"]);
+    first.run("muster drain node/h2 --docker-host=none --wait");
+    first.run("muster undrain node/h2 --docker-host=none");
+    assert!(
+        second
+            .run("muster ctl get --prefix /services/")
+            .contains("blog")
+    );
+    let refusal = second
+        .try_run("muster ctl put /muster/fleet/x y")
+        .unwrap_err();
+    assert!(refusal.contains("permission denied"), "{refusal}");
 
     second.run("iptables --wait --flush");
-    wait::until("green views", wait::LONG, || {
-        let printed = first.try_run("muster hosts --strict")? + &first.run("muster agents h2");
-        (!printed.contains("no session"))
-            .then_some(())
-            .ok_or(printed)
+    wait::until("a green view", wait::LONG, || {
+        first.try_run("muster hosts --strict")
     });
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn a_voter_that_reaches_no_other_host_is_called_back() {
+    let net = Net::new(3);
+    let mut hosts: [Host; 3] = hosts_in(&net);
+    let mut engine = PlayedEngine::start(&mut hosts[2]);
+    start_three_voters(&mut hosts);
+    let [_, second, third] = &hosts;
+    third.run("iptables --wait -A OUTPUT -p tcp --dport 4380 -j REJECT --reject-with tcp-reset");
+    wait::until("a write through the third host", wait::LONG, || {
+        third.try_run("muster ctl put /a b")
+    });
+    engine.run("shop");
+    await_instances(second, "shop.test", &["h3"]);
 }

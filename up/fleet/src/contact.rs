@@ -73,6 +73,16 @@ pub(crate) async fn run(node: Arc<Node>) {
     }
 }
 
+/// Ends the callbacks of each member that this host can connect to again.
+pub(crate) async fn retry_direct_ways(node: Arc<Node>) {
+    loop {
+        tokio::time::sleep(ROUND_PAUSE).await;
+        let callers = node.callbacks.callers();
+        let hosts = Vec::from_iter(callers.iter().filter_map(|id| node.host(id)));
+        join_all(hosts.iter().map(|host| node.connect(host))).await;
+    }
+}
+
 pub(crate) async fn ping_members(node: &Node) -> Vec<Result<Report, String>> {
     let pings = node
         .members()

@@ -236,6 +236,10 @@ impl Leader {
                 node.note_working(own.and_then(|report| report.working_since_ms));
             }
             memory.second = clone.map(|ip| (ip, now)).or(memory.second);
+            if report.is_some_and(|report| report.wants_callback) {
+                node.called_back
+                    .send_if_modified(|ids| ids.insert(host.id.clone()));
+            }
             if report.is_some() {
                 memory.answered = now;
             }

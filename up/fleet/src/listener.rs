@@ -1,7 +1,7 @@
 //! The fleet's port. Identifies each caller by its key, serves what its role allows, and closes its connections when it
-//! leaves the table.
+//! leaves the table. It also opens the connections of hosts that cannot reach this port; see `callbacks.rs`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
@@ -9,6 +9,9 @@ use std::time::Duration;
 
 use catalog::fleet::{Host, Role};
 use certs::identity::Caller;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 use transport::{Listener, Remote, Socket, Stream};
 
@@ -87,7 +90,53 @@ pub(crate) async fn run(node: Arc<Node>, listener: Listener, grant_server: Arc<d
             }
         }
     };
-    client_port::accept(&listener, serve).await;
+    tokio::join!(
+        client_port::accept(&listener, serve),
+        call_back(Arc::clone(&service))
+    );
+}
+
+/// Keeps one unused connection open to each host in [`Node::called_back`], and serves the calls that come on them.
+async fn call_back(service: Arc<Service>) {
+    let node = &service.node;
+    let (mut wanted, mut started) = (node.called_back.subscribe(), BTreeSet::new());
+    let (mut waiting, mut serving) = (FuturesUnordered::new(), JoinSet::new());
+    loop {
+        let ids = wanted.borrow_and_update().clone();
+        for id in ids.into_iter().filter(|id| started.insert(id.clone())) {
+            waiting.push(async move { (await_call(node, &id).await, id) });
+        }
+        tokio::select! {
+            // All arms are safe to cancel: the ids stay in their channel, and a future in its set until it is returned.
+            _ = wanted.changed() => {}
+            Some(_) = serving.join_next() => {}
+            Some((call, id)) = waiting.next() => {
+                started.remove(&id);
+                if let Some((stream, remote, host, hello)) = call {
+                    let service = Arc::clone(&service);
+                    serving.spawn(async move { Box::pin(service.serve_listed(stream, remote, &host, hello)).await });
+                } else {
+                    // The host reaches this one again, or asks again in the leader's next round.
+                    node.called_back.send_if_modified(|ids| ids.remove(&id));
+                }
+            }
+        }
+    }
+}
+
+/// Opens a connection to the host, and waits for its call on it.
+async fn await_call(node: &Node, id: &str) -> Option<(Stream, Remote, Host, Hello)> {
+    let host = node.host(id)?;
+    let (Reply::Open { .. }, mut stream, socket) =
+        node.call(&host, Request::Callback).await.ok()?
+    else {
+        return None;
+    };
+    let hello = wire::receive(&mut stream, wire::OTHER_BYTES_MAX)
+        .await
+        .ok()?;
+    // The host may have been removed meanwhile.
+    Some((stream, Remote::Tcp(socket), node.host(id)?, hello))
 }
 
 impl Service {
@@ -123,25 +172,34 @@ impl Service {
                 answer.await.unwrap_or_else(Reply::Refused)
             }
             (_, None) => Reply::Stranger(node.version()),
-            (_, Some(host)) if host.role == Role::Member && node.refuses(hello.version) => {
-                refusal(RESTORE_REFUSAL.to_owned())
-            }
             (_, Some(host)) => {
                 drop(slot);
-                // A container's connections must not use up those of its host.
-                let _slot = match &hello.request {
-                    Request::Grant(one) => self.grants.enter(
-                        format!("{}/{}", caller.id, one.grant),
-                        GRANT_CONNECTIONS_MAX,
-                    ),
-                    _ => self.hosts.enter(caller.id, usize::MAX),
-                }
-                .ok_or(io::ErrorKind::ResourceBusy)?;
-                node.note_address(&host, hello.socket);
-                return self.serve_host(stream, remote, &host, hello).await;
+                return self.serve_listed(stream, remote, &host, hello).await;
             }
         };
         wire::send(&mut stream, &reply).await
+    }
+
+    async fn serve_listed(
+        &self,
+        mut stream: Stream,
+        remote: Remote,
+        host: &Host,
+        hello: Hello,
+    ) -> io::Result<()> {
+        if host.role == Role::Member && self.node.refuses(hello.version) {
+            return wire::send(&mut stream, &Reply::Refused(Problem::new(RESTORE_REFUSAL))).await;
+        }
+        // A container's connections must not use up those of its host.
+        let _slot = match &hello.request {
+            Request::Grant(one) => self
+                .grants
+                .enter(format!("{}/{}", host.id, one.grant), GRANT_CONNECTIONS_MAX),
+            _ => self.hosts.enter(host.id.clone(), usize::MAX),
+        }
+        .ok_or(io::ErrorKind::ResourceBusy)?;
+        self.node.note_address(host, hello.socket);
+        self.serve_host(stream, remote, host, hello).await
     }
 
     async fn open(&self, socket: Socket) -> io::Result<(Stream, Caller, Hello)> {
@@ -177,10 +235,15 @@ impl Service {
                 }
                 let is_later = node.version() > hello.version && node.is_member();
                 let table = is_later.then(|| node.state().table.clone());
-                Reply::Pong {
-                    report: Box::new(node.report()),
-                    table,
-                }
+                let mut report = Box::new(node.report());
+                report.wants_callback = node.callbacks.is_wanted(&host.id);
+                report.problem = report.problem.or_else(|| node.callbacks.problem(&host.id));
+                Reply::Pong { report, table }
+            }
+            Request::Callback if is_member => {
+                wire::send(&mut stream, &Reply::Open { has_leader: false }).await?;
+                node.callbacks.offer(&host.id, stream);
+                return Ok(());
             }
             Request::Peer if is_member => {
                 let store = node.store.state();

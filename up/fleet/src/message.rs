@@ -71,6 +71,8 @@ pub(crate) enum Request {
     Grant(GrantCaller),
     /// For the sender's member of the store.
     Peer,
+    /// From the leader: the receiver may use this connection for a call of its own; see `callbacks.rs`.
+    Callback,
     Command(Command),
     /// For the counts of the receiver's proxy.
     Traffic(Query),
@@ -161,6 +163,8 @@ pub(crate) struct Report {
     pub(crate) has_leader: bool,
     /// See [`crate::Config::is_cut_off`].
     pub(crate) is_cut_off: bool,
+    /// Its last attempt to connect to the caller has failed.
+    pub(crate) wants_callback: bool,
     pub(crate) problem: Option<String>,
     /// See [`catalog::relay::State::unreached`].
     pub(crate) unreached: BTreeMap<String, String>,

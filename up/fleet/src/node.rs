@@ -1,6 +1,6 @@
 //! What a host of a fleet knows while it runs, and its calls to the other hosts. All tasks share it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,6 +18,7 @@ use transport::Stream;
 
 use crate::address;
 use crate::admission::is_reachable;
+use crate::callbacks::Callbacks;
 use crate::config::Config;
 use crate::folder::State;
 use crate::local_store::LocalStore;
@@ -45,6 +46,9 @@ pub(crate) struct Node {
     pub(crate) identity: Identity,
     pub(crate) store: Arc<LocalStore>,
     pub(crate) relay: Arc<RelayEnds>,
+    pub(crate) callbacks: Callbacks,
+    /// The ids of the hosts that this one calls back. The leader adds them, and `listener.rs` removes them.
+    pub(crate) called_back: watch::Sender<BTreeSet<String>>,
     state: Mutex<State>,
     /// The hosts of the table. Also signals a new generation.
     pub(crate) hosts: watch::Sender<Arc<Vec<Host>>>,
@@ -88,6 +92,8 @@ impl Node {
             relay,
             hosts: watch::Sender::new(Arc::new(state.table.hosts.clone())),
             state: Mutex::new(state),
+            callbacks: Callbacks::default(),
+            called_back: watch::Sender::default(),
             moved: Mutex::default(),
             order: watch::Sender::default(),
             working_since_ms: Mutex::default(),
@@ -311,6 +317,7 @@ impl Node {
             has_leader: counters
                 .is_some_and(|counters| counters.leader.get() != 0 && counters.learner.get() == 0),
             is_cut_off: self.config.is_cut_off.load(Ordering::Relaxed),
+            wants_callback: false,
             problem,
             relay_fault: relay.clone().err(),
             unreached: relay.unwrap_or_default(),
@@ -321,12 +328,27 @@ impl Node {
         }
     }
 
-    /// Calls a host of the table, at its announced address first. Also returns the address that answered.
+    /// Calls a host of the table. Also returns the address that answered.
     pub(crate) async fn call(
         &self,
         host: &Host,
         request: Request,
     ) -> io::Result<(Reply, Stream, SocketAddr)> {
+        let callback = match request {
+            // These are about the direct way.
+            Request::Ping { .. } | Request::Callback => None,
+            _ => self.callbacks.take(&host.id).await,
+        };
+        let (mut stream, socket) = match callback {
+            Some(stream) => (stream, host.socket()),
+            None => self.connect(host).await?,
+        };
+        let reply = self.exchange(&mut stream, host.role, request).await?;
+        Ok((reply, stream, socket))
+    }
+
+    /// Tries the host's announced address first.
+    pub(crate) async fn connect(&self, host: &Host) -> io::Result<(Stream, SocketAddr)> {
         let moved = lock(&self.moved).get(&host.id).copied();
         let connect = async |socket| {
             Ok::<_, io::Error>((
@@ -334,15 +356,17 @@ impl Node {
                 socket,
             ))
         };
-        let (mut stream, socket) = match moved.filter(|socket| *socket != host.socket()) {
+        let connected = match moved.filter(|socket| *socket != host.socket()) {
             Some(socket) => match connect(socket).await {
-                Ok(connected) => connected,
-                Err(error) => connect(host.socket()).await.map_err(|_| error)?,
+                Err(error) => connect(host.socket()).await.map_err(|_| error),
+                connected => connected,
             },
-            None => connect(host.socket()).await?,
+            None => connect(host.socket()).await,
         };
-        let reply = self.exchange(&mut stream, host.role, request).await?;
-        Ok((reply, stream, socket))
+        if host.role == Role::Member {
+            self.callbacks.note(&host.id, &connected);
+        }
+        connected
     }
 
     async fn exchange(

@@ -353,6 +353,7 @@ impl Service {
         tasks.spawn(client_port::search_leader(Arc::clone(node)));
         tasks.spawn(publish_hosts(Arc::clone(node)));
         tasks.spawn(contact::run(Arc::clone(node)));
+        tasks.spawn(contact::retry_direct_ways(Arc::clone(node)));
         tasks.spawn(node.await_relays(self.has_relays.clone()));
         if node.is_member() {
             tasks.spawn(orders::follow_orders(Arc::clone(node)));
