@@ -417,7 +417,7 @@ impl Machine {
         done: &Done,
         effects: &mut Vec<Effect>,
     ) {
-        self.record_verification(now, name, pass, done);
+        self.record_verification(now, name, pass, done, effects);
         let mut ended = vec![(name.to_owned(), pass)];
         if let Done::Reloaded(_) = done {
             ended.extend(self.groups.finish(name));

@@ -41,7 +41,7 @@ pub struct Record {
     /// Set while a rollback after an exit has not succeeded. Only the next process reads it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undoing: Option<Undoing>,
-    /// The hash of a verification that has succeeded at the first start of the `--exec` service, before any reload.
+    /// The hash of a verification that has succeeded after a start of the `--exec` service, before any reload.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub start_verified_by: Option<ContentHash>,
 }
@@ -176,15 +176,13 @@ impl Manifest {
         }
     }
 
-    /// Sets [`Record::start_verified_by`], unless an earlier reload may have left an effect. Call it before [`Self::confirm`].
-    pub fn set_start_verified(&mut self, dest: &Path, verification: ContentHash) {
-        if let Some(record) = self.records.get_mut(dest)
-            && record.generation == 1
-            && record.reloaded.is_none()
-        {
-            record.start_verified_by = Some(verification);
-            self.version += 1;
-        }
+    /// Sets [`Record::start_verified_by`]. Returns whether the manifest changed.
+    pub fn set_start_verified(&mut self, dest: &Path, hash: ContentHash) -> bool {
+        let record = self.records.get_mut(dest);
+        let is_new =
+            record.is_some_and(|record| record.start_verified_by.replace(hash) != Some(hash));
+        self.version += u64::from(is_new);
+        is_new
     }
 
     /// Records that a rollback has begun. Returns whether the manifest changed.

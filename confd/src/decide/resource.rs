@@ -178,6 +178,14 @@ impl Resource {
         self.reload_cmd.is_some() || self.reload.is_some()
     }
 
+    /// Whether `reload_cmd` may do more than signal and wait.
+    pub fn has_reload_script(&self) -> bool {
+        !self
+            .reload_cmd
+            .as_deref()
+            .is_none_or(crate::decide::reload::command::only_signals)
+    }
+
     /// Identifies the reload group: resources with the same driver or command share one reload. A reload that depends
     /// on the individual file has no group.
     pub fn group(&self) -> Option<String> {

@@ -36,7 +36,7 @@ pub(super) async fn verify(
         ..Resource::clone(&resource)
     };
     match services::verify(&without_hash).await {
-        (Ok(()), _) => await_answer(&resource, is_rendered).await,
+        (Ok(()), _) => await_answer(&resource).await,
         failed => failed,
     }
 }
@@ -48,10 +48,10 @@ fn is_edited(resource: &Resource, copy: &[u8]) -> bool {
     })
 }
 
-pub(super) async fn await_answer(resource: &Resource, is_rendered: bool) -> Outcome {
+pub(super) async fn await_answer(resource: &Resource) -> Outcome {
     let mut last = no_answer();
     let looks = async {
-        while let Err(fault) = answers(resource, is_rendered).await {
+        while let Err(fault) = answers(resource).await {
             last = fault;
             tokio::time::sleep(LOOK_PAUSE).await;
         }
@@ -60,25 +60,31 @@ pub(super) async fn await_answer(resource: &Resource, is_rendered: bool) -> Outc
     (result.map_err(|_| last), String::new())
 }
 
-/// `verify_url` decides, unless the file was never rendered and the URL does not exist. The status of the hash's URL says
-/// nothing about the service: a file without that location may answer it with an error.
-async fn answers(resource: &Resource, is_rendered: bool) -> Result<(), Fault> {
-    if let Some(url) = &resource.verify_url {
+/// Any open port counts, because a URL or the driver's socket may exist only with another file, or after a reload script.
+/// For the same reason, only `verify_url` without such a script can refute the service.
+async fn answers(resource: &Resource) -> Result<(), Fault> {
+    let refutes = resource.verify_url.is_some() && !resource.has_reload_script();
+    let listens = !blocking(listeners::of_descendants).await?.is_empty();
+    if listens && !refutes {
+        return Ok(());
+    }
+    if let Some(url) = resource
+        .verify_url
+        .as_ref()
+        .or(resource.verify_hash.as_ref())
+    {
         match drivers::status(url).await {
-            Some(status @ 500..) => return Err(Fault::new(format!("GET {url}: status {status}"))),
+            Some(status @ 500..) if refutes => {
+                return Err(Fault::new(format!("GET {url}: status {status}")));
+            }
             Some(_) => return Ok(()),
-            None if is_rendered => return Err(no_answer()),
             None => {}
         }
     }
-    let listens = !blocking(listeners::of_descendants).await?.is_empty();
     if listens || drivers::has_workers(resource).await {
         return Ok(());
     }
-    match &resource.verify_hash {
-        Some(url) if drivers::status(url).await.is_some() => Ok(()),
-        _ => Err(no_answer()),
-    }
+    Err(no_answer())
 }
 
 fn no_answer() -> Fault {

@@ -189,11 +189,10 @@ async fn a_service_must_answer_on_a_kept_file_that_was_never_rendered() {
 #[tokio::test]
 async fn a_command_that_has_only_succeeded_after_a_reload_is_reported_but_withholds_no_readiness() {
     let fixture = Fixture::new();
-    let url = url_of_file(&fixture);
     let mark = fixture.path("mark").display().to_string();
     fixture.resource(
         "app",
-        &format!("reload_cmd: touch {mark}\nverify_cmd: test -e {mark}\nverify_url: {url}\nreload_cmd_timeout: 2s"),
+        &format!("reload_cmd: touch {mark}\nverify_cmd: test -e {mark}"),
     );
     fixture.template("app", "{{ getv(key='/a') }}");
     fixture.memory.put(&[("/a", "good")]);
@@ -210,14 +209,43 @@ async fn a_command_that_has_only_succeeded_after_a_reload_is_reported_but_withho
     running.stop().await;
 
     std::fs::remove_file(&mark).unwrap();
-    fixture.write("unwell", "");
-    let running = Supervised::start(&fixture, SERVICE).await;
+    assert_only_reported(&fixture).await;
+}
+
+#[tokio::test]
+async fn beside_a_reload_script_a_url_decides_only_if_it_succeeded_at_the_first_start() {
+    for needs_script in [true, false] {
+        let fixture = Fixture::new();
+        let url = url_of_file(&fixture);
+        let unwell = fixture.path("unwell").display().to_string();
+        fixture.resource(
+            "app",
+            &format!("reload_cmd: rm {unwell}\nverify_url: {url}\nreload_cmd_timeout: 2s"),
+        );
+        fixture.template("app", "{{ getv(key='/a') }}");
+        fixture.memory.put(&[("/a", "good")]);
+        if needs_script {
+            fixture.write("unwell", "");
+        }
+        let running = Supervised::start(&fixture, SERVICE).await;
+        if needs_script {
+            assert_unverified(&running).await;
+            fixture.memory.put(&[("/a", "better")]);
+        }
+        wait_for(&running.agent, "ready", |status| status.ready).await;
+        running.stop().await;
+        fixture.write("unwell", "");
+        if needs_script {
+            assert_only_reported(&fixture).await;
+        } else {
+            assert_withheld(&fixture).await;
+        }
+    }
+}
+
+async fn assert_withheld(fixture: &Fixture) {
+    let running = Supervised::start(fixture, SERVICE).await;
     assert_unverified(&running).await;
-    std::fs::remove_file(fixture.path("unwell")).unwrap();
-    let has_failed =
-        |status: &Status| status.ready && resource(status, "app").state == Phase::Retrying;
-    let status = wait_for(&running.agent, "the command's failure", has_failed).await;
-    assert_eq!(resource(&status, "app").reloads, 0);
     running.stop().await;
 }
 
@@ -227,8 +255,12 @@ async fn assert_only_reported(fixture: &Fixture) {
     let has_failed =
         |status: &Status| status.ready && resource(status, "app").state == Phase::Retrying;
     let status = wait_for(&running.agent, "ready, with the failure", has_failed).await;
-    let stale = resource(&status, "app").stale.clone().unwrap();
-    assert_eq!((stale.step, stale.is_advisory), ("verify", true));
+    let app = resource(&status, "app");
+    let stale = app.stale.clone().unwrap();
+    assert_eq!(
+        (stale.step, stale.is_advisory, app.reloads),
+        ("verify", true, 0)
+    );
     running.stop().await;
 }
 
@@ -269,11 +301,22 @@ async fn a_verification_that_needs_a_signal_withholds_no_readiness_after_a_resta
 }
 
 #[tokio::test]
-async fn a_changed_verification_is_not_proven_by_the_earlier_one() {
+async fn a_changed_verification_decides_once_a_start_has_passed_it() {
     let fixture = Fixture::new();
     serve(&fixture, "true").await.stop().await;
-    fixture.resource("app", "verify_cmd: exit 1");
+    let unwell = fixture.path("unwell").display().to_string();
+    fixture.resource("app", &format!("verify_cmd: test ! -e {unwell}"));
+    fixture.write("unwell", "");
     assert_only_reported(&fixture).await;
+
+    std::fs::remove_file(&unwell).unwrap();
+    let running = Supervised::start(&fixture, SERVICE).await;
+    let is_current =
+        |status: &Status| status.ready && resource(status, "app").state == Phase::Current;
+    wait_for(&running.agent, "the success", is_current).await;
+    running.stop().await;
+    fixture.write("unwell", "");
+    assert_withheld(&fixture).await;
 }
 
 #[tokio::test]

@@ -8,11 +8,11 @@
 //! it is known to succeed after a start alone ([`is_proven`]). Otherwise the service only has to answer.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Done, Effect, Fault, Machine, Phase, Reconciler, Report, Step};
 use crate::decide::plan::Manifest;
-use crate::decide::reload::command::only_signals;
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
 
@@ -122,6 +122,7 @@ impl Machine {
         name: &str,
         pass: u64,
         done: &Done,
+        effects: &mut Vec<Effect>,
     ) {
         let (Done::Verified(result), Some(check)) = (done, self.start_checks.get_mut(name)) else {
             return;
@@ -138,9 +139,16 @@ impl Machine {
             }
             Ok(()) => {
                 let resource = one.resource();
-                if !check.has_reloaded && !is_only_answer && resource.is_verified() {
-                    self.manifest
+                let is_new_proof = !check.has_reloaded
+                    && !is_only_answer
+                    && success_is_proof(one, &self.manifest)
+                    && self
+                        .manifest
                         .set_start_verified(&resource.dest, verification_hash(resource));
+                // A pass saves the manifest itself.
+                if is_new_proof && is_own {
+                    let manifest = Arc::new(self.manifest.clone());
+                    effects.push(Effect::Save { manifest });
                 }
                 self.start_checks.remove(name);
             }
@@ -184,15 +192,24 @@ impl Machine {
     }
 }
 
-/// Whether the verification has succeeded at the service's first start. Beside a reload script that proves nothing: the
-/// script may have run before there was a state folder.
+/// Whether the verification is known to succeed after a start, without a reload.
 fn is_proven(reconciler: &Reconciler, manifest: &Manifest) -> bool {
     let resource = reconciler.resource();
-    resource.reload_cmd.as_deref().is_none_or(only_signals)
-        && manifest.record(&resource.dest).is_some_and(|record| {
-            record.applied.is_some()
-                && record.start_verified_by == Some(verification_hash(resource))
-        })
+    let record = manifest.record(&resource.dest);
+    record.is_some_and(|record| record.start_verified_by == Some(verification_hash(resource)))
+}
+
+/// Whether a success before this start's first reload shows that the verification needs none. What a reload script has done
+/// can outlast the service: a helper until its container ends, and a file for longer than the state folder.
+fn success_is_proof(reconciler: &Reconciler, manifest: &Manifest) -> bool {
+    let resource = reconciler.resource();
+    let Some(record) = manifest.record(&resource.dest) else {
+        return false;
+    };
+    let is_first_start = record.generation == 1 && record.reloaded.is_none();
+    resource.is_verified()
+        && record.applied.is_some()
+        && (!resource.has_reload_script() || (is_first_start && resource.verify_cmd.is_none()))
 }
 
 /// Whether there is more to check than an answer. The URLs describe only a rendered file.
@@ -202,11 +219,13 @@ fn has_verification(reconciler: &Reconciler, manifest: &Manifest) -> bool {
         || (resource.is_verified() && reconciler.applied(manifest).is_some())
 }
 
+/// Covers `reload_cmd`, because a proof may not hold beside another one.
 fn verification_hash(resource: &Resource) -> ContentHash {
     let parts = [
         &resource.verify_cmd,
         &resource.verify_url,
         &resource.verify_hash,
+        &resource.reload_cmd,
     ];
     let text = parts.map(|part| part.as_deref().unwrap_or_default());
     ContentHash::of(text.join("\0").as_bytes())

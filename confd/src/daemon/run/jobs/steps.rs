@@ -317,7 +317,7 @@ impl Jobs {
         let copy = copy.and_then(|hash| self.storage.generations.content(hash).ok());
         let check = Box::pin(async move {
             if needs_only_answer {
-                return start_check::await_answer(&resource, applied.is_some()).await;
+                return start_check::await_answer(&resource).await;
             }
             start_check::verify(resource, applied.is_some(), copy).await
         });
