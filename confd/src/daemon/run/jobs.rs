@@ -94,6 +94,8 @@ pub(super) struct Jobs {
     notes: BTreeMap<String, BTreeSet<String>>,
     /// The warnings of each driver's last reload, by reload group.
     reload_warnings: BTreeMap<String, Vec<String>>,
+    /// The pass numbers of the running checks in which the `--exec` service just has to answer.
+    answer_checks: BTreeSet<u64>,
     /// Results of steps that ran inline.
     ready: VecDeque<StepResult>,
     /// Channel to the supervisor of the `--exec` service.
@@ -131,6 +133,7 @@ impl Jobs {
             grace: BTreeMap::new(),
             notes: BTreeMap::new(),
             reload_warnings: BTreeMap::new(),
+            answer_checks: BTreeSet::new(),
             ready: VecDeque::new(),
             exec: None,
             relay: None,
@@ -305,6 +308,7 @@ impl Jobs {
 
     pub(super) fn log(&mut self, finished: &StepResult) {
         let resource = &finished.name;
+        let is_only_answer = self.answer_checks.remove(&finished.pass);
         let (step, fault) = match &finished.done {
             Done::Rendered(Output {
                 waits_for: Some(key),
@@ -346,6 +350,10 @@ impl Jobs {
             Done::Reloaded(Ok(())) => {
                 tracing::info!(%resource, "reloaded");
                 return self.log_reload_warnings(finished);
+            }
+            Done::Verified(Ok(())) if is_only_answer => {
+                tracing::info!(%resource, "the program answers");
+                return;
             }
             Done::Verified(Ok(())) => {
                 tracing::info!(%resource, "verified");

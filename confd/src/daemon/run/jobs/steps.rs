@@ -312,6 +312,9 @@ impl Jobs {
         let Some(resource) = self.resource(&name) else {
             return self.fail_without_pass(name, pass, Done::Verified);
         };
+        if needs_only_answer {
+            self.answer_checks.insert(pass);
+        }
         // Reads one small file inline.
         let copy = applied.filter(|_| resource.verify_hash.is_some() && !needs_only_answer);
         let copy = copy.and_then(|hash| self.storage.generations.content(hash).ok());
