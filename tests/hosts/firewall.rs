@@ -172,7 +172,7 @@ fn a_worker_that_reaches_no_voter_is_called_back_and_reported() {
     });
     let hosts = first.try_run("muster hosts --strict").unwrap_err();
     assert!(
-        hosts.contains("the leader calls it back: port 4380"),
+        hosts.contains("calls it back; check its outgoing firewall: port 4380"),
         "{hosts}"
     );
 

@@ -97,7 +97,7 @@ impl Callbacks {
         let one = all.get(id)?;
         (one.calls_since?.elapsed() >= STALE_AFTER).then(|| {
             format!(
-                "it reaches the store only because the leader calls it back: {}",
+                "it cannot connect to the leader, which calls it back; check its outgoing firewall: {}",
                 one.cause
             )
         })
