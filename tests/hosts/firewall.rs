@@ -142,25 +142,24 @@ fn a_voter_that_only_the_leader_cannot_reach_still_registers() {
     await_instances(second, "shop.test", &["h3"]);
 }
 
-#[test]
-#[ignore = "run by `make long`"]
-fn a_worker_that_reaches_no_voter_is_called_back_and_reported() {
-    let net = Net::new(2);
-    let [mut first, mut second]: [Host; 2] = hosts_in(&net);
-    let mut engine = PlayedEngine::start(&mut second);
+/// Restarts the worker `second` with its connections to `port` rejected. Its route must outlast the TTL of its records.
+fn cut_off_worker(first: &mut Host, second: &mut Host, port: u16) -> PlayedEngine {
+    let mut engine = PlayedEngine::start(second);
     engine.run("shop");
     first.start("muster up --proxy");
     first.muster().wait_line("muster is up", wait::LONG);
     let token = first.run("muster invite --quiet --worker");
     let up = format!("muster up --join {token}");
     second.start(&up);
-    await_instances(&first, "shop.test", &["h2"]);
+    await_instances(first, "shop.test", &["h2"]);
     wait::until("the registrator's status", wait::LONG, || {
         let agents = first.run("muster agents h2");
         agents.contains("1 instance").then_some(()).ok_or(agents)
     });
 
-    second.run("iptables --wait -A OUTPUT -p tcp --dport 4380 -j REJECT --reject-with tcp-reset");
+    second.run(&format!(
+        "iptables --wait -A OUTPUT -p tcp --dport {port} -j REJECT --reject-with tcp-reset"
+    ));
     second.stop(Signal::KILL);
     second.start(&up);
     wait::stays("the route", Duration::from_secs(35), || {
@@ -170,6 +169,33 @@ fn a_worker_that_reaches_no_voter_is_called_back_and_reported() {
             .then_some(())
             .ok_or(format!("{found:?}"))
     });
+    engine
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn the_leader_keeps_the_records_of_a_worker_whose_own_store_port_is_blocked() {
+    let net = Net::new(2);
+    let [mut first, mut second]: [Host; 2] = hosts_in(&net);
+    let mut engine = cut_off_worker(&mut first, &mut second, 2379);
+    let hosts = first.try_run("muster hosts --strict").unwrap_err();
+    assert!(hosts.contains("its records are not updated"), "{hosts}");
+    assert!(first.run("muster agents h2").contains("no session"));
+
+    second.run("iptables --wait --flush");
+    engine.run("blog");
+    await_instances(&first, "blog.test", &["h2"]);
+    wait::until("a green view", wait::LONG, || {
+        first.try_run("muster hosts --strict")
+    });
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn a_worker_that_reaches_no_voter_is_called_back_and_reported() {
+    let net = Net::new(2);
+    let [mut first, mut second]: [Host; 2] = hosts_in(&net);
+    let mut engine = cut_off_worker(&mut first, &mut second, 4380);
     let hosts = first.try_run("muster hosts --strict").unwrap_err();
     assert!(
         hosts.contains("calls it back; check its outgoing firewall: port 4380"),
