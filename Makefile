@@ -20,7 +20,7 @@ PEER_TESTS := dns:: routes::acme::peer routes::auth:: routes::https::peer routes
 # These repeat a test of `make test` for longer, in `make torture`.
 SOAK_TESTS := store::bad_input::neighbours:: routes::reloads::
 # They need the program of that release.
-RELEASED_FLEET_TESTS := routes::upgrade::a_released_fleet relay::delays::a_released_fleet packaging::upgrade::
+RELEASED_FLEET_TESTS := ::a_released_fleet_ packaging::upgrade::
 
 # The main job on an engine: the README's examples, routes and links over several hosts, and `muster deploy`.
 ENGINE_TESTS := hosts::readme:: grants::containers:: deploy::

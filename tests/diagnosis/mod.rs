@@ -1,8 +1,9 @@
 //! What muster says while something is broken: `incidents` in the tutorial's shop, the counts and metrics of `links`, a `single`
-//! database, and the package's `timers`.
+//! database, a `holderless` one, and the package's `timers`.
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
+mod holderless;
 mod incidents;
 mod links;
 mod single;

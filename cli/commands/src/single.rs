@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use catalog::agent::{Agent, CONFD_PREFIX, Resource};
 use catalog::diagnosis::{Graph, Keys, listed};
+use catalog::fleet::Role;
 use catalog::record::{Record, State};
 use catalog::single::{self, Holder};
 use store_client::link::{Link, Retry};
@@ -28,9 +29,12 @@ pub(crate) async fn move_to(
     service: &str,
     target: &str,
 ) -> Result<ExitCode, Failure> {
-    let (holder, revision) = holder(link, service).await?;
-    let place = poll(async || choose(&read_keys(link, registry).await?, service, &holder, target));
+    let stored = holder(link, service).await?;
+    let revision = stored.as_ref().map_or(0, |(_, revision)| *revision);
+    let holder = stored.as_ref().map(|(holder, _)| holder);
+    let place = poll(async || choose(&read_keys(link, registry).await?, service, holder, target));
     let place = place.await?;
+    check_links(&read_keys(link, registry).await?, service, &place.host)?;
     let key = single::key(service);
     let write = ops::txn(
         [ops::modified_at(&key, revision)],
@@ -39,7 +43,9 @@ pub(crate) async fn move_to(
     );
     // A repeated request finds its own write.
     if !link.txn(Retry::Short, write).await?.succeeded
-        && self::holder(link, service).await?.0 != place
+        && self::holder(link, service)
+            .await?
+            .is_none_or(|(now, _)| now != place)
     {
         return Err(Failure::error(format!(
             "{service} was moved by another command meanwhile"
@@ -84,6 +90,32 @@ pub(crate) async fn move_to(
     Ok(ExitCode::SUCCESS)
 }
 
+/// Links use a worker only if its invitation names the service. Only a grant shows that there are any.
+fn check_links(keys: &Keys, service: &str, host: &str) -> Result<(), Failure> {
+    let is_uninvited = keys.places.hosts.iter().any(|one| {
+        one.name == host
+            && one.role == Role::Worker
+            && !one.limits.services.iter().any(|name| name == service)
+    });
+    if !is_uninvited {
+        return Ok(());
+    }
+    let text = printable(&format!(
+        "links do not reach {service} on {host}, whose invitation does not name it"
+    ));
+    if Graph::new(keys)
+        .granted()
+        .iter()
+        .any(|one| one.name == service)
+    {
+        return Err(Failure::error(text).hint(printable(&format!(
+            "nothing was changed; run `muster hosts remove {host}`, and join it with an invitation whose --services has {service}"
+        ))));
+    }
+    eprintln!("note: {text}");
+    Ok(())
+}
+
 /// The front ends whose files are older than one of these records that has a route, each with its host.
 async fn lagging_front_ends(
     link: &Link,
@@ -115,7 +147,9 @@ async fn lagging_front_ends(
 }
 
 pub(crate) async fn forget(link: &Link, service: &str) -> Result<ExitCode, Failure> {
-    let (holder, _) = holder(link, service).await?;
+    let (holder, _) = holder(link, service)
+        .await?
+        .ok_or_else(|| not_single(service))?;
     link.txn(
         Retry::Short,
         ops::txn([], [ops::delete(single::key(service))], []),
@@ -128,7 +162,7 @@ pub(crate) async fn forget(link: &Link, service: &str) -> Result<ExitCode, Failu
 }
 
 /// Also returns the revision of its key.
-async fn holder(link: &Link, service: &str) -> Result<(Holder, i64), Failure> {
+async fn holder(link: &Link, service: &str) -> Result<Option<(Holder, i64)>, Failure> {
     let key = single::key(service);
     let found = link
         .range(Retry::Short, ops::read(&KeyRange::key(key.as_bytes())))
@@ -137,10 +171,12 @@ async fn holder(link: &Link, service: &str) -> Result<(Holder, i64), Failure> {
         .kvs
         .first()
         .and_then(|pair| Some((single::entry(&key, &pair.value)?.1, pair.mod_revision)));
-    entry.ok_or_else(|| {
-        Failure::error(format!("{service:?} is not a single service"))
-            .hint("give its container the label muster.single=true")
-    })
+    Ok(entry)
+}
+
+fn not_single(service: &str) -> Failure {
+    Failure::error(format!("{service:?} is not a single service"))
+        .hint("give its container the label muster.single=true, on a host with muster 0.4 or later")
 }
 
 async fn read_keys(link: &Link, registry: &str) -> Result<Keys, Failure> {
@@ -163,21 +199,47 @@ async fn poll<T, E>(check: impl AsyncFn() -> Result<T, E>) -> Result<T, E> {
     }
 }
 
-/// The place that `target` means. Fails while the present holder runs, because it may still get writes.
-fn choose(keys: &Keys, service: &str, holder: &Holder, target: &str) -> Result<Holder, Failure> {
+/// The place that `target` means. Fails while the present holder runs, because it may still get writes. Without a
+/// holder, a copy that serves counts as that.
+fn choose(
+    keys: &Keys,
+    service: &str,
+    holder: Option<&Holder>,
+    target: &str,
+) -> Result<Holder, Failure> {
     let graph = Graph::new(keys);
     let copies = graph
         .copies()
         .into_iter()
         .filter(|(name, ..)| *name == service);
-    let places = BTreeSet::from_iter(copies.map(|(.., place)| place));
+    let mut places = BTreeSet::from_iter(copies.map(|(.., place)| place));
+    let active = match holder {
+        Some(holder) => Vec::from_iter(places.get(holder).cloned()),
+        None => {
+            let copies = Vec::from_iter(graph.holderless().filter(|one| one.service == service));
+            if copies.is_empty() {
+                return Err(not_single(service));
+            }
+            let records = keys
+                .records
+                .iter()
+                .filter(|one| one.name == service && one.state == State::Up);
+            let serving = copies
+                .iter()
+                .filter(|one| one.serves)
+                .map(|one| one.place.clone());
+            let active = Vec::from_iter(serving.chain(records.map(Holder::of)));
+            places.extend(copies.iter().map(|one| &one.place).chain(&active).cloned());
+            active
+        }
+    };
     let refusal = |text: String, hint: String| {
         Failure::error(printable(&text)).hint(printable(&format!("nothing was changed; {hint}")))
     };
     match Vec::from_iter(places.iter().filter(|place| place.is_within(target)))[..] {
-        [place] if place == holder || !places.contains(holder) => Ok(place.clone()),
+        [place] if active.is_empty() || active.contains(place) => Ok(place.clone()),
         [_] => Err(refusal(
-            format!("{service} still runs in {holder}"),
+            format!("{service} still runs in {}", active[0]),
             "stop it there first; the record of a dead host ends with its lease".to_owned(),
         )),
         [] => Err(refusal(

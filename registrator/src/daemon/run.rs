@@ -303,7 +303,7 @@ async fn run(
         () = agent_loop.run(inbox, &publish) => {}
         () = engine.follow() => {}
         () = follow_networks => {}
-        () = Box::pin(super::single::claim_all(&config, publish.subscribe())) => {}
+        () = Box::pin(super::single::claim_all(&config, publish.subscribe(), &inputs)) => {}
         () = Box::pin(super::stopped_links::find(config.has_grants, &engine, publish.subscribe(), &inputs)) => {}
         () = registry.run() => {}
         () = stop.cancelled() => {}

@@ -4,15 +4,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use catalog::agent::line;
+use catalog::diagnosis::report::ClaimFailure;
 use catalog::layout::Kind;
 use catalog::record::{Record, State};
 use catalog::single::{self, Holder};
 use etcd_client::{Compare, CompareOp, GetOptions, Txn, TxnOp};
 use store_client::connect::Connector;
 use store_client::failure::describe;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
+use crate::decide::agent::Input;
 use crate::decide::status::Status;
 use crate::settings::config::{Config, Registry};
 
@@ -21,42 +24,48 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// Never returns.
-pub(super) async fn claim_all(config: &Config, mut status: watch::Receiver<Status>) {
-    let mut told = String::new();
+pub(super) async fn claim_all(
+    config: &Config,
+    mut status: watch::Receiver<Status>,
+    inputs: &mpsc::Sender<Input>,
+) {
     loop {
         let wanted = status.wait_for(|status| status.store.up && !status.unclaimed.is_empty());
         let Ok(wanted) = wanted.await.map(|status| status.unclaimed.clone()) else {
             return std::future::pending().await;
         };
         let claimed = timeout(CLAIM_TIMEOUT, Box::pin(claim(config, &wanted))).await;
-        if let Err(reason) = claimed.unwrap_or_else(|_| Err("the store does not answer".to_owned()))
-            && reason != told
-        {
-            tracing::warn!(
-                "a single service gets no connections until its holder is stored: {reason}"
-            );
-            told = reason;
-        }
+        let failures = match claimed.unwrap_or_else(|_| Err(failed("the store does not answer"))) {
+            Ok(failures) => failures,
+            Err(reason) => wanted
+                .into_keys()
+                .map(|service| (service, reason.clone()))
+                .collect(),
+        };
+        // Fails only during shutdown.
+        let _ = inputs.send(Input::ClaimFailures(failures)).await;
         sleep(PAUSE).await;
     }
 }
 
-async fn claim(config: &Config, wanted: &BTreeMap<String, Holder>) -> Result<(), String> {
+/// Returns the services whose claim has failed, each with the reason.
+async fn claim(
+    config: &Config,
+    wanted: &BTreeMap<String, Holder>,
+) -> Result<BTreeMap<String, ClaimFailure>, ClaimFailure> {
     let native = config
         .rules
         .layouts
         .iter()
         .find(|one| one.kind() == Kind::Native);
     let native = native.filter(|_| config.registry == Registry::Etcd);
-    let root = native
-        .ok_or("muster.single needs the native layout in an etcd store")?
-        .root();
+    let root = native.ok_or(ClaimFailure::Unsupported)?.root();
     let connection = Connector::new(config.store.clone()).connect().await;
     let mut kv = connection
-        .map_err(|error| error.to_string())?
+        .map_err(|error| failed(&error.to_string()))?
         .client
         .kv_client();
-    let mut result = Ok(());
+    let mut failures = BTreeMap::new();
     for (service, own) in wanted {
         let claim = async {
             let found = kv
@@ -85,10 +94,13 @@ async fn claim(config: &Config, wanted: &BTreeMap<String, Holder>) -> Result<(),
             )
             .await
         };
-        let claimed = claim
-            .await
-            .map_err(|error| format!("{service}: {}", describe(&error)));
-        result = result.and(claimed.map(drop));
+        if let Err(error) = claim.await {
+            failures.insert(service.clone(), failed(&describe(&error)));
+        }
     }
-    result
+    Ok(failures)
+}
+
+fn failed(reason: &str) -> ClaimFailure {
+    ClaimFailure::Store(line(reason))
 }

@@ -21,6 +21,7 @@ mod profile;
 mod registry;
 mod report;
 mod restarting;
+mod single;
 mod stored;
 mod timers;
 mod tracked;
@@ -29,6 +30,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
+use catalog::diagnosis::report::ClaimFailure;
 use store_client::backoff::Backoff;
 
 pub use effect::{Effect, Level, Note, RegistryRequest};
@@ -94,6 +96,8 @@ pub struct Agent {
     denied: BTreeMap<Restricted, String>,
     /// Whether overrides were read once.
     overrides_loaded: bool,
+    /// Why the holder of a single service could not be stored, by service.
+    claim_failures: BTreeMap<String, ClaimFailure>,
     /// The middlewares and snippets that containers have defined or withdrawn in this step.
     changed_definitions: BTreeSet<String>,
     /// Everything on the lease, as last known.
@@ -157,6 +161,7 @@ impl Agent {
             standby: false,
             denied: BTreeMap::new(),
             overrides_loaded: false,
+            claim_failures: BTreeMap::new(),
             changed_definitions: BTreeSet::new(),
             stored: BTreeMap::new(),
             network_dependents: BTreeMap::new(),
@@ -232,9 +237,11 @@ impl Agent {
                 self.overrides_loaded = true;
                 if self.rules.overrides != found {
                     self.rules.overrides = found;
+                    self.forget_settled_claims();
                     self.evaluate_all(now, effects);
                 }
             }
+            Input::ClaimFailures(found) => self.claims_failed(found, effects),
             Input::Policies(policies) => self.policies_changed(now, policies, effects),
             Input::Owners(owners) => self.owners_changed(now, owners, effects),
             Input::Leased {

@@ -36,12 +36,17 @@ impl Check {
     /// Whether a registry key belongs to this instance, in any layout.
     #[must_use]
     pub fn matches_key(&self, key: &str) -> bool {
-        let ends = |name: &str| {
-            let rest = key.strip_suffix(name);
-            rest.is_some_and(|rest| rest.ends_with('/'))
-        };
-        ends(&self.instance) || ends(&self.id)
+        is_key_of(key, &self.instance, &self.id)
     }
+}
+
+/// Whether a registry key belongs to the record with this instance name and id.
+pub(crate) fn is_key_of(key: &str, instance: &str, id: &str) -> bool {
+    let ends = |name: &str| {
+        let rest = key.strip_suffix(name);
+        rest.is_some_and(|rest| rest.ends_with('/'))
+    };
+    ends(instance) || ends(id)
 }
 
 /// The probe of a check, with its timing and thresholds.

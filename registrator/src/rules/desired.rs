@@ -7,6 +7,7 @@ mod draft;
 mod entries;
 mod exclusion;
 mod network;
+mod serving_copy;
 mod skip_reason;
 mod unpublished;
 pub(crate) mod unrouted;
@@ -23,6 +24,7 @@ use catalog::reach::{Network, Place};
 use catalog::record::{Record, State};
 use catalog::route::Route;
 use catalog::route::lock::{self, Owners};
+use catalog::single::Holder;
 
 use crate::rules::address::{Endpoint, endpoints};
 pub use crate::rules::address::{HostAddresses, Preference};
@@ -35,10 +37,11 @@ use crate::rules::routes::ownership::Claimant;
 use crate::rules::routes::policy::References;
 use crate::rules::routes::{AllowedRoutes, Claims, Context, RegisteredPort};
 use crate::rules::scheme::{Scheme, Source};
-use crate::rules::template::{Filter, TemplateContext};
+use crate::rules::template::TemplateContext;
 pub use demand::Demand;
 use draft::Draft;
 use entries::{SelectedLayouts, layouts, write};
+pub use exclusion::Admission;
 use exclusion::{exclusion_reason, not_serving_reason, port_exclusion_reason};
 pub use skip_reason::SkipReason;
 
@@ -86,6 +89,8 @@ pub struct Rules {
     pub owners: Owners,
     /// Manual overrides.
     pub overrides: Overrides,
+    /// The single services that served before they had a holder, each with its place.
+    pub serving_copies: BTreeSet<(String, Holder)>,
     /// Where the agent runs; `None` writes records that a member of version 0.2 accepts: without an origin or path prefixes.
     pub place: Option<Place>,
     /// The container networks that it sees there.
@@ -116,23 +121,11 @@ impl Rules {
             context: Context::default(),
             owners: Owners::new(),
             overrides: Overrides::default(),
+            serving_copies: BTreeSet::new(),
             place: None,
             networks: Vec::new(),
         }
     }
-}
-
-/// Selects the containers and ports to register.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Admission {
-    /// Only containers with the label `muster.enable=true`.
-    pub opt_in: bool,
-    /// Only ports with an explicit service name.
-    pub explicit: bool,
-    /// Only containers that match this filter.
-    pub filter: Option<Filter>,
-    /// Label whose value is the address of a container's services.
-    pub address_label: Option<String>,
 }
 
 /// Everything decided about one container.

@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::fake_engine::{self, FakeEngine};
 use crate::host::Host;
@@ -13,6 +13,8 @@ use crate::programs;
 const BRIDGE: Ipv4Addr = Ipv4Addr::new(172, 17, 0, 1);
 
 pub struct PlayedEngine {
+    /// Further labels of the containers that start from now on.
+    pub labels: Value,
     engine: FakeEngine,
     /// Makes the ids of its containers differ from those of other hosts.
     host_address: u32,
@@ -32,6 +34,7 @@ impl PlayedEngine {
         engine.report_name(&host.name);
         host.engine = engine.address();
         Self {
+            labels: json!({}),
             engine,
             host_address: host.address.into(),
             started: 0,
@@ -42,12 +45,19 @@ impl PlayedEngine {
     /// Starts a container of this service, with the route `SERVICE.test` and no published port.
     pub fn run(&mut self, service: &str) {
         self.started += 1;
-        let id = format!("{:04x}{:08x}{:052x}", self.started, self.host_address, 0);
-        let address = Ipv4Addr::from(u32::from(BRIDGE) + self.started).to_string();
-        let name = format!("{service}-{}", self.started);
+        self.restart(service, self.started);
+    }
+
+    /// Starts the container with this number again. The first has the number 1.
+    pub fn restart(&self, service: &str, number: u32) {
+        let id = format!("{number:04x}{:08x}{:052x}", self.host_address, 0);
+        let address = Ipv4Addr::from(u32::from(BRIDGE) + number).to_string();
+        let name = format!("{service}-{number}");
         let mut container = fake_engine::container(&id, &name, &address, None);
-        container["Config"]["Labels"] =
-            json!({"muster.name": service, "muster.route": format!("{service}.test")});
+        let mut labels = self.labels.clone();
+        labels["muster.name"] = service.into();
+        labels["muster.route"] = format!("{service}.test").into();
+        container["Config"]["Labels"] = labels;
         container["Config"]["ExposedPorts"] = json!({"8080/tcp": {}});
         container["NetworkSettings"]["Ports"] = json!({"8080/tcp": null});
         self.engine.put(container);

@@ -23,7 +23,7 @@ pub(super) fn check(graph: &Graph<'_>) -> (Vec<Finding>, Vec<String>) {
     let (mut found, mut named) = (Vec::new(), Vec::new());
     for (check, all) in [
         ("calls", graph.broken_calls()),
-        ("single", graph.second_copies()),
+        ("single", graph.single_problems()),
         ("updates", graph.unfinished_updates()),
     ] {
         for one in all {

@@ -154,7 +154,7 @@ impl Services {
         let problems = missing
             .iter()
             .cloned()
-            .chain(graph.second_copies())
+            .chain(graph.single_problems())
             .map(|one| ("problem", one));
         let all = problems.chain(graph.notes().into_iter().map(|one| ("note", one)));
         let lines = all.filter(|(_, one)| self.is_selected(&one.service));

@@ -256,7 +256,7 @@ pub(super) fn report(body: &[u8], now: i64) -> Result<Value, ReportError> {
         "missing": graph.missing(),
         "calls": graph.broken_calls(),
         "refusals": graph.refusals(),
-        "problems": Vec::from_iter(graph.second_copies().into_iter().chain(graph.unfinished_updates())),
+        "problems": Vec::from_iter(graph.single_problems().into_iter().chain(graph.unfinished_updates())),
         "doubts": graph.notes(),
         "ended": ended(&keys.diagnosis),
         "hosts": hosts,

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 
 use super::report::Caller;
-use super::{Cause, Evidence, Graph, listed, word};
+use super::{Cause, Evidence, Finding, Graph, listed, word};
 use crate::agent::line;
 use crate::grant::service::Service;
 use crate::record::{Record, State};
@@ -157,6 +157,22 @@ impl<'a> Graph<'a> {
                 };
                 causes.push((Reverse((rank, from.depth, cause.evidence)), cause));
             };
+            for copy in self
+                .holderless()
+                .filter(|one| from.up == 0 && !one.serves && one.service == from.service)
+            {
+                let Finding {
+                    service,
+                    text,
+                    hint,
+                } = copy.into();
+                add(Cause {
+                    service,
+                    text,
+                    hint,
+                    evidence: Evidence::Broken,
+                });
+            }
             for (host, caller) in self.callers_of(&from.service) {
                 let called = self.called_by(caller);
                 if called.is_empty() {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::report::ENTRIES_MAX;
+use super::report::{ClaimFailure, ENTRIES_MAX, Holderless};
 use super::{Cause, Evidence, Graph, listed, word};
 use crate::agent::line;
 use crate::grant::service::Service;
@@ -33,6 +33,35 @@ impl From<Cause> for Finding {
             service,
             text,
             hint,
+        }
+    }
+}
+
+impl From<&Holderless> for Finding {
+    fn from(one: &Holderless) -> Self {
+        let (service, place) = (line(&one.service), line(&one.place.to_string()));
+        let effect = match one.serves {
+            true => {
+                "is up without a holder, so a second copy is not kept out, and this one may stay out after an outage"
+            }
+            false => "gets no connections, because this single service has no holder",
+        };
+        Self {
+            text: format!(
+                "{service} in {place} {effect}: {}",
+                line(&one.failure.to_string())
+            ),
+            hint: match one.failure {
+                ClaimFailure::Unsupported => {
+                    "remove the label muster.single, or register with that layout too".to_owned()
+                }
+                ClaimFailure::Store(_) => format!(
+                    "if this copy has the data, run `muster services {} --move-to {}`; in a fleet, do that on a member, and first upgrade any that runs muster 0.3",
+                    word(&service),
+                    word(&place)
+                ),
+            },
+            service,
         }
     }
 }
@@ -98,6 +127,23 @@ impl Graph<'_> {
             .collect()
     }
 
+    /// The copies of the single services whose holder could not be stored.
+    pub fn holderless(&self) -> impl Iterator<Item = &Holderless> {
+        let all = self.reports().flat_map(|(host, report)| {
+            let copies = report.holderless.iter().take(ENTRIES_MAX);
+            copies.filter(move |one| one.place.host == host)
+        });
+        all.filter(|one| !self.keys.places.holders.contains_key(&one.service))
+    }
+
+    /// The [`Self::second_copies`] and the [`Self::holderless`] ones.
+    #[must_use]
+    pub fn single_problems(&self) -> BTreeSet<Finding> {
+        let mut all = self.second_copies();
+        all.extend(self.holderless().map(Finding::from));
+        all
+    }
+
     /// The containers of single services besides the one that should serve.
     #[must_use]
     pub fn second_copies(&self) -> BTreeSet<Finding> {
@@ -136,7 +182,7 @@ impl Graph<'_> {
             } else if has_old_host && serves(service, container, place) {
                 (
                     format!(
-                        ", which belongs to {holder}; callers on hosts with muster 0.3 or earlier still reach it"
+                        ", which belongs to {holder}; routes, DNS, and the links of hosts with muster 0.3 or earlier still reach it"
                     ),
                     format!(
                         "on {}, run `muster drain {}`, and keep its data, which may hold writes",
@@ -148,7 +194,7 @@ impl Graph<'_> {
                 (
                     format!(" and gets no connections: that service belongs to {holder}"),
                     format!(
-                        "remove it, or stop the first and run `muster services {} --move-to {}`",
+                        "remove it if the holder has the data; otherwise stop the first and run `muster services {} --move-to {}`",
                         word(service),
                         word(&place.to_string())
                     ),

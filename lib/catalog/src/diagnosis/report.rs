@@ -25,6 +25,8 @@ pub struct Report {
     pub outages: Vec<Outage>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub second_copies: Vec<SecondCopy>,
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub holderless: BTreeSet<Holderless>,
     /// The running containers of killed updates, each with `PROJECT:SERVICE`.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unfinished: BTreeMap<String, String>,
@@ -83,4 +85,26 @@ pub struct SecondCopy {
     pub service: String,
     pub container: String,
     pub place: Holder,
+}
+
+/// A copy of a single service whose registrator has failed to store a holder.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Holderless {
+    pub service: String,
+    pub place: Holder,
+    /// Whether it served before, and so goes on.
+    pub serves: bool,
+    pub failure: ClaimFailure,
+}
+
+#[derive(
+    Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, thiserror::Error,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum ClaimFailure {
+    #[error("muster.single needs the native layout in muster's store or etcd")]
+    Unsupported,
+    /// One line.
+    #[error("{0}")]
+    Store(String),
 }

@@ -276,7 +276,7 @@ fn a_copy_that_may_get_connections_is_not_said_to_get_none() {
         (
             vec![record("db", "h1", "postgres"), status("h1", &Value::Null)],
             Some(
-                "db-1 on h1 is a second copy of db, which belongs to h3/shop/db; callers on hosts with muster 0.3 or earlier still reach it",
+                "db-1 on h1 is a second copy of db, which belongs to h3/shop/db; routes, DNS, and the links of hosts with muster 0.3 or earlier still reach it",
             ),
         ),
         (

@@ -16,7 +16,7 @@ use crate::registry::override_store::read_active;
 use crate::registry::{Backend, LockTable, OverrideStore};
 use crate::rules::check::{Check, CheckResult, CheckResults};
 use crate::rules::container::{Container, NetworkMode, Run};
-use crate::rules::desired::{Conditions, Evaluation, Rules, evaluate_at, labelled_ports};
+use crate::rules::desired::{Conditions, Evaluation, Outcome, Rules, evaluate_at, labelled_ports};
 use crate::rules::routes::Claims;
 use crate::rules::routes::policy::{self, Policies};
 use crate::settings::config::{Config, Registry};
@@ -120,11 +120,25 @@ impl Inspector {
         let stored = self.stored_keys(config, &keys.collect()).await;
         let empty = BTreeMap::new();
         let known = stored.as_ref().unwrap_or(&empty);
+        let mut rules = self.rules.clone();
         let decided = containers.iter().zip(best).map(|(container, best)| {
-            if best.checks.is_empty() {
+            let mut is_adopted = false;
+            for verdict in &best.verdicts {
+                if let Outcome::Registered(record) = &verdict.outcome
+                    && record.state == State::Starting
+                {
+                    let stored = known.iter().map(|(key, value)| (&**key, &**value));
+                    is_adopted |= rules.adopt_serving_copy(record, stored);
+                }
+            }
+            if best.checks.is_empty() && !is_adopted {
                 best
             } else {
-                self.decide(container, &stored_check_results(&best.checks, known))
+                Self::decide(
+                    &rules,
+                    container,
+                    &stored_check_results(&best.checks, known),
+                )
             }
         });
         (decided.collect(), stored)
@@ -132,7 +146,7 @@ impl Inspector {
 
     /// Evaluates a container as if all its checks passed, which yields all its keys.
     pub(super) fn evaluate_healthy(&self, container: &Container) -> Evaluation {
-        let first = self.decide(container, &CheckResults::new());
+        let first = Self::decide(&self.rules, container, &CheckResults::new());
         if first.checks.is_empty() {
             return first;
         }
@@ -143,24 +157,24 @@ impl Inspector {
         };
         let checks = first.checks.iter();
         let check_results = checks.map(|check| (check.instance.clone(), up.clone()));
-        self.decide(container, &check_results.collect())
+        Self::decide(&self.rules, container, &check_results.collect())
     }
 
     /// Evaluates a container with the given check results, without crash-loop damping.
-    fn decide(&self, container: &Container, check_results: &CheckResults) -> Evaluation {
+    fn decide(rules: &Rules, container: &Container, check_results: &CheckResults) -> Evaluation {
         let now = wall_nanos();
         let stamp = timestamp::format_millis(u64::try_from(now / 1_000_000).unwrap_or(0));
-        let gate = self.rules.gate.evaluate(container, now).during_update(
+        let gate = rules.gate.evaluate(container, now).during_update(
             container,
-            &self.rules.node,
-            &self.rules.overrides,
+            &rules.node,
+            &rules.overrides,
         );
         let conditions = Conditions {
             state: gate.state,
             check_results,
             updated_at: &stamp,
         };
-        let mut evaluation = evaluate_at(container, &self.rules, conditions);
+        let mut evaluation = evaluate_at(container, rules, conditions);
         if let (Some(reason), None) = (gate.blocked_reason, &evaluation.skipped) {
             evaluation = Evaluation {
                 skipped: Some(reason.to_owned().into()),

@@ -60,34 +60,21 @@ impl<'a> Neighbours<'a> {
 }
 
 impl Agent {
-    fn running(&self) -> impl Iterator<Item = (&Tracked, &Profile)> {
+    pub(super) fn running(&self) -> impl Iterator<Item = (&Tracked, &Profile)> {
         let running = self.containers.values().filter(|one| one.is_running());
         running.filter_map(|one| Some((&**one, &one.inspected.as_ref()?.profile)))
     }
 
-    /// The single services that have no holder yet, each with the place of its container.
-    pub(super) fn unclaimed(&self) -> BTreeMap<String, Holder> {
-        let singles = self
-            .running()
-            .filter(|(_, profile)| profile.single == Some(true));
-        let all = singles.flat_map(|(tracked, profile)| {
-            let place = self.place(tracked, profile);
-            tracked
-                .services()
-                .map(move |service| (service.to_owned(), place.clone()))
-        });
-        let holders = &self.rules.overrides.holders;
-        all.filter(|(service, _)| self.overrides_loaded && !holders.contains_key(service))
-            .collect()
-    }
-
-    fn place(&self, tracked: &Tracked, profile: &Profile) -> Holder {
+    pub(super) fn place(&self, tracked: &Tracked, profile: &Profile) -> Holder {
         let compose = (profile.compose.as_ref()).map(|(project, service)| (&**project, &**service));
         Holder::new(&self.rules.node, compose, Some(&tracked.name))
     }
 
     pub(super) fn report_calls(&self) -> Report {
-        let mut report = Report::default();
+        let mut report = Report {
+            holderless: self.holderless().collect(),
+            ..Report::default()
+        };
         let mut neighbours = Neighbours::default();
         let has_trouble = |tracked: &Tracked| {
             tracked

@@ -55,6 +55,9 @@ impl Agent {
             // A check took over its result from an earlier agent process.
             self.evaluate_one(now, id, effects);
         }
+        if self.adopt_serving_copy(id) {
+            self.evaluate_one(now, id, effects);
+        }
         let Some(tracked) = self.containers.get(id) else {
             return;
         };

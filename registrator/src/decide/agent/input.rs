@@ -1,8 +1,10 @@
 //! The agent's input: events and responses from the engine and the registry,
 //! probe results and timer ticks.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use catalog::diagnosis::report::ClaimFailure;
 use catalog::overrides::Overrides;
 use catalog::route::lock::Owners;
 
@@ -49,6 +51,8 @@ pub enum Input {
     Event(Event),
     /// All manual overrides in the store. Replaces the previous set.
     Overrides(Overrides),
+    /// The single services whose holder could not be stored, each with the reason. Replaces the previous set.
+    ClaimFailures(BTreeMap<String, ClaimFailure>),
     /// All policies in the store. Replaces the previous set.
     Policies(Policies),
     /// The owners of all routes, as the store has them.

@@ -76,6 +76,7 @@ impl Agent {
         }
         self.adopt_check_results(now, effects);
         self.keep_stored_routes(now, effects);
+        self.evaluate_singles(now, effects);
         let ids: Vec<Arc<str>> = self.containers.keys().cloned().collect();
         for id in ids {
             self.queue_write(&id);

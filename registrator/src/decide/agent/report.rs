@@ -112,7 +112,19 @@ impl Agent {
             .values()
             .flat_map(|one| one.evaluation.unnamed());
         status.notes = projects::merged(unnamed).into_values().collect();
-        (status.report, status.unclaimed) = (self.report_calls(), self.unclaimed());
+        (status.report, status.unclaimed) = (self.report_calls(), self.unclaimed().collect());
+        for one in &status.report.holderless {
+            let Finding {
+                service,
+                text,
+                hint,
+            } = Finding::from(one);
+            status.faults.push(Fault {
+                subject: service,
+                text,
+                hint: Some(hint),
+            });
+        }
         for (container, scope) in &status.report.unfinished {
             let Finding { text, hint, .. } =
                 Finding::unfinished_update(&status.node, container, scope);
@@ -227,7 +239,7 @@ impl Agent {
                     "run `docker inspect` or `docker logs` to see the output of the check"
                 }
                 SkipReason::SecondCopy(_) => {
-                    "remove it, or move the service with `muster services SERVICE --move-to HOST`"
+                    "remove it if the holder has the data; otherwise move the service with `muster services SERVICE --move-to HOST`"
                 }
                 _ => "correct the setting; existing keys are kept until then",
             };

@@ -200,14 +200,21 @@ impl Draft<'_> {
         (record, out)
     }
 
-    /// Returns a reason if another place or replica holds the record's service. A single service takes no traffic until it has a holder.
+    /// Returns a reason if another place or replica holds the record's service. A single service gets no new copy until it has a holder.
     pub(super) fn apply_holder(
         &self,
         record: &mut Record,
         reasons: &mut Vec<String>,
     ) -> Option<SkipReason> {
         let Some(holder) = self.rules.overrides.holders.get(&record.name) else {
-            if scheme::single(&self.container.labels) == Some(true) && record.state == State::Up {
+            let has_served = || {
+                let copy = (record.name.clone(), Holder::of(record));
+                self.rules.serving_copies.contains(&copy) && !self.container.is_further_replica()
+            };
+            if scheme::single(&self.container.labels) == Some(true)
+                && record.state == State::Up
+                && !has_served()
+            {
                 record.state = State::Starting;
                 reasons.push(
                     "starting until the store names the holder of this single service".to_owned(),

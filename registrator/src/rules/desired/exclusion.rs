@@ -1,11 +1,24 @@
 //! The reasons to leave out a whole container or a port
 //! before any address is looked for.
 
-use super::{Admission, SkipReason};
+use super::SkipReason;
 use crate::rules::container::{Container, NetworkMode, Run};
 use crate::rules::labels::PortLabels;
 use crate::rules::scheme::Scheme;
-use crate::rules::template::TemplateContext;
+use crate::rules::template::{Filter, TemplateContext};
+
+/// Selects the containers and ports to register.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Admission {
+    /// Only containers with the label `muster.enable=true`.
+    pub opt_in: bool,
+    /// Only ports with an explicit service name.
+    pub explicit: bool,
+    /// Only containers that match this filter.
+    pub filter: Option<Filter>,
+    /// Label whose value is the address of a container's services.
+    pub address_label: Option<String>,
+}
 
 /// Returns the reason if the container is excluded.
 pub(super) fn exclusion_reason(

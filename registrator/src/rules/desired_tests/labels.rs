@@ -1,6 +1,7 @@
 //! How labels and manual overrides change registrations.
 
 use super::*;
+use crate::rules::template::Filter;
 
 fn labelled(container: &Container, labels: &[(&str, &str)]) -> Container {
     let mut container = container.clone();
