@@ -7,6 +7,7 @@ pub mod container;
 pub mod custom_layout;
 pub mod desired;
 pub mod explain;
+pub(crate) mod first_copy;
 pub mod gate;
 pub mod go_tags;
 pub mod labels;

@@ -55,8 +55,16 @@ fn a_drained_host_is_shown_and_its_overrides_are_removed_with_it() {
     let [h1, _h2] = fleet_of();
     h1.try_run(&["drain", "node/h2", "--docker-host=none"])
         .unwrap();
-    let others = ["container/h22/web", "node/h22", "service/h2"];
-    for name in others.into_iter().chain(["container/h2/web"]) {
+    let others = [
+        "container/h2/single:db",
+        "container/h22/web",
+        "node/h22",
+        "service/h2",
+    ];
+    for name in others
+        .into_iter()
+        .chain(["container/h2/api", "container/h2/web"])
+    {
         h1.put(&format!("/muster/overrides/{name}"), r#"{"weight":1}"#);
     }
     let hint = "`muster undrain node/h2`";

@@ -1,15 +1,16 @@
 //! `muster services --move-to` and `--forget-holder`: the only ways in which a single service gets another holder.
 //! `catalog::single` has the rules.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use catalog::agent::{Agent, CONFD_PREFIX, Resource};
+use catalog::diagnosis::report::ClaimFailure;
 use catalog::diagnosis::{Graph, Keys, listed};
 use catalog::fleet::Role;
 use catalog::record::{Record, State};
-use catalog::single::{self, Holder};
+use catalog::single::{self, Holder, reservation};
 use store_client::link::{Link, Retry};
 use store_client::mirror::KeyRange;
 use store_client::ops;
@@ -36,11 +37,10 @@ pub(crate) async fn move_to(
     let place = place.await?;
     check_links(&read_keys(link, registry).await?, service, &place.host)?;
     let key = single::key(service);
-    let write = ops::txn(
-        [ops::modified_at(&key, revision)],
-        [ops::put(&key, place.to_json(), 0)],
-        [],
-    );
+    let reserved = reservations(link, service).await?;
+    let mut writes = Vec::from_iter(reserved.keys().map(ops::delete));
+    writes.push(ops::put(&key, place.to_json(), 0));
+    let write = ops::txn([ops::modified_at(&key, revision)], writes, []);
     // A repeated request finds its own write.
     if !link.txn(Retry::Short, write).await?.succeeded
         && self::holder(link, service)
@@ -147,18 +147,28 @@ async fn lagging_front_ends(
 }
 
 pub(crate) async fn forget(link: &Link, service: &str) -> Result<ExitCode, Failure> {
-    let (holder, _) = holder(link, service)
-        .await?
+    let mut places = reservations(link, service).await?;
+    let stored = holder(link, service).await?;
+    places.extend(stored.map(|(holder, _)| (single::key(service), holder)));
+    let holder = (places.get(&single::key(service)))
+        .or_else(|| places.values().next())
         .ok_or_else(|| not_single(service))?;
-    link.txn(
-        Retry::Short,
-        ops::txn([], [ops::delete(single::key(service))], []),
-    )
-    .await?;
+    let deletes = Vec::from_iter(places.keys().map(ops::delete));
+    link.txn(Retry::Short, ops::txn([], deletes, [])).await?;
     print_line(printable(&format!(
         "{service} no longer belongs to {holder}"
     )))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// By key.
+async fn reservations(link: &Link, service: &str) -> Result<BTreeMap<String, Holder>, Failure> {
+    let all = ops::read(&KeyRange::prefix(reservation::PREFIX.as_bytes()));
+    let pairs = link.range(Retry::Short, all).await?.kvs.into_iter();
+    Ok(pairs
+        .filter_map(|pair| reservation::parse(service, &pair.key, &pair.value))
+        .map(|(node, place)| (reservation::target(&node, service).key(), place))
+        .collect())
 }
 
 /// Also returns the revision of its key.
@@ -175,8 +185,8 @@ async fn holder(link: &Link, service: &str) -> Result<Option<(Holder, i64)>, Fai
 }
 
 fn not_single(service: &str) -> Failure {
-    Failure::error(format!("{service:?} is not a single service"))
-        .hint("give its container the label muster.single=true, on a host with muster 0.4 or later")
+    Failure::error(format!("{service:?} is not a single service with a holder"))
+        .hint("give its container the label muster.single=true, on a host with muster 0.4 or later; if it has the label, see the log of that host")
 }
 
 async fn read_keys(link: &Link, registry: &str) -> Result<Keys, Failure> {
@@ -219,6 +229,13 @@ fn choose(
             let copies = Vec::from_iter(graph.holderless().filter(|one| one.service == service));
             if copies.is_empty() {
                 return Err(not_single(service));
+            }
+            if copies
+                .iter()
+                .all(|one| one.failure == ClaimFailure::Unsupported)
+            {
+                return Err(Failure::error(ClaimFailure::Unsupported.to_string())
+                    .hint("nothing was changed"));
             }
             let records = keys
                 .records

@@ -8,7 +8,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::record::State;
-use crate::single::{self, Holders};
+use crate::single::{self, Holder, Holders, reservation};
 use crate::timestamp;
 
 pub const PREFIX: &str = "/muster/overrides/";
@@ -116,6 +116,9 @@ pub struct Override {
     /// Only at a [`Target::update`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub stages: Stages,
+    /// Only at a [`reservation::target`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reserved_for: Option<Holder>,
 }
 
 impl Override {
@@ -244,6 +247,19 @@ impl Overrides {
             (!self.by_target.contains_key(&project)).then_some(ids)
         });
         abandoned.flatten()
+    }
+
+    /// The place for which this node has reserved a single service.
+    #[must_use]
+    pub fn reservation(&self, node: &str, service: &str) -> Option<&Holder> {
+        let stored = self.by_target.get(&reservation::target(node, service))?;
+        stored.reserved_for.as_ref()
+    }
+
+    /// Whether a holder or this node's reservation says which copy of a service gets connections.
+    #[must_use]
+    pub fn has_place(&self, node: &str, service: &str) -> bool {
+        self.holders.contains_key(service) || self.reservation(node, service).is_some()
     }
 
     /// Each target with its override, in order.

@@ -1,4 +1,4 @@
-//! Names the holder of each single service that has none. `catalog::single` has the rules.
+//! Stores the holder of each single service that has none, or else a reservation. `rules/first_copy.rs` chooses the place.
 //! It connects to the store only while it has such a service.
 
 use std::collections::BTreeMap;
@@ -6,22 +6,39 @@ use std::time::Duration;
 
 use catalog::agent::line;
 use catalog::diagnosis::report::ClaimFailure;
-use catalog::layout::Kind;
-use catalog::record::{Record, State};
-use catalog::single::{self, Holder};
-use etcd_client::{Compare, CompareOp, GetOptions, Txn, TxnOp};
+use catalog::fleet::{HOSTS_PREFIX, Host};
+use catalog::layout::{Kind, Layout};
+use catalog::record::Record;
+use catalog::single::{self, Holder, reservation};
+use etcd_client::{
+    Compare, CompareOp, Error, GetOptions, GetResponse, KvClient, ResponseHeader, Txn, TxnOp,
+};
 use store_client::connect::Connector;
-use store_client::failure::describe;
+use store_client::failure::{describe, is_denial, is_restriction};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::decide::agent::Input;
 use crate::decide::status::Status;
+use crate::rules::first_copy::{Copies, Right};
 use crate::settings::config::{Config, Registry};
 
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(10);
 /// After a claim, for the holder to come back through the overrides. Also the pause after a failure.
 const PAUSE: Duration = Duration::from_secs(1);
+/// The further pause while each service has a reservation or is denied one, which may last for months.
+const SETTLED_PAUSE: Duration = Duration::from_secs(10);
+/// For a claim whose keys change between its reads and its write.
+const ATTEMPTS: usize = 3;
+
+/// The prefix of the records that show which copy came first. Without it, no holder can be chosen.
+pub(super) fn records_root(config: &Config) -> Option<String> {
+    let mut layouts = config.rules.layouts.iter();
+    let native = layouts.find(|one| one.kind() == Kind::Native);
+    native
+        .filter(|_| config.registry == Registry::Etcd)
+        .map(Layout::root)
+}
 
 /// Never returns.
 pub(super) async fn claim_all(
@@ -34,7 +51,7 @@ pub(super) async fn claim_all(
         let Ok(wanted) = wanted.await.map(|status| status.unclaimed.clone()) else {
             return std::future::pending().await;
         };
-        let claimed = timeout(CLAIM_TIMEOUT, Box::pin(claim(config, &wanted))).await;
+        let claimed = timeout(CLAIM_TIMEOUT, Box::pin(claim_each(config, &wanted))).await;
         let failures = match claimed.unwrap_or_else(|_| Err(failed("the store does not answer"))) {
             Ok(failures) => failures,
             Err(reason) => wanted
@@ -45,60 +62,130 @@ pub(super) async fn claim_all(
         // Fails only during shutdown.
         let _ = inputs.send(Input::ClaimFailures(failures)).await;
         sleep(PAUSE).await;
+        let _ = timeout(SETTLED_PAUSE, status.wait_for(has_open_claim)).await;
     }
 }
 
-/// Returns the services whose claim has failed, each with the reason.
-async fn claim(
+fn has_open_claim(status: &Status) -> bool {
+    status.unclaimed.keys().any(|service| {
+        let mut copies = status.report.holderless.iter();
+        !copies.any(|one| {
+            one.service == *service
+                && (one.reserved_for.is_some() || one.failure == ClaimFailure::Denied)
+        })
+    })
+}
+
+/// Returns the services whose claim has failed.
+async fn claim_each(
     config: &Config,
     wanted: &BTreeMap<String, Holder>,
 ) -> Result<BTreeMap<String, ClaimFailure>, ClaimFailure> {
-    let native = config
-        .rules
-        .layouts
-        .iter()
-        .find(|one| one.kind() == Kind::Native);
-    let native = native.filter(|_| config.registry == Registry::Etcd);
-    let root = native.ok_or(ClaimFailure::Unsupported)?.root();
+    let root = records_root(config).ok_or(ClaimFailure::Unsupported)?;
     let connection = Connector::new(config.store.clone()).connect().await;
     let mut kv = connection
         .map_err(|error| failed(&error.to_string()))?
         .client
-        .kv_client();
+        .kv_client()
+        .max_decoding_message_size(usize::MAX);
     let mut failures = BTreeMap::new();
     for (service, own) in wanted {
-        let claim = async {
-            let found = kv
-                .get(
-                    format!("{root}{service}/"),
-                    Some(GetOptions::new().with_prefix()),
-                )
-                .await?;
-            // A copy that serves without the label has held the service first, and has the data.
-            let records = found.kvs().iter().filter_map(|pair| {
-                Some((
-                    pair.create_revision(),
-                    Record::from_json(pair.value()).ok()?,
-                ))
-            });
-            let first = records
-                .filter(|(_, one)| one.state != State::Starting)
-                .min_by_key(|(created, _)| *created);
-            let holder = first.map_or_else(|| own.clone(), |(_, record)| Holder::of(&record));
-            let key = single::key(service);
-            let is_free = Compare::create_revision(key.as_str(), CompareOp::Equal, 0);
-            kv.txn(
-                Txn::new()
-                    .when([is_free])
-                    .and_then([TxnOp::put(key, holder.to_json(), None)]),
-            )
-            .await
-        };
-        if let Err(error) = claim.await {
-            failures.insert(service.clone(), failed(&describe(&error)));
-        }
+        let failure = claim(&mut kv, &root, service, own).await;
+        let failure = failure.unwrap_or_else(|error| {
+            // A fleet allows every host its reservations, so its denial has another cause.
+            Some(match is_denial(&error) && !is_restriction(&error) {
+                true => ClaimFailure::Denied,
+                false => failed(&describe(&error)),
+            })
+        });
+        failures.extend(failure.map(|one| (service.clone(), one)));
     }
     Ok(failures)
+}
+
+/// Returns `None` if the service has a holder now.
+async fn claim(
+    kv: &mut KvClient,
+    root: &str,
+    service: &str,
+    own: &Holder,
+) -> Result<Option<ClaimFailure>, Error> {
+    let key = single::key(service);
+    let own_key = reservation::target(&own.host, service).key();
+    for _ in 0..ATTEMPTS {
+        if kv.get(&*key, None).await?.count() > 0 {
+            return Ok(None);
+        }
+        let (copies, unchanged) = read_copies(kv, root, service).await?;
+        let is_reserved = copies.reservations.contains_key(&own.host);
+        let conditions = [
+            Compare::create_revision(&*key, CompareOp::Equal, 0),
+            unchanged,
+        ];
+        let write = |writes| Txn::new().when(conditions.clone()).and_then(writes);
+
+        let refusal = match copies.holder(own) {
+            Ok(holder) => {
+                let mut writes = vec![TxnOp::put(&*key, holder.to_json(), None)];
+                writes.extend(is_reserved.then(|| TxnOp::delete(&*own_key, None)));
+                match kv.txn(write(writes)).await {
+                    Ok(done) if done.succeeded() => return Ok(None),
+                    Ok(_) => continue,
+                    Err(error) if is_denial(&error) => describe(&error),
+                    Err(error) => return Err(error),
+                }
+            }
+            Err(first) => {
+                format!("{first} came first, and its host has no invitation that names the service")
+            }
+        };
+        if let Some(place) = copies.reservation(own) {
+            let put = TxnOp::put(&*own_key, reservation::value(place), None);
+            if !kv.txn(write(vec![put])).await?.succeeded() {
+                continue;
+            }
+        }
+        return Ok(Some(failed(&refusal)));
+    }
+    let reason = format!("new keys keep appearing below {}", reservation::PREFIX);
+    Ok(Some(failed(&reason)))
+}
+
+/// Also returns the condition that no reservation has been added since.
+async fn read_copies(
+    kv: &mut KvClient,
+    root: &str,
+    service: &str,
+) -> Result<(Copies, Compare), Error> {
+    let below = || Some(GetOptions::new().with_prefix());
+    let overrides = kv.get(reservation::PREFIX, below()).await?;
+    let hosts = match kv.get(HOSTS_PREFIX, below()).await {
+        // Only a fleet has hosts, and all of them may read these keys.
+        Err(error) if is_denial(&error) => None,
+        other => Some(other?),
+    };
+    let records = kv.get(format!("{root}{service}/"), below()).await?;
+    let mut copies = Copies::default();
+    for pair in overrides.kvs() {
+        if let Some((node, place)) = reservation::parse(service, pair.key(), pair.value()) {
+            (copies.reservations).insert(node, (pair.mod_revision(), place));
+        }
+    }
+    for pair in hosts.iter().flat_map(GetResponse::kvs) {
+        let entry = |host: Host| (host.name.clone(), Right::of(&host, service));
+        copies
+            .rights
+            .extend(Host::from_json(pair.value()).map(entry));
+    }
+    for pair in records.kvs() {
+        if let Ok(record) = Record::from_json(pair.value()) {
+            (copies.records).push((pair.create_revision(), record.state, Holder::of(&record)));
+        }
+    }
+    let revision = overrides.header().map_or(0, ResponseHeader::revision);
+    let unchanged =
+        Compare::create_revision(reservation::PREFIX, CompareOp::Less, revision + 1).with_prefix();
+    Ok((copies, unchanged))
 }
 
 fn failed(reason: &str) -> ClaimFailure {

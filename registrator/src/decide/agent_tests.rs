@@ -276,6 +276,10 @@ impl Transcript {
                     .map(|(key, value)| (key.as_str(), value.as_bytes()));
                 Input::Overrides(catalog::overrides::Overrides::read(reported))
             }
+            // claim-denied <service>
+            "claim-denied" => {
+                Input::ClaimFailures([(rest[0].to_owned(), ClaimFailure::Denied)].into())
+            }
             // probed <instance> ok, probed <instance> <error>
             "probed" => Input::Probed {
                 token: self.answer_to(&format!("probe {}", rest[0])),

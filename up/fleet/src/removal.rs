@@ -6,7 +6,8 @@
 
 use catalog::fleet::{Host, Role, VERSION};
 use catalog::overrides::{self, Target};
-use store_machine::request::TxnOp;
+use catalog::single::reservation;
+use store_machine::request::{KeyRange, RangeEnd, TxnOp};
 
 use crate::admission::Invitation;
 use crate::keys::{self, REMOVALS_PREFIX, Removal, Stored};
@@ -37,6 +38,7 @@ pub(crate) fn older_invitations<'a>(stored: &'a Stored, name: &str) -> &'a [Stri
 }
 
 /// The writes of one transaction. They also delete the host's overrides, which would apply to the next host of its name.
+/// Its reservations stay, as holders do: a worker is removed and joins again to get another invitation.
 pub(crate) fn writes(stored: &Stored, host: &Host) -> Vec<TxnOp> {
     let (own, name) = (key(&host.name), &host.name);
     let mut deleted = vec![
@@ -56,7 +58,20 @@ pub(crate) fn writes(stored: &Stored, host: &Host) -> Vec<TxnOp> {
     deleted.extend(kept.into_iter().skip(REMOVALS_MAX - 1));
     let mut writes = Vec::from_iter(deleted.iter().map(|key| keys::delete(keys::single(key))));
     let containers = format!("{}container/{name}/", overrides::PREFIX);
-    writes.push(keys::delete(keys::below(&containers)));
+    let (all, spared) = (
+        keys::below(&containers),
+        keys::below(&reservation::prefix_of(name)),
+    );
+    writes.push(keys::delete(KeyRange {
+        start: all.start,
+        end: RangeEnd::Before(spared.start),
+    }));
+    if let RangeEnd::Before(start) = spared.end {
+        writes.push(keys::delete(KeyRange {
+            start,
+            end: all.end,
+        }));
+    }
     writes.push(match ids.is_empty() {
         true => keys::delete(keys::single(&own)),
         false => keys::put(

@@ -231,7 +231,10 @@ impl View for Services {
                 [] => "services".to_owned(),
                 names => format!("instances of {}", names.join(", ")),
             };
-            return format!("no {names} below {}\n", self.prefixes().join(", "));
+            return format!(
+                "no {names} below {}\n{findings}",
+                self.prefixes().join(", ")
+            );
         }
         sorted.sort_by(|a, b| (&a.service, a.instance()).cmp(&(&b.service, b.instance())));
         let absent = missing.iter().map(|one| {

@@ -40,27 +40,55 @@ impl From<Cause> for Finding {
 impl From<&Holderless> for Finding {
     fn from(one: &Holderless) -> Self {
         let (service, place) = (line(&one.service), line(&one.place.to_string()));
-        let effect = match one.serves {
-            true => {
-                "is up without a holder, so a second copy is not kept out, and this one may stay out after an outage"
+        let name_it = format!(
+            "`muster services {} --move-to {}`",
+            word(&service),
+            word(&place)
+        );
+        let on_member = "on a member with muster 0.4 or later";
+        let reason = line(&one.failure.to_string());
+        let (effect, hint) = match (&one.failure, &one.reserved_for, one.serves) {
+            (ClaimFailure::Unsupported, ..) => (
+                format!("is not protected from a second copy: {reason}"),
+                "remove the label muster.single, or register with that layout too".to_owned(),
+            ),
+            (ClaimFailure::Denied, None, _) => (
+                format!(
+                    "is not protected from a second copy, because its holder cannot be stored: {reason}"
+                ),
+                "let the registrator's user read and write there".to_owned(),
+            ),
+            (_, Some(_), true) => (
+                format!(
+                    "has only a reservation, which does not keep out a copy without the label muster.single. Its holder cannot be stored: {reason}"
+                ),
+                format!("if this copy has the data, run {name_it} {on_member}"),
+            ),
+            (_, Some(first), false) => {
+                let first = line(&first.to_string());
+                (
+                    format!("gets no connections: this single service is reserved for {first}"),
+                    format!(
+                        "remove this copy if {first} has the data; otherwise stop that one if it still runs, and run {name_it} {on_member}"
+                    ),
+                )
             }
-            false => "gets no connections, because this single service has no holder",
+            (_, None, serves) => (
+                format!(
+                    "has no holder, and {}: {reason}",
+                    if serves {
+                        "keeps no second copy out"
+                    } else {
+                        "gets no connections"
+                    }
+                ),
+                "its host must reach the store, and a worker's invitation must allow the service"
+                    .to_owned(),
+            ),
         };
         Self {
-            text: format!(
-                "{service} in {place} {effect}: {}",
-                line(&one.failure.to_string())
-            ),
-            hint: match one.failure {
-                ClaimFailure::Unsupported => {
-                    "remove the label muster.single, or register with that layout too".to_owned()
-                }
-                ClaimFailure::Store(_) => format!(
-                    "if this copy has the data, run `muster services {} --move-to {}`; in a fleet, do that on a member, and first upgrade any that runs muster 0.3",
-                    word(&service),
-                    word(&place)
-                ),
-            },
+            text: format!("{service} in {place} {effect}"),
+            hint,
             service,
         }
     }
@@ -141,7 +169,24 @@ impl Graph<'_> {
     pub fn single_problems(&self) -> BTreeSet<Finding> {
         let mut all = self.second_copies();
         all.extend(self.holderless().map(Finding::from));
+        all.extend(self.holderless().filter_map(|one| self.split(&one.service)));
         all
+    }
+
+    /// Copies in several places share the connections of a service without a holder.
+    fn split(&self, service: &str) -> Option<Finding> {
+        let records = self.records.get(service)?.iter();
+        let serving = records.filter(|one| one.state == State::Up);
+        let places = BTreeSet::from_iter(serving.map(|one| Holder::of(one).to_string()));
+        let service = line(service);
+        (places.len() > 1).then(|| Finding {
+            text: format!(
+                "{service} is a single service, but several copies are up: {}",
+                listed(&places)
+            ),
+            hint: "stop all but one, and compare their data".to_owned(),
+            service,
+        })
     }
 
     /// The containers of single services besides the one that should serve.

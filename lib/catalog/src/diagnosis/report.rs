@@ -92,8 +92,10 @@ pub struct SecondCopy {
 pub struct Holderless {
     pub service: String,
     pub place: Holder,
-    /// Whether it served before, and so goes on.
+    /// Whether it may get connections all the same.
     pub serves: bool,
+    /// The place that its host's reservation names.
+    pub reserved_for: Option<Holder>,
     pub failure: ClaimFailure,
 }
 
@@ -104,6 +106,9 @@ pub struct Holderless {
 pub enum ClaimFailure {
     #[error("muster.single needs the native layout in muster's store or etcd")]
     Unsupported,
+    /// The user may not read the overrides, or may not even write a reservation.
+    #[error("permission denied below {}", crate::overrides::PREFIX)]
+    Denied,
     /// One line.
     #[error("{0}")]
     Store(String),

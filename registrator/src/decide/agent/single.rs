@@ -1,5 +1,6 @@
 //! The single services that have no holder yet: their claims, and the copies that serve meanwhile.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -15,10 +16,12 @@ use super::notes::note;
 use super::tracked::Tracked;
 
 impl Agent {
-    /// The single services that have no holder yet, each with the place of a container.
+    /// The single services that have no holder yet, each with the place of a container. The one that has run longest comes last.
     pub(super) fn unclaimed(&self) -> impl Iterator<Item = (String, Holder)> {
-        let singles = self.running().filter(|(tracked, _)| is_single(tracked));
-        let all = singles.flat_map(|(tracked, profile)| {
+        let mut singles = Vec::from_iter(self.running().filter(|(tracked, _)| is_single(tracked)));
+        singles
+            .sort_by_key(|(one, _)| Reverse(one.inspected.as_ref().map(|one| one.started_nanos)));
+        let all = singles.into_iter().flat_map(|(tracked, profile)| {
             let place = self.place(tracked, profile);
             tracked
                 .services()
@@ -29,12 +32,14 @@ impl Agent {
 
     /// Those of [`Self::unclaimed`] whose claim has failed.
     pub(super) fn holderless(&self) -> impl Iterator<Item = Holderless> {
-        let all = self.unclaimed().filter_map(|copy| {
+        let rules = &self.rules;
+        let all = self.unclaimed().filter_map(|(service, place)| {
             Some(Holderless {
-                failure: self.claim_failures.get(&copy.0)?.clone(),
-                serves: self.rules.serving_copies.contains(&copy),
-                service: copy.0,
-                place: copy.1,
+                failure: self.claim_failures.get(&service)?.clone(),
+                serves: rules.serves_without_holder(&service, &place),
+                reserved_for: rules.overrides.reservation(&rules.node, &service).cloned(),
+                service,
+                place,
             })
         });
         all.take(ENTRIES_MAX)
@@ -42,6 +47,7 @@ impl Agent {
 
     pub(super) fn claims_failed(
         &mut self,
+        now: Now,
         failures: BTreeMap<String, ClaimFailure>,
         effects: &mut Vec<Effect>,
     ) {
@@ -50,21 +56,25 @@ impl Agent {
                 let text = format!("cannot store the holder of this single service: {reason}");
                 note(effects, Level::Warn, service, text);
             }
+            if *reason == ClaimFailure::Denied
+                && !self.rules.overrides.has_place(&self.rules.node, service)
+                && self.rules.denied_claims.insert(service.clone())
+            {
+                self.evaluate_singles(now, effects);
+            }
         }
         self.claim_failures = failures;
     }
 
-    /// Once a service has a holder, only that decides.
+    /// Once a service has a holder or a reservation, only that decides.
     pub(super) fn forget_settled_claims(&mut self) {
-        let holders = &self.rules.overrides.holders;
-        let is_open = |service: &String| !holders.contains_key(service);
-        self.claim_failures.retain(|service, _| is_open(service));
-        self.rules
-            .serving_copies
-            .retain(|(service, _)| is_open(service));
+        let (node, overrides) = (&self.rules.node, &self.rules.overrides);
+        (self.claim_failures).retain(|service, _| !overrides.holders.contains_key(service));
+        (self.rules.serving_copies).retain(|(service, _)| !overrides.has_place(node, service));
+        (self.rules.denied_claims).retain(|service| !overrides.has_place(node, service));
     }
 
-    /// Decides again for the single services, with the keys just read from the store.
+    /// Decides again for the single services.
     pub(super) fn evaluate_singles(&mut self, now: Now, effects: &mut Vec<Effect>) {
         let singles = self.containers.values().filter(|one| is_single(one));
         for id in Vec::from_iter(singles.map(|one| Arc::clone(&one.id))) {

@@ -200,20 +200,19 @@ impl Draft<'_> {
         (record, out)
     }
 
-    /// Returns a reason if another place or replica holds the record's service. A single service gets no new copy until it has a holder.
+    /// Returns a reason if another place or replica holds the record's service. A single service gets no new copy until it has a holder
+    /// or a reservation.
     pub(super) fn apply_holder(
         &self,
         record: &mut Record,
         reasons: &mut Vec<String>,
     ) -> Option<SkipReason> {
         let Some(holder) = self.rules.overrides.holders.get(&record.name) else {
-            let has_served = || {
-                let copy = (record.name.clone(), Holder::of(record));
-                self.rules.serving_copies.contains(&copy) && !self.container.is_further_replica()
-            };
             if scheme::single(&self.container.labels) == Some(true)
+                && !self.rules.ignores_single(&record.name)
                 && record.state == State::Up
-                && !has_served()
+                && (self.container.is_further_replica()
+                    || !(self.rules).serves_without_holder(&record.name, &Holder::of(record)))
             {
                 record.state = State::Starting;
                 reasons.push(

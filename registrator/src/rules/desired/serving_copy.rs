@@ -1,4 +1,4 @@
-//! [pure] Recognises the copy of a single service that served before the service had a holder.
+//! [pure] Says which copy of a single service serves while the service has no holder.
 //! `draft.rs` keeps every other copy out of traffic until then.
 
 use catalog::record::{Record, State};
@@ -8,6 +8,22 @@ use super::Rules;
 use crate::rules::check::is_key_of;
 
 impl Rules {
+    /// Where no choice can be stored, every copy serves, as in version 0.3. One that was kept only in memory would give the
+    /// service to another copy after a restart.
+    pub(super) fn ignores_single(&self, service: &str) -> bool {
+        !self.chooses_holders || self.denied_claims.contains(service)
+    }
+
+    /// Whether the labelled copy in `place` may get connections.
+    #[must_use]
+    pub fn serves_without_holder(&self, service: &str, place: &Holder) -> bool {
+        self.ignores_single(service)
+            || match self.overrides.reservation(&self.node, service) {
+                Some(reserved) => reserved == place,
+                None => (self.serving_copies).contains(&(service.to_owned(), place.clone())),
+            }
+    }
+
     /// Lets a copy of a single service without a holder go on serving if the `stored` keys have it as up. A release that
     /// ignores the label leaves such keys, and so does `--forget-holder`. Returns whether the rules have changed.
     pub fn adopt_serving_copy<'a>(
@@ -17,7 +33,7 @@ impl Rules {
     ) -> bool {
         // Only the native layout has keys for instances that are not up.
         let is_up = |value| Record::from_json(value).map_or(true, |one| one.state == State::Up);
-        !self.overrides.holders.contains_key(&record.name)
+        !self.overrides.has_place(&self.node, &record.name)
             && stored
                 .any(|(key, value)| is_key_of(key, &record.instance, &record.id) && is_up(value))
             && (self.serving_copies).insert((record.name.clone(), Holder::of(record)))

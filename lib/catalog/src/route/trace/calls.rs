@@ -38,9 +38,13 @@ impl Trace {
         if has_effect && self.steps.is_empty() && chain.nodes.len() > 1 {
             self.newest(chain, now);
         }
+        // A cause in the route's own service also explains its idle instances.
+        let own = chain.nodes.first().map(|node| &node.service);
+        let is_own = chain.causes.iter().any(|one| Some(&one.service) == own);
+        let explained = &EFFECTS[..if is_own { 3 } else { 2 }];
         let mut follows_effect = false;
         for step in steps {
-            let is_effect = step.verdict == Verdict::Failed && EFFECTS[..2].contains(&&*step.name);
+            let is_effect = step.verdict == Verdict::Failed && explained.contains(&&*step.name);
             // Its hint would blame the route's own container.
             if !(std::mem::replace(&mut follows_effect, is_effect) && has_cause) {
                 self.line(step.verdict, &step.name, step.text);

@@ -1,0 +1,61 @@
+//! A registrator that may not store the holder of a single service stores a reservation: the same place, in an override of its
+//! own host. Voters of version 0.3 let a worker write those too.
+//!
+//! A reservation binds only copies with the label, so it takes no service from a host that has not asked for a holder.
+
+use super::Holder;
+use crate::overrides::{Override, Target};
+
+/// Has all reservations, among other overrides.
+pub const PREFIX: &str = "/muster/overrides/container/";
+
+/// The keys of the reservations that a host has written begin with this.
+#[must_use]
+pub fn prefix_of(node: &str) -> String {
+    target(node, "").key()
+}
+
+/// No container's name has a colon.
+#[must_use]
+pub fn target(node: &str, service: &str) -> Target {
+    Target::Container {
+        node: node.to_owned(),
+        name: format!("single:{service}"),
+    }
+}
+
+#[must_use]
+pub fn value(place: &Holder) -> String {
+    let value = Override {
+        reserved_for: Some(place.clone()),
+        ..Override::default()
+    };
+    value.to_json()
+}
+
+/// Parses a reservation of `service` into the host that wrote it and the place that it names.
+#[must_use]
+pub fn parse(service: &str, key: &[u8], value: &[u8]) -> Option<(String, Holder)> {
+    let key = str::from_utf8(key).ok()?;
+    let (node, _) = key.strip_prefix(PREFIX)?.split_once('/')?;
+    if key != target(node, service).key() {
+        return None;
+    }
+    let value: Override = serde_json::from_slice(value).ok()?;
+    Some((node.to_owned(), value.reserved_for?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reservation_of_version_0_4_is_read() {
+        let key = b"/muster/overrides/container/w/single:db";
+        let stored = br#"{"reserved_for":{"host":"h1","project":"shop","service":"db"}}"#;
+        let place = Holder::new("h1", Some(("shop", "db")), None);
+        assert_eq!(value(&place).as_bytes(), stored);
+        assert_eq!(parse("db", key, stored), Some(("w".to_owned(), place)));
+        assert_eq!(parse("d", key, stored), None);
+    }
+}
