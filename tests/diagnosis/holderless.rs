@@ -138,7 +138,7 @@ fn a_reservation_keeps_later_copies_out_while_its_host_is_down() {
 }
 
 #[test]
-fn a_reservation_takes_nothing_from_a_copy_without_the_label() {
+fn a_reservation_takes_nothing_from_a_copy_without_the_label_or_with_links() {
     let net = Net::new(2);
     let [mut member, mut worker] = hosts_in(&net);
     let mut plain = PlayedEngine::start(&mut member);
@@ -160,8 +160,15 @@ fn a_reservation_takes_nothing_from_a_copy_without_the_label() {
     plain.run("shop");
     await_text(&member, "muster services", "h1/shop-3 gets no connections");
     await_instances(&member, "shop.test", &["h1", "h2"]);
-    member.run("muster services shop --move-to h1/shop-1");
-    await_instances(&member, "shop.test", &["h1"]);
+    let refusal = member.try_run("muster services shop --move-to h1/shop-1");
+    assert!(refusal.unwrap_err().contains("still runs in h2/shop-1"));
+
+    // Links do not reach this worker, so its copy keeps out none that they need.
+    member.run("muster grant add app --connect wiki");
+    labelled.run("wiki");
+    await_instances(&member, "wiki.test", &["h2"]);
+    plain.run("wiki");
+    await_instances(&member, "wiki.test", &["h1", "h2"]);
 }
 
 #[test]

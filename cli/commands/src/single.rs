@@ -210,7 +210,7 @@ async fn poll<T, E>(check: impl AsyncFn() -> Result<T, E>) -> Result<T, E> {
 }
 
 /// The place that `target` means. Fails while the present holder runs, because it may still get writes. Without a
-/// holder, a copy that serves counts as that.
+/// holder, each copy that serves counts as that.
 fn choose(
     keys: &Keys,
     service: &str,
@@ -254,11 +254,13 @@ fn choose(
         Failure::error(printable(&text)).hint(printable(&format!("nothing was changed; {hint}")))
     };
     match Vec::from_iter(places.iter().filter(|place| place.is_within(target)))[..] {
-        [place] if active.is_empty() || active.contains(place) => Ok(place.clone()),
-        [_] => Err(refusal(
-            format!("{service} still runs in {}", active[0]),
-            "stop it there first; the record of a dead host ends with its lease".to_owned(),
-        )),
+        [place] => match active.iter().find(|one| *one != place) {
+            None => Ok(place.clone()),
+            Some(other) => Err(refusal(
+                format!("{service} still runs in {other}"),
+                "stop it there first; the record of a dead host ends with its lease".to_owned(),
+            )),
+        },
         [] => Err(refusal(
             format!("no copy of {service} runs in {target}"),
             "start it there first".to_owned(),

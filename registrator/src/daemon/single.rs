@@ -7,6 +7,8 @@ use std::time::Duration;
 use catalog::agent::line;
 use catalog::diagnosis::report::ClaimFailure;
 use catalog::fleet::{HOSTS_PREFIX, Host};
+use catalog::grant::service::Service;
+use catalog::grant::{Grant, RIGHTS_PREFIX};
 use catalog::layout::{Kind, Layout};
 use catalog::record::Record;
 use catalog::single::{self, Holder, reservation};
@@ -159,11 +161,13 @@ async fn read_copies(
 ) -> Result<(Copies, Compare), Error> {
     let below = || Some(GetOptions::new().with_prefix());
     let overrides = kv.get(reservation::PREFIX, below()).await?;
-    let hosts = match kv.get(HOSTS_PREFIX, below()).await {
-        // Only a fleet has hosts, and all of them may read these keys.
-        Err(error) if is_denial(&error) => None,
-        other => Some(other?),
+    let optional = |read: Result<GetResponse, Error>| match read {
+        // These keys matter only in a fleet, whose hosts may all read them.
+        Err(error) if is_denial(&error) => Ok(None),
+        other => other.map(Some),
     };
+    let hosts = optional(kv.get(HOSTS_PREFIX, below()).await)?;
+    let grants = optional(kv.get(RIGHTS_PREFIX, below()).await)?;
     let records = kv.get(format!("{root}{service}/"), below()).await?;
     let mut copies = Copies::default();
     for pair in overrides.kvs() {
@@ -176,6 +180,18 @@ async fn read_copies(
         copies
             .rights
             .extend(Host::from_json(pair.value()).map(entry));
+    }
+    for pair in grants.iter().flat_map(GetResponse::kvs) {
+        let name = String::from_utf8_lossy(&pair.key()[RIGHTS_PREFIX.len()..]);
+        let grant = Grant::from_json(&name, pair.value());
+        // The registrator adds the port to the name if a container has several.
+        let names = |one: &Service| {
+            one.name == service
+                || one
+                    .port
+                    .is_some_and(|port| format!("{}-{port}", one.name) == service)
+        };
+        copies.is_linked |= grant.is_ok_and(|grant| grant.connect.iter().any(names));
     }
     for pair in records.kvs() {
         if let Ok(record) = Record::from_json(pair.value()) {

@@ -35,6 +35,8 @@ pub(crate) struct Copies {
     pub(crate) reservations: BTreeMap<String, (i64, Holder)>,
     /// By host. Empty outside a fleet.
     pub(crate) rights: BTreeMap<String, Right>,
+    /// Whether a grant connects to the service. Its links reach only the hosts that may hold it.
+    pub(crate) is_linked: bool,
 }
 
 impl Copies {
@@ -43,7 +45,7 @@ impl Copies {
     /// # Errors
     /// The first copy, if only an operator may make it the holder or pass it over.
     pub(crate) fn holder<'a>(&'a self, own: &'a Holder) -> Result<&'a Holder, &'a Holder> {
-        let first = self.first(own);
+        let first = self.first(own, |_| true);
         let chosen = self.reservations.get(&own.host).map_or(first, |one| &one.1);
         // The store itself judges the writer's own host.
         let is_barred = |one: &&Holder| one.host != own.host && !self.may(&one.host, Right::Hold);
@@ -61,22 +63,24 @@ impl Copies {
         {
             return None;
         }
-        let first = self.first(own);
+        // A copy that no link reaches must not keep out the one that they do reach.
+        let is_reached = |place: &Holder| self.is_linked && self.may(&place.host, Right::Hold);
+        let first = self.first(own, |place| is_reached(place) || !is_reached(own));
         let serving = self.with_state(|state| state == State::Up);
         let serving = serving.filter(|(_, place)| place.host == own.host).min();
         let kept = serving.filter(|_| !self.may(&first.host, Right::Hold));
         Some(kept.map_or(first, |(_, place)| place))
     }
 
-    fn first<'a>(&'a self, own: &'a Holder) -> &'a Holder {
+    fn first<'a>(&'a self, own: &'a Holder, counts: impl Fn(&Holder) -> bool) -> &'a Holder {
         // A host speaks only for its own copies.
         let reserved = (self.reservations.iter())
             .filter(|(node, (_, place))| place.host == **node && self.may(node, Right::Register))
             .map(|(_, (created, place))| (*created, place));
         let serving = self.with_state(|state| state == State::Up).chain(reserved);
-        let first = serving
-            .min()
-            .or_else(|| self.with_state(|state| state != State::Starting).min());
+        let started = self.with_state(|state| state != State::Starting);
+        let first = (serving.filter(|one| counts(one.1)).min())
+            .or_else(|| started.filter(|one| counts(one.1)).min());
         first.map_or(own, |(_, place)| place)
     }
 
@@ -129,6 +133,7 @@ mod tests {
                     .map(|(created, node, host)| (String::from(node), (created, on(host))))
                     .collect(),
                 rights: rights.map(|(host, right)| (host.to_owned(), right)).into(),
+                is_linked: false,
             };
             let own = on("me");
             let chosen = [copies.holder(&own).ok(), copies.reservation(&own)];

@@ -224,6 +224,16 @@ impl Graph<'_> {
                     format!(", and shares its connections with {}", line(first.1)),
                     "stop one of them, and compare their data".to_owned(),
                 )
+            } else if serves(service, container, place) && self.is_denied(service, place) {
+                (
+                    format!(
+                        ", which belongs to {holder}; it is still up, because its registrator may not read the holder"
+                    ),
+                    format!(
+                        "let that registrator's user read {}, and keep this copy's data, which may hold writes",
+                        crate::overrides::PREFIX
+                    ),
+                )
             } else if has_old_host && serves(service, container, place) {
                 (
                     format!(
@@ -258,6 +268,13 @@ impl Graph<'_> {
             })
         };
         all.iter().filter_map(finding).collect()
+    }
+
+    /// Whether the registrator of this copy lacks the rights for a holder.
+    fn is_denied(&self, service: &str, place: &Holder) -> bool {
+        let own = self.reports().filter(|(host, _)| *host == place.host);
+        own.flat_map(|(_, report)| report.holderless.iter().take(ENTRIES_MAX))
+            .any(|one| one.service == service && one.failure == ClaimFailure::Denied)
     }
 
     /// The second copies that the registrators keep out, as in [`Self::copies`].

@@ -271,12 +271,19 @@ fn a_copy_that_may_get_connections_is_not_said_to_get_none() {
     twin["container"]["name"] = "db-new".into();
     let replica =
         json!({"second_copies": [{"service": "db", "container": "db-2", "place": holder.1}]});
+    let denied = json!({"holderless": [{"service": "db", "place": {"host": "h1"}, "serves": true, "failure": "denied"}]});
     for (changes, expected) in [
         (vec![], None),
         (
             vec![record("db", "h1", "postgres"), status("h1", &Value::Null)],
             Some(
                 "db-1 on h1 is a second copy of db, which belongs to h3/shop/db; routes, DNS, and the links of hosts with muster 0.3 or earlier still reach it",
+            ),
+        ),
+        (
+            vec![record("db", "h1", "postgres"), status("h1", &denied)],
+            Some(
+                "db-1 on h1 is a second copy of db, which belongs to h3/shop/db; it is still up, because its registrator may not read the holder",
             ),
         ),
         (
