@@ -49,7 +49,7 @@ fn expire(member: &Host, worker: &mut Host) {
     assert!(!keys.contains(&format!("/{name}")), "{keys}");
 }
 
-fn engine_with_label(host: &mut Host) -> PlayedEngine {
+pub(super) fn engine_with_label(host: &mut Host) -> PlayedEngine {
     let mut engine = PlayedEngine::start(host);
     engine.labels["muster.single"] = "true".into();
     engine

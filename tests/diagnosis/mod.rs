@@ -1,5 +1,5 @@
 //! What muster says while something is broken: `incidents` in the tutorial's shop, the counts and metrics of `links`, a `single`
-//! database, a `holderless` one, and the package's `timers`.
+//! database, a `holderless` one, one with several ports (`single_ports`), and the package's `timers`.
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
@@ -7,6 +7,7 @@ mod holderless;
 mod incidents;
 mod links;
 mod single;
+mod single_ports;
 mod timers;
 
 use end_to_end::host::Host;

@@ -1,16 +1,15 @@
 //! `muster services --move-to` and `--forget-holder`: the only ways in which a single service gets another holder.
 //! `catalog::single` has the rules.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod plan;
+
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use catalog::agent::{Agent, CONFD_PREFIX, Resource};
-use catalog::diagnosis::report::ClaimFailure;
-use catalog::diagnosis::{Graph, Keys, listed};
-use catalog::fleet::Role;
-use catalog::record::{Record, State};
-use catalog::single::{self, Holder, reservation};
+use catalog::diagnosis::Keys;
+use catalog::record::Record;
+use catalog::single::{self, reservation};
 use store_client::link::{Link, Retry};
 use store_client::mirror::KeyRange;
 use store_client::ops;
@@ -18,6 +17,7 @@ use store_ctl::failure::Failure;
 use store_ctl::process::print_line;
 use tokio::time::sleep;
 
+use self::plan::{Move, Stored};
 use crate::printable;
 
 /// For a copy to be reported, again for it to come up, and again for the front ends. A registrator reports at most every 3 s.
@@ -30,40 +30,28 @@ pub(crate) async fn move_to(
     service: &str,
     target: &str,
 ) -> Result<ExitCode, Failure> {
-    let stored = holder(link, service).await?;
-    let revision = stored.as_ref().map_or(0, |(_, revision)| *revision);
-    let holder = stored.as_ref().map(|(holder, _)| holder);
-    let place = poll(async || choose(&read_keys(link, registry).await?, service, holder, target));
-    let place = place.await?;
-    check_links(&read_keys(link, registry).await?, service, &place.host)?;
-    let key = single::key(service);
-    let reserved = reservations(link, service).await?;
-    let mut writes = Vec::from_iter(reserved.keys().map(ops::delete));
-    writes.push(ops::put(&key, place.to_json(), 0));
-    let write = ops::txn([ops::modified_at(&key, revision)], writes, []);
-    // A repeated request finds its own write.
-    if !link.txn(Retry::Short, write).await?.succeeded
-        && self::holder(link, service)
-            .await?
-            .is_none_or(|(now, _)| now != place)
-    {
+    let planned = poll(async || {
+        let stored = read_stored(link).await?;
+        let keys = read_keys(link, registry).await?;
+        let plan = Move::new(&keys, &stored, service, target)?;
+        Ok::<_, Failure>((plan, keys, stored))
+    });
+    let (plan, keys, stored) = planned.await?;
+    if let Some(note) = plan.check_links(&keys)? {
+        eprintln!("note: {note}");
+    }
+    if !write(link, &plan, &stored).await? {
         return Err(Failure::error(format!(
             "{service} was moved by another command meanwhile"
         )));
     }
-    print_line(printable(&format!("{service} now belongs to {place}")))?;
-    let is_own = |one: &Record| one.name == service && Holder::of(one) == place;
+    for name in &plan.names {
+        print_line(printable(&format!("{name} now belongs to {}", plan.place)))?;
+    }
+    let is_own = |one: &Record| plan.includes(one);
     let silent = poll(async || {
         let keys = read_keys(link, registry).await?;
-        let mut own = keys.records.iter().filter(|one| is_own(one));
-        let hint = format!(
-            "it gets the connections once it is; `muster explain {service}` says what it lacks"
-        );
-        let failure =
-            || Failure::error(printable(&format!("the copy in {place} is not up"))).hint(hint);
-        own.any(|one| one.state == State::Up)
-            .then(|| keys.places.silent.clone())
-            .ok_or_else(failure)
+        plan.check_served(&keys).map(|()| keys.places.silent)
     });
     for host in silent.await? {
         eprintln!(
@@ -90,30 +78,31 @@ pub(crate) async fn move_to(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Links use a worker only if its invitation names the service. Only a grant shows that there are any.
-fn check_links(keys: &Keys, service: &str, host: &str) -> Result<(), Failure> {
-    let is_uninvited = keys.places.hosts.iter().any(|one| {
-        one.name == host
-            && one.role == Role::Worker
-            && !one.limits.services.iter().any(|name| name == service)
+/// Returns false if a holder has changed since `stored` was read.
+async fn write(link: &Link, plan: &Move, stored: &[Stored]) -> Result<bool, Failure> {
+    let keys = Vec::from_iter(plan.names.iter().map(|name| single::key(name)));
+    let unchanged = keys.iter().map(|key| {
+        let before = stored.iter().find(|one| one.key == *key);
+        ops::modified_at(key, before.map_or(0, |one| one.revision))
     });
-    if !is_uninvited {
-        return Ok(());
-    }
-    let text = printable(&format!(
-        "links do not reach {service} on {host}, whose invitation does not name it"
-    ));
-    if Graph::new(keys)
-        .granted()
+    let reserved = stored
         .iter()
-        .any(|one| one.name == service)
-    {
-        return Err(Failure::error(text).hint(printable(&format!(
-            "nothing was changed; run `muster hosts remove {host}`, and join it with an invitation whose --services has {service}"
-        ))));
+        .filter(|one| plan.names.contains(&one.service) && !keys.contains(&one.key));
+    let mut writes = Vec::from_iter(reserved.map(|one| ops::delete(&one.key)));
+    writes.extend(
+        keys.iter()
+            .map(|key| ops::put(key, plan.place.to_json(), 0)),
+    );
+    let write = ops::txn(Vec::from_iter(unchanged), writes, []);
+    if link.txn(Retry::Short, write).await?.succeeded {
+        return Ok(true);
     }
-    eprintln!("note: {text}");
-    Ok(())
+    // A repeated request finds its own write.
+    let now = read_stored(link).await?;
+    Ok(keys.iter().all(|key| {
+        now.iter()
+            .any(|one| one.key == *key && one.place == plan.place)
+    }))
 }
 
 /// The front ends whose files are older than one of these records that has a route, each with its host.
@@ -147,46 +136,39 @@ async fn lagging_front_ends(
 }
 
 pub(crate) async fn forget(link: &Link, service: &str) -> Result<ExitCode, Failure> {
-    let mut places = reservations(link, service).await?;
-    let stored = holder(link, service).await?;
-    places.extend(stored.map(|(holder, _)| (single::key(service), holder)));
-    let holder = (places.get(&single::key(service)))
-        .or_else(|| places.values().next())
-        .ok_or_else(|| not_single(service))?;
-    let deletes = Vec::from_iter(places.keys().map(ops::delete));
+    let mut stored = read_stored(link).await?;
+    let known = Vec::from_iter(stored.iter().map(|one| (&*one.service, &one.place)));
+    let names = plan::names(service, &known)?;
+    stored.retain(|one| names.contains(&one.service));
+    let deletes = Vec::from_iter(stored.iter().map(|one| ops::delete(&one.key)));
     link.txn(Retry::Short, ops::txn([], deletes, [])).await?;
-    print_line(printable(&format!(
-        "{service} no longer belongs to {holder}"
-    )))?;
+    for name in &names {
+        if let Some(Stored { place, .. }) = stored.iter().find(|one| one.service == *name) {
+            print_line(printable(&format!("{name} no longer belongs to {place}")))?;
+        }
+    }
     Ok(ExitCode::SUCCESS)
 }
 
-/// By key.
-async fn reservations(link: &Link, service: &str) -> Result<BTreeMap<String, Holder>, Failure> {
-    let all = ops::read(&KeyRange::prefix(reservation::PREFIX.as_bytes()));
-    let pairs = link.range(Retry::Short, all).await?.kvs.into_iter();
-    Ok(pairs
-        .filter_map(|pair| reservation::parse(service, &pair.key, &pair.value))
-        .map(|(node, place)| (reservation::target(&node, service).key(), place))
-        .collect())
-}
-
-/// Also returns the revision of its key.
-async fn holder(link: &Link, service: &str) -> Result<Option<(Holder, i64)>, Failure> {
-    let key = single::key(service);
-    let found = link
-        .range(Retry::Short, ops::read(&KeyRange::key(key.as_bytes())))
-        .await?;
-    let entry = found
-        .kvs
-        .first()
-        .and_then(|pair| Some((single::entry(&key, &pair.value)?.1, pair.mod_revision)));
-    Ok(entry)
-}
-
-fn not_single(service: &str) -> Failure {
-    Failure::error(format!("{service:?} is not a single service with a holder"))
-        .hint("give its container the label muster.single=true, on a host with muster 0.4 or later; if it has the label, see the log of that host")
+/// All holders, and then all reservations.
+async fn read_stored(link: &Link) -> Result<Vec<Stored>, Failure> {
+    let mut all = Vec::new();
+    for prefix in [single::PREFIX, reservation::PREFIX] {
+        let below = ops::read(&KeyRange::prefix(prefix.as_bytes()));
+        for pair in link.range(Retry::Short, below).await?.kvs {
+            let key = String::from_utf8_lossy(&pair.key).into_owned();
+            let reserved =
+                reservation::parse(&pair.key, &pair.value).map(|one| (one.service, one.place));
+            let entry = single::entry(&key, &pair.value).or(reserved);
+            all.extend(entry.map(|(service, place)| Stored {
+                key,
+                revision: pair.mod_revision,
+                service,
+                place,
+            }));
+        }
+    }
+    Ok(all)
 }
 
 async fn read_keys(link: &Link, registry: &str) -> Result<Keys, Failure> {
@@ -206,71 +188,5 @@ async fn poll<T, E>(check: impl AsyncFn() -> Result<T, E>) -> Result<T, E> {
             return result;
         }
         sleep(POLL_PAUSE).await;
-    }
-}
-
-/// The place that `target` means. Fails while the present holder runs, because it may still get writes. Without a
-/// holder, each copy that serves counts as that.
-fn choose(
-    keys: &Keys,
-    service: &str,
-    holder: Option<&Holder>,
-    target: &str,
-) -> Result<Holder, Failure> {
-    let graph = Graph::new(keys);
-    let copies = graph
-        .copies()
-        .into_iter()
-        .filter(|(name, ..)| *name == service);
-    let mut places = BTreeSet::from_iter(copies.map(|(.., place)| place));
-    let active = match holder {
-        Some(holder) => Vec::from_iter(places.get(holder).cloned()),
-        None => {
-            let copies = Vec::from_iter(graph.holderless().filter(|one| one.service == service));
-            if copies.is_empty() {
-                return Err(not_single(service));
-            }
-            if copies
-                .iter()
-                .all(|one| one.failure == ClaimFailure::Unsupported)
-            {
-                return Err(Failure::error(ClaimFailure::Unsupported.to_string())
-                    .hint("nothing was changed"));
-            }
-            let records = keys
-                .records
-                .iter()
-                .filter(|one| one.name == service && one.state == State::Up);
-            let serving = copies
-                .iter()
-                .filter(|one| one.serves)
-                .map(|one| one.place.clone());
-            let active = Vec::from_iter(serving.chain(records.map(Holder::of)));
-            places.extend(copies.iter().map(|one| &one.place).chain(&active).cloned());
-            active
-        }
-    };
-    let refusal = |text: String, hint: String| {
-        Failure::error(printable(&text)).hint(printable(&format!("nothing was changed; {hint}")))
-    };
-    match Vec::from_iter(places.iter().filter(|place| place.is_within(target)))[..] {
-        [place] => match active.iter().find(|one| *one != place) {
-            None => Ok(place.clone()),
-            Some(other) => Err(refusal(
-                format!("{service} still runs in {other}"),
-                "stop it there first; the record of a dead host ends with its lease".to_owned(),
-            )),
-        },
-        [] => Err(refusal(
-            format!("no copy of {service} runs in {target}"),
-            "start it there first".to_owned(),
-        )),
-        ref several => Err(refusal(
-            format!("{target} has several copies of {service}"),
-            format!(
-                "name one of {}",
-                listed(several.iter().map(ToString::to_string))
-            ),
-        )),
     }
 }

@@ -101,6 +101,17 @@ impl Host {
         SocketAddr::new(self.address, self.port)
     }
 
+    /// Whether links may use its instances of this service, and it may become the holder by itself.
+    #[must_use]
+    pub fn is_trusted_with(&self, service: &str) -> bool {
+        self.role == Role::Member || self.limits.services.iter().any(|one| one == service)
+    }
+
+    #[must_use]
+    pub fn may_register(&self, service: &str) -> bool {
+        self.limits.services.is_empty() || self.is_trusted_with(service)
+    }
+
     /// The name in its certificate.
     #[must_use]
     pub fn server_name(&self) -> String {

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use catalog::agent::line;
+use catalog::diagnosis::Keys;
 use catalog::diagnosis::report::ClaimFailure;
-use catalog::fleet::{HOSTS_PREFIX, Host};
-use catalog::grant::service::Service;
-use catalog::grant::{Grant, RIGHTS_PREFIX};
+use catalog::fleet::HOSTS_PREFIX;
+use catalog::grant::RIGHTS_PREFIX;
 use catalog::layout::{Kind, Layout};
 use catalog::record::Record;
 use catalog::single::{self, Holder, reservation};
 use etcd_client::{
-    Compare, CompareOp, Error, GetOptions, GetResponse, KvClient, ResponseHeader, Txn, TxnOp,
+    Compare, CompareOp, Error, GetOptions, KeyValue, KvClient, ResponseHeader, Txn, TxnOp,
 };
 use store_client::connect::Connector;
 use store_client::failure::{describe, is_denial, is_restriction};
@@ -22,7 +22,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::decide::agent::Input;
 use crate::decide::status::Status;
-use crate::rules::first_copy::{Copies, Right};
+use crate::rules::first_copy::{Applicant, Copies};
 use crate::settings::config::{Config, Registry};
 
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(10);
@@ -81,7 +81,7 @@ fn has_open_claim(status: &Status) -> bool {
 /// Returns the services whose claim has failed.
 async fn claim_each(
     config: &Config,
-    wanted: &BTreeMap<String, Holder>,
+    wanted: &BTreeMap<String, Applicant>,
 ) -> Result<BTreeMap<String, ClaimFailure>, ClaimFailure> {
     let root = records_root(config).ok_or(ClaimFailure::Unsupported)?;
     let connection = Connector::new(config.store.clone()).connect().await;
@@ -90,9 +90,12 @@ async fn claim_each(
         .client
         .kv_client()
         .max_decoding_message_size(usize::MAX);
+    let fleet = read_fleet(&mut kv)
+        .await
+        .map_err(|error| failed(&describe(&error)))?;
     let mut failures = BTreeMap::new();
     for (service, own) in wanted {
-        let failure = claim(&mut kv, &root, service, own).await;
+        let failure = claim(&mut kv, &root, &fleet, service, own).await;
         let failure = failure.unwrap_or_else(|error| {
             // A fleet allows every host its reservations, so its denial has another cause.
             Some(match is_denial(&error) && !is_restriction(&error) {
@@ -109,21 +112,21 @@ async fn claim_each(
 async fn claim(
     kv: &mut KvClient,
     root: &str,
+    fleet: &Keys,
     service: &str,
-    own: &Holder,
+    applicant: &Applicant,
 ) -> Result<Option<ClaimFailure>, Error> {
+    let own = &applicant.place;
     let key = single::key(service);
     let own_key = reservation::target(&own.host, service).key();
     for _ in 0..ATTEMPTS {
         if kv.get(&*key, None).await?.count() > 0 {
             return Ok(None);
         }
-        let (copies, unchanged) = read_copies(kv, root, service).await?;
+        let (copies, unchanged) = read_copies(kv, root, fleet, service, applicant).await?;
         let is_reserved = copies.reservations.contains_key(&own.host);
-        let conditions = [
-            Compare::create_revision(&*key, CompareOp::Equal, 0),
-            unchanged,
-        ];
+        let mut conditions = vec![Compare::create_revision(&*key, CompareOp::Equal, 0)];
+        conditions.extend(unchanged);
         let write = |writes| Txn::new().when(conditions.clone()).and_then(writes);
 
         let refusal = match copies.holder(own) {
@@ -149,59 +152,78 @@ async fn claim(
         }
         return Ok(Some(failed(&refusal)));
     }
-    let reason = format!("new keys keep appearing below {}", reservation::PREFIX);
+    let reason = format!(
+        "new keys keep appearing below {}",
+        catalog::overrides::PREFIX
+    );
     Ok(Some(failed(&reason)))
 }
 
-/// Also returns the condition that no reservation has been added since.
+/// The hosts and the grants. They matter only in a fleet, whose hosts may all read them.
+async fn read_fleet(kv: &mut KvClient) -> Result<Keys, Error> {
+    let mut keys = Keys::default();
+    for prefix in [HOSTS_PREFIX, RIGHTS_PREFIX] {
+        let pairs = match read_below(kv, prefix).await {
+            Err(error) if is_denial(&error) => continue,
+            read => read?.0,
+        };
+        for pair in pairs {
+            keys.add(&String::from_utf8_lossy(pair.key()), pair.value());
+        }
+    }
+    Ok(keys)
+}
+
+/// Also returns the conditions that no reservation has been added since, and that the inherited holder is the same.
 async fn read_copies(
     kv: &mut KvClient,
     root: &str,
+    fleet: &Keys,
     service: &str,
-) -> Result<(Copies, Compare), Error> {
-    let below = || Some(GetOptions::new().with_prefix());
-    let overrides = kv.get(reservation::PREFIX, below()).await?;
-    let optional = |read: Result<GetResponse, Error>| match read {
-        // These keys matter only in a fleet, whose hosts may all read them.
-        Err(error) if is_denial(&error) => Ok(None),
-        other => other.map(Some),
+    own: &Applicant,
+) -> Result<(Copies, [Compare; 2]), Error> {
+    let (overrides, no_new_reservation) = read_below(kv, reservation::PREFIX).await?;
+    let reservations = overrides.iter().filter_map(|pair| {
+        Some((
+            pair.mod_revision(),
+            reservation::parse(pair.key(), pair.value())?,
+        ))
+    });
+    let mut copies = Copies::new(service, own, fleet, reservations);
+
+    let (holders, mut same_holder) = read_below(kv, &single::key(&own.base)).await?;
+    let inherited = holders.iter().find_map(|pair| {
+        let (name, holder) = single::entry(pair.key_str().ok()?, pair.value())?;
+        own.names.contains(&name).then_some((pair, holder))
+    });
+    if let Some((pair, holder)) = inherited {
+        same_holder = Compare::mod_revision(pair.key(), CompareOp::Equal, pair.mod_revision());
+        copies.inherited = Some(holder);
+    }
+
+    let (records, _) = match read_below(kv, &format!("{root}{}", own.base)).await {
+        // A user's rights may cover only the services that it registers.
+        Err(error) if is_denial(&error) => read_below(kv, &format!("{root}{service}/")).await?,
+        read => read?,
     };
-    let hosts = optional(kv.get(HOSTS_PREFIX, below()).await)?;
-    let grants = optional(kv.get(RIGHTS_PREFIX, below()).await)?;
-    let records = kv.get(format!("{root}{service}/"), below()).await?;
-    let mut copies = Copies::default();
-    for pair in overrides.kvs() {
-        if let Some((node, place)) = reservation::parse(service, pair.key(), pair.value()) {
-            (copies.reservations).insert(node, (pair.mod_revision(), place));
-        }
-    }
-    for pair in hosts.iter().flat_map(GetResponse::kvs) {
-        let entry = |host: Host| (host.name.clone(), Right::of(&host, service));
-        copies
-            .rights
-            .extend(Host::from_json(pair.value()).map(entry));
-    }
-    for pair in grants.iter().flat_map(GetResponse::kvs) {
-        let name = String::from_utf8_lossy(&pair.key()[RIGHTS_PREFIX.len()..]);
-        let grant = Grant::from_json(&name, pair.value());
-        // The registrator adds the port to the name if a container has several.
-        let names = |one: &Service| {
-            one.name == service
-                || one
-                    .port
-                    .is_some_and(|port| format!("{}-{port}", one.name) == service)
-        };
-        copies.is_linked |= grant.is_ok_and(|grant| grant.connect.iter().any(names));
-    }
-    for pair in records.kvs() {
-        if let Ok(record) = Record::from_json(pair.value()) {
+    for pair in records {
+        if let Ok(record) = Record::from_json(pair.value())
+            && own.names.contains(&record.name)
+        {
             (copies.records).push((pair.create_revision(), record.state, Holder::of(&record)));
         }
     }
-    let revision = overrides.header().map_or(0, ResponseHeader::revision);
-    let unchanged =
-        Compare::create_revision(reservation::PREFIX, CompareOp::Less, revision + 1).with_prefix();
-    Ok((copies, unchanged))
+    Ok((copies, [no_new_reservation, same_holder]))
+}
+
+/// Also returns the condition that no key has been added there since.
+async fn read_below(kv: &mut KvClient, prefix: &str) -> Result<(Vec<KeyValue>, Compare), Error> {
+    let mut found = kv
+        .get(prefix, Some(GetOptions::new().with_prefix()))
+        .await?;
+    let revision = found.header().map_or(0, ResponseHeader::revision);
+    let unchanged = Compare::create_revision(prefix, CompareOp::Less, revision + 1).with_prefix();
+    Ok((found.take_kvs(), unchanged))
 }
 
 fn failed(reason: &str) -> ClaimFailure {

@@ -11,12 +11,12 @@ use catalog::prometheus::targets;
 use catalog::record::{Record, State};
 pub use catalog::route::{ANY_HOST, Route};
 use catalog::route::{Claim, Table};
-use catalog::single::Holder;
 use serde::Serialize;
 
 use crate::decide::latency::{Latency, LatencySummary};
 use crate::decide::succession::Tenure;
 use crate::decide::work::Work;
+use crate::rules::first_copy::Applicant;
 use crate::rules::routes::ownership::Claimant;
 
 /// A snapshot of the agent.
@@ -63,9 +63,9 @@ pub struct Status {
     /// Of the first engine.
     #[serde(skip)]
     pub report: Report,
-    /// The single services without a holder, each with the place of its container; not merged.
+    /// The single services without a holder, each with its container; not merged.
     #[serde(skip)]
-    pub unclaimed: BTreeMap<String, Holder>,
+    pub unclaimed: BTreeMap<String, Applicant>,
     pub faults: Vec<Fault>,
     /// Settings that work but are probably unintended.
     #[serde(skip_serializing_if = "Vec::is_empty")]

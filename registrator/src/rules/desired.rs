@@ -155,6 +155,8 @@ pub struct Evaluation {
     pub reserved: Vec<Claimant>,
     /// Why it lacks a route that it asks for.
     pub unrouted: Option<String>,
+    /// The names that copies of its single services may have, each after the name without a port.
+    pub single_names: Vec<(String, String)>,
 }
 
 impl Evaluation {
@@ -171,6 +173,7 @@ impl Evaluation {
             withheld: self.withheld,
             reserved: self.reserved,
             unrouted: self.unrouted,
+            single_names: self.single_names,
             ..Self::default()
         }
     }
@@ -456,6 +459,8 @@ fn decide(
         &mut verdict.warnings,
     );
     verdict.reasons.extend(out);
+    let names = draft.single_names(&record.name, candidate.port, &candidate.settings);
+    evaluation.single_names.extend(names);
     let second_copy = draft.apply_holder(&mut record, &mut verdict.reasons);
     let check = draft.check(&record, &candidate.settings, &mut verdict.warnings);
     if let Some(reason) = second_copy.or_else(|| draft.apply_check(&mut record, check.as_ref()?)) {

@@ -1,25 +1,47 @@
 //! [pure] Chooses the place for a single service that has no holder. The copy that came first has the data.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use catalog::fleet::{Host, Role};
+use catalog::diagnosis::{Graph, Keys};
+use catalog::fleet::Host;
 use catalog::record::State;
 use catalog::single::Holder;
+use catalog::single::reservation::Reservation;
+
+/// A container that wants a holder for one of its services.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Applicant {
+    pub place: Holder,
+    /// The service's name without a port.
+    pub base: String,
+    /// The names that must all get one holder: those of its other ports, and those of a copy with more or fewer ports.
+    pub names: BTreeSet<String>,
+}
+
+impl Applicant {
+    /// `all` is [`super::desired::Evaluation::single_names`].
+    pub(crate) fn new(service: &str, place: Holder, all: &[(String, String)]) -> Self {
+        let base = all.iter().find(|(_, name)| name == service);
+        let base = base.map_or(service, |(base, _)| base).to_owned();
+        let names = all.iter().filter(|one| one.0 == base).map(|one| &*one.1);
+        let names = names.chain([service]).map(str::to_owned).collect();
+        Self { place, base, names }
+    }
+}
 
 /// What a host's invitation allows for one service, from least to most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Right {
+enum Right {
     None,
     Register,
     Hold,
 }
 
 impl Right {
-    pub(crate) fn of(host: &Host, service: &str) -> Self {
-        let named = &host.limits.services;
-        if host.role == Role::Member || named.iter().any(|one| one == service) {
+    fn of(host: &Host, service: &str) -> Self {
+        if host.is_trusted_with(service) {
             Self::Hold
-        } else if named.is_empty() {
+        } else if host.may_register(service) {
             Self::Register
         } else {
             Self::None
@@ -34,19 +56,56 @@ pub(crate) struct Copies {
     /// By the host that wrote it.
     pub(crate) reservations: BTreeMap<String, (i64, Holder)>,
     /// By host. Empty outside a fleet.
-    pub(crate) rights: BTreeMap<String, Right>,
+    rights: BTreeMap<String, Right>,
     /// Whether a grant connects to the service. Its links reach only the hosts that may hold it.
-    pub(crate) is_linked: bool,
+    is_linked: bool,
+    /// The holder of another of its names.
+    pub(crate) inherited: Option<Holder>,
 }
 
 impl Copies {
+    /// `fleet` has the hosts and the grants.
+    pub(crate) fn new(
+        service: &str,
+        own: &Applicant,
+        fleet: &Keys,
+        reservations: impl Iterator<Item = (i64, Reservation)>,
+    ) -> Self {
+        let right = |host: &Host| {
+            let names = own.names.iter().filter(|_| host.name != own.place.host);
+            let rights = names.map(|name| Right::of(host, name));
+            (
+                host.name.clone(),
+                rights.fold(Right::of(host, service), Right::max),
+            )
+        };
+        let graph = Graph::new(fleet);
+        let mut copies = Self {
+            rights: fleet.places.hosts.iter().map(right).collect(),
+            is_linked: own
+                .names
+                .iter()
+                .any(|name| graph.links_to(name).next().is_some()),
+            ..Self::default()
+        };
+        for (created, one) in reservations.filter(|(_, one)| own.names.contains(&one.service)) {
+            if one.service == service {
+                copies.reservations.insert(one.node, (created, one.place));
+            } else if copies.speaks_for(&one.node, &one.place) {
+                copies.records.push((created, State::Up, one.place));
+            }
+        }
+        copies
+    }
+
     /// The holder that the host of the copy in `own` should store.
     ///
     /// # Errors
     /// The first copy, if only an operator may make it the holder or pass it over.
     pub(crate) fn holder<'a>(&'a self, own: &'a Holder) -> Result<&'a Holder, &'a Holder> {
         let first = self.first(own, |_| true);
-        let chosen = self.reservations.get(&own.host).map_or(first, |one| &one.1);
+        let reserved = self.reservations.get(&own.host).map(|one| &one.1);
+        let chosen = self.inherited.as_ref().or(reserved).unwrap_or(first);
         // The store itself judges the writer's own host.
         let is_barred = |one: &&Holder| one.host != own.host && !self.may(&one.host, Right::Hold);
         [chosen, first]
@@ -73,15 +132,22 @@ impl Copies {
     }
 
     fn first<'a>(&'a self, own: &'a Holder, counts: impl Fn(&Holder) -> bool) -> &'a Holder {
-        // A host speaks only for its own copies.
+        if let Some(holder) = &self.inherited {
+            return holder;
+        }
         let reserved = (self.reservations.iter())
-            .filter(|(node, (_, place))| place.host == **node && self.may(node, Right::Register))
+            .filter(|(node, (_, place))| self.speaks_for(node, place))
             .map(|(_, (created, place))| (*created, place));
         let serving = self.with_state(|state| state == State::Up).chain(reserved);
         let started = self.with_state(|state| state != State::Starting);
         let first = (serving.filter(|one| counts(one.1)).min())
             .or_else(|| started.filter(|one| counts(one.1)).min());
         first.map_or(own, |(_, place)| place)
+    }
+
+    /// A host speaks only for its own copies.
+    fn speaks_for(&self, node: &str, place: &Holder) -> bool {
+        place.host == node && self.may(node, Right::Register)
     }
 
     fn with_state(&self, is_wanted: fn(State) -> bool) -> impl Iterator<Item = (i64, &Holder)> {
@@ -133,7 +199,7 @@ mod tests {
                     .map(|(created, node, host)| (String::from(node), (created, on(host))))
                     .collect(),
                 rights: rights.map(|(host, right)| (host.to_owned(), right)).into(),
-                is_linked: false,
+                ..Copies::default()
             };
             let own = on("me");
             let chosen = [copies.holder(&own).ok(), copies.reservation(&own)];

@@ -15,6 +15,8 @@ const BRIDGE: Ipv4Addr = Ipv4Addr::new(172, 17, 0, 1);
 pub struct PlayedEngine {
     /// Further labels of the containers that start from now on.
     pub labels: Value,
+    /// Their exposed ports besides 8080. Nothing listens there. Such a container has no route, and its services are `NAME-PORT`.
+    pub further_ports: Vec<u16>,
     engine: FakeEngine,
     /// Makes the ids of its containers differ from those of other hosts.
     host_address: u32,
@@ -35,6 +37,7 @@ impl PlayedEngine {
         host.engine = engine.address();
         Self {
             labels: json!({}),
+            further_ports: Vec::new(),
             engine,
             host_address: host.address.into(),
             started: 0,
@@ -50,17 +53,34 @@ impl PlayedEngine {
 
     /// Starts the container with this number again. The first has the number 1.
     pub fn restart(&self, service: &str, number: u32) {
-        let id = format!("{number:04x}{:08x}{:052x}", self.host_address, 0);
+        let id = self.id(number);
         let address = Ipv4Addr::from(u32::from(BRIDGE) + number).to_string();
         let name = format!("{service}-{number}");
         let mut container = fake_engine::container(&id, &name, &address, None);
         let mut labels = self.labels.clone();
-        labels["muster.name"] = service.into();
-        labels["muster.route"] = format!("{service}.test").into();
+        if self.further_ports.is_empty() {
+            labels["muster.name"] = service.into();
+            labels["muster.route"] = format!("{service}.test").into();
+        } else {
+            labels["SERVICE_NAME"] = service.into();
+        }
         container["Config"]["Labels"] = labels;
         container["Config"]["ExposedPorts"] = json!({"8080/tcp": {}});
         container["NetworkSettings"]["Ports"] = json!({"8080/tcp": null});
+        for port in self.further_ports.iter().map(|port| format!("{port}/tcp")) {
+            container["Config"]["ExposedPorts"][&port] = json!({});
+            container["NetworkSettings"]["Ports"][&port] = Value::Null;
+        }
         self.engine.put(container);
         self.engine.emit_action("start", &id);
+    }
+
+    pub fn remove(&self, number: u32) {
+        self.engine.remove(&self.id(number));
+        self.engine.emit_action("destroy", &self.id(number));
+    }
+
+    fn id(&self, number: u32) -> String {
+        format!("{number:04x}{:08x}{:052x}", self.host_address, 0)
     }
 }

@@ -69,10 +69,7 @@ impl Plan {
                 plan.table
                     .choices
                     .insert(service.clone(), usable.map(choice).collect());
-                let names = verdicts.iter().map(|(record, _)| &record.name);
-                let holder = std::iter::once(&service.name)
-                    .chain(names)
-                    .find_map(|name| places.holders.get(name));
+                let holder = service.holder(&places.holders);
                 (plan.table.holders).extend(holder.map(|one| (service.clone(), one.clone())));
                 if let Some(problem) = service.problem(&verdicts) {
                     plan.problems.insert(service.clone(), problem);

@@ -118,13 +118,13 @@ impl Survey {
         let own = absence
             .map(Finding::from)
             .into_iter()
-            .chain(own.filter(|one| one.service == asked.name));
+            .chain(own.filter(|one| asked.leads_to(&one.service)));
         all.extend(own.map(|one| (true, one)));
         all.extend(
             graph
                 .notes()
                 .into_iter()
-                .filter(|one| one.service == asked.name)
+                .filter(|one| asked.leads_to(&one.service))
                 .map(|one| (false, one)),
         );
         let lines = all.iter().flat_map(|(fails, one)| {

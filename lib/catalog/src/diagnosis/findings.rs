@@ -143,6 +143,13 @@ impl Graph<'_> {
         grants.flat_map(|grant| &grant.connect).collect()
     }
 
+    /// The granted services that lead to the records with this name.
+    pub fn links_to(&self, name: &str) -> impl Iterator<Item = &Service> {
+        self.granted()
+            .into_iter()
+            .filter(move |one| one.leads_to(name))
+    }
+
     /// The granted services that have no record.
     #[must_use]
     pub fn missing(&self) -> BTreeSet<Finding> {
@@ -175,7 +182,9 @@ impl Graph<'_> {
 
     /// Copies in several places share the connections of a service without a holder.
     fn split(&self, service: &str) -> Option<Finding> {
-        let records = self.records.get(service)?.iter();
+        let linked = self.links_to(service).flat_map(|one| self.verdicts(one));
+        let linked = linked.filter_map(|(one, exclusion)| exclusion.is_none().then_some(one));
+        let records = self.records.get(service)?.iter().copied().chain(linked);
         let serving = records.filter(|one| one.state == State::Up);
         let places = BTreeSet::from_iter(serving.map(|one| Holder::of(one).to_string()));
         let service = line(service);
@@ -320,7 +329,7 @@ impl Graph<'_> {
             let up = Vec::from_iter(records.iter().copied().filter(|one| one.state == State::Up));
             all.extend(self.mixed_versions(service, &up));
             let is_called = up.iter().all(|one| one.routes.is_empty())
-                || granted.iter().any(|one| one.name == *service);
+                || granted.iter().any(|one| one.leads_to(service));
             all.extend(self.copies_with_data(service, &up).filter(|_| is_called));
         }
         all

@@ -233,13 +233,13 @@ impl<'a> Graph<'a> {
 
     /// The text and the hint for a service without a record.
     fn disappearance(&self, service: &Service) -> (String, String) {
-        let holder = self.keys.places.holders.get(&service.name);
+        let holder = service.holder(&self.keys.places.holders);
         let is_place = |host: &str| holder.is_none_or(|one| one.host == host);
         let outages = self.reports().flat_map(|(host, report)| {
             let own = report
                 .outages
                 .iter()
-                .filter(|one| one.services.contains(&service.name));
+                .filter(|one| one.services.iter().any(|name| service.leads_to(name)));
             own.map(move |one| (host, one))
         });
         // An outage without a time goes on in a running container.

@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::fleet::{Host, Role};
+use crate::fleet::Host;
 use crate::merged;
 use crate::record::{Proto, Record, State};
 use crate::single::{Holder, Holders};
@@ -107,6 +107,22 @@ impl Service {
         rest.is_some_and(|rest| rest.is_empty() || rest == format!("-{}", inner_port(record)))
     }
 
+    /// The names under which the instances that get its connections may be registered.
+    pub fn registered_names(&self) -> impl Iterator<Item = String> {
+        let with_port = self.port.map(|port| format!("{}-{port}", self.name));
+        std::iter::once(self.name.clone()).chain(with_port)
+    }
+
+    #[must_use]
+    pub fn leads_to(&self, name: &str) -> bool {
+        name.starts_with(&self.name) && self.registered_names().any(|one| one == name)
+    }
+
+    #[must_use]
+    pub fn holder<'a>(&self, holders: &'a Holders) -> Option<&'a Holder> {
+        self.registered_names().find_map(|name| holders.get(&name))
+    }
+
     /// Judges the records that have this name.
     /// Outside a fleet, only the host `own` counts, if that is known.
     pub fn judge<'a>(
@@ -116,11 +132,12 @@ impl Service {
         own: Option<&str>,
     ) -> Vec<Verdict<'a>> {
         let named = Vec::from_iter(records.into_iter().filter(|record| self.names(record)));
+        let holder = self.holder(&places.holders);
         let verdict = |record: &&'a Record| {
             let checked = self
                 .check_port(record, &named)
                 .and_then(|()| check_host(record, &places.hosts, own))
-                .and_then(|()| check_place(record, places));
+                .and_then(|()| check_place(record, holder, places));
             (*record, checked.and_then(|()| check_instance(record)).err())
         };
         named.iter().map(verdict).collect()
@@ -175,7 +192,7 @@ fn check_host(record: &Record, hosts: &[Host], own: Option<&str>) -> Result<(), 
     {
         None if hosts.is_empty() && own.is_none_or(|own| own == record.node) => Ok(()),
         None => Err(Exclusion::UnknownHost(node())),
-        Some(host) if host.role == Role::Worker && !host.limits.services.contains(&record.name) => {
+        Some(host) if !host.is_trusted_with(&record.name) => {
             Err(Exclusion::NotInvited(node(), record.name.clone()))
         }
         Some(host) if !host.relay => Err(Exclusion::NoRelay(node())),
@@ -183,8 +200,8 @@ fn check_host(record: &Record, hosts: &[Host], own: Option<&str>) -> Result<(), 
     }
 }
 
-fn check_place(record: &Record, places: &Places) -> Result<(), Exclusion> {
-    match places.holders.get(&record.name) {
+fn check_place(record: &Record, holder: Option<&Holder>, places: &Places) -> Result<(), Exclusion> {
+    match holder {
         Some(holder) if *holder != Holder::of(record) => Err(Exclusion::SecondCopy(holder.clone())),
         _ if places.silent.contains(&record.node) => Err(Exclusion::Silent(record.node.clone())),
         _ => Ok(()),

@@ -33,16 +33,25 @@ pub fn value(place: &Holder) -> String {
     value.to_json()
 }
 
-/// Parses a reservation of `service` into the host that wrote it and the place that it names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reservation {
+    /// The host that wrote it.
+    pub node: String,
+    pub service: String,
+    pub place: Holder,
+}
+
 #[must_use]
-pub fn parse(service: &str, key: &[u8], value: &[u8]) -> Option<(String, Holder)> {
+pub fn parse(key: &[u8], value: &[u8]) -> Option<Reservation> {
     let key = str::from_utf8(key).ok()?;
     let (node, _) = key.strip_prefix(PREFIX)?.split_once('/')?;
-    if key != target(node, service).key() {
-        return None;
-    }
-    let value: Override = serde_json::from_slice(value).ok()?;
-    Some((node.to_owned(), value.reserved_for?))
+    Some(Reservation {
+        node: node.to_owned(),
+        service: key.strip_prefix(&prefix_of(node))?.to_owned(),
+        place: serde_json::from_slice::<Override>(value)
+            .ok()?
+            .reserved_for?,
+    })
 }
 
 #[cfg(test)]
@@ -55,7 +64,15 @@ mod tests {
         let stored = br#"{"reserved_for":{"host":"h1","project":"shop","service":"db"}}"#;
         let place = Holder::new("h1", Some(("shop", "db")), None);
         assert_eq!(value(&place).as_bytes(), stored);
-        assert_eq!(parse("db", key, stored), Some(("w".to_owned(), place)));
-        assert_eq!(parse("d", key, stored), None);
+        let (node, service) = ("w".to_owned(), "db".to_owned());
+        assert_eq!(
+            parse(key, stored),
+            Some(Reservation {
+                node,
+                service,
+                place
+            })
+        );
+        assert_eq!(parse(b"/muster/overrides/container/w/db", stored), None);
     }
 }

@@ -35,6 +35,7 @@ pub(super) struct CompactEvaluation {
     pub(super) withheld: Box<[Withheld]>,
     pub(super) reserved: Box<[Claimant]>,
     pub(super) unrouted: Option<Box<str>>,
+    pub(super) single_names: Box<[(String, String)]>,
 }
 
 /// Compact form of [`Verdict`].
@@ -88,6 +89,7 @@ impl From<Evaluation> for CompactEvaluation {
             withheld: evaluation.withheld.into(),
             reserved: evaluation.reserved.into(),
             unrouted: evaluation.unrouted.map(Box::from),
+            single_names: evaluation.single_names.into(),
             wanted,
         }
     }
@@ -218,6 +220,7 @@ impl CompactEvaluation {
             withheld: self.withheld.to_vec(),
             reserved: self.reserved.to_vec(),
             unrouted: self.unrouted.as_deref().map(str::to_owned),
+            single_names: self.single_names.to_vec(),
         }
     }
 

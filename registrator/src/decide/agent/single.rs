@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use catalog::diagnosis::report::{ClaimFailure, ENTRIES_MAX, Holderless};
 use catalog::record::Record;
-use catalog::single::Holder;
 
 use super::Agent;
 use super::compact_evaluation::CompactOutcome;
@@ -14,18 +13,23 @@ use super::effect::{Effect, Level};
 use super::input::Now;
 use super::notes::note;
 use super::tracked::Tracked;
+use crate::rules::first_copy::Applicant;
 
 impl Agent {
-    /// The single services that have no holder yet, each with the place of a container. The one that has run longest comes last.
-    pub(super) fn unclaimed(&self) -> impl Iterator<Item = (String, Holder)> {
+    /// The single services that have no holder yet, each with a container. The one that has run longest comes last.
+    pub(super) fn unclaimed(&self) -> impl Iterator<Item = (String, Applicant)> {
         let mut singles = Vec::from_iter(self.running().filter(|(tracked, _)| is_single(tracked)));
         singles
             .sort_by_key(|(one, _)| Reverse(one.inspected.as_ref().map(|one| one.started_nanos)));
         let all = singles.into_iter().flat_map(|(tracked, profile)| {
             let place = self.place(tracked, profile);
-            tracked
-                .services()
-                .map(move |service| (service.to_owned(), place.clone()))
+            tracked.services().map(move |service| {
+                let names = &tracked.evaluation.single_names;
+                (
+                    service.to_owned(),
+                    Applicant::new(service, place.clone(), names),
+                )
+            })
         });
         all.filter(|(service, _)| !self.rules.overrides.holders.contains_key(service))
     }
@@ -33,15 +37,17 @@ impl Agent {
     /// Those of [`Self::unclaimed`] whose claim has failed.
     pub(super) fn holderless(&self) -> impl Iterator<Item = Holderless> {
         let rules = &self.rules;
-        let all = self.unclaimed().filter_map(|(service, place)| {
-            Some(Holderless {
-                failure: self.claim_failures.get(&service)?.clone(),
-                serves: rules.serves_without_holder(&service, &place),
-                reserved_for: rules.overrides.reservation(&rules.node, &service).cloned(),
-                service,
-                place,
-            })
-        });
+        let all = self
+            .unclaimed()
+            .filter_map(|(service, Applicant { place, .. })| {
+                Some(Holderless {
+                    failure: self.claim_failures.get(&service)?.clone(),
+                    serves: rules.serves_without_holder(&service, &place),
+                    reserved_for: rules.overrides.reservation(&rules.node, &service).cloned(),
+                    service,
+                    place,
+                })
+            });
         all.take(ENTRIES_MAX)
     }
 

@@ -91,10 +91,7 @@ impl Draft<'_> {
             .name
             .clone()
             .unwrap_or_else(|| default_name(container));
-        if self.has_several_ports
-            && !settings.has_port_specific_name
-            && settings.port_name.is_none()
-        {
+        if self.appends_port(settings) {
             name = format!("{name}-{}", port.number);
         }
         // Services from a file get no prefix.
@@ -198,6 +195,36 @@ impl Draft<'_> {
             record.origin.get_or_insert_default().named = true;
         }
         (record, out)
+    }
+
+    const fn appends_port(&self, settings: &PortLabels) -> bool {
+        self.has_several_ports && !settings.has_port_specific_name && settings.port_name.is_none()
+    }
+
+    /// See [`super::Evaluation::single_names`]. `name` is that of the port's record.
+    pub(super) fn single_names(
+        &self,
+        name: &str,
+        port: Port,
+        settings: &PortLabels,
+    ) -> Vec<(String, String)> {
+        if scheme::single(&self.container.labels) != Some(true) {
+            return Vec::new();
+        }
+        let suffix = format!("-{}", port.number);
+        let base = name
+            .strip_suffix(&suffix)
+            .filter(|_| self.appends_port(settings));
+        let base = base.unwrap_or(name);
+        let names = match settings.name {
+            Some(_) => vec![base.to_owned(), format!("{base}{suffix}")],
+            // Unrelated containers may share an image's name, and no link joins them.
+            None => vec![name.to_owned()],
+        };
+        names
+            .into_iter()
+            .map(|one| (base.to_owned(), one))
+            .collect()
     }
 
     /// Returns a reason if another place or replica holds the record's service. A single service gets no new copy until it has a holder

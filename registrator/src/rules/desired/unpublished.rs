@@ -90,6 +90,7 @@ pub(super) fn add(
         .into_iter()
         .filter(|one| !routes.contains(&one.lock));
     published.reserved.extend(reserved);
+    published.single_names.extend(inside.single_names);
     // The first evaluation blames the labels of these ports.
     (published.warnings, published.unsupported) = (inside.warnings, inside.unsupported);
     (published.skipped, published.unrouted) = (None, inside.unrouted);
