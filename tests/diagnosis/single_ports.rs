@@ -52,13 +52,15 @@ fn a_copy_with_other_ports_is_a_second_copy() {
         engines[0].run("db");
         await_only(&hosts[0], "h1");
         engines[1].run("db");
-        await_text(&hosts[0], "muster explain db:8080", "is a second copy");
+        for line in ["muster explain db:8080", "muster doctor"] {
+            await_text(&hosts[0], line, "db-1 on h2 is a second copy");
+        }
         await_only(&hosts[0], "h1");
     }
 }
 
 #[test]
-fn a_name_that_ends_in_its_port_is_a_service_of_its_own() {
+fn a_name_that_ends_in_a_number_is_a_service_of_its_own() {
     let net = Net::new(2);
     let mut hosts = hosts_in(&net);
     let mut engines = hosts.each_mut().map(engine_with_label);
@@ -71,6 +73,16 @@ fn a_name_that_ends_in_its_port_is_a_service_of_its_own() {
     engines[1].remove(1);
     hosts[0].run("muster services cache --forget-holder");
     assert!(hosts[0].run(holders).contains("cache-8080-1"));
+
+    engines[1].run("db-9000");
+    await_text(&hosts[0], holders, "db-9000-2");
+    await_text(&hosts[0], "muster ctl get --prefix /services/", "db-9000-2");
+    let refusal = hosts[0].try_run("muster services db --forget-holder");
+    assert!(refusal.unwrap_err().contains("similar names: db-9000"));
+    engines[0].further_ports = vec![9000];
+    engines[0].run("db");
+    await_only(&hosts[0], "h1");
+    await_text(&hosts[0], "muster doctor", "only its other services get");
 }
 
 #[test]

@@ -182,6 +182,20 @@ async fn read_copies(
     service: &str,
     own: &Applicant,
 ) -> Result<(Copies, [Compare; 2]), Error> {
+    let (records, _) = match read_below(kv, &format!("{root}{}", own.base)).await {
+        // A user's rights may cover only the services that it registers.
+        Err(error) if is_denial(&error) => read_below(kv, &format!("{root}{service}/")).await?,
+        read => read?,
+    };
+    let parse = |pair: &KeyValue| {
+        Some((
+            pair.create_revision(),
+            Record::from_json(pair.value()).ok()?,
+        ))
+    };
+    let records = Vec::from_iter(records.iter().filter_map(parse));
+    let own = &own.without_lookalikes(service, &records);
+
     let (overrides, no_new_reservation) = read_below(kv, reservation::PREFIX).await?;
     let reservations = overrides.iter().filter_map(|pair| {
         Some((
@@ -192,26 +206,20 @@ async fn read_copies(
     let mut copies = Copies::new(service, own, fleet, reservations);
 
     let (holders, mut same_holder) = read_below(kv, &single::key(&own.base)).await?;
-    let inherited = holders.iter().find_map(|pair| {
+    let related = holders.iter().filter_map(|pair| {
         let (name, holder) = single::entry(pair.key_str().ok()?, pair.value())?;
         own.names.contains(&name).then_some((pair, holder))
     });
-    if let Some((pair, holder)) = inherited {
+    // A container that holds one of its ports keeps the others.
+    if let Some((pair, holder)) = related.min_by_key(|(_, holder)| *holder != own.place) {
         same_holder = Compare::mod_revision(pair.key(), CompareOp::Equal, pair.mod_revision());
         copies.inherited = Some(holder);
     }
 
-    let (records, _) = match read_below(kv, &format!("{root}{}", own.base)).await {
-        // A user's rights may cover only the services that it registers.
-        Err(error) if is_denial(&error) => read_below(kv, &format!("{root}{service}/")).await?,
-        read => read?,
-    };
-    for pair in records {
-        if let Ok(record) = Record::from_json(pair.value())
-            && own.names.contains(&record.name)
-        {
-            (copies.records).push((pair.create_revision(), record.state, Holder::of(&record)));
-        }
+    for (created, record) in records.iter().filter(|one| own.names.contains(&one.1.name)) {
+        copies
+            .records
+            .push((*created, record.state, Holder::of(record)));
     }
     Ok((copies, [no_new_reservation, same_holder]))
 }

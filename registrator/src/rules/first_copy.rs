@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::diagnosis::{Graph, Keys};
 use catalog::fleet::Host;
-use catalog::record::State;
+use catalog::grant::service::inner_port;
+use catalog::record::{Record, State};
 use catalog::single::Holder;
 use catalog::single::reservation::Reservation;
 
@@ -26,6 +27,20 @@ impl Applicant {
         let names = all.iter().filter(|one| one.0 == base).map(|one| &*one.1);
         let names = names.chain([service]).map(str::to_owned).collect();
         Self { place, base, names }
+    }
+
+    /// Drops the names that only look like those of its ports, as `db-81` does for a container with the port 80.
+    pub(crate) fn without_lookalikes(&self, service: &str, records: &[(i64, Record)]) -> Self {
+        let mut own = self.clone();
+        for (_, record) in records {
+            let is_port = record.name == format!("{}-{}", self.base, inner_port(record));
+            if record.name == self.base || is_port {
+                continue;
+            }
+            own.names
+                .retain(|name| name == service || (record.name != service && record.name != *name));
+        }
+        own
     }
 }
 

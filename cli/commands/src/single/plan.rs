@@ -60,11 +60,12 @@ pub(super) fn names(service: &str, known: &[(&str, &Holder)]) -> Result<BTreeSet
             .filter(|name| base(name) == service),
     );
     let found = ports_of(meant.first().ok_or_else(|| not_single(service))?);
-    match meant.iter().all(|name| found.contains(*name)) {
+    // A lone `db-2` is no port of `db`: only a container with several ports gets such names.
+    match meant.len() > 1 && meant.iter().all(|name| found.contains(*name)) {
         true => Ok(found),
         false => Err(refusal(
-            &format!("{service} could mean several single services"),
-            &format!("name one of {}", listed(meant)),
+            &format!("no single service is named {service}"),
+            &format!("similar names: {}", listed(meant)),
         )),
     }
 }
@@ -119,13 +120,11 @@ impl Move {
             let is_port = |(name, at): &(&str, &Holder)| {
                 names.contains(*name) && **at == place && differ_by_port(name, &one.name)
             };
-            let is_active = match names.contains(&one.name) {
-                true => one.state == State::Up,
-                false => known.iter().any(is_port),
-            };
-            if is_active {
+            if names.contains(&one.name) || known.iter().any(is_port) {
                 names.insert(one.name.clone());
-                active.push(place.clone());
+                active.extend(
+                    (one.state == State::Up || former.contains(&place)).then(|| place.clone()),
+                );
                 copies.push((&one.name, place));
             }
         }
@@ -264,7 +263,7 @@ mod tests {
         let known = [
             ("db-80", &a),
             ("db-90", &a),
-            ("ui", &a),
+            ("ui-2", &a),
             ("pg-1", &a),
             ("pg-2", &b),
             ("pg-2-80", &b),
@@ -275,6 +274,7 @@ mod tests {
             ("pg-1", Some("pg-1")),
             ("pg-2", Some("pg-2, pg-2-80")),
             ("pg", None),
+            ("ui", None),
             ("db-70", None),
         ] {
             assert_eq!(

@@ -7,7 +7,7 @@ use serde::Serialize;
 use super::report::{ClaimFailure, ENTRIES_MAX, Holderless};
 use super::{Cause, Evidence, Graph, listed, word};
 use crate::agent::line;
-use crate::grant::service::Service;
+use crate::grant::service::{Exclusion, Service};
 use crate::merged;
 use crate::record::{Record, State};
 use crate::single::Holder;
@@ -254,6 +254,15 @@ impl Graph<'_> {
                         word(container)
                     ),
                 )
+            } else if self
+                .records
+                .keys()
+                .any(|name| name != service && serves(name, container, place))
+            {
+                (
+                    format!(", which belongs to {holder}; only its other services get connections"),
+                    "if the two are unrelated, give one of them another name".to_owned(),
+                )
             } else {
                 (
                     format!(" and gets no connections: that service belongs to {holder}"),
@@ -276,7 +285,31 @@ impl Graph<'_> {
                 hint,
             })
         };
-        all.iter().filter_map(finding).collect()
+        all.iter()
+            .filter_map(finding)
+            .chain(self.renamed_copies())
+            .collect()
+    }
+
+    /// The second copies that only the links keep out: they lack the label, and have another name because of their ports.
+    fn renamed_copies(&self) -> impl Iterator<Item = Finding> {
+        let holders = &self.keys.places.holders;
+        let singles = self
+            .granted()
+            .into_iter()
+            .filter(|one| one.holder(holders).is_some());
+        let verdicts = singles.flat_map(|one| self.verdicts(one));
+        verdicts.filter_map(|(record, exclusion)| match exclusion? {
+            Exclusion::SecondCopy(holder) if record.state == State::Up && !holders.contains_key(&record.name) => Some(Finding {
+                service: line(&record.name),
+                text: line(&format!(
+                    "{} on {} is a second copy beside {holder}; links keep it out, but it is registered as {}",
+                    name_of(record), record.node, record.name
+                )),
+                hint: "give it the label muster.single=true, or another name".to_owned(),
+            }),
+            _ => None,
+        })
     }
 
     /// Whether the registrator of this copy lacks the rights for a holder.

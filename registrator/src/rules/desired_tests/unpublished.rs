@@ -1,5 +1,7 @@
 //! The ports that a host of a fleet registers only for its relay.
 
+use catalog::record::Record;
+
 use super::*;
 
 /// Returns the added records. `labels` are separated by spaces.
