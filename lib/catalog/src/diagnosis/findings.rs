@@ -261,7 +261,10 @@ impl Graph<'_> {
             {
                 (
                     format!(", which belongs to {holder}; only its other services get connections"),
-                    "if the two are unrelated, give one of them another name".to_owned(),
+                    format!(
+                        "remove it if it is a copy. If the two are unrelated, rename one; after renaming the holder, run `muster services {} --forget-holder`",
+                        word(service)
+                    ),
                 )
             } else {
                 (
