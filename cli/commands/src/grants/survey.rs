@@ -335,7 +335,8 @@ impl Survey {
     pub(super) fn link_lines(&self, service: &Service, folder: &str) -> [String; 5] {
         let known = service
             .judge(&self.keys.records, &self.keys.places, None)
-            .first()
+            .iter()
+            .min_by_key(|(_, exclusion)| exclusion)
             .map(|(record, _)| inner_port(record));
         let port = service
             .port

@@ -303,13 +303,13 @@ impl Graph<'_> {
             .filter(|one| one.holder(holders).is_some());
         let verdicts = singles.flat_map(|one| self.verdicts(one));
         verdicts.filter_map(|(record, exclusion)| match exclusion? {
-            Exclusion::SecondCopy(holder) if record.state == State::Up && !holders.contains_key(&record.name) => Some(Finding {
+            Exclusion::SimilarName(name, holder) if record.state == State::Up && !holders.contains_key(&record.name) => Some(Finding {
                 service: line(&record.name),
                 text: line(&format!(
                     "{} on {} is a second copy beside {holder}; links keep it out, but it is registered as {}",
                     name_of(record), record.node, record.name
                 )),
-                hint: "give it the label muster.single=true, or another name".to_owned(),
+                hint: line(&format!("give it the label muster.single=true; if it is another service, rename it, or grant and link it as {name}")),
             }),
             _ => None,
         })

@@ -48,6 +48,11 @@ pub enum Exclusion {
     NoWeight,
     #[error("it is a second copy of a single service, which belongs to {0}")]
     SecondCopy(Holder),
+    /// `db` and `db-3306` may be copies with different ports. A refused call does less harm than a write to the wrong one.
+    #[error(
+        "it counts as a second copy of a single service, which belongs to {1}; if it is another service, grant and link it as {0} instead"
+    )]
+    SimilarName(Box<Service>, Holder),
     #[error("it has the port {0}")]
     OtherPort(u16),
     #[error("its port is not TCP")]
@@ -131,13 +136,20 @@ impl Service {
         places: &Places,
         own: Option<&str>,
     ) -> Vec<Verdict<'a>> {
-        let named = Vec::from_iter(records.into_iter().filter(|record| self.names(record)));
         let holder = self.holder(&places.holders);
+        // A `db-3307` in another place says nothing about why the single service `db` is not reached.
+        let is_unrelated = |record: &Record| {
+            self.port.is_none()
+                && record.name != self.name
+                && holder.is_some_and(|one| *one != Holder::of(record))
+        };
+        let named = records.into_iter().filter(|record| self.names(record));
+        let named = Vec::from_iter(named.filter(|record| !is_unrelated(record)));
         let verdict = |record: &&'a Record| {
             let checked = self
                 .check_port(record, &named)
                 .and_then(|()| check_host(record, &places.hosts, own))
-                .and_then(|()| check_place(record, holder, places));
+                .and_then(|()| check_place(self, record, holder, places));
             (*record, checked.and_then(|()| check_instance(record)).err())
         };
         named.iter().map(verdict).collect()
@@ -200,9 +212,25 @@ fn check_host(record: &Record, hosts: &[Host], own: Option<&str>) -> Result<(), 
     }
 }
 
-fn check_place(record: &Record, holder: Option<&Holder>, places: &Places) -> Result<(), Exclusion> {
-    match holder {
-        Some(holder) if *holder != Holder::of(record) => Err(Exclusion::SecondCopy(holder.clone())),
+fn check_place(
+    service: &Service,
+    record: &Record,
+    holder: Option<&Holder>,
+    places: &Places,
+) -> Result<(), Exclusion> {
+    match holder.filter(|one| **one != Holder::of(record)) {
+        Some(holder) if places.holders.get(&record.name) == Some(holder) => {
+            Err(Exclusion::SecondCopy(holder.clone()))
+        }
+        Some(holder) => {
+            // The bare `db-3306` would need the same socket as `db:3306`.
+            let port = (record.name != service.name).then(|| inner_port(record));
+            let own = Service {
+                name: record.name.clone(),
+                port,
+            };
+            Err(Exclusion::SimilarName(own.into(), holder.clone()))
+        }
         _ if places.silent.contains(&record.node) => Err(Exclusion::Silent(record.node.clone())),
         _ => Ok(()),
     }
