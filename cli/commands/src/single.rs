@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use catalog::agent::{Agent, CONFD_PREFIX, Resource};
 use catalog::diagnosis::Keys;
 use catalog::record::Record;
+use catalog::route::{Claim, lock};
 use catalog::single::{self, reservation};
 use store_client::link::{Link, Retry};
 use store_client::mirror::KeyRange;
@@ -37,7 +38,7 @@ pub(crate) async fn move_to(
         Ok::<_, Failure>((plan, keys, stored))
     });
     let (plan, keys, stored) = planned.await?;
-    if let Some(note) = plan.check_links(&keys)? {
+    if let Some(note) = plan.check_invitation(&keys)? {
         eprintln!("note: {note}");
     }
     if !write(link, &plan, &stored).await? {
@@ -48,7 +49,6 @@ pub(crate) async fn move_to(
     for name in &plan.names {
         print_line(printable(&format!("{name} now belongs to {}", plan.place)))?;
     }
-    let is_own = |one: &Record| plan.includes(one);
     let silent = poll(async || {
         let keys = read_keys(link, registry).await?;
         plan.check_served(&keys).map(|()| keys.places.silent)
@@ -60,7 +60,7 @@ pub(crate) async fn move_to(
         );
     }
     let lagging = poll(
-        async || match lagging_front_ends(link, registry, is_own).await {
+        async || match lagging_front_ends(link, registry, &plan).await {
             Ok(lagging) if lagging.is_empty() => Ok(()),
             other => Err(other),
         },
@@ -105,11 +105,12 @@ async fn write(link: &Link, plan: &Move, stored: &[Stored]) -> Result<bool, Fail
     }))
 }
 
-/// The front ends whose files are older than one of these records that has a route, each with its host.
+/// The front ends whose files are older than a record of the new copy that has a route, each with its host.
+/// Fails if the copy does not serve one of the service's routes.
 async fn lagging_front_ends(
     link: &Link,
     registry: &str,
-    is_own: impl Fn(&Record) -> bool,
+    plan: &Move,
 ) -> Result<Vec<(String, Resource)>, Failure> {
     let below = |prefix: &str| {
         link.range(
@@ -117,22 +118,39 @@ async fn lagging_front_ends(
             ops::read(&KeyRange::prefix(prefix.as_bytes())),
         )
     };
-    let is_routed = |one: Record| is_own(&one) && !one.routes.is_empty();
-    let records = below(registry).await?.kvs.into_iter();
-    let records = records.filter(|pair| Record::from_json(&pair.value).is_ok_and(is_routed));
-    let revision = records.map(|pair| pair.mod_revision).max().unwrap_or(0);
-    let is_lagging = |one: &Resource| {
-        one.revision < revision
-            && (one.proxy.as_ref()).is_some_and(|proxy| proxy.registry == registry)
-    };
-    let mut lagging = Vec::new();
+    let pairs = below(registry).await?.kvs.into_iter();
+    let records = pairs.filter_map(|pair| Some((Record::from_json(&pair.value).ok()?, pair)));
+    let routed = Vec::from_iter(records.filter(|(record, _)| !record.routes.is_empty()));
+    let claims = Vec::from_iter(routed.iter().map(|(record, pair)| Claim {
+        since: pair.create_revision,
+        record,
+    }));
+    let is_front_end =
+        |one: &Resource| (one.proxy.as_ref()).is_some_and(|proxy| proxy.registry == registry);
+    let mut front_ends = Vec::new();
     for status in below(CONFD_PREFIX).await?.kvs {
         if let Some(Agent::Confd(confd)) = Agent::from_json(&status.value) {
-            let resources = confd.resources.into_iter().filter(is_lagging);
-            lagging.extend(resources.map(|one| (confd.node.clone(), one)));
+            let resources = confd.resources.into_iter().filter(is_front_end);
+            front_ends.extend(resources.map(|one| (confd.node.clone(), one)));
         }
     }
-    Ok(lagging)
+    let proxies = front_ends.iter().filter_map(|(_, one)| one.proxy.as_ref());
+    plan.check_routes(&claims, &Vec::from_iter(proxies))?;
+    let locks = lock::registry_prefix(registry);
+    for pair in below(&locks).await?.kvs {
+        let key = String::from_utf8_lossy(&pair.key);
+        if let Some((route, lock)) = key
+            .strip_prefix(&locks)
+            .and_then(|name| lock::parse(name, &pair.value))
+        {
+            plan.check_lock(&claims, &key, &route, &lock.service)?;
+        }
+    }
+
+    let own = routed.iter().filter(|(record, _)| plan.includes(record));
+    let revision = own.map(|(_, pair)| pair.mod_revision).max().unwrap_or(0);
+    front_ends.retain(|(_, one)| one.revision < revision);
+    Ok(front_ends)
 }
 
 pub(crate) async fn forget(link: &Link, service: &str) -> Result<ExitCode, Failure> {

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use catalog::agent::Proxy;
 use catalog::diagnosis::report::ClaimFailure;
 use catalog::diagnosis::{Graph, Keys, listed};
-use catalog::fleet::Host;
 use catalog::record::{Record, State};
+use catalog::route::{Claim, Route, Table, lock};
 use catalog::single::Holder;
 use store_ctl::failure::Failure;
 
@@ -130,7 +131,20 @@ impl Move {
         }
 
         let places = copies.iter().filter(|(name, _)| names.contains(*name));
-        let place = choose(service, places.map(|(_, place)| place).collect(), target)?.clone();
+        let place = choose(service, places.map(|(_, place)| place).collect(), target)?;
+        let place = place.cloned().ok_or_else(|| {
+            let host = target.split_once('/').map_or(target, |(host, _)| host);
+            match &*withheld(keys, host, &names) {
+                "" => refusal(
+                    &format!("no copy of {service} runs in {target}"),
+                    "start it there first",
+                ),
+                reasons => refusal(
+                    &format!("no copy of {service} is up in {target}{reasons}"),
+                    "run this again once it is",
+                ),
+            }
+        })?;
         if let Some(other) = active.iter().find(|one| **one != place) {
             return Err(refusal(
                 &format!("{service} still runs in {other}"),
@@ -157,58 +171,120 @@ impl Move {
         self.names.contains(&record.name) && Holder::of(record) == self.place
     }
 
-    fn host<'a>(&self, keys: &'a Keys) -> Option<&'a Host> {
-        keys.places
-            .hosts
-            .iter()
-            .find(|one| one.name == self.place.host)
-    }
-
-    /// Links use a worker only if its invitation names the service. Only a grant shows that there are any; without one,
-    /// this returns a note.
-    pub(super) fn check_links(&self, keys: &Keys) -> Result<Option<String>, Failure> {
+    /// A worker must be allowed to register every port, because routes, DNS or templates may use any of them. Links also
+    /// need an invitation that names the service. Only a grant shows that there are any; without one, this returns a note.
+    pub(super) fn check_invitation(&self, keys: &Keys) -> Result<Option<String>, Failure> {
         let (graph, host) = (Graph::new(keys), &self.place.host);
-        let is_unreached = |name: &&String| {
-            self.host(keys)
-                .is_some_and(|one| !one.is_trusted_with(name))
+        let Some(entry) = keys.places.hosts.iter().find(|one| one.name == *host) else {
+            return Ok(None);
         };
+        let hint = format!(
+            "run `muster hosts remove {host}`, and join it with an invitation whose --services has {}",
+            Vec::from_iter(self.offered.iter().cloned()).join(",")
+        );
         let mut note = None;
-        for name in self.offered.iter().filter(is_unreached) {
+        for name in self
+            .offered
+            .iter()
+            .filter(|name| !entry.is_trusted_with(name))
+        {
             let text =
                 format!("links do not reach {name} on {host}, whose invitation does not name it");
             if graph.links_to(name).next().is_some() {
-                let hint = format!(
-                    "run `muster hosts remove {host}`, and join it with an invitation whose --services has {name}"
-                );
                 return Err(refusal(&text, &hint));
+            }
+            if !entry.may_register(name) {
+                return Err(refusal(&format!("{host} may not register {name}"), &hint));
             }
             note = Some(printable(&text));
         }
         Ok(note)
     }
 
-    /// Fails until the new copy is up, and every grant that connects to it can use it.
+    /// Fails if a route of the new copy belongs to another service, is closed, or is rejected by a proxy.
+    pub(super) fn check_routes(
+        &self,
+        claims: &[Claim<'_>],
+        proxies: &[&Proxy],
+    ) -> Result<(), Failure> {
+        let table = Table::new(claims.iter().copied());
+        let lost = table
+            .rejected
+            .iter()
+            .filter(|one| self.includes(one.record));
+        let own = claims.iter().filter(|one| self.includes(one.record));
+        let broken = own.flat_map(|one| &one.record.routes).filter_map(|route| {
+            let left_out = proxies
+                .iter()
+                .find_map(|one| one.left_out.get(&lock::name(route)));
+            Some((
+                route,
+                route.closed_reason().or(left_out.map(String::as_str))?,
+            ))
+        });
+        let first = lost
+            .map(|one| (one.route, &*one.reason))
+            .chain(broken)
+            .next();
+        first.map_or(Ok(()), |(route, reason)| {
+            Err(failure(
+                &format!(
+                    "the copy in {} does not serve {route}: {reason}",
+                    self.place
+                ),
+                "the service has moved; `muster routes` shows the state of its routes",
+            ))
+        })
+    }
+
+    /// Fails if the service owns the route that is locked at `key`, and the new copy does not claim it.
+    pub(super) fn check_lock(
+        &self,
+        claims: &[Claim<'_>],
+        key: &str,
+        route: &Route,
+        owner: &str,
+    ) -> Result<(), Failure> {
+        let own = claims.iter().filter(|one| self.includes(one.record));
+        let mut claimed = own.flat_map(|one| &one.record.routes);
+        if !self.names.contains(owner) || claimed.any(|one| one.match_key() == route.match_key()) {
+            return Ok(());
+        }
+        Err(failure(
+            &format!(
+                "the copy in {} does not claim {route}, which is a route of {owner}",
+                self.place
+            ),
+            &format!(
+                "the service has moved; add the route to the copy's labels, or give it up with `muster ctl del '{key}'`"
+            ),
+        ))
+    }
+
+    /// Fails until the new copy is up with the routes that it asks for, and every grant that connects to it can use it.
     pub(super) fn check_served(&self, keys: &Keys) -> Result<(), Failure> {
+        let host = &self.place.host;
         let is_up = |name: &String| {
             let mut own = keys.records.iter().filter(|one| self.includes(one));
             own.any(|one| one.name == *name && one.state == State::Up)
         };
-        // An invitation may leave out the ports that nothing needs.
-        let is_left_out = |name: &String| {
-            self.host(keys).is_some_and(|one| !one.may_register(name))
-                && self.offered.iter().any(is_up)
-        };
-        if let Some(name) = self
-            .offered
-            .iter()
-            .find(|name| !is_up(name) && !is_left_out(name))
-        {
-            let hint = format!(
-                "it gets the connections once it is; `muster explain {name}` says what it lacks"
-            );
+        if !self.offered.iter().all(is_up) {
+            let reasons = withheld(keys, host, &self.offered);
             return Err(failure(
-                &format!("the copy in {} is not up", self.place),
-                &hint,
+                &format!("the copy in {} is not up{reasons}", self.place),
+                &format!(
+                    "it gets the connections once it is; on {host}, `muster explain CONTAINER` says what it lacks"
+                ),
+            ));
+        }
+        let own = keys.records.iter().filter(|one| self.includes(one));
+        let containers = Vec::from_iter(own.filter_map(|one| Some(&one.container.as_ref()?.name)));
+        let agents = keys.registrators.iter().filter(|one| one.node == *host);
+        let mut unrouted = agents.flat_map(|one| &one.unrouted);
+        if let Some(one) = unrouted.find(|one| containers.contains(&&one.container)) {
+            return Err(failure(
+                &format!("the copy in {} lacks a route: {}", self.place, one.reason),
+                "the service has moved, and gets the route once that is corrected",
             ));
         }
         let graph = Graph::new(keys);
@@ -218,18 +294,28 @@ impl Move {
     }
 }
 
+/// Why the host's copies with these names have no record. Each reason follows a semicolon.
+fn withheld(keys: &Keys, host: &str, names: &BTreeSet<String>) -> String {
+    let agents = keys
+        .registrators
+        .iter()
+        .filter(|one| one.node.eq_ignore_ascii_case(host));
+    let copies = agents
+        .flat_map(|one| &one.withheld)
+        .filter(|one| names.contains(&one.service));
+    let reasons = copies.map(|one| format!("; {}: {}", one.container, one.reason));
+    BTreeSet::from_iter(reasons).into_iter().collect()
+}
+
 /// The place that `target` means.
 fn choose<'a>(
     service: &str,
     places: BTreeSet<&'a Holder>,
     target: &str,
-) -> Result<&'a Holder, Failure> {
+) -> Result<Option<&'a Holder>, Failure> {
     match Vec::from_iter(places.into_iter().filter(|place| place.is_within(target)))[..] {
-        [place] => Ok(place),
-        [] => Err(refusal(
-            &format!("no copy of {service} runs in {target}"),
-            "start it there first",
-        )),
+        [place] => Ok(Some(place)),
+        [] => Ok(None),
         ref several => Err(refusal(
             &format!("{target} has several copies of {service}"),
             &format!(

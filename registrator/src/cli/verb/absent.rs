@@ -125,8 +125,6 @@ impl Absent {
         let is_running = !self.is_empty() || !self.able.is_empty();
         if !has_records && !is_running {
             self.add_newest_stopped(requested).await;
-        }
-        if route.is_none() && !has_records && !is_running {
             self.note_unrouted(trace);
         }
         for (node, one) in &self.withheld {
