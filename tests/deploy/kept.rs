@@ -6,14 +6,17 @@ use serde_json::Value;
 
 use super::site::{Site, docker};
 
-const KEPT: &str = include_str!("kept/b24c510.json");
+const RELEASES: [&str; 2] = [
+    include_str!("kept/b24c510.json"),
+    include_str!("kept/544432e.json"),
+];
 
 const SINGLE: &str =
     "services: {web: {volumes: [/anonymous], deploy: {update_config: {order: stop-first}}}}";
 
 /// The kept state, with this site's values in the place of the script's names.
-fn kept(site: &Site, values: &[(&str, &str)]) -> Value {
-    let text = KEPT.replace("PROJECT", &site.name);
+fn kept(release: &str, site: &Site, values: &[(&str, &str)]) -> Value {
+    let text = release.replace("PROJECT", &site.name);
     let text = values
         .iter()
         .fold(text, |text, (name, value)| text.replace(name, value));
@@ -34,10 +37,10 @@ fn volume(site: &Site) -> String {
 }
 
 /// Creates the kept spare, and lets Compose replace the old container as that release did.
-fn interrupt_stop_first(site: &Site, variables: &str) {
+fn interrupt_stop_first(release: &str, site: &Site, variables: &str) {
     let image = inspect(site, 1, "{{.Image}}");
     let values = [("IMAGE_ID", &*image), ("VOLUME_NAME", &*volume(site))];
-    let spare = &kept(site, &values)["spare"];
+    let spare = &kept(release, site, &values)["spare"];
     let labels = spare["labels"].as_object().expect("labels").iter();
     let mut words = vec![
         "create".to_owned(),
@@ -49,11 +52,23 @@ fn interrupt_stop_first(site: &Site, variables: &str) {
     words.extend(labels.map(|(name, value)| format!("--label={name}={}", text(value))));
     words.push(image.clone());
     docker(&Vec::from_iter(words.iter().map(String::as_str)));
+    if !spare["point"].is_null() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, spare["point"].to_string()).expect("written");
+        let target = format!("{}:/muster-restore-point.json", text(&spare["name"]));
+        docker(&["cp", &file.path().to_string_lossy(), &target]);
+    }
     site.compose(&format!("{variables} up -d"));
 }
 
 #[test]
 fn the_unproven_version_of_a_release_gets_no_request_and_is_removed() {
+    RELEASES
+        .into_iter()
+        .for_each(assert_unproven_version_is_removed);
+}
+
+fn assert_unproven_version_is_removed(release: &str) {
     let site = Site::serving("nginx", "services: {}");
     let old = site.containers();
     site.compose("INSTANCE=new up -d --no-recreate --scale=web=2");
@@ -61,7 +76,11 @@ fn the_unproven_version_of_a_release_gets_no_request_and_is_removed() {
         let version = site.ask(site.fronts[0], "GET /")?;
         (version == "new").then_some(()).ok_or(version)
     });
-    let state = kept(&site, &[("UNPROVEN_ID", &inspect(&site, 2, "{{.Id}}"))]);
+    let state = kept(
+        release,
+        &site,
+        &[("UNPROVEN_ID", &inspect(&site, 2, "{{.Id}}"))],
+    );
     for (key, value) in state["overrides"].as_object().expect("keys") {
         site.host().put(key, text(value));
     }
@@ -74,17 +93,21 @@ fn the_unproven_version_of_a_release_gets_no_request_and_is_removed() {
 
 #[test]
 fn a_stop_first_update_of_a_release_is_undone_or_finished() {
+    RELEASES.into_iter().for_each(assert_undone_or_finished);
+}
+
+fn assert_undone_or_finished(release: &str) {
     let site = Site::serving("nginx", SINGLE);
     let before = volume(&site);
     // Only the spare knows the earlier route, and the version `kept`.
     let bad = format!("INSTANCE=bad ROUTE={}.test/part", site.name);
-    interrupt_stop_first(&site, &bad);
+    interrupt_stop_first(release, &site, &bad);
     let lost = format!("lacks the route {}.test", site.name);
     site.deploy(&bad, 1, &["resuming", &lost, "the old version runs again"]);
     site.await_only("kept");
     site.assert_tidy(1);
 
-    interrupt_stop_first(&site, "INSTANCE=good");
+    interrupt_stop_first(release, &site, "INSTANCE=good");
     site.deploy("INSTANCE=good", 0, &["resuming", "up to date"]);
     site.await_only("good");
     site.assert_tidy(1);

@@ -7,7 +7,9 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use end_to_end::agents::Agent;
 use end_to_end::etcdctl::{Etcdctl, Release};
+use end_to_end::fake_engine::{self, FakeEngine};
 use end_to_end::process::Process;
 use end_to_end::{programs, wait};
 use serde_json::{Value, json};
@@ -131,16 +133,75 @@ fn a_released_fleet_starts_with_its_routes_and_certificates() {
         hosts.into_iter().for_each(assert_grant_holds);
         assert_settings_roll_back(hosts[1]);
     });
+    open("544432e", |hosts| {
+        hosts.into_iter().for_each(assert_grant_holds);
+        assert_settings_roll_back(hosts[1]);
+        assert_single_services_keep_their_places(hosts[0]);
+    });
 }
 
-/// Starts the fleet of a release, and runs the checks that only this release has data for.
-fn open(release: &str, check: impl FnOnce([&Host; 2])) {
+/// A new copy of each service is kept out, by the kept holder and the kept reservation.
+fn assert_single_services_keep_their_places(host: &Host) {
+    let engine = FakeEngine::start();
+    for (number, name) in [(2, "db"), (3, "queue")] {
+        let (id, address) = (number.to_string().repeat(64), format!("127.38.1.{number}"));
+        let mut copy = fake_engine::container(&id, name, &address, None);
+        copy["Config"]["Labels"] = json!({"muster.name": name, "muster.single": "true"});
+        engine.put(copy);
+    }
+    let program = env!("CARGO_BIN_EXE_muster");
+    let _registrator =
+        Agent::registrator_at(program, &engine.address(), &host.endpoint, "other").started();
+    for problem in ["is a second copy", "h2/db-1", "reserved for w1/queue-1"] {
+        wait::until(problem, wait::LONG, || {
+            let services = run(host, "services")?;
+            services.contains(problem).then_some(()).ok_or(services)
+        });
+    }
+}
+
+#[test]
+fn the_backups_of_a_release_open_with_their_certificates() {
+    let kept = unpack("544432e");
+    for name in ["alone", "fleet"] {
+        let (mut host, backup) = (Host::new("h1"), kept.path().join("backups").join(name));
+        let mut restore = host.command(&["utl", "snapshot", "restore", "--data-dir"]);
+        restore
+            .arg(host.data().join("store"))
+            .arg(backup.join("store.db"));
+        let mut tar = Command::new("tar");
+        tar.arg("-xf")
+            .arg(backup.join("keys.tar"))
+            .arg("-C")
+            .arg(host.data())
+            .arg("sealing.key");
+        for mut command in [restore, tar] {
+            assert!(command.status().expect("it runs").success(), "{command:?}");
+        }
+        host.start();
+        let authority = fs::read_to_string(kept.path().join("authority.pem")).expect("the CA");
+        assert_eq!(
+            run(&host, "certs trust --print").as_deref(),
+            Ok(authority.trim())
+        );
+        let listed = run(&host, "certs").expect("the certificates");
+        assert!(listed.contains("kept.example.com"), "{listed}");
+    }
+}
+
+fn unpack(release: &str) -> tempfile::TempDir {
     let archive = programs::source().join(format!("tests/fleet/kept/{release}.tar.gz"));
     let kept = tempfile::tempdir().expect("a folder");
     let mut tar = Command::new("tar");
     tar.args(["--no-same-owner", "-xzf"]).arg(archive);
     tar.arg("-C").arg(kept.path());
     assert!(tar.status().expect("tar runs").success());
+    kept
+}
+
+/// Starts the fleet of a release, and runs the checks that only this release has data for.
+fn open(release: &str, check: impl FnOnce([&Host; 2])) {
+    let kept = unpack(release);
     // Declared first, so that it is dropped after the hosts.
     let mut proxies = Proxies(Vec::new());
     let [mut h1, mut h2] = [1, 2].map(|number| {
