@@ -11,14 +11,10 @@ use parts::docker::{Container, Engine, Image, Spec};
 use parts::process::Process;
 use parts::web;
 
-use crate::host::{self, PortLock};
+use crate::host::{self, PROXY_PORT, STORE_PORT};
 use crate::muster_up::MusterUp;
 use crate::shutdown::{STEP_TIMEOUT, Shutdown};
 use crate::{files, terminal};
-
-/// Default ports, used if free because users type them by hand.
-const PROXY_PORT: u16 = 8080;
-const STORE_PORT: u16 = 2379;
 
 pub(crate) struct Deployment {
     /// The containers that should serve, oldest first.
@@ -45,7 +41,7 @@ impl Deployment {
         let engine = Engine::try_of_machine()?;
         let program = std::path::absolute(muster).map_err(|cause| cause.to_string())?;
         let work_dir = host::work_folder()?;
-        let port_lock = PortLock::wait(shutdown)?;
+        let port_lock = host::lock_ports(shutdown)?;
         let port = host::free_port(PROXY_PORT, "nginx")?;
         let (service, route) = (format!("demo-{port}"), format!("demo-{port}.localhost"));
         let proxy = SocketAddr::from(([127, 0, 0, 1], port));
@@ -118,7 +114,7 @@ impl Deployment {
                 return Ok(Err(reason));
             }
             let file = std::fs::read_to_string(self.work_dir.path().join(files::UPSTREAM));
-            let servers = file.unwrap_or_default().matches("server ").count();
+            let servers = file.unwrap_or_default().matches(":8080;").count();
             // Each nginx worker balances independently, so reaching all instances takes several rounds.
             let answers = web::instances_of(self.proxy, &self.route, 8 * servers.max(1))?;
             let is_answering = |id: &&str| answers.iter().any(|answer| answer.ends_with(id));
@@ -148,15 +144,8 @@ impl Deployment {
 
     fn execute(&self, words: &str, on_line: impl Fn(&str)) -> Result<(bool, String), String> {
         let mut command = Command::new(&self.program);
-        // The user's variables may name another store.
-        for (name, _) in std::env::vars_os() {
-            let text = name.to_string_lossy();
-            if text.starts_with("ETCDCTL_") || text.starts_with("MUSTER_") {
-                command.env_remove(&name);
-            }
-        }
         command.args(words.split(' ')).process_group(0);
-        command.env("MUSTER_ENDPOINTS", &self.endpoint);
+        host::use_store(&mut command, &self.endpoint);
         command.envs(host::engine_address().map(|address| ("DOCKER_HOST", address)));
         let mut process = Process::spawn("muster", &mut command);
         let mut seen = 0;

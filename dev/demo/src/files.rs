@@ -17,20 +17,31 @@ LABEL muster.check.http=/health muster.check.interval=1s
 ENTRYPOINT ["/muster-program", "confd", "--state-dir", "/state", "--exec-env", "/shop.env", "--exec", "/demo-web"]
 "#;
 
-const VARIABLES: &str = r#"PORT={{ getv(key="/shop/port") }}
-INSTANCE={{ getv(key="/shop/name", default="shop") }} v{{ env(name="VERSION") }} in {{ hostname() }}
+const VARIABLES: &str = r#"PORT={{ getv(key="/shop/port") | must_match(pat=".*") }}
+INSTANCE={{ getv(key="/shop/name", default="shop") | must_match(pat=".*") }} v{{ env(name="VERSION") }} in {{ hostname() }}
 "#;
 
-pub(crate) fn write(work: &Path, service: &str) -> Result<(), String> {
-    let template = format!(
-        "upstream shop {{\n{{% for one in services(name=\"{service}\", state=\"up\") %}}\n  \
-         server {{{{ one.hostport }}}};\n{{% endfor %}}\n}}\n"
-    );
+/// nginx rejects an upstream without a server.
+const SERVERS: &str = r#"upstream web {
+{% for one in services(name="SERVICE", state="up") %}
+  server {{ one.hostport }};
+{% else %}
+  server 127.0.0.1:1 down;
+{% endfor %}
+}
+"#;
+
+/// Writes the host's template and its resource, which ends with the lines `more`.
+pub(crate) fn write_upstream(work: &Path, service: &str, more: &str) -> Result<(), String> {
+    write_file(work, TEMPLATE, &SERVERS.replace("SERVICE", service))?;
     let dest = work.join(UPSTREAM);
-    let resource = format!("src: upstream.tera\ndest: {dest:?}\nkeys: [/services/]\n");
+    let resource = format!("src: upstream.tera\ndest: {dest:?}\nkeys: [/services/]\n{more}");
+    write_file(work, "confd/conf.d/upstream.yaml", &resource)
+}
+
+pub(crate) fn write(work: &Path, service: &str) -> Result<(), String> {
+    write_upstream(work, service, "")?;
     for (name, text) in [
-        (TEMPLATE, template.as_str()),
-        ("confd/conf.d/upstream.yaml", &resource),
         ("image/Dockerfile", DOCKERFILE),
         ("image/root/etc/confd/templates/shop.tera", VARIABLES),
         (
@@ -38,10 +49,14 @@ pub(crate) fn write(work: &Path, service: &str) -> Result<(), String> {
             "src: shop.tera\ndest: /shop.env\nkeys: [/shop/]\n",
         ),
     ] {
-        let path = work.join(name);
-        std::fs::create_dir_all(path.parent().unwrap_or(work))
-            .and_then(|()| std::fs::write(&path, text))
-            .map_err(|cause| format!("write {}: {cause}", path.display()))?;
+        write_file(work, name, text)?;
     }
     Ok(())
+}
+
+pub(crate) fn write_file(work: &Path, name: &str, text: &str) -> Result<(), String> {
+    let path = work.join(name);
+    std::fs::create_dir_all(path.parent().unwrap_or(work))
+        .and_then(|()| std::fs::write(&path, text))
+        .map_err(|cause| format!("write {}: {cause}", path.display()))
 }

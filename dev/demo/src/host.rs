@@ -2,35 +2,38 @@
 //! that keeps two demos from choosing the same port.
 
 use std::net::TcpListener;
-use std::os::linux::net::SocketAddrExt as _;
-use std::os::unix::net::{SocketAddr, UnixListener};
 use std::path::Path;
 use std::process::Command;
 
+use parts::lock::Lock;
 use parts::{programs, wait};
 
 use crate::shutdown::Shutdown;
 
+/// Default ports, used if free because users type them by hand.
+pub(crate) const PROXY_PORT: u16 = 8080;
+pub(crate) const STORE_PORT: u16 = 2379;
 /// 100 ports from the default: far more than the number of concurrent demos.
 const PORTS: u16 = 100;
 /// Prefix of work folders; the demo's pid follows.
 const FOLDER: &str = "muster-demo-";
 
-/// A machine-wide lock held while choosing ports. The kernel releases it if the demo is killed.
-pub(crate) struct PortLock {
-    _socket: UnixListener,
+/// Waits for the machine-wide lock that is held while choosing ports. Fails on timeout or shutdown.
+pub(crate) fn lock_ports(shutdown: &Shutdown) -> Result<Lock, String> {
+    shutdown.wait_until("another demo to start", wait::LONG * 2, || {
+        Lock::try_take("demo").map(Ok)
+    })
 }
 
-impl PortLock {
-    /// Waits for the lock. Fails on timeout or shutdown.
-    pub(crate) fn wait(shutdown: &Shutdown) -> Result<Self, String> {
-        let name = SocketAddr::from_abstract_name("muster-demo")
-            .map_err(|cause| format!("create the lock socket address: {cause}"))?;
-        shutdown.wait_until("another demo to start", wait::LONG * 2, || {
-            let socket = UnixListener::bind_addr(&name).map_err(|cause| cause.to_string())?;
-            Ok(Ok(Self { _socket: socket }))
-        })
+/// Points a muster command at the demo's store. The user's variables may name another.
+pub(crate) fn use_store(command: &mut Command, endpoint: &str) {
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("ETCDCTL_") || text.starts_with("MUSTER_") {
+            command.env_remove(&name);
+        }
     }
+    command.env("MUSTER_ENDPOINTS", endpoint);
 }
 
 /// Returns the first free port from `default_port`, and prints a note if that is a different port.

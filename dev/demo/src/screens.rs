@@ -1,14 +1,14 @@
 //! What the demo says and does, one function for each screen. An error is a failed check.
 
+use std::path::Path;
+
 use parts::http;
 
 use crate::deployment::Deployment;
-use crate::terminal::{command, say};
-use crate::{client, files};
+use crate::terminal::{cat, command, say};
+use crate::{Screen, client, files};
 
-type Screen = fn(&mut Deployment) -> Result<(), String>;
-
-pub(crate) const SCREENS: [(&str, Screen); 4] = [
+pub(crate) const SCREENS: [Screen<Deployment>; 4] = [
     ("Each container gets a record under a lease", registration),
     ("A template follows the records", rendered_file),
     ("An update loses no request", update),
@@ -26,15 +26,9 @@ fn registration(demo: &mut Deployment) -> Result<(), String> {
     say("The registrator has written a record for each into the store.");
     let words = format!("ctl get --prefix /services/{}/ -w fields", demo.service);
     command(&format!("muster {words} | grep -E 'Key|Lease'"));
-    let fields = demo.ask(&words)?;
-    let is_shown = |line: &&str| line.starts_with("\"Key\"") || line.starts_with("\"Lease\"");
-    let lines = Vec::from_iter(fields.lines().filter(is_shown));
-    println!("{}", lines.join("\n"));
+    let lease = print_records(&demo.ask(&words)?)?;
 
     say("It keeps renewing their lease. If this host dies, the records expire.");
-    let lease = lines.last().and_then(|line| line.rsplit(' ').next());
-    let lease: u64 = (lease.and_then(|text| text.parse().ok()))
-        .ok_or_else(|| format!("the records have no lease:\n{fields}"))?;
     succeed(demo, &format!("ctl lease timetolive {lease:016x}"))?;
 
     say("nginx already serves their address.");
@@ -43,15 +37,15 @@ fn registration(demo: &mut Deployment) -> Result<(), String> {
 
 fn rendered_file(demo: &mut Deployment) -> Result<(), String> {
     say("confd renders nginx's configuration, and any template of your own.");
-    cat(demo, files::TEMPLATE)?;
-    cat(demo, files::UPSTREAM)?;
+    cat(demo.work_dir.path(), files::TEMPLATE)?;
+    cat(demo.work_dir.path(), files::UPSTREAM)?;
 
     say("One container stops, and its line goes.");
     let container = demo.containers.remove(0);
     command(&format!("docker stop {}", container.short_id()));
     container.try_docker(&["stop"])?;
     demo.settle()?;
-    cat(demo, files::UPSTREAM)
+    cat(demo.work_dir.path(), files::UPSTREAM)
 }
 
 fn update(demo: &mut Deployment) -> Result<(), String> {
@@ -90,11 +84,7 @@ fn bad_setting(demo: &mut Deployment) -> Result<(), String> {
 
 pub(crate) fn things_to_try(demo: &Deployment) {
     say("The demo stays up until Ctrl-C, which removes its containers. Things to try:");
-    let folder = demo.program.parent().unwrap_or(&demo.program).display();
-    println!(
-        "  export PATH=\"{folder}:$PATH\" MUSTER_ENDPOINTS={}",
-        demo.endpoint
-    );
+    print_exports(&demo.program, &demo.endpoint);
     println!("  muster config set /shop/name=bakery");
     println!("  curl {}", demo.url());
     println!("  muster traffic");
@@ -127,11 +117,21 @@ fn succeed(demo: &Deployment, words: &str) -> Result<String, String> {
     }
 }
 
-fn cat(demo: &Deployment, name: &str) -> Result<(), String> {
-    command(&format!("cat {name}"));
-    let text = std::fs::read_to_string(demo.work_dir.path().join(name));
-    print!("{}", text.map_err(|cause| format!("read {name}: {cause}"))?);
-    Ok(())
+/// Prints the keys and leases in the output of `ctl get -w fields`, and returns the last lease.
+pub(crate) fn print_records(fields: &str) -> Result<u64, String> {
+    let is_shown = |line: &&str| line.starts_with("\"Key\"") || line.starts_with("\"Lease\"");
+    let lines = Vec::from_iter(fields.lines().filter(is_shown));
+    println!("{}", lines.join("\n"));
+    let lease = lines
+        .last()
+        .and_then(|line| line.rsplit(' ').next()?.parse().ok());
+    (lease.filter(|lease| *lease != 0))
+        .ok_or_else(|| format!("the records have no lease:\n{fields}"))
+}
+
+pub(crate) fn print_exports(program: &Path, endpoint: &str) {
+    let folder = program.parent().unwrap_or(program).display();
+    println!("  export PATH=\"{folder}:$PATH\" MUSTER_ENDPOINTS={endpoint}");
 }
 
 fn curl(demo: &Deployment, expected: &str) -> Result<(), String> {

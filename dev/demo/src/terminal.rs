@@ -1,6 +1,7 @@
 //! The look of the demo's output: headings, explanations, and commands as a user would type them.
 
 use std::io::IsTerminal as _;
+use std::path::Path;
 
 const COLUMNS: usize = 80;
 const BOLD: &str = "1";
@@ -18,6 +19,13 @@ pub(crate) fn say(text: &str) {
 
 pub(crate) fn command(line: &str) {
     println!("{}", styled(BOLD, &format!("$ {line}")));
+}
+
+pub(crate) fn cat(folder: &Path, name: &str) -> Result<(), String> {
+    command(&format!("cat {name}"));
+    let text = std::fs::read_to_string(folder.join(name));
+    print!("{}", text.map_err(|cause| format!("read {name}: {cause}"))?);
+    Ok(())
 }
 
 fn styled(code: &str, text: &str) -> String {

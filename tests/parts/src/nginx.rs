@@ -16,6 +16,17 @@ pub struct Nginx {
 }
 
 impl Nginx {
+    /// A main configuration that needs no root, and passes all requests to the upstream `web` of the file `upstream.conf`.
+    pub const WITH_UPSTREAM: &str = "pid nginx.pid;
+events {}
+http {
+  access_log off;
+  client_body_temp_path tmp; proxy_temp_path tmp; fastcgi_temp_path tmp; uwsgi_temp_path tmp; scgi_temp_path tmp;
+  include upstream.conf;
+  server { listen 127.0.0.1:PORT; location / { proxy_pass http://web; } }
+}
+";
+
     /// Writes the main configuration `main` as `<prefix>/nginx.conf`, with `PORT` replaced, and starts nginx on it.
     ///
     /// # Panics
