@@ -15,7 +15,7 @@ jobs:
     outputs:
       prerelease: ${{ steps.tag.outputs.prerelease }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - id: tag
         run: dev/scripts/release-tag.sh "$GITHUB_REF_NAME" >>"$GITHUB_OUTPUT"
 
@@ -36,7 +36,7 @@ jobs:
             architecture: arm64
     runs-on: ${{ matrix.runner }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: make release
         env:
           MUSTER_REPOSITORY: ghcr.io/${{ github.repository }}
@@ -52,7 +52,7 @@ jobs:
           docker push "$image"
           docker tag muster:nginx "$image-nginx"
           docker push "$image-nginx"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.architecture }}
           path: target/release-*/
@@ -70,8 +70,8 @@ jobs:
     env:
       PRERELEASE: ${{ needs.tag.outputs.prerelease }}
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
         with:
           path: built
       - name: collect the files of both architectures

@@ -1,5 +1,5 @@
 # The checks that are too slow for each change: other proxies, resolvers and engines, the tests of earlier releases, the upgrade
-# of a released fleet, other systems, and new advisories. Run it by hand before a release.
+# of a released fleet, other systems, and new advisories.
 name: weekly
 
 on:
@@ -19,7 +19,7 @@ jobs:
           - make advisories
           - make peers
           # Each of these has the engine that `.ci/run` does not use for it.
-          - make test MUSTER_TEST_ENGINE=current
+          - make test-all MUSTER_TEST_ENGINE=current
           - make long MUSTER_TEST_ENGINE=current
           - make engine MUSTER_TEST_ENGINE=machine
           - make podman

@@ -6,6 +6,9 @@
 #   dev/scripts/compatible.sh COMMIT [FILTER…]   runs the tests whose names (SUITE::TEST) contain a filter; default: all
 #   dev/scripts/compatible.sh --no-run COMMIT    only builds
 #
+# COMMIT can be `all`: every release, newest first. A test that has passed is then not repeated for the older releases that
+# share it; see dev/scripts/test-checksums.sh.
+#
 # MUSTER_CURRENT names a program to test instead of this tree's. Tests and logs stay in target/earlier/tests-COMMIT-VERSION/.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
@@ -13,7 +16,7 @@ cd "$(dirname "$0")/../.."
 . dev/scripts/earlier-tree.sh
 
 # These tests build a program, image or package from their own source tree, so they say nothing about the current program.
-readonly OWN_BUILD='^(demo::|deploy::(booted|compose|dashboards|demo|images|leftovers|package|release|up_compose|up_unit)::|deploy::kubernetes::the_pods)'
+readonly OWN_BUILD='^(demo::|PACKAGING::((booted|compose|dashboards|demo|images|leftovers|package|release|up_compose|up_unit)::|kubernetes::the_pods))'
 # Tests of a default that two releases chose differently. Each runs with the variable that gives its release's behaviour.
 declare -rA SETTINGS=(
     ['3bd33fb routes::hosts::no_request_waits_on_a_connection_to_a_vanished_host']=MUSTER_PROXY_NO_REUSE=true
@@ -24,6 +27,19 @@ readonly SUITE_TIMEOUT=45m
 run=true
 if [ "${1-}" = --no-run ]; then run=false && shift; fi
 [ $# -ge 1 ] || { echo "usage: dev/scripts/compatible.sh [--no-run] COMMIT [FILTER…]" >&2; exit 2; }
+if [ "$1" = all ]; then
+    SHARED_PASSES=$(mktemp) status=0
+    export SHARED_PASSES
+    trap 'rm "$SHARED_PASSES"' EXIT
+    $run || options=(--no-run)
+    releases=$(basename -s .txt tests/differences/*.txt | xargs git rev-list --no-walk)
+    for release in $releases; do
+        dev/scripts/phase.sh "tests of ${release:0:7}" dev/scripts/compatible.sh "${options[@]}" "$release" "${@:2}" || status=1
+    done
+    exit $status
+fi
+# Earlier tests look for Compose in another folder.
+export MUSTER_TEST_COMPOSE=${MUSTER_TEST_COMPOSE:-${MUSTER_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/muster}/compose/docker-compose}
 commit=$(resolve "$1")
 shift
 version=$(dev/scripts/version.sh)
@@ -74,10 +90,11 @@ run_suite() {
     sed -n 's/ *Not run: .*//p' <<<"$listing" >>"$logs/ignored"
     while read -r name; do
         setting=${SETTINGS["${commit:0:7} $name"]-}
+        if [ -z "$setting" ] && grep -qxF "${name##*:}" "$logs/shared"; then echo "shared $name" >>"$results" && continue; fi
         name=${name#"$prefix"}
         if [ -z "$setting" ]; then names+=("$name"); else run_tests "$suite.${name##*:}" "$setting" "$name"; fi
     done < <(
-        grep -vxFf "$logs/ignored" <<<"$listed" | grep -vE "$OWN_BUILD" | grep -Ff <(printf '%s\n' "$@") | grep .
+        grep -vxFf "$logs/ignored" <<<"$listed" | grep -vE "${OWN_BUILD/PACKAGING/$packaging}" | grep -Ff <(printf '%s\n' "$@") | grep .
     )
     [ ${#names[@]} = 0 ] || run_tests "$suite" '' "${names[@]}"
 }
@@ -86,7 +103,7 @@ run_suite() {
 run_tests() {
     local log=$logs/$1.log setting=$2 names=("${@:3}") name
     echo "$1: ${#names[@]} tests" >&2
-    # The tests mostly wait, as in dev/scripts/run-built.sh.
+    # The tests mostly wait.
     local threads=$(($(nproc) * 3))
     (cd "$work/tree" && env -u CARGO_TARGET_DIR ${setting:+"$setting"} RUST_TEST_THREADS="${RUST_TEST_THREADS:-$threads}" \
         "$with_engine" timeout --foreground $SUITE_TIMEOUT "$executable" --exact "${names[@]}") >"$log" 2>&1 </dev/null || true
@@ -105,24 +122,30 @@ run_tests() {
 install_program
 $run || exit 0
 
+# That suite was named `deploy` until the tests of `muster deploy` took the name.
+if [ -d "$work/tree/tests/packaging" ]; then packaging=packaging; else packaging=deploy; fi
 logs=$(mktemp --directory "$work/logs.XXXX")
 results=$logs/results
 touch "$results"
+dev/scripts/test-checksums.sh "$work/tree/tests" >"$logs/checksums"
+{ grep -xFf "${SHARED_PASSES:-/dev/null}" "$logs/checksums" || true; } | cut -d ' ' -f 1 >"$logs/shared"
 for executable in "$work"/suites/*; do run_suite "$executable" "$@"; done
+sed -n 's/^ok .*:\(.*\)/^\1 /p' "$results" | grep -f - "$logs/checksums" >>"${SHARED_PASSES:-/dev/null}" || true
 [ -s "$results" ] || { echo "error: no test matches: $*" >&2; exit 2; }
 
 known=$(cut -d ' ' -f 1 <<<"$listing")
-passed=0 expected=0 new=0
+passed=0 shared=0 expected=0 new=0
 while read -r result name; do
     if grep -qxF "$name" <<<"$known"; then result+=' listed'; fi
     case $result in
+        shared*) shared=$((shared + 1)) ;;
         ok) passed=$((passed + 1)) ;;
         'ok listed') passed=$((passed + 1)) && echo "note: $name passes; remove it from $differences" ;;
         'FAILED listed') expected=$((expected + 1)) ;;
         FAILED) new=$((new + 1)) && echo "new difference: $name" ;;
     esac
 done <"$results"
-echo "$passed passed, $expected known differences, $new new; logs: $logs"
+echo "$passed passed, $shared shared with a later release, $expected known differences, $new new; logs: $logs"
 [ $new = 0 ] || {
     echo "error: tests of ${commit:0:7} fail with the current program" >&2
     echo "hint: rerun one with FILTER=NAME; mend the program, or list the test with its reason in $differences" >&2

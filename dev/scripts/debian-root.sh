@@ -2,16 +2,18 @@
 # Prints the path of a root folder of a Debian release, with that release's nginx, haproxy and name service modules.
 # The first call installs it from this machine's apt mirror, and later calls reuse it. Needs root.
 #
-#   dev/scripts/debian-root.sh SUITE      such as bullseye or trixie; delete the folder to get newer packages
+#   dev/scripts/debian-root.sh SUITE            such as bullseye or trixie; delete the folder to get newer packages
+#   dev/scripts/debian-root.sh SUITE PACKAGE…   with these packages instead
 set -euo pipefail
 export PATH="$PATH:/usr/sbin:/sbin"
 
-readonly PACKAGES=(nginx libnginx-mod-stream haproxy ca-certificates curl
+PACKAGES=(nginx libnginx-mod-stream haproxy ca-certificates curl
     libnss-resolve libnss-mdns libnss-myhostname libnss-systemd)
 
-[[ $# = 1 && $1 =~ ^[a-z]+$ ]] || { echo "usage: dev/scripts/debian-root.sh SUITE" >&2; exit 2; }
+[[ $# -ge 1 && $1 =~ ^[a-z]+$ ]] || { echo "usage: dev/scripts/debian-root.sh SUITE [PACKAGE…]" >&2; exit 2; }
 suite=$1
 root=${MUSTER_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/muster}/systems/$suite
+[ $# = 1 ] || PACKAGES=("${@:2}") root+=-$2
 new=$root.new log=$root.log
 
 fail() { printf 'error: %s\nhint: %s\n' "$1" "$2" >&2; exit 1; }

@@ -2,7 +2,7 @@
 # Runs a command with the engine that MUSTER_TEST_ENGINE names. dev/scripts/run-built.sh starts the tests through it.
 #
 #   machine   the engine that runs on this machine; the default
-#   current   the Docker that `make deps` has unpacked, with containerd's image store and no API before 1.44, like a new
+#   current   the Docker that `make engine` has unpacked, with containerd's image store and no API before 1.44, like a new
 #             Docker 29. The engines that tests start themselves are of that kind too, and `docker-compose` is a current one
 #   podman    the machine's Podman, as root. The engines that tests start themselves remain the machine's Docker
 #
@@ -54,7 +54,7 @@ start_current() {
     local programs=$CACHE/docker-current name
     [ -x "$programs/dockerd" ] || fail "$programs/dockerd is missing" "\`make deps\` installs it"
     for name in docker docker-proxy containerd containerd-shim-runc-v2; do replace $name "$programs/$name"; done
-    replace docker-compose "${MUSTER_TEST_COMPOSE:-$CACHE/compose-5.5.1/bin/docker-compose}"
+    replace docker-compose "${MUSTER_TEST_COMPOSE:-$CACHE/compose/docker-compose}"
     printf '#!/bin/bash\nDOCKER_MIN_API_VERSION=1.44 exec %q --feature containerd-snapshotter=true "$@"\n' "$programs/dockerd" |
         install -m 755 /dev/stdin "$work/dockerd"
     replace dockerd "$work/dockerd"
@@ -120,6 +120,8 @@ esac
 unset MUSTER_TEST_ENGINE DOCKER_HOST DOCKER_CONTEXT CONTAINER_HOST
 as_root=()
 [ "$(id -u)" = 0 ] || as_root=(sudo --non-interactive --preserve-env "HOME=$HOME")
+[ "$(stat --file-system --format %T "${TMPDIR:-/tmp}")" != overlayfs ] ||
+    fail "${TMPDIR:-/tmp} is on an overlay, where an engine starts no container" "mount a volume there, or set TMPDIR"
 work=$(mktemp -d)
 trap '"${as_root[@]}" rm -rf --one-file-system "$work"' EXIT
 "${as_root[@]}" unshare --mount --net --pid --mount-proc --kill-child \

@@ -3,7 +3,7 @@
 # because tests/deploy/kept.rs lets Compose make them again. tests/deploy/kept/COMMIT.json has:
 #
 #   overrides   the store's keys during a start-first update, without those under a lease
-#   spare       the container that describes the old version during a stop-first update
+#   spare       the container that describes the old version during a stop-first update, with its restore point
 #
 # PROJECT, IMAGE_ID, UNPROVEN_ID, VOLUME_NAME and /FOLDER stand for values of this run, and the test replaces them. Needs Docker
 # and nginx.
@@ -17,7 +17,7 @@ program=$(realpath "${MUSTER_EARLIER:-$(dev/scripts/earlier.sh "$1")}")
 kept=$PWD/tests/deploy/kept/$(git rev-parse --short=7 "$1^{commit}").json
 web=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/debug/demo-web")
 [ -x "$web" ] || cargo build --quiet -p muster -p demo-web --bin demo-web
-compose=${MUSTER_TEST_COMPOSE:-${MUSTER_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/muster}/compose-5.5.1/bin/docker-compose}
+compose=${MUSTER_TEST_COMPOSE:-${MUSTER_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/muster}/compose/docker-compose}
 project=muster-kept-$$
 work=$(mktemp -d)
 mkdir "$work/root"
@@ -81,14 +81,17 @@ for _ in 1 2 3; do curl -fsS --noproxy '*' --header "Host: $project.test" http:/
 interrupt stop-first
 spare=$project-web-1-before-deploy
 docker inspect $spare >spare
+docker cp $spare:/muster-restore-point.json point 2>/dev/null || echo null >point
 
 mkdir -p "${kept%/*}"
 python3 - <<'END' | sed -e "s/$project/PROJECT/g; s/$unproven/UNPROVEN_ID/g; s|$work|/FOLDER|g" \
+    -e "s|$(docker info --format '{{.DockerRootDir}}')|/var/lib/docker|g" \
     -e "s/$(docker inspect --format '{{.Image}}' $spare)/IMAGE_ID/g" \
     -e "s/$(docker inspect --format '{{(index .Mounts 0).Name}}' $spare)/VOLUME_NAME/g" >"$kept"
 import json
 lines, [spare] = open("overrides").read().splitlines(), json.load(open("spare"))
 spare = {"name": spare["Name"][1:], "entrypoint": spare["Config"]["Entrypoint"][0], "labels": spare["Config"]["Labels"]}
+spare["point"] = json.load(open("point"))
 print(json.dumps({"overrides": dict(zip(lines[::2], lines[1::2])), "spare": spare}, indent=2))
 END
 ls -l "$kept"

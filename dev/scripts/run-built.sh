@@ -1,16 +1,14 @@
 #!/usr/bin/env bash
-# Starts a program for `cargo test` and `cargo run` (.cargo/config.toml). The tests named here mostly wait, for leases, engines
-# and reloads, so they get three threads for each core. All others keep cargo's one.
+# Starts a program for `cargo test`, `cargo nextest` and `cargo run` (.cargo/config.toml).
 set -euo pipefail
-# cargo cannot leave out a suite, so dev/scripts/test.sh names those that it runs in another lane.
-for suite in ${MUSTER_SUITES_ELSEWHERE-}; do
-    [[ ${1##*/} != "$suite"-* ]] || exit 0
-done
+# These suites mostly wait, for leases and reloads, so `cargo test` gives them three threads for each core.
 case ${1##*/} in
-    all-* | confd-* | serve-* | store_server-*) export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$(($(nproc) * 3))}" ;;
+    confd-* | serve-* | store_server-* | main_job-*) export RUST_TEST_THREADS="${RUST_TEST_THREADS:-$(($(nproc) * 3))}" ;;
 esac
+# Each test that matches this pattern gets a current engine of its own.
+if [[ -n ${MUSTER_TESTS_ON_CURRENT-} && ${NEXTEST_TEST_NAME-} =~ $MUSTER_TESTS_ON_CURRENT ]]; then export MUSTER_TEST_ENGINE=current; fi
 # These suites use an engine.
 case ${1##*/} in
-    all-* | engine-*) exec "$(dirname "$0")/engine.sh" "$@" ;;
+    all-* | engine-* | main_job-*) exec "${0%/*}/engine.sh" "$@" ;;
 esac
 exec "$@"

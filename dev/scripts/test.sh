@@ -1,39 +1,44 @@
 #!/usr/bin/env bash
-# Runs the built tests for `make test`. cargo runs one test program at a time, which leaves a core idle while tests wait, so
-# this script runs three lanes:
+# Builds and runs the tests of `make test`, with cargo alone, and prints their totals.
 #
-#   unit tests and small suites, then the end-to-end suite `all`
-#   the registrator's suite `engine`, which mostly waits; it ends before `all` starts, because both use the machine's engine
-#   the simulator, at the lowest priority
-#
-# Every lane runs to its end. The output of the last two is printed when they have ended. The run fails if it leaves a
-# process behind. Arguments go to the suite `all`.
-set -uo pipefail
-if [ "${1-}" != --marked ]; then exec "$(dirname "$0")/no-leftovers.sh" "$0" --marked "$@"; fi
-shift
-cd "$(dirname "$0")/../.." || exit
+#   dev/scripts/test.sh            unit tests, a short simulation and the main job
+#   dev/scripts/test.sh --quick    only the unit tests
+#   dev/scripts/test.sh --filter   prints the first form's tests as a filter for cargo-nextest, so that it can run the others
+set -euo pipefail
+cd "$(dirname "$0")/../.."
 
-logs=$(mktemp -d) || exit
-# With job control, each background lane is a process group that can be ended as a whole.
-set -m
-nice -n 19 dev/scripts/phase.sh "simulated worlds" make --no-print-directory simulate >"$logs/simulate" 2>&1 </dev/null &
-simulate=$!
-dev/scripts/phase.sh "registrator on a real engine" cargo test --workspace --test engine >"$logs/engine" 2>&1 </dev/null &
-engine=$!
-set +m
-clean_up() {
-    for lane in $(jobs -pr); do kill -- "-$lane"; done
-    rm -rf "$logs"
-}
-trap clean_up EXIT
+suites=(tidy templates gotemplates)
+[ "${1-}" = --quick ] || suites+=(seeds main_job)
+# Parts of the names of tests that need root, further programs or minutes.
+left_out=(::contract_tests:: redis::certificates:: mode_and_owner_are_kept counts_if_nginx_loads_it system::keyring::
+    _accepts_every_case dnsmasq_answers pgbouncer_comes_up text_of_labels_becomes_no_syntax every_known_bug a_hundred_seeds)
+readonly NEED_ENGINE=on_an_engine::
 
-failed=()
-MUSTER_SUITES_ELSEWHERE="all engine" dev/scripts/phase.sh "unit tests and small suites" cargo test --workspace --no-fail-fast ||
-    failed+=("unit tests and small suites")
-wait $engine || failed+=("registrator on a real engine")
-cat "$logs/engine"
-dev/scripts/phase.sh "end-to-end tests" cargo test --workspace --test all -- "$@" || failed+=("end-to-end tests")
-wait $simulate || failed+=("simulated worlds")
-cat "$logs/simulate"
+if [ "${1-}" = --filter ]; then
+    echo "(kind(lib) | kind(bin)$(printf ' | binary(=%s)' "${suites[@]}"))$(printf ' - test(%s)' "${left_out[@]}")"
+    exit
+fi
 
-[ ${#failed[@]} = 0 ] || { printf 'error: failed: %s\n' "${failed[@]}" >&2; exit 1; }
+no_engine=
+[ "${1-}" = --quick ] || no_engine=$(dev/scripts/why-no-engine.sh)
+if [ -n "$no_engine" ]; then
+    echo "The tests with containers will not run, because $no_engine."
+    left_out+=("$NEED_ENGINE")
+fi
+
+targets=(--workspace --lib --bins "${suites[@]/#/--test=}")
+dev/scripts/phase.sh "building the tests" dev/scripts/build.sh test "${targets[@]}" --no-run
+log=$(mktemp) status=0
+trap 'rm -f "$log"' EXIT
+dev/scripts/phase.sh "running the tests" dev/scripts/no-leftovers.sh \
+    cargo test "${targets[@]}" --no-fail-fast --quiet -- "${left_out[@]/#/--skip=}" | tee "$log" || status=$?
+
+totals=$(awk '/^test result: / { passed += $4; failed += $6 } END { printf "%d passed, %d failed", passed, failed }' "$log")
+if [ -n "$no_engine" ]; then
+    count=$(cargo test --workspace --quiet --test main_job -- --list $NEED_ENGINE | grep -c ': test$')
+    echo "$count tests with containers did not run, because $no_engine."
+    totals+=", $count skipped"
+fi
+[[ $status = 0 || $totals != *' 0 failed'* ]] || totals+=", but the run failed; see above"
+echo "$totals"
+exit $status

@@ -20,7 +20,7 @@ use end_to_end::net::Net;
 use end_to_end::process::Signal;
 use end_to_end::small_disk::SmallDisk;
 use end_to_end::traffic::{LEASE_SECONDS, Traffic};
-use end_to_end::{http, processor, wait};
+use end_to_end::{http, wait};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
@@ -120,7 +120,6 @@ impl Scenario {
 
 /// Runs a scenario once, or again and again for `FAULT_MINUTES`.
 fn scenario(name: &str, run: impl Fn() -> Scenario) {
-    let _place = processor::busy();
     let minutes = std::env::var("FAULT_MINUTES")
         .map_or(0, |text| text.parse().expect("FAULT_MINUTES is a number"));
     let (began, long) = (Instant::now(), Duration::from_secs(60 * minutes));

@@ -19,7 +19,7 @@ use end_to_end::etcdctl::Etcdctl;
 use end_to_end::load::under_load;
 use end_to_end::net::Net;
 use end_to_end::process::{Process, Signal};
-use end_to_end::{http, processor, programs, wait};
+use end_to_end::{http, programs, wait};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
@@ -118,7 +118,6 @@ fn members_elect_one_leader_and_each_serves_everything() {
 
 #[test]
 fn nothing_acknowledged_is_lost_when_leaders_are_killed() {
-    let _place = processor::busy();
     let mut cluster = start(3);
     let acknowledged = Mutex::new(BTreeSet::new());
     let mut leader = cluster.leader_among(&cluster.all());
@@ -235,7 +234,6 @@ fn move_leader_transfers_leadership_to_the_given_member() {
 
 #[test]
 fn no_write_fails_while_the_lead_moves_or_its_holder_is_killed() {
-    let _place = processor::busy();
     let mut cluster = start(3);
     let clients: Vec<Etcdctl> = cluster
         .all()
@@ -269,7 +267,6 @@ fn no_write_fails_while_the_lead_moves_or_its_holder_is_killed() {
 
 #[test]
 fn a_member_that_missed_more_than_is_kept_catches_up() {
-    let _place = processor::busy();
     /// More than a leader keeps of its log for members that lag: 32 MiB.
     const MISSED: usize = 40;
     let mut cluster = start(3);

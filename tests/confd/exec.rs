@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use end_to_end::agents::Agent;
-use end_to_end::{http, port, processor, wait};
+use end_to_end::{http, port, wait};
 
 use super::{Fixture, MUSTER, muster};
 
@@ -103,7 +103,6 @@ fn agents_show(fixture: &Fixture, text: &str) -> String {
 
 #[test]
 fn a_program_that_exits_after_a_change_is_back_within_five_seconds() {
-    let _quiet = processor::quiet();
     for (reads, is_verified) in [
         ("env", true),
         ("env", false),

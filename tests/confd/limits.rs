@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use end_to_end::agents::Agent;
-use end_to_end::{http, port, processor, wait};
+use end_to_end::{http, port, wait};
 
 use super::{Fixture, GREETING, MUSTER, muster};
 
@@ -22,7 +22,6 @@ const LOOPS: [(&str, &str); 2] = [
 
 #[test]
 fn a_newer_key_ends_an_endless_render_and_other_resources_go_on() {
-    let _busy = processor::busy();
     let fixture = Fixture::new(muster());
     fixture.put("/n", "1");
     fixture.put("/name", "one");
@@ -57,7 +56,6 @@ fn a_newer_key_ends_an_endless_render_and_other_resources_go_on() {
 
 #[test]
 fn a_slow_render_finishes_under_steady_change() {
-    let _busy = processor::busy();
     let fixture = Fixture::new(muster());
     fixture.put("/n", "0");
     // Longer than the first grace period in a debug build.

@@ -9,7 +9,7 @@ use end_to_end::agents::Agent;
 use end_to_end::confdir::Confdir;
 use end_to_end::process::{Process, Signal};
 use end_to_end::store::{Store, StoreKind};
-use end_to_end::{processor, wait};
+use end_to_end::wait;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
@@ -92,7 +92,6 @@ fn a_service_with_many_files_is_reloaded_once_when_all_change() {
 
 #[test]
 fn three_hundred_changes_in_two_seconds_are_three_reloads() {
-    let _place = processor::quiet();
     const CHANGES: u32 = 300;
     let fixture = Fixture::new();
     fixture.put("/name", "0");
@@ -146,7 +145,6 @@ fn ticks(process: &Process) -> u64 {
 /// The wall clock is set a month ahead, then two back; the monotonic clock is unaffected.
 #[test]
 fn wall_clock_jumps_neither_stop_nor_trigger_renders() {
-    let _place = processor::quiet();
     let fixture = Fixture::new();
     fixture.put("/name", "one");
     let template = "{{ getv(key='/name') }} {{ now(format='%Y-%m') }}\n";

@@ -18,7 +18,7 @@ use end_to_end::etcdctl::{Etcdctl, Release};
 use end_to_end::process::Process;
 use end_to_end::programs;
 use end_to_end::store::{Store, StoreKind};
-use end_to_end::{processor, wait};
+use end_to_end::wait;
 
 /// Exit status, stdout, and stderr as far as it is the client's word (its log lines are not).
 type Outcome = (i32, Vec<u8>, String);
@@ -138,7 +138,6 @@ const FORMATS: [&str; 5] = ["simple", "fields", "json", "protobuf", "table"];
 
 #[test]
 fn reads_are_the_same_in_every_format() {
-    let _place = processor::busy();
     let (store, lease) = filled();
     let reads: &[&[&str]] = &[
         &["get", "a"],

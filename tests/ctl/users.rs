@@ -1,6 +1,5 @@
 //! Users, roles, and authenticated calls with either client.
 
-use end_to_end::processor;
 use end_to_end::store::{Store, StoreKind};
 
 use super::{FORMATS, is_comparable, muster_ctl, official_ctl, outcome, same};
@@ -11,7 +10,6 @@ fn etcd() -> Store {
 
 #[test]
 fn users_and_roles_are_the_same_in_every_format() {
-    let _place = processor::busy();
     // Two blanks surround an empty key.
     let lines = "role add r
 role grant-permission r read a b

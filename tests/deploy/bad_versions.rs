@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use end_to_end::{processor, wait};
+use end_to_end::wait;
 
 use super::site::{Site, docker, ends};
 
@@ -65,7 +65,6 @@ fn the_old_version_answers_for_one_that_dies_during_the_watch() {
 #[ignore = "run by `make long`"]
 fn a_version_that_passes_its_check_and_answers_500_is_out_within_five_seconds() {
     let site = Site::serving("nginx", CHECKED);
-    let _quiet = processor::quiet();
     let answers = site.under(&["GET /", "POST /"], || {
         site.deploy(
             "INSTANCE=bad STATUS=500 MONITOR=60s",

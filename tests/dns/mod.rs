@@ -25,7 +25,7 @@ use end_to_end::own_engine::OwnEngine;
 use end_to_end::process::{Process, Signal};
 use end_to_end::registry::Service;
 use end_to_end::store::{Store, StoreKind};
-use end_to_end::{http, port, processor, programs, wait, web};
+use end_to_end::{http, port, programs, wait, web};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
@@ -416,7 +416,6 @@ fn last_seen(
 
 #[test]
 fn a_container_that_stops_is_gone_from_answers_at_once() {
-    let _quiet = processor::quiet();
     let fixture = Fixture::new(&["--node", "here"]);
     let engine = Engine::of_machine();
     let service = Service::new(fixture.store.client());

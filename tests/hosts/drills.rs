@@ -12,7 +12,7 @@ use end_to_end::host::Host;
 use end_to_end::net::Net;
 use end_to_end::own_engine::OwnEngine;
 use end_to_end::process::Signal;
-use end_to_end::{http, processor, programs, wait};
+use end_to_end::{http, programs, wait};
 
 use super::capture::Capture;
 use super::page::Page;
@@ -348,7 +348,6 @@ fn secrets(fleet: &Fleet, token: &str) -> Vec<Vec<u8>> {
 #[test]
 #[ignore = "run by `make long`"]
 fn one_host_grows_to_three_that_serve_through_outages_and_send_nothing_in_the_clear() {
-    let _place = processor::busy();
     let mut fleet = Fleet::new();
     let capture = Capture::start(&fleet.net);
     let token = grow_to_three_hosts(&mut fleet);

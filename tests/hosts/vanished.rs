@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use end_to_end::host::Host;
 use end_to_end::net::Net;
 use end_to_end::process::Signal;
-use end_to_end::{processor, wait};
+use end_to_end::wait;
 use serde_json::json;
 
 use super::{await_instances, await_voters, hosts_in};
@@ -61,7 +61,6 @@ fn unplug_third_host(net: &Net, hosts: &[Host; 3], drill: &str) {
         await_instances(host, "shared.test", &["h1", "h2", "h3"]);
         await_instances(host, "alone.test", &["h3"]);
     }
-    let _quiet = processor::quiet();
     let (began, mut vanished, mut requests) = (Instant::now(), None::<Instant>, Vec::new());
     while vanished.is_none_or(|at| at.elapsed() < SPAN.1) {
         if vanished.is_none() && began.elapsed() >= SPAN.0 {

@@ -8,7 +8,7 @@ use std::process::Command;
 use end_to_end::docker::{Engine, OWNER_LABEL};
 use end_to_end::process::{Process, Signal};
 use end_to_end::small_disk::SmallDisk;
-use end_to_end::{processor, programs, wait, web};
+use end_to_end::{programs, wait, web};
 
 /// The flags of [`program`], in one line.
 const FLAGS: &str = "MUSTER_DEMO";
@@ -126,8 +126,6 @@ fn shows_the_four_screens(lines: &[String]) {
 #[test]
 #[ignore = "run by `make long`"]
 fn runs_beside_ten_containers_with_its_ports_taken_and_beside_another() {
-    // The demo fails when a request does, which two of them on a busy processor cannot promise.
-    let _place = processor::quiet();
     let engine = Engine::of_machine();
     let others: Vec<_> = (0..10).map(|_| web::start(&engine, "web")).collect();
     // Where this fails another process has the port already, which is as good.
@@ -169,7 +167,6 @@ fn runs_beside_ten_containers_with_its_ports_taken_and_beside_another() {
 #[test]
 #[ignore = "run by `make long`"]
 fn an_interrupt_at_any_stage_leaves_nothing_behind() {
-    let _place = processor::quiet();
     for moment in [
         "starting muster",
         "── 1. ",
@@ -182,6 +179,25 @@ fn an_interrupt_at_any_stage_leaves_nothing_behind() {
         assert_eq!(demo.end(), Some(130), "at `{moment}`");
         demo.left_nothing();
     }
+}
+
+#[test]
+fn local_processes_show_records_a_template_and_a_reload() {
+    let mut demo = Demo::start("--local --once");
+    assert!(demo.process.wait_exit(wait::LONG * 2).success());
+    let text = demo.process.lines().join("\n");
+    let (before, after) = text.split_once("$ kill -9").expect("a server is killed");
+    for part in [
+        "\"Key\" : \"/services/shop/",
+        "{% for one in",
+        "\nshop-1",
+        "\nshop-2",
+    ] {
+        assert!(before.contains(part), "no `{part}` in {text}");
+    }
+    assert_eq!(after.matches("server ").count(), 1, "{text}");
+    assert_eq!(after.matches("\nshop-2").count(), 2, "{text}");
+    demo.left_nothing();
 }
 
 #[test]

@@ -17,6 +17,7 @@ mod package;
 mod pods;
 mod project;
 mod release;
+mod set_up;
 mod systemd;
 mod up_compose;
 mod up_unit;

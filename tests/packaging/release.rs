@@ -69,7 +69,7 @@ fn the_scheduled_workflow_runs_existing_targets_and_the_tests_of_every_release()
         "make peers",
         "make systems",
         "make podman",
-        "make test MUSTER_TEST_ENGINE=current",
+        "make test-all MUSTER_TEST_ENGINE=current",
     ];
     let others = others.map(str::to_owned);
     for command in releases.lines().map(compatible).chain(others) {

@@ -269,7 +269,6 @@ fn run(rounds: impl Iterator<Item = Round>, duration: Duration) -> (Vec<Round>, 
 #[test]
 #[ignore = "run by `make long`"]
 fn the_first_rounds_of_fixed_seeds_keep_the_invariants() {
-    let _place = end_to_end::processor::busy();
     let rounds = [1, 2, 3]
         .into_iter()
         .flat_map(|seed| steps::of_seed(seed).take(2));

@@ -47,13 +47,11 @@ fn an_instance_that_is_not_known_yet_is_awaited_and_one_that_has_left_is_refused
     assert_logged_once(&mut h2, "not registered on this host");
 
     let address = listen(&h1, &[&Target::of(&late)]);
-    let quiet = end_to_end::processor::quiet();
     let mut early = TcpStream::connect(address).unwrap();
     register(&h1, &late);
     let mut name = [0];
     early.read_exact(&mut name).unwrap();
     assert_eq!(&name, b"l");
-    drop(quiet);
 
     h1.try_run(&["ctl", "del", &key(&late)]).unwrap();
     await_refused(address);
@@ -138,7 +136,7 @@ fn a_relay_that_stops_reading_is_avoided_until_it_answers_again() {
     let (shared, alone) = (listen(&h1, &[&there, &here]), listen(&h1, &[&there]));
     let [mut patient, mut movable] = [alone, shared].map(Session::await_open);
     assert_eq!(movable.server, b't');
-    let (pid, _quiet) = (state(&h2).pid.to_string(), end_to_end::processor::busy());
+    let pid = state(&h2).pid.to_string();
     run("kill", &["-STOP", &pid]);
     let moved = Session::open(shared).map(|one| one.server);
     let end = movable.end();
@@ -154,7 +152,6 @@ fn a_relay_that_stops_reading_is_avoided_until_it_answers_again() {
 
 #[test]
 fn readers_that_stall_hold_up_no_other_and_their_data_is_bounded() {
-    let _busy = end_to_end::processor::busy();
     let [mut h1, _h2] = pair();
     let mut bystander = Session::await_open(echo_through(&h1, "h2", b'a'));
     let server = TcpListener::bind(loopback()).unwrap();

@@ -44,7 +44,6 @@ fn signal_relay(pid: i32, signal: Signal) {
 
 #[test]
 fn the_earlier_relay_stays_while_only_it_reaches_a_host() {
-    let _busy = end_to_end::processor::busy();
     let [mut h1, mut h2] = pair();
     let address = echo_through(&h1, "h2", b'a');
     let pid = state(&h1).pid;
@@ -61,7 +60,6 @@ fn the_earlier_relay_stays_while_only_it_reaches_a_host() {
 
 #[test]
 fn the_earlier_relay_also_stays_for_the_service_of_a_grant() {
-    let _busy = end_to_end::processor::busy();
     let [mut h1, mut h2] = pair();
     register(&h1, &record("h2", echo_at(loopback(), b'a')));
     h1.try_run(&["grant", "add", "shop", "--connect", "web"])
@@ -93,8 +91,6 @@ fn a_muster_that_hangs_is_not_taken_for_a_firewall() {
 
 #[test]
 fn a_worker_whose_relay_hangs_or_that_is_silent_has_a_problem_in_the_lists() {
-    // A relay that hangs is replaced after 10 s.
-    let _quiet = end_to_end::processor::quiet();
     let [mut h1, mut w1] = ["h1", "w1"].map(Host::new);
     h1.start();
     w1.join(&h1.invite(&["--worker"]));
@@ -121,7 +117,6 @@ fn a_worker_whose_relay_hangs_or_that_is_silent_has_a_problem_in_the_lists() {
 
 #[test]
 fn a_host_that_no_relay_reaches_delays_no_upgrade() {
-    let _busy = end_to_end::processor::busy();
     let [mut h1, mut h2] = pair();
     echo_through(&h1, "h2", b'a');
     let pids = [&h1, &h2].map(|host| state(host).pid);
@@ -180,7 +175,6 @@ fn assert_dial_is_answered([h1, h2]: &mut [Host; 2], signal: Signal) {
 
 #[test]
 fn a_new_relay_answers_the_first_dials_if_muster_ends_or_hangs() {
-    let _busy = end_to_end::processor::busy();
     for signal in [Signal::KILL, Signal::TERM, Signal::STOP] {
         let mut hosts = pair();
         hosts[1].program = other_build(&hosts[1]);
@@ -218,7 +212,6 @@ fn a_released_fleet_reaches_a_host_whose_muster_ends_right_after_its_upgrade() {
 
 #[test]
 fn a_replaced_relay_takes_connections_until_its_successor_answers() {
-    let _busy = end_to_end::processor::busy();
     let mut hosts = pair();
     let (address, replaced) = interrupt_upgrade(&mut hosts, Signal::STOP);
     assert_served_for_the_delay(address);
@@ -229,7 +222,6 @@ fn a_replaced_relay_takes_connections_until_its_successor_answers() {
 
 #[test]
 fn a_replaced_relay_takes_connections_without_muster_until_it_is_stopped() {
-    let _busy = end_to_end::processor::busy();
     let mut hosts = pair();
     let (address, replaced) = interrupt_upgrade(&mut hosts, Signal::KILL);
     assert_served_for_the_delay(address);
@@ -243,7 +235,6 @@ fn a_replaced_relay_takes_connections_without_muster_until_it_is_stopped() {
 
 #[test]
 fn the_addresses_of_an_earlier_relay_refuse_no_connection_when_it_is_killed() {
-    let _busy = end_to_end::processor::busy();
     let [mut h1, mut h2] = pair();
     echo_through(&h1, "h2", b'a');
     let (mut w1, pid) = (Host::new("w1"), state(&h1).pid);

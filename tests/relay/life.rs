@@ -43,7 +43,6 @@ pub(super) fn other_build(host: &Host) -> PathBuf {
 
 #[test]
 fn a_crash_a_restart_and_an_upgrade_of_both_hosts_cut_no_connection() {
-    let _busy = end_to_end::processor::busy();
     let mut hosts = pair();
     let address = echo_through(&hosts[0], "h2", b'a');
     let pids = hosts.each_ref().map(|host| state(host).pid);
@@ -91,7 +90,6 @@ fn a_crash_a_restart_and_an_upgrade_of_both_hosts_cut_no_connection() {
 fn a_killed_relay_is_back_within_a_second_and_its_connections_are_reset() {
     let hosts = pair();
     let address = echo_through(&hosts[0], "h2", b'a');
-    let _quiet = end_to_end::processor::quiet();
     for host in &hosts {
         let (mut session, pid) = (Session::await_open(address), state(host).pid);
         let killed = Instant::now();
@@ -126,7 +124,6 @@ pub(super) fn await_held(up: i32, relay: i32) {
 fn the_addresses_of_a_killed_relay_refuse_no_connection() {
     let hosts = pair();
     let address = echo_through(&hosts[0], "h2", b'a');
-    let _quiet = end_to_end::processor::quiet();
     for _ in 0..3 {
         let (mut session, pid) = (Session::await_open(address), state(&hosts[0]).pid);
         let up = agent::process::Stat::of(pid).expect("it runs").parent;

@@ -5,7 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 
 use end_to_end::store::{Store, StoreKind};
-use end_to_end::{http, port, processor, wait};
+use end_to_end::{http, port, wait};
 use serde_json::{Value, json};
 
 use crate::routes::node::{Ask, Loop, Node, assert_none_lost};
@@ -80,7 +80,6 @@ fn instances_share_the_traffic_by_weight_cookie_state_and_priority() {
 }
 
 fn reloads_lose_nothing(proxy: &str) {
-    let _busy = processor::busy();
     let mut nodes = [Node::new("h1", Some(proxy)), Node::new("w1", None)];
     Node::form(&mut nodes);
     let (front, store) = (&nodes[0], &nodes[0].endpoint);

@@ -61,7 +61,6 @@ fn await_expiry(voter: &Host, key: &str) {
 }
 
 fn assert_records_outlast_a_slow_start(invitation: &[&str]) {
-    let _busy = end_to_end::processor::busy();
     let [h1, mut h2] = hosts(invitation);
     let grant = ["grant", "add", "api", "--register", "web", "--hosts", "h2"];
     h1.try_run(&grant).unwrap();
@@ -92,7 +91,6 @@ fn the_records_of_a_worker_and_its_sidecars_outlast_its_slow_start() {
 
 #[test]
 fn the_records_last_while_a_muster_that_was_told_to_stop_waits_for_its_store() {
-    let _busy = end_to_end::processor::busy();
     let [h1, mut h2] = hosts(&[]);
     h1.await_votes("h1=voter h2=copy");
     let key = leased(&h1, "h2", &h2.endpoint, TTL);

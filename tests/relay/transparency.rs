@@ -137,7 +137,6 @@ fn converse(parts: &[Part; 2], address: SocketAddr, server: &TcpListener) -> [Se
 
 #[test]
 fn random_conversations_end_as_they_do_without_the_relays() {
-    let _busy = end_to_end::processor::busy();
     let [h1, h2] = pair();
     let lanes = Vec::from_iter((0..LANES).map(|_| {
         let direct = loopback();
@@ -150,7 +149,6 @@ fn random_conversations_end_as_they_do_without_the_relays() {
 
 #[test]
 fn random_conversations_end_as_they_do_without_a_link() {
-    let _busy = end_to_end::processor::busy();
     for node in ["h1", "h2"] {
         let [h1, h2] = pair();
         let direct = loopback();

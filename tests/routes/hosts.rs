@@ -15,7 +15,7 @@ use std::time::Duration;
 use end_to_end::net::Net;
 use end_to_end::own_engine::OwnEngine;
 use end_to_end::process::{Process, Signal};
-use end_to_end::{http, processor, programs, wait, web};
+use end_to_end::{http, programs, wait, web};
 use tokio_tungstenite::tungstenite::{self, Message};
 
 use super::MUSTER;
@@ -266,7 +266,6 @@ fn drain_waits_for_requests_and_names_what_it_cuts(hosts: &Hosts) {
 #[test]
 #[ignore = "run by `make long`"]
 fn no_request_is_lost_between_hosts() {
-    let place = processor::busy();
     let mut hosts = Hosts::start();
     let (plain, outside) = (hosts.net.address(PLAIN), hosts.net.outside());
     let listener = TcpListener::bind((outside, 0)).unwrap();
@@ -328,7 +327,6 @@ fn no_request_is_lost_between_hosts() {
         hosts.ask(DOCKER, &format!("drain {old} --then stop"));
         shop_is_current();
     });
-    drop(place);
     for verb in ["stop", "kill"] {
         hosts.without_loss(verb, || {
             hosts

@@ -6,7 +6,7 @@ use std::io::Write as _;
 use std::net::TcpStream;
 
 use agent::process::listed_children;
-use end_to_end::{http, processor, wait};
+use end_to_end::{http, wait};
 use serde_json::json;
 
 use super::fronts::{Front, Kind};
@@ -44,7 +44,6 @@ fn kib_below(pid: u32) -> u64 {
 
 /// Replaces a route and opens a WebSocket, `changes` times.
 fn memory_is_bounded(proxy: &'static str, changes: usize, limit_mib: u64) {
-    let _busy = processor::busy();
     let service = Service::start("chat");
     let mut front = Front::start(Kind::BuiltIn(proxy), false, |store| {
         echo::register(store, "chat", service.port, &["chat.test/"]);

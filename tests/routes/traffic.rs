@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use end_to_end::etcdctl::{Etcdctl, Release};
-use end_to_end::{processor, wait};
+use end_to_end::wait;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;
 
@@ -324,7 +324,6 @@ fn peer_traefik_gives_the_reference_results() {
 
 #[test]
 fn more_websockets_than_the_soft_limit_of_files_are_held() {
-    let _place = processor::busy();
     let maximum = getrlimit(Resource::Nofile).maximum;
     setrlimit(
         Resource::Nofile,

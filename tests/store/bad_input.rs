@@ -20,7 +20,7 @@ use end_to_end::neighbours::block_on;
 use end_to_end::process::Process;
 use end_to_end::store::{Store, StoreKind};
 use end_to_end::wire::{self, Connection};
-use end_to_end::{processor, programs, wait};
+use end_to_end::{programs, wait};
 
 /// Clients that send the same at once.
 const CLIENTS: usize = 8;
@@ -247,7 +247,6 @@ fn headers(path: &str, stream: u32) -> Vec<u8> {
 
 #[test]
 fn oversized_requests_cost_no_memory() {
-    let _place = processor::busy();
     let mut store = Store::prepare(muster());
     store.restart();
     let bystander = Bystander::start(store.port(), "");
@@ -329,7 +328,6 @@ fn read_frame(stream: &mut TcpStream) -> std::io::Result<(u8, u8, Vec<u8>)> {
 
 #[test]
 fn frame_floods_are_disconnected_or_throttled() {
-    let _place = processor::busy();
     let mut store = Store::prepare(muster());
     store.restart();
     let bystander = Bystander::start(store.port(), "");
@@ -382,7 +380,6 @@ fn frame_floods_are_disconnected_or_throttled() {
 /// Foreign connections to the peer port cost the members nothing.
 #[test]
 fn garbage_between_members_is_cut_off() {
-    let _place = processor::busy();
     let mut cluster = Cluster::start(Path::new(env!("CARGO_BIN_EXE_muster")), 3);
     let leader = cluster.leader_among(&cluster.all());
     let client = cluster.client_of(&cluster.all());
@@ -424,7 +421,6 @@ fn garbage_between_members_is_cut_off() {
 
 #[test]
 fn password_guessing_does_not_block_other_clients() {
-    let _place = processor::busy();
     const GUESSES: usize = 200;
     const AWAITED: usize = 8;
     let mut store = Store::prepare(muster());
@@ -502,7 +498,6 @@ fn password_guessing_does_not_block_other_clients() {
 
 #[test]
 fn invalid_certificates_are_refused_repeatedly() {
-    let _place = processor::busy();
     const ATTEMPTS: usize = 60;
     let folder = tempfile::tempdir().expect("temporary folder");
     let mut authority = Authority::new(folder.path(), "authority");

@@ -17,7 +17,6 @@ mod watches;
 use std::ops::Range;
 use std::path::PathBuf;
 
-use end_to_end::processor;
 use end_to_end::store::StoreKind;
 
 use crate::store::differential::excuse::Series;
@@ -42,7 +41,6 @@ fn seeds() -> Range<u64> {
 }
 
 async fn same(series: Series) {
-    let _place = processor::busy();
     let muster = muster();
     let mut pair = Pair::start(&muster, series).await;
     let mut failures = Vec::new();

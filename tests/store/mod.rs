@@ -29,7 +29,7 @@ use end_to_end::etcdctl::{Etcdctl, Release};
 use end_to_end::process::{Process, Signal};
 use end_to_end::segment::Segment;
 use end_to_end::store::{Store, StoreKind};
-use end_to_end::{http, processor, programs, wait};
+use end_to_end::{http, programs, wait};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
@@ -100,7 +100,6 @@ fn a_stop_signal_exits_cleanly_and_keeps_all_keys() {
 
 #[test]
 fn every_acknowledged_write_survives_kill_9() {
-    let _place = processor::busy();
     let mut store = Store::start(muster());
     let acknowledged = Mutex::new(BTreeSet::new());
     for round in 0..3 {
@@ -197,7 +196,6 @@ fn a_clock_that_jumps_ends_no_lease_and_loses_nothing() {
 #[test]
 #[ignore = "run by `make long`"]
 fn disk_use_stays_bounded_by_snapshots() {
-    let _place = processor::busy();
     let mut store = Store::prepare(muster());
     for option in [
         "--snapshot-count=50",

@@ -7,7 +7,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use end_to_end::neighbours::block_on;
-use end_to_end::processor;
 use end_to_end::store::Store;
 use end_to_end::wire::{self, Connection, PUT};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -73,7 +72,6 @@ fn is_quick(store: &Store, server: SocketAddr, head: Request<()>, body: Bytes) {
 
 #[test]
 fn a_large_put_takes_few_round_trips() {
-    let _place = processor::quiet();
     let store = start(&[]);
     let put = wire::framed(&wire::put("k", VALUE_BYTES));
     is_quick(&store, address(&store), wire::grpc(PUT), put);
@@ -81,7 +79,6 @@ fn a_large_put_takes_few_round_trips() {
 
 #[test]
 fn a_large_put_in_json_takes_few_round_trips() {
-    let _place = processor::quiet();
     let store = start(&[]);
     let value = STANDARD.encode("v".repeat(VALUE_BYTES));
     let json = format!(r#"{{"key":"aw==","value":"{value}"}}"#);
@@ -91,7 +88,6 @@ fn a_large_put_in_json_takes_few_round_trips() {
 
 #[test]
 fn a_large_put_through_a_proxy_takes_few_round_trips() {
-    let _place = processor::quiet();
     let store = start(&[]);
     let (_proxy, address) = proxy(&store);
     let put = wire::framed(&wire::put("k", VALUE_BYTES));

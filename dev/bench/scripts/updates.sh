@@ -7,7 +7,7 @@ set -euo pipefail
 
 [ $# = 1 ] || { echo "usage: $0 PROGRAM" >&2; exit 2; }
 muster=$(realpath "$1")
-compose=${MUSTER_TEST_COMPOSE:-${MUSTER_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/muster}/compose-5.5.1/bin/docker-compose}
+compose=${MUSTER_TEST_COMPOSE:-${MUSTER_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/muster}/compose/docker-compose}
 # Below the ephemeral ports; MUSTER_PORT selects another three.
 port=${MUSTER_PORT:-23920}
 PATH=$(dirname "$compose"):$PATH:/usr/sbin

@@ -6,7 +6,22 @@ use sim::{BUGS, Bug, Options, run};
 /// room for the worlds to change.
 const SEEDS_TO_FIND: u64 = 100;
 
-/// `make simulate`, a part of `make test`, runs a hundred.
+fn simulate(flags: &[&str]) {
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_simulate"));
+    command.args(["--seeds=100", "--threads=1"]).args(flags);
+    assert!(command.status().expect("simulate runs").success());
+}
+
+#[test]
+fn a_hundred_seeds_of_stores_pass() {
+    simulate(&[]);
+}
+
+#[test]
+fn a_hundred_seeds_of_fleets_pass() {
+    simulate(&["--fleet"]);
+}
+
 #[test]
 fn sound_worlds_keep_every_promise() {
     let mut registrations = 0;

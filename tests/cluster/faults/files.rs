@@ -17,7 +17,7 @@ use end_to_end::cluster::Cluster;
 use end_to_end::confdir::Confdir;
 use end_to_end::net::Net;
 use end_to_end::process::{Process, Signal};
-use end_to_end::{http, processor, programs, wait};
+use end_to_end::{http, programs, wait};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -27,7 +27,7 @@ use super::MUSTER;
 const ROUNDS: usize = 12;
 /// After so many of them all must be well.
 const ROUNDS_UNTIL_PEACE: usize = 4;
-/// Seed of the run in `make test`: any will do.
+/// Seed of the run in `make test-all`: any will do.
 const SEED: u64 = 7;
 /// How long confd is waited for to come to the step at which it is to be killed; then it is killed wherever it is.
 const TIMEOUT: Duration = Duration::from_millis(700);
@@ -631,7 +631,6 @@ fn run_seed(seed: u64) {
 #[test]
 #[ignore = "run by `make long`"]
 fn files_match_the_keys_after_any_faults() {
-    let _place = processor::busy();
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
     let long = Duration::from_secs(60 * number("FAULT_MINUTES").unwrap_or_default());
     let began = Instant::now();

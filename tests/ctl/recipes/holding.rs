@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use end_to_end::cluster::Cluster;
 use end_to_end::process::{Process, Signal};
-use end_to_end::{processor, wait};
+use end_to_end::wait;
 
 use super::{
     Fixture, LONG_TTL, MUSTER, NO_GRACE, SHORT_TTL, WHILE_HELD, assert_succeeds, ctl_at, lines,
@@ -115,7 +115,6 @@ fn a_command_that_loses_its_lock_is_signalled_then_killed() {
 
 #[test]
 fn a_command_ends_before_its_lease_does() {
-    let _place = processor::quiet();
     on_both(|fixture| {
         let script =
             "trap '' TERM; echo holding; while :; do date +%s.%N > \"$0\"; sleep 0.02; done";

@@ -27,7 +27,6 @@ pub mod pebble;
 pub mod pinned;
 pub mod played_engine;
 pub mod podman;
-pub mod processor;
 pub mod redis;
 pub mod registry;
 pub mod segment;
@@ -39,4 +38,4 @@ pub mod vault;
 pub mod wire;
 pub mod zookeeper;
 
-pub use parts::{docker, http, nginx, port, process, programs, wait, web};
+pub use parts::{docker, http, lock, nginx, port, process, programs, wait, web};

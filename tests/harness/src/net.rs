@@ -8,8 +8,8 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Mutex, PoisonError};
 
+use crate::lock::Lock;
 use crate::programs;
 
 /// The prefix of the names of everything made here; the process id of the owner follows.
@@ -39,9 +39,8 @@ impl Net {
     #[must_use]
     pub fn new(members: usize) -> Self {
         static MADE: AtomicU32 = AtomicU32::new(0);
-        /// Held until an address is taken, so that no other test finds it free.
-        static CREATION: Mutex<()> = Mutex::new(());
-        let making = CREATION.lock().unwrap_or_else(PoisonError::into_inner);
+        // Held until an address is taken, so that no other test finds it free.
+        let making = Lock::take("test-network");
         remove_leftovers();
         let (owner, number) = (std::process::id(), MADE.fetch_add(1, Ordering::Relaxed));
         let name = |part: &str| format!("{PREFIX}-{owner}-{number}-{part}");

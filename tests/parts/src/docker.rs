@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
+use crate::lock::Lock;
 use crate::programs;
 
 /// On everything that is started here; the value is the pid of the owner.
@@ -154,8 +155,7 @@ impl Engine {
         programs: &[(&Path, &str)],
     ) -> Result<String, String> {
         // In containerd's image store, two first builds fail when both set the tag.
-        static BUILD: std::sync::Mutex<()> = std::sync::Mutex::new(());
-        let _turn = BUILD.lock();
+        let _turn = Lock::take(&format!("image-{tag}"));
         let stamp = stamp(files, programs);
         let format = format!("{{{{.Id}}}} {{{{index .Config.Labels \"{SOURCE_LABEL}\"}}}}");
         let found = self.run(&["image", "inspect", "--format", &format, tag]);

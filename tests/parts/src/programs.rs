@@ -106,7 +106,7 @@ pub fn consul() -> PathBuf {
 #[must_use]
 pub fn compose() -> PathBuf {
     let given = std::env::var_os("MUSTER_TEST_COMPOSE").map(PathBuf::from);
-    present(given.unwrap_or_else(|| cache().join("compose-5.5.1/bin/docker-compose")))
+    present(given.unwrap_or_else(|| cache().join("compose/docker-compose")))
 }
 
 /// Debian's or Ubuntu's ZooKeeper (3.8 in Debian 12), a Java archive that lists its own dependencies.

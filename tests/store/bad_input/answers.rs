@@ -4,7 +4,6 @@ use std::io::{Read as _, Write as _};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use end_to_end::processor;
 use end_to_end::store::Store;
 
 use super::{Bystander, CLIENTS, connect, from_many_clients, muster, post};
@@ -55,7 +54,6 @@ fn put(key: &str, value: &[u8]) -> String {
 #[test]
 #[ignore = "run by `make long`"]
 fn large_answers_take_a_bounded_memory() {
-    let _place = processor::busy();
     let mut store = Store::prepare(muster()).with_option(BUDGET);
     store.restart();
     let value = vec![b'v'; VALUE_BYTES];

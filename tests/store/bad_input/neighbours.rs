@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use end_to_end::{neighbours, processor};
+use end_to_end::neighbours;
 
 use super::pressure::{address, start};
 
@@ -21,14 +21,12 @@ fn check(seed: u64, seconds: u64) {
 
 #[test]
 fn good_clients_lose_nothing_beside_bad_ones() {
-    let _place = processor::quiet();
     check(1, 12);
 }
 
 #[test]
 #[ignore = "run by `make torture`"]
 fn good_clients_lose_nothing_beside_bad_ones_for_long() {
-    let _place = processor::quiet();
     for seed in [2, 3] {
         check(seed, 45);
     }

@@ -13,7 +13,7 @@ use end_to_end::neighbours::block_on;
 use end_to_end::process::Process;
 use end_to_end::store::{Store, StoreKind};
 use end_to_end::wire::{self, Call, Connection, PUT, RANGE, SNAPSHOT, TXN, WATCH};
-use end_to_end::{port, processor, wait};
+use end_to_end::{port, wait};
 use futures::future::try_join_all;
 use store_proto::etcdserverpb as pb;
 use store_proto::etcdserverpb::request_op::Request as Op;
@@ -92,7 +92,6 @@ fn survives(port: u16, count: u32, call: impl Fn(u32) -> Vec<u8>) {
 
 #[test]
 fn cancelled_calls_do_not_end_their_connection() {
-    let _place = processor::busy();
     let cancelled = |id| [headers(RANGE, id), frame(3, 0, id, b"\0\0\0\x08")].concat();
     let store = start(&[]);
     survives(store.port(), 20_000, cancelled);
@@ -108,7 +107,6 @@ fn malformed_calls_do_not_end_their_connection() {
 
 #[test]
 fn oversized_puts_do_not_end_their_connection() {
-    let _place = processor::busy();
     let store = start(&[]);
     succeeds(async {
         let connection = Connection::open(address(&store)).await?;
@@ -125,7 +123,6 @@ fn oversized_puts_do_not_end_their_connection() {
 
 #[test]
 fn a_burst_of_large_puts_waits_and_small_calls_pass_it() {
-    let _place = processor::busy();
     let store = start(&[]);
     succeeds(async {
         let connection = Connection::open(address(&store)).await?;
@@ -173,7 +170,6 @@ fn an_upload_that_ignores_its_window_is_slowed_down_and_stored() {
 
 #[test]
 fn uploads_that_wait_for_memory_keep_their_small_window() {
-    let _place = processor::busy();
     let mut store = start(&["--max-range-bytes=16777216"]);
     let address = address(&store);
     let before = store.process().resident_kib();
@@ -210,7 +206,6 @@ fn plain(method: &str, path: &str) -> Request<()> {
 /// The uploads of one connection take turns, so they reach the member together.
 #[test]
 fn forty_large_puts_at_once_are_stored_over_every_api() {
-    let _place = processor::busy();
     let store = start(&[]);
     let value = "v".repeat(1_000_000);
     let json = format!(r#"{{"key":"aw==","value":"{}"}}"#, STANDARD.encode(&value));
@@ -368,7 +363,6 @@ fn stalled_readers_do_not_block_other_clients_of_a_proxy() {
 
 #[test]
 fn unread_responses_take_a_bounded_memory() {
-    let _place = processor::busy();
     let mut store = start(&["--max-range-bytes=67108864"]);
     let address = address(&store);
     succeeds(async {

@@ -1,0 +1,136 @@
+//! The scripts behind `make demo` and `make test`, on machines that lack something.
+
+use std::fs;
+use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::process::Command;
+
+use end_to_end::programs;
+
+use super::output_of;
+
+/// Runs a script as a user who has no programs but basic tools and these stubs. Returns its success and output.
+fn run(line: &str, stubs: &[(&str, &str)]) -> (bool, String) {
+    let folder = tempfile::tempdir().unwrap();
+    for tool in ["bash", "dirname", "mktemp", "rm", "sed", "tail", "timeout"] {
+        symlink(programs::system(tool), folder.path().join(tool)).unwrap();
+    }
+    for (name, text) in [("cargo", ""), ("id", "echo 1000")].iter().chain(stubs) {
+        let file = folder.path().join(name);
+        fs::write(&file, format!("#!/bin/sh\n{text}\n")).unwrap();
+        fs::set_permissions(file, fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    let mut shell = Command::new("/bin/sh");
+    shell
+        .env_clear()
+        .envs([("PATH", folder.path()), ("HOME", folder.path())]);
+    shell.current_dir(programs::source().join("dev/scripts"));
+    let output = shell
+        .args(["-c", &format!("{line} 2>&1")])
+        .output()
+        .unwrap();
+    (
+        output.status.success(),
+        String::from_utf8(output.stdout).unwrap(),
+    )
+}
+
+#[test]
+fn a_failed_installation_names_its_cause_and_what_is_missing() {
+    let assert_refusal = |stubs: &[(&str, &str)], cause: &str| {
+        let (is_success, output) = run("./deps.sh build", stubs);
+        assert!(!is_success, "{output}");
+        for part in [
+            &format!("error: {cause}"),
+            "(Debian: gcc libc6-dev)",
+            "\nhint: ",
+        ] {
+            assert!(output.contains(part), "no `{part}` in {output}");
+        }
+    };
+    assert_refusal(&[], "apt-get not found");
+    assert_refusal(&[("apt-get", "")], "installing needs root");
+    for (message, cause) in [
+        ("E: Failed to fetch gcc.deb", "apt-get cannot reach"),
+        ("No space left on device", "the disk is too full"),
+        (
+            "E: Packages need to be removed but remove is disabled.",
+            "the packages conflict",
+        ),
+    ] {
+        let sudo = format!("[ $1 = -n ] || {{ echo '{message}'; exit 100; }}");
+        assert_refusal(&[("apt-get", ""), ("sudo", &sudo)], cause);
+    }
+}
+
+#[test]
+fn a_missing_engine_stops_only_ci_and_the_targets_that_need_one() {
+    for (line, expected, text) in [
+        (
+            "./deps.sh docker-if-possible",
+            true,
+            "going on without a Docker engine",
+        ),
+        (
+            "./deps.sh docker",
+            false,
+            "error: no Docker engine can run here",
+        ),
+        ("./why-no-engine.sh", true, "Docker is not installed"),
+        ("CI=true ./why-no-engine.sh", false, "error: CI is set"),
+    ] {
+        let (is_success, output) = run(line, &[]);
+        assert!(
+            is_success == expected && output.contains(text),
+            "{line}: {output}"
+        );
+    }
+}
+
+#[test]
+fn dockers_own_packages_get_no_rival() {
+    let rival = "(Debian: docker-compose)";
+    let list = |stubs| run("./deps.sh --check compose", stubs).1;
+    assert!(list(&[]).contains(rival));
+    let beside = list(&[("dpkg-query", "echo ' installed '")]);
+    assert!(
+        beside.contains("Compose 2") && !beside.contains(rival),
+        "{beside}"
+    );
+}
+
+/// A renamed test would silently leave its group.
+#[test]
+fn the_schedule_names_only_existing_tests() {
+    let tests = output_of(Command::new(std::env::current_exe().unwrap()).arg("--list"));
+    let schedule = fs::read_to_string(programs::source().join(".config/nextest.toml")).unwrap();
+    let names = schedule
+        .lines()
+        .filter_map(|line| line.get(2..)?.strip_prefix("test(")?.strip_suffix(')'));
+    let (found, unknown): (Vec<_>, Vec<_>) = names.partition(|name| tests.contains(name));
+    assert!(!found.is_empty() && unknown.is_empty(), "{unknown:?}");
+}
+
+#[test]
+fn releases_share_a_test_only_if_its_code_and_helpers_are_the_same() {
+    const FILE: &str =
+        "use a::b;\nconst N: u8 = 1;\n\n#[test]\nfn one() {\n    // Why.\n    b(N);\n}\n";
+    let checksums = |text: &str| {
+        let folder = tempfile::tempdir().unwrap();
+        fs::write(folder.path().join("suite.rs"), text).unwrap();
+        let script = programs::source().join("dev/scripts/test-checksums.sh");
+        output_of(Command::new(script).arg(folder.path()))
+    };
+    let original = checksums(FILE);
+    assert!(original.starts_with("one "), "{original}");
+    for (from, to, is_shared) in [
+        ("a::b", "c::b", true),
+        ("Why", "Because", true),
+        ("}\n", "}\n#[test]\nfn two() {\n}\n", true),
+        ("b(N)", "b(2)", false),
+        ("= 1", "= 2", false),
+    ] {
+        let changed = checksums(&FILE.replace(from, to));
+        assert_eq!(changed.contains(&original), is_shared, "{to}");
+    }
+    assert_eq!(checksums(&FILE.replace("b(N)", "document(N)")), "");
+}
