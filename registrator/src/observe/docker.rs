@@ -167,9 +167,7 @@ impl Engine {
             .static_services
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        let mut all = known.services.iter();
-        all.find(|service| service.id == name || service.name == name)
-            .cloned()
+        known.services.find(name).cloned()
     }
 
     /// Follows the event stream forever. Safe to cancel at any time.

@@ -55,6 +55,12 @@ impl Services {
         self.current.values()
     }
 
+    /// The service with this id, or else the first with this name.
+    pub fn find(&self, name: &str) -> Option<&Container> {
+        let by_name = || self.iter().find(|service| service.name == name);
+        self.current.get(name).or_else(by_name)
+    }
+
     /// Reads a new version of the file, and returns a message for each error. A malformed file changes nothing.
     ///
     /// Any part of an entry may be mistyped, and a file may end in the middle of one. A newly invalid entry therefore
@@ -72,8 +78,9 @@ impl Services {
             }
         }
         let mut gone = std::mem::take(&mut self.current);
+        let explicit = BTreeSet::from_iter(found.values().filter_map(explicit_id));
         gone.retain(|id, old| {
-            !found.contains_key(id) && !found.values().any(|new| replaces(new, old))
+            !found.contains_key(id) && explicit_id(old).is_none_or(|id| !explicit.contains(&id))
         });
         let hold = |entry: Value| {
             let known = self.held.iter().find(|(old, _)| *old == entry);
@@ -125,10 +132,10 @@ fn entries(text: &str) -> Result<Vec<Value>, String> {
     entries.ok_or_else(|| "there is no list of services; for none, write `services: []`".to_owned())
 }
 
-/// Whether `new` is a later version of `old` by its explicit id. Both would need the same key.
-fn replaces(new: &Container, old: &Container) -> bool {
-    let id = new.labels.get("muster.id");
-    id.is_some() && id == old.labels.get("muster.id") && new.name == old.name
+/// The name and the explicit id. A later service with both replaces an earlier one, because it needs the same key.
+fn explicit_id(service: &Container) -> Option<(String, String)> {
+    let id = service.labels.get("muster.id")?;
+    Some((service.name.clone(), id.to_owned()))
 }
 
 /// The first invalid setting of a service, such as an unknown check or a name that no layout can write.
@@ -276,6 +283,24 @@ mod tests {
         let mut services = Services::default();
         let faults = services.update(text, &rules());
         (services.iter().cloned().collect(), faults)
+    }
+
+    /// A scan would stop at the first service, whose name is the id of the second.
+    #[test]
+    fn a_service_is_found_by_its_id_without_a_scan() {
+        let text = "services: [{name: a, address: 10.0.0.1, port: 1}, {name: b, address: 10.0.0.1, port: 2}]";
+        let mut services = Services::default();
+        services.update(text, &rules());
+        let last = services.iter().last().unwrap().clone();
+        services
+            .current
+            .values_mut()
+            .next()
+            .unwrap()
+            .name
+            .clone_from(&last.id);
+        assert_eq!(services.find(&last.id).unwrap().id, last.id);
+        assert_eq!(services.find(&last.name).unwrap().id, last.id);
     }
 
     #[test]

@@ -119,7 +119,7 @@ impl Inspector {
         let keys = best.iter().flat_map(|evaluation| evaluation.wanted.clone());
         let stored = self.stored_keys(config, &keys.collect()).await;
         let empty = BTreeMap::new();
-        let known = stored.as_ref().unwrap_or(&empty);
+        let known = &KeyIndex::new(stored.as_ref().unwrap_or(&empty));
         let mut rules = self.rules.clone();
         let decided = containers.iter().zip(best).map(|(container, best)| {
             let mut is_adopted = false;
@@ -127,7 +127,7 @@ impl Inspector {
                 if let Outcome::Registered(record) = &verdict.outcome
                     && record.state == State::Starting
                 {
-                    let stored = known.iter().map(|(key, value)| (&**key, &**value));
+                    let stored = known.candidates(&record.instance, &record.id).into_iter();
                     is_adopted |= rules.adopt_serving_copy(record, stored);
                 }
             }
@@ -241,10 +241,38 @@ impl Inspector {
     }
 }
 
+/// The stored keys by their last name, so that finding the keys of one record does not scan all.
+struct KeyIndex<'a>(BTreeMap<&'a str, Vec<(&'a str, &'a [u8])>>);
+
+impl<'a> KeyIndex<'a> {
+    fn new(stored: &'a BTreeMap<String, Vec<u8>>) -> Self {
+        let mut index = Self(BTreeMap::new());
+        for (key, value) in stored {
+            index
+                .0
+                .entry(last_name(key))
+                .or_default()
+                .push((key, value));
+        }
+        index
+    }
+
+    /// The keys that may belong to the record with this instance name and id.
+    fn candidates(&self, instance: &str, id: &str) -> BTreeMap<&'a str, &'a [u8]> {
+        let lists = [instance, id].map(|name| self.0.get(last_name(name)));
+        lists.into_iter().flatten().flatten().copied().collect()
+    }
+}
+
+fn last_name(key: &str) -> &str {
+    key.rsplit_once('/').map_or(key, |(_, name)| name)
+}
+
 /// Derives check results from the stored records.
-fn stored_check_results(checks: &[Check], stored: &BTreeMap<String, Vec<u8>>) -> CheckResults {
+fn stored_check_results(checks: &[Check], stored: &KeyIndex<'_>) -> CheckResults {
     let mut check_results = CheckResults::new();
     for check in checks {
+        let stored = stored.candidates(&check.instance, &check.id);
         for (_, value) in stored.iter().filter(|(key, _)| check.matches_key(key)) {
             let (state, since) = match Record::from_json(value) {
                 Ok(record) => match record.health {
@@ -338,4 +366,20 @@ pub(super) async fn values(
         }
     }
     Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_index_returns_only_the_keys_of_one_record() {
+        let keys = (0..100).flat_map(|at| [format!("/a/web-{at}"), format!("/b/eu/web:{at}")]);
+        let stored = keys.map(|key| (key, Vec::new())).collect();
+        let found = KeyIndex::new(&stored).candidates("web-7", "eu/web:7");
+        assert_eq!(
+            Vec::from_iter(found.into_keys()),
+            ["/a/web-7", "/b/eu/web:7"]
+        );
+    }
 }
