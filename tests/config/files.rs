@@ -95,3 +95,55 @@ fn a_stored_list_is_always_one_that_a_file_has_had() {
     shop.ok("config rollback 6 --now");
     assert_eq!(stored(), "0/a 3 owner kim");
 }
+
+#[test]
+fn a_field_that_was_set_separately_stays_while_its_element_does_not_move() {
+    let (shop, folder) = (Shop::new(0), Confdir::new());
+    let apply = format!("config apply /p/ {}/p.yaml --now", folder.path().display());
+    shop.ok("config set /p/db/0/password=hunter22 --now");
+    for (list, status, message) in [
+        ("{host: a}", 0, "such as /p/db/0/password; they stay"),
+        ("{host: b}, {host: c}", 0, "+ /p/db/0/host=b"),
+        (
+            "{host: c}, {host: b}",
+            1,
+            "would stay, such as /p/db/0/password",
+        ),
+        (
+            "{host: b}",
+            1,
+            "also deletes 1 other key(s), such as /p/db/0/password",
+        ),
+    ] {
+        folder.write("p.yaml", &format!("db: [{list}]"));
+        shop.expect(status, &apply, &[message]);
+        shop.expect(0, "ctl get /p/db/0/password", &["hunter22"]);
+    }
+}
+
+#[test]
+fn a_backslash_that_becomes_a_control_character_gets_a_warning() {
+    let (shop, folder) = (Shop::new(0), Confdir::new());
+    for (name, text, warns) in [
+        ("a.env", r#"DIR="C:\apps\bin""#, true),
+        ("a.env", r#"DIR="C:\temp\new""#, true),
+        ("a.env", r#"DIR="\\server\tools""#, true),
+        ("a.env", r#"DIR=".\reports""#, true),
+        ("a.env", r#"USER="CORP\bob""#, true),
+        ("a.yaml", r#"DIR: "C:\apps\bin""#, true),
+        ("a.env", r"DIR='C:\apps\bin'", false),
+        ("a.env", r#"DIR="C:\\temp""#, false),
+        ("a.env", r#"TEXT="one\n\ttwo""#, false),
+    ] {
+        folder.write(name, text);
+        let printed = shop.ok(&format!(
+            "config apply /p/ {}/{name} --now",
+            folder.path().display()
+        ));
+        assert_eq!(
+            printed.contains("single quotes"),
+            warns,
+            "{text}: {printed}"
+        );
+    }
+}

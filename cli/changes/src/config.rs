@@ -69,6 +69,7 @@ async fn perform(
             prefix, file: path, ..
         } => {
             file = input::file(prefix, &path.to_string_lossy(), read(path)?)?;
+            file.escape_warnings().for_each(|text| report.note(text));
         }
         Action::Rollback { .. } | Action::Get { .. } | Action::Log { .. } => {}
     }
@@ -112,8 +113,10 @@ async fn propose_file(
     }
     let proposal = store.propose(&file.wanted).await?;
     // Read after the proposal, which no longer holds if a later change lengthens a list.
-    let (surplus, others) = file.lacks(store.names(folder).await?);
-    file.refuse(&surplus)?;
+    let (surplus, mut others) = file.lacks(store.names(folder).await?);
+    let lists = surplus.iter().filter_map(|key| file.list_of(key)).collect();
+    file.refuse(&surplus, &store.lists(lists).await?)?;
+    others.extend(surplus);
     if let Some(first) = others.first() {
         report.note(format!(
             "the file lacks {} stored key(s), such as {first}; they stay until `muster config unset`",

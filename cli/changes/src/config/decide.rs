@@ -3,7 +3,7 @@
 
 mod agent_state;
 pub(super) mod input;
-mod lists;
+pub(crate) mod lists;
 pub mod log;
 pub mod observation;
 pub mod proposal;

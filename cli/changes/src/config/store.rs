@@ -1,7 +1,7 @@
 //! The reads of `muster config`, and its connection.
 //! A refusal names the keys that the user lacks a right to.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use agent::Failure;
 use catalog::change::ORDER_KEY;
@@ -16,6 +16,7 @@ use store_proto::etcdserverpb::{TxnRequest, TxnResponse};
 use store_proto::mvccpb::KeyValue;
 
 use super::decide::input::Wanted;
+use super::decide::lists::Stored;
 use super::decide::log::{ENTRIES_PREFIX, Edit, Edits};
 use super::decide::proposal::{KEYS_MAX, Proposal};
 use crate::store::unreachable;
@@ -57,6 +58,20 @@ impl Store {
             .iter()
             .map(|pair| String::from_utf8_lossy(&pair.key).into_owned())
             .collect())
+    }
+
+    pub(super) async fn lists(&self, lists: BTreeSet<&str>) -> Result<Stored, Failure> {
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let mut stored = Stored::new();
+        for list in lists {
+            let request = ops::read(&KeyRange::prefix(format!("{list}/").as_bytes()));
+            let found = self.link.range(Retry::Short, request).await;
+            let found = found.map_err(|error| failure(error, &format!("read {list}/")))?;
+            for pair in found.kvs {
+                stored.insert(text(&pair.key), (text(&pair.value), pair.create_revision));
+            }
+        }
+        Ok(stored)
     }
 
     /// `None` if the user may not read the range.

@@ -29,6 +29,20 @@ pub(crate) struct File {
     pub(super) lists: BTreeSet<String>,
 }
 
+impl File {
+    /// Names each value in which a backslash has probably become a control character by mistake.
+    pub(crate) fn escape_warnings(&self) -> impl Iterator<Item = String> {
+        self.wanted.iter().filter_map(|(key, value)| {
+            let char = unintended_control(value.as_ref()?)?;
+            Some(format!(
+                "the value of {key} has the control character U+{:04X}. In double quotes, a backslash starts an escape; \
+                 to keep it, use single quotes or write it twice",
+                u32::from(char)
+            ))
+        })
+    }
+}
+
 /// A file's names, each with a slash before it.
 #[derive(Default)]
 struct Names {
@@ -110,6 +124,22 @@ pub(crate) fn collect(
         return Err(format!("the key {key:?} {problem}"));
     }
     Ok(wanted)
+}
+
+/// Tabs and line breaks are usually intended, except in a Windows path such as `"C:\temp\new"`.
+fn unintended_control(value: &str) -> Option<char> {
+    let is_path = match value.as_bytes() {
+        [b'\\', ..] => true,
+        // Indented text after a name of one letter is no path.
+        [_, b':', b'\n', b' ' | b'-', ..] => false,
+        [b'A'..=b'Z' | b'a'..=b'z', b':', next, ..] | [b'.', b'.', next, ..] | [b'.', next, ..] => {
+            *next == b'\\' || next.is_ascii_control()
+        }
+        _ => false,
+    };
+    value
+        .chars()
+        .find(|char| char.is_control() && (is_path || !"\t\n\r".contains(*char)))
 }
 
 /// Judges by the name, or else by the first line that is no comment.
