@@ -176,15 +176,7 @@ fn index(typed: &[TypedValue]) -> Result {
                 TypedValue::element(item.clone(), list.element)
             }
             Value::Map(map) => match &at.value {
-                Value::String(key) => {
-                    // A missing key gives the zero value of the element type.
-                    let value = match (map.entries().get(key), map.element) {
-                        (Some(value), _) => value.clone(),
-                        (None, Type::String) => "".into(),
-                        (None, _) => Value::Nil,
-                    };
-                    TypedValue::element(value, map.element)
-                }
+                Value::String(key) => TypedValue::element(map.get_or_zero(key), map.element),
                 Value::Nil => return Err("value is nil; should be of type string".to_owned()),
                 other => {
                     let name = type_name(other);

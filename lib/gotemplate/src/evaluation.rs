@@ -309,6 +309,12 @@ impl<'t> Scope<'t> {
                     return self.call(dot, Callee::Function(&method), name, at, call_args);
                 }
             }
+            Value::List(list) => {
+                let find = self.template.options.list_method;
+                if let Some(method) = find.and_then(|find| find(list, name)) {
+                    return self.call(dot, Callee::Function(&method), name, at, call_args);
+                }
+            }
             Value::Struct(one) => {
                 if let Some(value) = one.get(name) {
                     if has_arguments {
@@ -322,6 +328,10 @@ impl<'t> Scope<'t> {
                 if has_arguments {
                     let message = format!("{name} is not a method but has arguments");
                     return Err(self.fault(message));
+                }
+                if self.template.options.missing_key_is_zero {
+                    let value = map.get_or_zero(name.as_bytes());
+                    return Ok(TypedValue::element(value, map.element));
                 }
                 let value = map.entries().get(name.as_bytes());
                 let found = value.map(|value| TypedValue::element(value.clone(), map.element));

@@ -87,9 +87,13 @@ impl Items {
     }
 }
 
-/// Executes the top-level template, which is named after the file.
-pub(crate) fn run(template: &Template, data: Value, meter: &dyn Meter) -> Result<Vec<u8>> {
-    let name = template.file.as_bytes();
+/// Executes one template. The top-level one is named after the file.
+pub(crate) fn run(
+    template: &Template,
+    name: &[u8],
+    data: Value,
+    meter: &dyn Meter,
+) -> Result<Vec<u8>> {
     let nodes: &[Node] = template.trees.get(name).map_or(&[], Nodes::as_slice);
     let data = TypedValue::new(data);
     let mut executor = Executor {

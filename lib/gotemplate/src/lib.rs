@@ -30,5 +30,5 @@ pub use meter::{ELEMENT_BYTES, FORMATTED_BYTES_MAX, Meter, Size, Usage};
 pub use node::Call;
 pub use printer::print_value;
 pub use quoted::quote;
-pub use template::Template;
+pub use template::{Options, Template};
 pub use value::{Layout, List, Map, Object, Struct, Text, Type, Value, Width};

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use crate::executor;
 use crate::fault::Fault;
-use crate::function::Functions;
+use crate::function::{Function, Functions};
 use crate::meter::{Meter, Unlimited};
 use crate::node::{Call, Nodes};
 use crate::parser;
-use crate::value::{Text, Value};
+use crate::value::{List, Text, Value};
 use crate::{builtins, fault};
 
 /// A parsed file with the templates that it defines.
@@ -19,7 +19,17 @@ pub struct Template {
     text: Arc<[u8]>,
     pub(crate) trees: BTreeMap<Text, Nodes>,
     pub(crate) functions: Arc<Functions>,
+    pub(crate) options: Options,
     calls: Vec<Call>,
+}
+
+/// How a template evaluates `.name`.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Options {
+    /// Go's `missingkey=zero`: a missing key of a map gives the zero value of its elements.
+    pub missing_key_is_zero: bool,
+    /// Finds a method of a slice by its name. In Go, a named slice type can have methods.
+    pub list_method: Option<fn(&List, &str) -> Option<Function>>,
 }
 
 impl Template {
@@ -33,17 +43,35 @@ impl Template {
             trees: parsed.trees,
             calls: parsed.calls,
             functions,
+            options: Options::default(),
         })
+    }
+
+    #[must_use]
+    pub fn with_options(self, options: Options) -> Self {
+        Self { options, ..self }
     }
 
     /// Executes the template. On an error the partial output is discarded.
     pub fn render(&self, data: Value) -> Result<Vec<u8>, Fault> {
-        executor::run(self, data, &Unlimited)
+        self.render_metered(data, &Unlimited)
     }
 
     /// Like [`Template::render`], until `meter` returns an error.
     pub fn render_metered(&self, data: Value, meter: &dyn Meter) -> Result<Vec<u8>, Fault> {
-        executor::run(self, data, meter)
+        executor::run(self, self.file.as_bytes(), data, meter)
+    }
+
+    /// Executes a template that the file defines; `None` if there is none of that name.
+    pub fn render_defined(
+        &self,
+        name: &[u8],
+        data: Value,
+        meter: &dyn Meter,
+    ) -> Option<Result<Vec<u8>, Fault>> {
+        self.trees
+            .contains_key(name)
+            .then(|| executor::run(self, name, data, meter))
     }
 
     /// The function calls in the file, in source order.

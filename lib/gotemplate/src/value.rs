@@ -266,6 +266,17 @@ impl Map {
     pub fn entries(&self) -> &BTreeMap<Text, Value> {
         &self.entries
     }
+
+    /// A missing key gives the zero value of the element type.
+    pub(crate) fn get_or_zero(&self, key: &[u8]) -> Value {
+        match (self.entries.get(key), *self.element) {
+            (Some(value), _) => value.clone(),
+            (None, Type::String) => "".into(),
+            (None, Type::List(element)) => Value::List(List::nil(element)),
+            (None, Type::Map(element)) => Value::Map(Self::nil(element)),
+            (None, _) => Value::Nil,
+        }
+    }
 }
 
 /// A value with methods, such as a time.

@@ -297,7 +297,7 @@ const LAYOUT_ELEMENTS: &[(&str, FormatFn)] = &[
 ];
 
 /// Go's `Time.Format`.
-fn format(time: &ZonedDateTime, layout: &str) -> String {
+pub fn format(time: &ZonedDateTime, layout: &str) -> String {
     let mut out = String::with_capacity(layout.len() + 8);
     let mut rest = layout;
     while let Some(first) = rest.chars().next() {
