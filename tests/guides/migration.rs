@@ -47,3 +47,8 @@ fn from_etcd_while_it_runs() {
 fn from_confd() {
     walk("from-confd.md", "From confd", None);
 }
+
+#[test]
+fn from_consul_template() {
+    walk("from-confd.md", "From consul-template", None);
+}

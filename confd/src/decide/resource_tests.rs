@@ -122,7 +122,7 @@ fn errors_have_a_line_number_and_a_hint() {
         ),
         (
             "engine: jinja\n",
-            "resource web.yaml:4: engine \"jinja\" is not known | known: tera, gotmpl",
+            "resource web.yaml:4: engine \"jinja\" is not known | known: tera, gotmpl, consul-template",
         ),
         (
             "quux: x\n",

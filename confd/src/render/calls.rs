@@ -65,6 +65,16 @@ const FUNCTIONS: &[(&str, Kind)] = &[
     ("fileExists", Kind::Host),
     ("now", Kind::Host),
     (GO_TIME, Kind::Host),
+    ("serviceNames", Kind::Tree),
+    // consul-template's.
+    ("key", Kind::Key),
+    ("keyExists", Kind::Key),
+    ("keyOrDefault", Kind::Key),
+    ("key_or_default", Kind::Key),
+    ("safeLs", Kind::Names),
+    ("safeTree", Kind::Tree),
+    ("service", Kind::Tree),
+    ("timestamp", Kind::Host),
 ];
 
 /// This Go function takes no arguments and its result has methods: `datetime.Format "2006"`.
@@ -77,7 +87,7 @@ pub fn calls<'a>(
 ) -> Vec<Call> {
     let sources: BTreeMap<&str, &str> = sources.into_iter().collect();
     let mut found = Vec::new();
-    let go = engine == EngineName::GoTemplates;
+    let go = engine != EngineName::Tera;
     for (file, text) in sources {
         for (start, tag) in tags(text) {
             for (at, function, kind) in function_names(tag) {
@@ -87,8 +97,15 @@ pub fn calls<'a>(
                     continue;
                 }
                 let rest = &tag[at + function.len()..];
-                let argument = if go && matches!(function, GO_TIME | "routes") {
+                let argument = if go
+                    && matches!(
+                        function,
+                        GO_TIME | "routes" | "service" | "services" | "serviceNames"
+                    ) {
                     Some(None)
+                } else if engine == EngineName::ConsulTemplate {
+                    // The path often comes from a pipe.
+                    Some(go_argument(rest).flatten())
                 } else if go {
                     go_argument(rest)
                 } else {

@@ -22,6 +22,7 @@ use jiff::ZonedDateTime;
 
 pub(crate) use self::filters::spellings_of;
 pub use self::gotmpl::GoTemplates;
+pub(crate) use self::gotmpl::with_ctmpl_hint;
 pub use self::host::{EmptyHost, Host, SrvRecord};
 pub use self::limits::Timer;
 pub use self::parts::built_in_part;
@@ -42,11 +43,13 @@ pub(crate) fn names() -> Vec<(&'static str, String)> {
     let filters = filters::NAMES.iter().copied();
     let tests = filters::tests();
     let go_names = gotmpl::names();
+    let consul_names = gotmpl::consul_names().into_iter();
     functions
         .map(named("function", "tera"))
         .chain(filters.map(named("filter", "tera")))
         .chain(tests.into_iter().map(named("test", "tera")))
         .chain(go_names.into_iter().map(named("function", "gotmpl")))
+        .chain(consul_names.map(named("function", "consul-template")))
         .collect()
 }
 
@@ -220,6 +223,7 @@ impl TemplateError {
 pub fn for_file(name: &str, named: Option<EngineName>) -> &'static dyn Engine {
     match EngineName::select(name, named) {
         EngineName::GoTemplates => &GoTemplates,
+        EngineName::ConsulTemplate => &gotmpl::ConsulTemplate,
         EngineName::Tera => &Tera,
     }
 }
@@ -231,6 +235,8 @@ pub enum EngineName {
     Tera,
     /// `gotmpl`.
     GoTemplates,
+    /// `consul-template`.
+    ConsulTemplate,
 }
 
 impl EngineName {

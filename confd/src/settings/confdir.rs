@@ -272,11 +272,13 @@ fn compile_resource(
     let options = CompileOptions {
         trim_blocks: resource.trim_blocks,
     };
-    let template = engine::for_file(&resource.src, resource.engine).compile(
-        &resource.src,
-        sources,
-        &options,
-    )?;
+    let template =
+        engine::for_file(&resource.src, resource.engine).compile(&resource.src, sources, &options);
+    let template = match resource.engine {
+        Some(EngineName::ConsulTemplate) => template?,
+        _ if sources.contains_key(&resource.src) => template.map_err(engine::with_ctmpl_hint)?,
+        _ => template?,
+    };
     let mut all = source_text.as_bytes().to_vec();
     for file in template.files() {
         all.push(0);

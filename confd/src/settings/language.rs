@@ -50,7 +50,7 @@ pub(super) fn select(resource: &mut Resource, sources: &Sources) -> Result<(), T
         && !src.ends_with(".tera")
         && !src.ends_with(".tmpl")
     {
-        let engine = detect(src, sources)?;
+        let engine = detect(src, sources).map_err(engine::with_ctmpl_hint)?;
         if engine == EngineName::Tera {
             resource.warnings.push(format!(
                 "template {src} is rendered as Tera because of its content; set engine = \"tera\" in the resource"

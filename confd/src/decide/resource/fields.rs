@@ -135,9 +135,10 @@ impl Fields<'_> {
             None => Ok(None),
             Some("tera") => Ok(Some(EngineName::Tera)),
             Some("gotmpl") => Ok(Some(EngineName::GoTemplates)),
+            Some("consul-template") => Ok(Some(EngineName::ConsulTemplate)),
             Some(other) => Err(self
                 .fault("engine", &format!("{other:?} is not known"))
-                .with_hint("known: tera, gotmpl")),
+                .with_hint("known: tera, gotmpl, consul-template")),
         }
     }
 

@@ -51,7 +51,7 @@ fn key(name: &str) -> Value {
         }),
         "engine" => one_of(
             "Template language; by default .tmpl is a Go template and anything else is Tera",
-            &["tera", "gotmpl"],
+            &["tera", "gotmpl", "consul-template"],
         ),
         "keys" => json!({
             "description": "Paths the template may read; a trailing slash selects only the keys below the path",

@@ -21,7 +21,9 @@ use crate::render::tree::{Node, Pair, ReadError, Reader, Registration};
 pub(super) const HINT_MARK: &str = "\u{1f}";
 
 /// Default of the `root` argument: the prefix of native records.
-const SERVICES_ROOT: &str = "/services";
+pub(super) const SERVICES_ROOT: &str = "/services";
+
+pub(super) const STATES: [&str; 5] = ["starting", "up", "draining", "down", "maintenance"];
 
 /// Our functions and Tera's, for "did you mean" hints.
 pub(super) const NAMES: &[&str] = &[
@@ -411,7 +413,6 @@ fn services(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
 
 /// Parses `state`, which is one name or a list of names. Unknown states are rejected.
 fn states(kwargs: &Kwargs) -> TeraResult<Option<Vec<String>>> {
-    const KNOWN: [&str; 5] = ["starting", "up", "draining", "down", "maintenance"];
     let Some(given) = kwargs.get::<Value>("state")? else {
         return Ok(None);
     };
@@ -419,10 +420,10 @@ fn states(kwargs: &Kwargs) -> TeraResult<Option<Vec<String>>> {
         Some(list) => list.iter().map(ToString::to_string).collect(),
         None => vec![given.to_string()],
     };
-    match names.iter().find(|name| !KNOWN.contains(&name.as_str())) {
+    match names.iter().find(|name| !STATES.contains(&name.as_str())) {
         Some(unknown) => Err(error_with_hint(
             format!("unknown service state {unknown:?}"),
-            format!("known: {}", KNOWN.join(", ")),
+            format!("known: {}", STATES.join(", ")),
         )),
         None => Ok(Some(names)),
     }

@@ -32,6 +32,13 @@ impl Reader {
         self.reach.fleet.clone()
     }
 
+    /// Whether a service has records below `root`, including those that are only for the relay.
+    pub(crate) fn has_service(&mut self, root: &str, name: &str) -> bool {
+        let directory = clean(&format!("{root}/{name}"));
+        self.reads.record_names(&directory);
+        self.stored_below(&directory).next().is_some()
+    }
+
     /// The names of the services below `root`. One whose records are all for the relay counts only if the resource uses that.
     pub fn service_names(&mut self, root: &str) -> Vec<String> {
         let root = clean(root);

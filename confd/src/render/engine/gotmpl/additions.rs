@@ -12,6 +12,7 @@ use super::super::text::{self, TEXT_BYTES_MAX};
 use super::arguments::{Arguments, Function, function, no_frame_error, string, variadic};
 use super::functions::map;
 use super::json;
+use super::records::record_json;
 use crate::routing::{AuthSupport, Route};
 
 type Result<T = Value> = std::result::Result<T, Failure>;
@@ -161,13 +162,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
 
 /// A route with its instances, each a record with `key` and `hostport`.
 fn route_json(found: &Found, route: &Route) -> serde_json::Value {
-    let instances = found.instances(route).map(|one| {
-        // Cannot fail: all map keys of records and routes are strings.
-        let mut record = serde_json::to_value(&one.record).unwrap_or_default();
-        record["key"] = one.key.as_str().into();
-        record["hostport"] = one.hostport().into();
-        record
-    });
+    let instances = found.instances(route).map(record_json);
     let mut value = serde_json::to_value(route).unwrap_or_default();
     value["instances"] = instances.collect();
     value

@@ -240,7 +240,9 @@ fn single_char(char: char, mut mapped: impl Iterator<Item = char>) -> char {
     }
 }
 
-fn read<T>(call: impl FnOnce(&mut Reader) -> std::result::Result<T, ReadError>) -> Result<T> {
+pub(super) fn read<T>(
+    call: impl FnOnce(&mut Reader) -> std::result::Result<T, ReadError>,
+) -> Result<T> {
     with_frame(|frame| call(&mut frame.reader))
         .ok_or_else(no_frame_error)?
         .map_err(|error| read_error(&error))

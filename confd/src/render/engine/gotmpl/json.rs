@@ -18,18 +18,31 @@ pub(super) fn parse_json(text: &[u8]) -> Result<Value, Failure> {
 
 /// Converts a JSON value to a template value.
 pub(super) fn from_json(value: serde_json::Value) -> Value {
+    convert(value, false)
+}
+
+/// Like [`from_json`], but whole numbers are `int`, so that `eq` and `add` accept them.
+pub(super) fn with_integers(value: serde_json::Value) -> Value {
+    convert(value, true)
+}
+
+fn convert(value: serde_json::Value, keeps_integers: bool) -> Value {
+    let inner = |value| convert(value, keeps_integers);
     match value {
         serde_json::Value::Null => Value::Nil,
         serde_json::Value::Bool(flag) => Value::Bool(flag),
-        serde_json::Value::Number(number) => Value::Float(number.as_f64().unwrap_or(f64::NAN)),
+        serde_json::Value::Number(number) => match number.as_i64() {
+            Some(number) if keeps_integers => Value::Int(number),
+            _ => Value::Float(number.as_f64().unwrap_or(f64::NAN)),
+        },
         serde_json::Value::String(text) => text.into(),
         serde_json::Value::Array(list) => {
-            Value::list(list.into_iter().map(from_json).collect::<Vec<_>>())
+            Value::list(list.into_iter().map(inner).collect::<Vec<_>>())
         }
         serde_json::Value::Object(map) => {
             let map: BTreeMap<Text, Value> = map
                 .into_iter()
-                .map(|(key, value)| (key.into_bytes().into(), from_json(value)))
+                .map(|(key, value)| (key.into_bytes().into(), inner(value)))
                 .collect();
             Value::map(map)
         }

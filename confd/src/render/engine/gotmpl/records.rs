@@ -1,0 +1,99 @@
+//! Pure: `services` and `serviceNames` for Go templates.
+//! They take the arguments of Tera's functions by position, and return the same fields.
+
+use gotemplate::{Failure, Layout, Struct, Type, Value};
+
+use super::super::functions::{SERVICES_ROOT, STATES};
+use super::arguments::{Arguments, Function, error_with_hint, strings, variadic};
+use super::functions::read;
+use super::json;
+use crate::render::tree::Registration;
+
+/// A struct, because a misspelt field of a map would print `<no value>`.
+const RECORD: Layout = Layout {
+    name: "muster.Record",
+    fields: &[
+        "key",
+        "hostport",
+        "version",
+        "id",
+        "instance",
+        "name",
+        "node",
+        "address",
+        "addresses",
+        "port",
+        "proto",
+        "port_name",
+        "weight",
+        "priority",
+        "state",
+        "health",
+        "tags",
+        "meta",
+        "routes",
+        "protected_routes",
+        "guarded_routes",
+        "prefixed_routes",
+        "container",
+        "origin",
+        "updated_at",
+    ],
+};
+
+pub(super) const FUNCTIONS: &[Function] = &[
+    variadic("services", &[Type::String], services),
+    variadic("serviceNames", &[Type::String], |args| {
+        let root = root(args, 0, "serviceNames \"/services\"")?;
+        read(|reader| Ok(strings(reader.service_names(&root))))
+    }),
+];
+
+fn services(args: &Arguments<'_>) -> Result<Value, Failure> {
+    let root = root(args, 2, "services \"web\" \"up,draining\" \"/services\"")?;
+    let name = args.text_or_none(0)?.filter(|name| !name.is_empty());
+    let states = args.text_or_none(1)?.unwrap_or_default();
+    let states = Vec::from_iter(states.split_terminator(',').map(str::trim));
+    if let Some(unknown) = states.iter().find(|state| !STATES.contains(state)) {
+        return Err(error_with_hint(
+            format!("unknown service state {unknown:?}"),
+            format!("known: {}", STATES.join(", ")),
+        ));
+    }
+    let mut found = read(|reader| Ok(reader.services(&root, name.as_deref())))?;
+    found
+        .retain(|one| states.is_empty() || states.contains(&one.record.state.to_string().as_str()));
+    Ok(Value::list(Vec::from_iter(found.iter().map(record))))
+}
+
+/// Reads the optional last argument.
+fn root(args: &Arguments<'_>, at: usize, example: &str) -> Result<String, Failure> {
+    let root = args.text_or_none(at)?.unwrap_or(SERVICES_ROOT.into());
+    let problem = match () {
+        () if args.get(at + 1).is_some() => "too many arguments".to_owned(),
+        () if !root.starts_with('/') => format!("the root {root:?} does not start with a slash"),
+        () => return Ok(root.into_owned()),
+    };
+    Err(error_with_hint(
+        problem,
+        format!("the full form is {example}"),
+    ))
+}
+
+/// The stored record with `key` and `hostport`.
+pub(super) fn record_json(one: &Registration) -> serde_json::Value {
+    // Cannot fail: all map keys of records and routes are strings.
+    let mut record = serde_json::to_value(&one.record).unwrap_or_default();
+    record["key"] = one.key.as_str().into();
+    record["hostport"] = one.hostport().into();
+    record
+}
+
+fn record(one: &Registration) -> Value {
+    let mut record = record_json(one);
+    let fields = RECORD
+        .fields
+        .iter()
+        .map(|name| json::with_integers(record[*name].take()));
+    Value::Struct(Struct::new(&RECORD, Vec::from_iter(fields)))
+}
