@@ -741,6 +741,53 @@ fn hostile_records_inject_nothing() {
     }
 }
 
+/// A template either leaves such a text out, or prints it as a JSON string.
+#[test]
+fn quotes_and_line_breaks_stay_text_in_every_template() {
+    let odd = "QQ\"'\r\nZZ";
+    let escaped = Value::from(odd).to_string();
+    for path in files(&folder(""), "")
+        .into_iter()
+        .filter(|path| path.is_dir())
+    {
+        let shipped = Shipped::read_from(path);
+        for path in files(&shipped.folder.join("cases"), ".yaml") {
+            let mut case = Case::read(&std::fs::read_to_string(&path).unwrap());
+            for (number, service) in std::mem::take(&mut case.services).iter().enumerate() {
+                let record = Record {
+                    id: odd.to_owned(),
+                    instance: odd.to_owned(),
+                    node: odd.to_owned(),
+                    port_name: odd.to_owned(),
+                    tags: vec![odd.to_owned()],
+                    meta: [(odd.to_owned(), odd.to_owned())].into(),
+                    ..service.record()
+                };
+                for name in [service.name.clone(), odd.to_owned()] {
+                    let key = format!("/services/{name}/{odd}{number}");
+                    case.keys.insert(
+                        key,
+                        Record {
+                            name,
+                            ..record.clone()
+                        }
+                        .to_json(),
+                    );
+                }
+            }
+            let text = shipped
+                .text(&case)
+                .replace(escaped.trim_matches('"'), "")
+                .to_uppercase();
+            assert!(
+                !text.contains("QQ\"") && !text.contains("\nZZ"),
+                "{}: {text}",
+                path.display()
+            );
+        }
+    }
+}
+
 /// Labels with any text in them: each line of the file is one that the template has, and the program takes it.
 #[test]
 fn text_of_labels_becomes_no_syntax() {
