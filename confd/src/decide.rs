@@ -15,6 +15,7 @@ pub mod output;
 pub mod own_containers;
 pub mod plan;
 pub(crate) mod quiet;
+pub(crate) mod rehearsal;
 pub mod reload;
 pub mod resource;
 pub mod saved_keys;

@@ -9,6 +9,8 @@ pub(crate) mod fleet;
 pub mod glob;
 pub mod hash;
 pub mod left_out;
+pub(crate) mod misses;
+pub(crate) mod mistakes;
 pub(crate) mod octets;
 pub(crate) mod reach;
 pub mod reads;

@@ -10,6 +10,7 @@ mod roles;
 pub(crate) mod script;
 mod security;
 mod tasks;
+mod three_parts;
 mod updates;
 mod words;
 

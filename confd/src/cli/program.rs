@@ -45,6 +45,7 @@ pub async fn run(
         None => config,
     };
     if config.check_config || config.preflight {
+        verb::warn_of_layout(&config);
         return check(&config).await;
     }
     if let Some(error) = confdir::missing(&config.confdir).filter(|_| config.onetime) {

@@ -8,6 +8,8 @@ mod diff;
 mod doctor;
 mod excerpt;
 mod history;
+mod init;
+mod layout;
 mod lint;
 mod migration;
 mod rendering;
@@ -26,6 +28,7 @@ use crate::decide::agent::{Fault, Output};
 use crate::decide::for_each;
 use crate::decide::output::render;
 use crate::decide::plan::Manifest;
+use crate::decide::rehearsal;
 use crate::render::engine::Globals;
 use crate::render::tree::Scope;
 use crate::settings::confdir::{CompiledResource, CompiledResources};
@@ -48,7 +51,14 @@ pub(crate) fn preview(config: Config) -> Config {
 
 /// Runs the subcommand and returns its exit code.
 pub(crate) async fn run(request: &Request, config: &Config) -> ExitCode {
+    if matches!(
+        request.verb,
+        Verb::Diff | Verb::Render | Verb::CheckMigration
+    ) {
+        warn_of_layout(config);
+    }
     let result = match request.verb {
+        Verb::Init => init::run(config),
         Verb::Diff => diff::run(config, request.json).await,
         Verb::Render => rendering::run(config, request.explain).await,
         Verb::Lint => lint::run(config).await,
@@ -78,6 +88,15 @@ pub(crate) async fn run(request: &Request, config: &Config) -> ExitCode {
     )
 }
 
+/// Warns of a `--confdir` whose resources confd does not find.
+pub(super) fn warn_of_layout(config: &Config) {
+    if config.only.is_none() {
+        for warning in layout::warnings(&config.confdir) {
+            eprintln!("warning: {warning}");
+        }
+    }
+}
+
 /// Prints a fault with the lines of the file that it is about.
 fn print_error(config: &Config, fault: &Fault) {
     let message = match excerpt::excerpt(&config.confdir, fault.location.as_deref()) {
@@ -101,7 +120,7 @@ fn compiled_resources(config: &Config) -> Result<CompiledResources, Fault> {
     match &config.only {
         Some(only) if compiled_resources.is_empty() => {
             Err(Fault::new(format!("there is no resource {only:?}"))
-                .with_hint("a resource's name is its file name in conf.d without the extension"))
+                .with_hint(layout::name_hint(config, only)))
         }
         _ => Ok(compiled_resources),
     }
@@ -194,6 +213,21 @@ fn expand_for_each(
 
 fn scope(compiled: &CompiledResource) -> Scope {
     compiled.resource.scope()
+}
+
+/// The warnings of a rehearsal, with secrets redacted. It looks up no name and reads no file.
+fn rehearse(compiled: &CompiledResource, snapshot: &Snapshot) -> Vec<String> {
+    let env = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    let globals = Globals {
+        env: Arc::new(env.collect()),
+        hostname: "sample".to_owned(),
+        timer: Some(run::time_limit()),
+        ..Globals::default()
+    };
+    let found = rehearsal::warnings(&compiled.resource, &*compiled.template, snapshot, &globals);
+    let hidden = run::preview::secrets(compiled, snapshot);
+    found.iter().map(|text| hidden.redact(text)).collect()
 }
 
 /// Renders a resource and redacts secrets in its error.

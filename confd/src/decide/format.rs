@@ -8,6 +8,8 @@ use std::fmt;
 
 use syntax::dotenv::{self, Dialect};
 
+pub(crate) use self::nginx::{EMPTY_UPSTREAM_HINT, empty_upstream};
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     /// JSON, one value.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use store_client::mirror::Snapshot;
 
 use crate::decide::agent::{Fault, Output};
+use crate::decide::format::{EMPTY_UPSTREAM_HINT, empty_upstream};
 use crate::decide::numbers::render_with_numbers;
 use crate::decide::resource::{MissingKeys, Resource};
 use crate::decide::vars::zeros;
@@ -136,7 +137,11 @@ pub fn render(
             .output_format
             .map(|format| format.check_bytes(&text))
         {
-            Some(Err(message)) => Err(Fault::new(format!("template {}: {message}", resource.src))),
+            Some(Err(message)) => {
+                let empty = empty_upstream(&String::from_utf8_lossy(&text));
+                Err(Fault::new(format!("template {}: {message}", resource.src))
+                    .maybe_hint(empty.map(|_| EMPTY_UPSTREAM_HINT.to_owned())))
+            }
             _ => Ok(Arc::from(text)),
         }
     });

@@ -12,6 +12,7 @@ use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 use tokio::time::Instant;
 
+use crate::decide::format::EMPTY_UPSTREAM_HINT;
 use crate::render::engine::shell_quote;
 
 /// How much output is kept for messages and logs. The end is kept, because errors appear there. The rest is read and
@@ -59,6 +60,10 @@ impl CommandError {
             Self::Start { .. } => "commands are run by /bin/sh".to_owned(),
             Self::Failed { status, .. } if status.code() == Some(127) => {
                 "the shell did not find the program; use its full path".to_owned()
+            }
+            // nginx has the same exit status for every error.
+            Self::Failed { output, .. } if output.contains("no servers are inside upstream") => {
+                EMPTY_UPSTREAM_HINT.to_owned()
             }
             Self::Failed {
                 setting: "check_cmd",

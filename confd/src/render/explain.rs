@@ -77,7 +77,7 @@ fn describe_read(read: &Read<'_>) -> String {
     }
 }
 
-fn covers(read: &Read<'_>, path: &str) -> bool {
+pub(super) fn covers(read: &Read<'_>, path: &str) -> bool {
     let below = |directory: &str| {
         path.strip_prefix(directory)
             .is_some_and(|rest| rest.starts_with('/') || rest.is_empty())

@@ -95,6 +95,12 @@ impl Scope {
         self.ranges.clone()
     }
 
+    /// Whether the view may have keys below this path.
+    pub(crate) fn reaches_below(&self, path: &str) -> bool {
+        let wanted = KeyRange::prefix(format!("{}{path}/", self.prefix).as_bytes());
+        self.ranges.iter().any(|range| overlap(range, &wanted))
+    }
+
     /// Whether the backends have been read completely, so that a key missing from the snapshot does not exist.
     pub fn is_read(&self, snapshot: &Snapshot) -> bool {
         self.may_render(snapshot) && self.missing(snapshot).next().is_none()

@@ -13,6 +13,7 @@ use crate::decide::resource::{self, Resource};
 use crate::decide::vars;
 use crate::render::engine::{self, CompileOptions, EngineName, Sources, Template};
 use crate::render::hash::ContentHash;
+use crate::render::mistakes;
 use crate::settings::language;
 
 /// Maximum size of a template or resource file. Anything above 16 MiB is there by mistake.
@@ -107,7 +108,7 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, Co
                         let source_text = format!("{}\0{}", defaults.fingerprint(), part.source);
                         let mut compiled =
                             compile_resource(resource, &source_text, &sources, &unreadable)?;
-                        warn_of_vars(&mut compiled, &sources, &part.source);
+                        add_warnings(&mut compiled, &sources, &part.source);
                         Ok(compiled)
                     });
                     (part.name, built)
@@ -137,8 +138,9 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, Co
     Ok(units)
 }
 
-/// Adds the warnings about `vars`, which only Tera reads. Those of a set's files also go to the set, for the log.
-fn warn_of_vars(compiled: &mut CompiledResource, sources: &Sources, resource_text: &str) {
+/// Adds the warnings about the template, and about `vars`, which only Tera reads. Those of a set's files also go to the
+/// set, for the log.
+fn add_warnings(compiled: &mut CompiledResource, sources: &Sources, resource_text: &str) {
     let resource = &compiled.resource;
     let mut warnings = Vec::new();
     if !resource.is_set() && EngineName::select(&resource.src, resource.engine) == EngineName::Tera
@@ -149,9 +151,12 @@ fn warn_of_vars(compiled: &mut CompiledResource, sources: &Sources, resource_tex
             .collect();
         warnings = vars::warnings(resource, &used, resource_text);
     }
+    if !resource.is_set() {
+        warnings.extend(mistakes::warnings(&resource.src, resource.engine, sources));
+    }
     for part in &mut compiled.files {
         let known = part.resource.warnings.len();
-        warn_of_vars(part, sources, resource_text);
+        add_warnings(part, sources, resource_text);
         let new = part.resource.warnings[known..].iter();
         let new: Vec<String> = new
             .filter(|one| !warnings.contains(*one))
@@ -272,8 +277,10 @@ fn compile_resource(
     let options = CompileOptions {
         trim_blocks: resource.trim_blocks,
     };
-    let template =
-        engine::for_file(&resource.src, resource.engine).compile(&resource.src, sources, &options);
+    let language = EngineName::select(&resource.src, resource.engine);
+    let template = engine::for_file(&resource.src, resource.engine)
+        .compile(&resource.src, sources, &options)
+        .map_err(|error| mistakes::explain(error, language, sources));
     let template = match resource.engine {
         Some(EngineName::ConsulTemplate) => template?,
         _ if sources.contains_key(&resource.src) => template.map_err(engine::with_ctmpl_hint)?,

@@ -63,7 +63,8 @@ pub struct Args {
     /// A command to run instead of the agent
     #[arg(value_enum)]
     pub verb: Option<Verb>,
-    /// The resource to act on [default: all of them]; for check-migration, a configuration directory
+    /// The resource to act on [default: all of them]; for check-migration, a configuration directory; for init, nginx,
+    /// haproxy or env
     #[arg(value_name = "NAME", conflicts_with = "resource")]
     pub subject: Option<PathBuf>,
     /// With render: show which line read which key at which revision; with --listen also the status of the agent there
@@ -337,7 +338,11 @@ impl Args {
             };
             return directory_args.resolve();
         }
-        let confdir = self.confdir_or_default();
+        let confdir = match (self.verb, &self.confdir) {
+            // A running agent would apply an example in the default folder at once.
+            (Some(Verb::Init), None) => PathBuf::from("confd"),
+            _ => self.confdir_or_default(),
+        };
         let file = File::read(self.config_file.as_deref(), &confdir)?;
         let confdir = match (&self.confdir, file.text("confdir")?) {
             (None, Some(other)) => PathBuf::from(other),
@@ -422,6 +427,7 @@ impl Args {
             notes: [
                 file.notes()?,
                 self.ignored(&file),
+                self.misplaced_flags(is_store),
                 Vec::from_iter(login_note),
             ]
             .concat(),

@@ -4,6 +4,7 @@
 use std::fmt::Write as _;
 
 use rustix::fs::statfs;
+use store_client::mirror::Snapshot;
 
 use super::FAILED;
 use super::excerpt::excerpt;
@@ -33,6 +34,9 @@ pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
         // Writing to a string does not fail.
         let _ = writeln!(out, "{name}: {severity}: {text}");
     };
+    for warning in super::layout::warnings(&config.confdir) {
+        line("confd", false, &warning);
+    }
     for (name, compiled) in &compiled_resources {
         let compiled = match compiled {
             Ok(compiled) => compiled,
@@ -60,6 +64,15 @@ pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
         for (fault, text) in lint_calls(&calls, keys) {
             line(name, fault, &text);
         }
+        let mut one = compiled.clone();
+        one.resource = sample.map_or(one.resource, Into::into);
+        let rehearsed = super::rehearse(&one, &Snapshot::from_entries(1, Vec::new()));
+        for warning in rehearsed
+            .into_iter()
+            .chain(delivery_warning(&one.resource, config))
+        {
+            line(name, false, &warning);
+        }
         if let Some(warning_text) = secret_warning(&calls, &compiled.resource) {
             line(name, false, &warning_text);
         }
@@ -83,6 +96,39 @@ pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
     );
     super::print(&out);
     Ok(if faults == 0 { 0 } else { FAILED })
+}
+
+/// Warns if the new file would not be written, checked or read.
+fn delivery_warning(resource: &Resource, config: &Config) -> Option<String> {
+    let dest = resource.dest.to_string_lossy();
+    if resource.dest.is_dir() || dest.ends_with('/') {
+        return Some(format!("dest {dest} is a folder: add the name of the file"));
+    }
+    let Some(check) = &resource.check_cmd else {
+        // A file of a set is named `set/file`, and the set has its reload.
+        let may_reload =
+            resource.has_service() || config.child.is_some() || resource.name.contains('/');
+        let is_of_proxy = dest.starts_with("/etc/nginx/") || dest.starts_with("/etc/haproxy/");
+        return (is_of_proxy && !may_reload).then(|| {
+            format!("{dest} is neither checked nor reloaded: add reload or reload_cmd, or only check_cmd under --exec")
+        });
+    };
+    let has_any = |words: &[&str]| {
+        words
+            .iter()
+            .any(|word| check.replace(' ', "").contains(word))
+    };
+    let reads_old = has_any(&[
+        "nginx-t",
+        "haproxy-c",
+        "dest}}",
+        "source}}",
+        "file}}",
+        "{src}",
+        &dest,
+    ]);
+    (reads_old && !has_any(&["src}}", "wrap}}", "set}}"]))
+        .then(|| "check_cmd runs before the file is replaced, so it does not see the new one: pass it {{src}}".to_owned())
 }
 
 /// `TMPFS_MAGIC` and `RAMFS_MAGIC` of the kernel's `magic.h`.

@@ -15,7 +15,7 @@ use crate::deliver::drivers;
 use crate::render::calls::{Call, calls};
 use crate::render::engine::EngineName;
 use crate::render::explain;
-use crate::render::relayed::Way;
+use crate::render::{misses, mistakes};
 use crate::settings::confdir::{CompiledResource, CompiledResources};
 use crate::settings::config::Config;
 
@@ -50,11 +50,13 @@ pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
                 "{text}{}\n",
                 agent_status(sets.get(name).unwrap_or(name), &status)
             ));
-        } else if compiled.resource.reach != Way::Direct {
-            // Without the data folder of `muster up`, the output differs from the agent's.
-            for note in &output.notes {
-                eprintln!("warning: {name}: {note}");
-            }
+        }
+        let notes = output.notes.iter().filter(|_| !explained).cloned();
+        for warning in notes.chain(warnings(config, compiled, &output, &snapshot)) {
+            eprintln!(
+                "warning: {name}: {}",
+                secrets(compiled, &snapshot).redact(&warning)
+            );
         }
         match &output.result {
             // Redact only with `--explain`: plain output may be redirected into a real file.
@@ -63,10 +65,61 @@ pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
                 super::print(&secrets(compiled, &snapshot).redact(&text));
             }
             Ok(text) => super::print_bytes(text),
-            Err(fault) => super::print_error(config, fault),
+            Err(fault) => super::print_error(config, &with_form(config, compiled, fault)),
         }
     }
     Ok(if faults == 0 { 0 } else { FAILED })
+}
+
+/// Adds the right form to a Tera error that has no hint.
+fn with_form(config: &Config, compiled: &CompiledResource, fault: &Fault) -> Fault {
+    let engine = EngineName::select(&compiled.resource.src, compiled.resource.engine);
+    let form = || {
+        let location = fault
+            .location
+            .as_ref()
+            .filter(|_| engine == EngineName::Tera)?;
+        let source = super::excerpt::template_text(&config.confdir, &location.file)?;
+        mistakes::expression_hint(&source, location.position?).map(str::to_owned)
+    };
+    fault.clone().maybe_hint(fault.hint.clone().or_else(form))
+}
+
+/// The reasons why the output may not be what the template's author meant.
+fn warnings(
+    config: &Config,
+    compiled: &CompiledResource,
+    output: &Output,
+    snapshot: &Snapshot,
+) -> Vec<String> {
+    let resource = &compiled.resource;
+    let mut found = resource.warnings.clone();
+    let calls = explain::lint_calls(&calls_of(&config.confdir, compiled), &resource.keys);
+    found.extend(
+        calls
+            .into_iter()
+            .filter_map(|(is_fault, text)| is_fault.then_some(text)),
+    );
+    found.extend(misses::warnings(
+        &output.reads,
+        snapshot,
+        &resource.scope(),
+        &resource.prefix,
+    ));
+    let Ok(text) = &output.result else {
+        return found;
+    };
+    if String::from_utf8_lossy(text).contains("<no value>") {
+        found.push(
+            "the output has \"<no value>\", which Go prints for an unknown field; a record's fields are in lower \
+             case, such as .address".to_owned(),
+        );
+    }
+    // A rehearsal copies all keys, which is too slow for each name of a `for_each`. `lint` rehearses one of them.
+    if resource.expanded_from.is_none() {
+        found.extend(super::rehearse(compiled, snapshot));
+    }
+    found
 }
 
 /// Maps each file of a set to the set's name, which the agent's status uses.

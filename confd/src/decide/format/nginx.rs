@@ -4,6 +4,24 @@
 use super::Fault;
 use crate::render::directives::{self, Directive};
 
+pub(crate) const EMPTY_UPSTREAM_HINT: &str = "end the loop over the servers with `{% else %}server 127.0.0.1:1 down;{% endfor %}`; in Go, use `{{else}}`";
+
+/// The name of the first upstream without a server.
+pub(crate) fn empty_upstream(text: &str) -> Option<String> {
+    let all = directives::parse(text, None).ok()?;
+    // An upstream is in `http` or `stream`, or at the top of an included file.
+    let mut blocks = all.iter().chain(all.iter().flat_map(Directive::children));
+    let found =
+        blocks.find(|one| one.name() == "upstream" && one.block.is_some() && !has_server(one))?;
+    Some(found.word(1).to_owned())
+}
+
+/// Included files may contain servers.
+fn has_server(upstream: &Directive) -> bool {
+    let mut inner = upstream.children().iter();
+    inner.any(|one| matches!(one.name(), "server" | "include" | "state"))
+}
+
 pub(super) fn check(text: &str) -> Result<(), Fault> {
     check_upstreams(&directives::parse(text, None)?)
 }
@@ -15,11 +33,7 @@ fn check_upstreams(block: &[Directive]) -> Result<(), Fault> {
             if let Some(bare) = inner.iter().find(|one| one.words == ["server"]) {
                 return Err((bare.line, "a server without an address".to_owned()));
             }
-            // Included files may contain servers.
-            if !inner
-                .iter()
-                .any(|one| matches!(one.name(), "server" | "include" | "state"))
-            {
+            if !has_server(one) {
                 return Err((one.line, format!("upstream {} has no server", one.word(1))));
             }
         }

@@ -323,6 +323,14 @@ impl Fields<'_> {
             self.warnings
                 .push("keys is empty: the template sees no keys and never changes".to_owned());
         }
+        for key in list.iter().filter_map(Value::as_str) {
+            if let Some((start, _)) = key.split_once('*') {
+                let folder = start.rsplit_once('/').map_or("", |(folder, _)| folder);
+                self.warnings.push(format!(
+                    "keys has {key}, but takes no patterns: write {folder}/ for all keys below it"
+                ));
+            }
+        }
         list.into_iter()
             .map(|key| match key {
                 Value::String(key) => Ok(key),

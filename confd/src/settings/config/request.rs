@@ -1,8 +1,13 @@
 //! The verbs of the command line, and their flags.
 
+use super::Args;
+
 /// A command that runs instead of the agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Verb {
+    /// Write a first resource, template and fixture for nginx (the default), haproxy or env, a program's environment;
+    /// overwrites nothing
+    Init,
     /// Show what would change in the files, with secrets redacted; exits 0 if nothing, 2 on changes, 1 if there are
     /// only errors
     Diff,
@@ -38,4 +43,34 @@ pub struct Request {
     pub json: bool,
     /// For `rollback`: the generation to restore.
     pub to: Option<u64>,
+}
+
+impl Args {
+    /// One warning for each flag that has no effect with this command.
+    pub(super) fn misplaced_flags(&self, is_store: bool) -> Vec<String> {
+        let flags = [
+            (
+                self.file.is_some() && is_store,
+                "--file has no effect without --backend file",
+            ),
+            (
+                self.explain && self.verb != Some(Verb::Render),
+                "--explain has no effect without `muster confd render`",
+            ),
+            (
+                self.json && self.verb != Some(Verb::Diff),
+                "--json has no effect without `muster confd diff`",
+            ),
+            (
+                self.to.is_some() && self.verb != Some(Verb::Rollback),
+                "--to has no effect without `muster confd rollback`",
+            ),
+            (
+                self.onetime && self.exec.exec.is_some(),
+                "--exec has no effect with --onetime: the program is not started",
+            ),
+        ];
+        let misplaced = flags.into_iter().filter(|(is_misplaced, _)| *is_misplaced);
+        misplaced.map(|(_, text)| text.to_owned()).collect()
+    }
 }

@@ -1,0 +1,218 @@
+//! Pure: Renders a template with a made-up instance that is up, draining, down or gone, and warns of unsafe results.
+//! It judges only reads and output, so it works for every template language.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use store_client::mirror::{KeyState, Snapshot};
+
+use crate::decide::agent::Output;
+use crate::decide::format::{EMPTY_UPSTREAM_HINT, empty_upstream};
+use crate::decide::output::render;
+use crate::decide::resource::{MissingKeys, Resource};
+use crate::render::directives;
+use crate::render::engine::{EngineName, Globals, Template};
+use crate::render::reads::{Read, ReadSet};
+use crate::render::relayed::Way;
+
+/// Reserved for documentation (RFC 5737), so no real file has it.
+const ADDRESS: &str = "192.0.2.77";
+/// Where a template that reads records as plain keys finds them.
+const ROOT: &str = "/services";
+/// Stands in for a missing key. It is valid as a number, a port, a word and JSON.
+const GUESS: &str = "1";
+
+/// `keys` gives the template its other values, and may be empty.
+pub(crate) fn warnings(
+    resource: &Resource,
+    template: &dyn Template,
+    keys: &Snapshot,
+    globals: &Globals,
+) -> Vec<String> {
+    let resource = Resource {
+        missing_keys: MissingKeys::Default(
+            resource.missing_keys.value().unwrap_or(GUESS).to_owned(),
+        ),
+        output_format: None,
+        other_backends: None,
+        reach: Way::Direct,
+        ..resource.clone()
+    };
+    let first = render(&resource, template, keys, globals);
+    let mut found = outside_keys(&resource, &first.reads);
+    if !found.is_empty()
+        || first
+            .result
+            .as_ref()
+            .is_err_and(|fault| fault.is_over_limit)
+    {
+        return found;
+    }
+    let [gone, up, draining, down] =
+        [None, Some("up"), Some("draining"), Some("down")].map(|state| {
+            let keys = with_instances(&resource, keys, &first.reads, state);
+            render(&resource, template, &keys, globals)
+        });
+    // A guessed value, or the absent host, may be the cause of an error.
+    let is_certain = |output: &Output| {
+        let reads = &output.reads;
+        !reads.registries.is_empty()
+            && !reads.depends_on_host()
+            && !reads.entries().any(|read| matches!(read, Read::Key(_)))
+    };
+    let mut cases = [
+        ("with an unlabelled sample instance", &up),
+        ("without instances", &gone),
+    ]
+    .into_iter();
+    found.extend(cases.find_map(|(case, output)| {
+        let fault = output
+            .result
+            .as_ref()
+            .err()
+            .filter(|_| is_certain(output))?;
+        let hint = fault.hint.as_ref().map(|hint| format!("; {hint}"));
+        Some(format!(
+            "{case}, the render fails: {}{}",
+            fault.message,
+            hint.unwrap_or_default()
+        ))
+    }));
+    found.extend(
+        unused_instances(&resource, keys, &first.reads).filter(|_| first.result == gone.result),
+    );
+    let reads_records = !up.reads.registries.is_empty();
+    let [gone, up, draining, down] = [&gone, &up, &draining, &down].map(|output| {
+        let bytes = output.result.as_deref().ok()?;
+        str::from_utf8(bytes).ok()
+    });
+    let (src, text) = (&resource.src, up.unwrap_or_default());
+    let line = text.lines().find(|line| line.contains(ADDRESS));
+    // A list of targets to monitor rightly keeps a draining instance.
+    if line.is_some_and(|line| up == draining && (up == down || line.contains("server "))) {
+        let form = match EngineName::select(src, resource.engine) {
+            EngineName::Tera => "write services(name=…, state=\"up\")",
+            _ => "list only the records whose state is \"up\"",
+        };
+        found.push(format!(
+            "{src} ignores the state of instances, so a drained one keeps its traffic: {form}"
+        ));
+    }
+    if reads_records
+        && line.is_some_and(|line| line.contains("server ") && line.contains("port_name"))
+    {
+        found.push(format!(
+            "{src} prints a whole record as a server: use its field hostport"
+        ));
+    }
+    found.extend(nginx_warning(src, text, [gone, draining]));
+    found
+}
+
+/// Warns of a file that nginx rejects. `unserved` has the outputs while no instance is up.
+fn nginx_warning(src: &str, served: &str, unserved: [Option<&str>; 2]) -> Option<String> {
+    let parsed = directives::parse(served, None);
+    if let Err((_, cause)) = &parsed {
+        let is_nginx =
+            served.contains("upstream ") && served.contains(&format!("server {ADDRESS}"));
+        return is_nginx
+            .then(|| format!("{src} gives invalid nginx syntax with a sample instance: {cause}"));
+    }
+    // A file of server lines is included in an upstream.
+    let is_part = parsed
+        .iter()
+        .flatten()
+        .any(|one| one.name() == "server" && one.word(1).starts_with(ADDRESS));
+    let upstream = unserved
+        .into_iter()
+        .flatten()
+        .find_map(|text| match is_part {
+            true => empty_upstream(&format!("upstream _ {{\n{text}\n}}"))
+                .map(|_| "its upstream".to_owned()),
+            false => empty_upstream(text).map(|name| format!("upstream {name}")),
+        })?;
+    Some(format!(
+        "{src} leaves {upstream} empty when the last instance goes, so nginx rejects the file and keeps the old \
+         address: {EMPTY_UPSTREAM_HINT}"
+    ))
+}
+
+/// The warning for an output that is the same without the real instances, if there are any.
+fn unused_instances(resource: &Resource, keys: &Snapshot, reads: &ReadSet) -> Option<String> {
+    let path = reads.entries().find_map(|read| {
+        let Read::Tree(path) = read else { return None };
+        let folder = format!("{}{}{path}/", resource.space(), resource.prefix);
+        let is_service = reads.registries.contains(path.rsplit_once('/')?.0);
+        (is_service && keys.prefix(folder.as_bytes()).next().is_some()).then_some(path)
+    })?;
+    Some(format!(
+        "{} uses none of the instances below {path}/: compare its conditions with `muster services`. A healthy \
+         instance has the state \"up\", and only set_global keeps a value after a Tera loop",
+        resource.src
+    ))
+}
+
+/// Warns of the services that the resource's `keys` hide.
+fn outside_keys(resource: &Resource, reads: &ReadSet) -> Vec<String> {
+    let scope = resource.scope();
+    let hidden = reads.entries().filter_map(|read| {
+        let (Read::Tree(path) | Read::Names(path)) = read else {
+            return None;
+        };
+        let root = reads.registries.iter().find(|root| path.starts_with(*root))?;
+        (!scope.reaches_below(path)).then(|| {
+            let (src, keys) = (&resource.src, resource.keys.join(", "));
+            format!("{src} reads {path}/, which is not within keys [{keys}], so it finds no instance: add {root}/ to keys")
+        })
+    });
+    hidden.collect()
+}
+
+/// Replaces the records with one instance in this state for each service that was read, or with none.
+fn with_instances(
+    resource: &Resource,
+    keys: &Snapshot,
+    reads: &ReadSet,
+    state: Option<&str>,
+) -> Snapshot {
+    let prefix = format!("{}{}", resource.space(), resource.prefix);
+    let mut entries =
+        BTreeMap::from_iter(keys.iter().map(|(key, entry)| (key.clone(), entry.clone())));
+    for root in BTreeSet::from_iter(reads.registries.iter().map(String::as_str).chain([ROOT])) {
+        let folder = format!("{prefix}{root}/");
+        entries.retain(|key, _| !key.starts_with(folder.as_bytes()));
+        let Some(state) = state else { continue };
+        for read in reads.entries() {
+            let path = match read {
+                Read::Key(_) => continue,
+                Read::Pattern(glob) => glob.literal_prefix(),
+                Read::Names(path) | Read::Tree(path) => format!("{path}/"),
+            };
+            let name = match path.strip_prefix(&format!("{root}/")) {
+                None => continue,
+                Some("") => "sample",
+                Some(rest) => rest.trim_end_matches('/'),
+            };
+            let entry = KeyState {
+                value: record(name, state).into(),
+                create_revision: 1,
+                mod_revision: 1,
+            };
+            entries.insert(Bytes::from(format!("{folder}{name}/sample")), entry);
+        }
+    }
+    Snapshot::from_entries(1, entries.into_iter().collect())
+}
+
+fn record(name: &str, state: &str) -> String {
+    let time = "2026-01-01T00:00:00.000Z";
+    let record = serde_json::json!({
+        "version": 1, "name": name, "instance": "sample", "id": "sample", "node": "sample", "state": state,
+        "address": ADDRESS, "addresses": [{"address": ADDRESS, "family": "ipv4"}],
+        "port": 80, "proto": "tcp", "port_name": "80", "weight": 100, "priority": 10,
+        "tags": ["sample"], "meta": {}, "updated_at": time,
+        "routes": [{"host": "sample.example.com", "path": "/"}],
+        "container": {"id": "sample", "name": "sample", "image": "sample", "port": 80, "started_at": time},
+    });
+    record.to_string()
+}

@@ -1,0 +1,96 @@
+//! Pure: Explains the reads of a render that found nothing, and names the nearest key or service.
+//! Such a read is no error, but often a misspelling.
+
+use std::collections::BTreeSet;
+
+use store_client::mirror::Snapshot;
+use syntax::spelling::nearest;
+
+use crate::render::explain::covers;
+use crate::render::reads::{Read, ReadSet};
+use crate::render::tree::Scope;
+
+/// A loop can miss once for each item. Later misses are not reported.
+const MISSES_MAX: usize = 10;
+
+/// `prefix` is the resource's.
+pub(crate) fn warnings(
+    reads: &ReadSet,
+    snapshot: &Snapshot,
+    scope: &Scope,
+    prefix: &str,
+) -> Vec<String> {
+    let paths: BTreeSet<&str> = snapshot
+        .iter()
+        .filter_map(|(key, _)| scope.path(key))
+        .collect();
+    let misses = reads.entries().filter_map(|read| {
+        let start = match read {
+            Read::Pattern(glob) => glob.literal_prefix(),
+            Read::Key(path) | Read::Names(path) | Read::Tree(path) => path.to_owned(),
+        };
+        let is_found = starting(&paths, &start).any(|path| covers(&read, path));
+        (!is_found).then_some((read, start))
+    });
+    let warnings = misses.take(MISSES_MAX).filter_map(|(read, start)| {
+        let path = start.trim_end_matches('/');
+        let near = nearest_path(path, &paths);
+        let inner = starting(&paths, &format!("{path}/"))
+            .next()
+            .map(str::to_owned);
+        let advice = match (&near, inner) {
+            _ if path.contains("{{") => {
+                "; tags do not nest: write the name alone, and join texts with ~".to_owned()
+            }
+            (_, Some(inner)) if matches!(read, Read::Key(_)) => {
+                format!("; it is a folder, with keys such as {inner}")
+            }
+            (_, Some(inner)) => {
+                format!("; there is {inner}, and each * of a pattern matches one level")
+            }
+            (Some(near), _) => format!("; did you mean {near}?"),
+            _ if !prefix.is_empty() => format!("; the prefix {prefix} is put before every path"),
+            _ => String::new(),
+        };
+        match read {
+            // An optional key is normal, also beside a similar one that the template reads too.
+            Read::Key(_) => {
+                let is_read =
+                    near.is_some_and(|near| reads.entries().any(|one| covers(&one, &near)));
+                (!advice.is_empty() && !is_read).then(|| format!("there is no key {path}{advice}"))
+            }
+            Read::Pattern(glob) => Some(format!("no key matches {}{advice}", glob.text())),
+            _ if !reads.registries.iter().any(|root| path.starts_with(root)) => {
+                Some(format!("there is no key below {path}/{advice}"))
+            }
+            // `decide/rehearsal.rs` reports this.
+            _ if !scope.reaches_below(path) => None,
+            _ if advice.is_empty() => Some(format!(
+                "no instance is registered below {path}/; `muster services` lists the names"
+            )),
+            _ => Some(format!("no instance is registered below {path}/{advice}")),
+        }
+    });
+    warnings.collect()
+}
+
+fn starting<'a>(paths: &'a BTreeSet<&'a str>, start: &'a str) -> impl Iterator<Item = &'a str> {
+    let later = paths.range(start..).copied();
+    later.take_while(move |path| path.starts_with(start))
+}
+
+/// Corrects the path name by name. A name may also lack a part, as `web` does for `shop-web` or `web-80`.
+fn nearest_path(path: &str, paths: &BTreeSet<&str>) -> Option<String> {
+    let mut found = String::new();
+    for name in path.split('/').skip(1) {
+        let folder = format!("{found}/");
+        let names =
+            starting(paths, &folder).filter_map(|path| path[folder.len()..].split('/').next());
+        let names = BTreeSet::from_iter(names);
+        let is_alike = |known: &&str| known.split('-').any(|part| part.eq_ignore_ascii_case(name));
+        let near = nearest(name, names.iter().copied())
+            .or_else(|| names.iter().copied().find(is_alike))?;
+        found = format!("{folder}{near}");
+    }
+    (found != path).then_some(found)
+}
