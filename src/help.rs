@@ -1,5 +1,7 @@
 //! The text of `muster help`: a quick start, then the commands by task. Their descriptions come from the declarations.
 
+pub(crate) mod agents;
+
 use std::fmt::Write as _;
 
 use clap::builder::StyledStr;

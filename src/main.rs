@@ -270,7 +270,7 @@ fn build_runtime(mut builder: Builder) -> Result<Runtime, Failure> {
 }
 
 fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
-    let matches = help::grouped(Cli::command())
+    let matches = help::agents::arranged(help::grouped(Cli::command()), &args)
         .mut_subcommands(store_ctl::without_empty_variables)
         .try_get_matches_from(cli::normalize(args, grants::command::declaration())?)?;
     Cli::from_arg_matches(&matches)

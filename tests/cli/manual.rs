@@ -176,3 +176,36 @@ fn man_shows_a_page() {
         assert!(text.contains(part), "{part}: {text}");
     }
 }
+
+#[test]
+fn an_agent_s_help_is_short_and_has_an_example() {
+    let help = |line: &str| {
+        let output = muster(&Vec::from_iter(line.split(' ')));
+        String::from_utf8(output.stdout).expect("text")
+    };
+    for (line, shown, hidden, lines_max) in [
+        ("confd -h", "\nFiles:\n", "--splay", 65),
+        ("registrator -h", "\nAddresses:\n", "--takeover", 80),
+        ("confd render --help", "--explain", "--exec", 40),
+        ("confd --confdir a rollback -h", "--to ", "--explain", 20),
+        ("confd init -h", "./confd", "--endpoints", 20),
+    ] {
+        let text = help(line);
+        assert!(
+            text.contains(shown) && text.contains("\nExample") && !text.contains(hidden),
+            "{text}"
+        );
+        assert!(text.lines().count() <= lines_max, "{text}");
+    }
+    for (line, rare) in [
+        ("confd --help", "--splay"),
+        ("registrator --help", "--takeover"),
+    ] {
+        let text = help(line);
+        // A flag without a heading would come before `--help`.
+        assert!(
+            text.contains(rare) && text.contains("\nOptions:\n  -h, --help"),
+            "{text}"
+        );
+    }
+}
