@@ -8,6 +8,7 @@ pub mod explain;
 pub(crate) mod fleet;
 pub mod glob;
 pub mod hash;
+pub(crate) mod instances;
 pub mod left_out;
 pub(crate) mod misses;
 pub(crate) mod mistakes;

@@ -132,3 +132,24 @@ fn an_update_waits_for_a_connection_through_a_grant() {
         assert!(!output.contains("going on"), "{output}");
     }
 }
+
+#[test]
+fn an_update_waits_for_a_file_that_reads_no_routes() {
+    let site = Site::serving("nginx", "{}");
+    let confdir = end_to_end::confdir::Confdir::new();
+    let template = "{% for one in services(state='up') %}{{ one.hostport }} {% endfor %}";
+    confdir.add("list", "/services/", template, "check_cmd: sleep 2");
+    let mut command = site
+        .host()
+        .command(&["confd", "--endpoints", &site.host().endpoint]);
+    command.arg("--confdir").arg(confdir.path());
+    command.arg("--state-dir").arg(confdir.output("state"));
+    let _confd = end_to_end::process::Process::spawn("confd", &mut command);
+    crate::grants::store::await_text(
+        site.host(),
+        "ctl get --prefix /muster/status/confd/",
+        "listings",
+    );
+    // Only confd's confirmation of the drain leads to this remark.
+    site.deploy("INSTANCE=v2", 0, &["/list has an up-to-date file"]);
+}

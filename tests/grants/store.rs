@@ -293,3 +293,22 @@ fn authentication_cannot_lock_out_the_agents_of_up() {
     refused(run(&host, "ctl auth enable"), "`muster grant`");
     run(&host, "ctl put /still open").unwrap();
 }
+
+#[test]
+fn a_sidecar_may_delay_only_the_drains_of_records_that_it_reads() {
+    let host = single();
+    run(&host, "grant add shop --read /services/web/").unwrap();
+    let client = etcdctl(&host, "shop");
+    let granted = client.run(&["lease", "grant", "30"]);
+    let lease = granted.split(' ').nth(1).unwrap();
+    let announce = |prefix: &str| {
+        let status = format!(
+            r#"{{"agent":"confd","version":1,"node":"h1","program":"","since":"","confdir":"","revision":1,"resources":[],
+            "listings":{{"app":{{"prefixes":["{prefix}"]}}}}}}"#
+        );
+        let key = "/muster/status/confd/h1/shop:app";
+        client.try_run(&["put", "--lease", lease, key, &status])
+    };
+    announce("/services/web/").unwrap();
+    refused(announce("/services/"), "records that it reads");
+}

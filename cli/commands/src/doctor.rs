@@ -220,7 +220,7 @@ async fn check(args: &Args) -> Vec<Finding> {
             .into_iter();
         found.extend(grants.map(|one| Finding::warning("grants", one, "")));
     }
-    found.extend(notes_unless(args.strict, agents::check(globals).await));
+    found.extend(agents::check(globals, args.strict).await);
     found.extend(proxies::check(globals).await);
     found.extend(Box::pin(traffic::check(globals)).await);
     found.extend(exposure::published_ports(&routed, &args.docker_host).await);

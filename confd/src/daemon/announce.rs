@@ -2,6 +2,7 @@
 //! `store_client::announce` writes it at a limited rate.
 
 mod drains;
+mod listings;
 pub(super) mod orders;
 mod proxies;
 
@@ -31,6 +32,7 @@ struct Summarizer {
     since: String,
     proxies: Proxies,
     drains: drains::Counts,
+    listings: listings::Listings,
     /// The announced content of each resource. It changes only when a pass has ended, so that one write has the new revision too.
     contents: BTreeMap<String, Option<String>>,
 }
@@ -71,6 +73,7 @@ impl Announcement {
         let mut summarizer = Summarizer {
             proxies: Proxies::default(),
             drains: drains::Counts::default(),
+            listings: listings::Listings::default(),
             contents: BTreeMap::new(),
             node,
             confdir: config.confdir.display().to_string(),
@@ -88,7 +91,8 @@ impl Announcement {
                 .and_then(|(key, domains)| certs::authority::certificate(&key, &domains).ok());
             loop {
                 let is_counting = summarizer.proxies.has_requests_in_flight()
-                    || summarizer.drains.has_open_connections();
+                    || summarizer.drains.has_open_connections()
+                    || summarizer.listings.is_counting();
                 tokio::select! {
                     // Safe to cancel: the status stays in its channel.
                     changed = status.changed() => if changed.is_err() {
@@ -98,6 +102,8 @@ impl Announcement {
                 }
                 let routings = proxies::routings(&status.borrow_and_update());
                 let relayings = drains::relayings(&status.borrow());
+                let files = listings::files(&status.borrow());
+                summarizer.listings.update(files).await;
                 summarizer.proxies.update(routings).await;
                 summarizer.drains.update(relayings).await;
                 let summary = summarizer.summary(&status.borrow());
@@ -153,7 +159,14 @@ impl Summarizer {
         let proxies = resources.iter().filter_map(|one| one.proxy.as_ref());
         let addresses = proxies.flat_map(|proxy| proxy.drained.keys().map(ToString::to_string));
         let keys = drains.values().flat_map(|one| one.open.keys().cloned());
-        let drained = addresses.chain(keys).collect();
+        let listings = self.listings.by_resource();
+        let listed = listings.iter().flat_map(|(name, one)| {
+            one.drains
+                .open
+                .keys()
+                .map(move |key| format!("{name} {key}"))
+        });
+        let drained = addresses.chain(keys).chain(listed).collect();
         let agent = Agent::Confd(Confd {
             version: agent::VERSION,
             node: self.node.clone(),
@@ -165,6 +178,7 @@ impl Summarizer {
             resources,
             left_out: omitted,
             drains,
+            listings,
             settings: Some(Box::new((*status.settings).clone()))
                 .filter(|reader| !reader.run.is_empty()),
         });
@@ -247,6 +261,7 @@ mod tests {
             notes: vec![],
             routing: None,
             relaying: None,
+            files: None,
             because: String::new(),
             would_change: false,
         }
@@ -256,6 +271,7 @@ mod tests {
         Summarizer {
             proxies: Proxies::default(),
             drains: drains::Counts::default(),
+            listings: listings::Listings::default(),
             contents: BTreeMap::new(),
             node: "n1".into(),
             confdir: "/etc/confd".into(),

@@ -126,6 +126,8 @@ pub struct Resource {
     pub routing: Option<crate::decide::agent::Routing>,
     #[serde(skip)]
     pub relaying: Option<crate::decide::agent::Relaying>,
+    #[serde(skip)]
+    pub files: Option<crate::decide::listing::Files>,
     /// With `noop`: whether the file would change.
     pub would_change: bool,
 }
@@ -377,6 +379,7 @@ mod tests {
             notes: vec![],
             routing: None,
             relaying: None,
+            files: None,
             would_change: false,
         };
         let status = Status {

@@ -4,6 +4,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 
 use crate::decide::resource::Resource;
 use crate::render::octets;
@@ -39,6 +40,17 @@ pub fn split<'a>(resource: &'a Resource, text: &'a [u8]) -> Option<Vec<Part<'a>>
     });
     let parts: Vec<_> = parts.collect::<Option<_>>()?;
     files.is_empty().then_some(parts)
+}
+
+/// The plain text of all files, one after another.
+pub(crate) fn joined(resource: &Resource, text: &Arc<[u8]>) -> Arc<[u8]> {
+    if !resource.is_set() {
+        return text.clone();
+    }
+    let parts = split(resource, text).into_iter().flatten();
+    Vec::from_iter(parts.filter_map(|(_, text)| text))
+        .join(&b'\n')
+        .into()
 }
 
 #[cfg(test)]

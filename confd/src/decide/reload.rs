@@ -89,6 +89,14 @@ impl Driver {
         "haproxy_runtime",
     ];
 
+    /// Whether it is one for nginx or haproxy, which returns only when the proxy runs on the new file.
+    pub(crate) fn is_for_proxy(&self) -> bool {
+        matches!(
+            self,
+            Self::Nginx(_) | Self::HaproxyMaster { .. } | Self::HaproxyRuntime { .. }
+        )
+    }
+
     /// Whether the driver needs the running configuration to compute a diff.
     pub fn needs_running_config(&self) -> bool {
         matches!(self, Self::HaproxyRuntime { .. })

@@ -5,6 +5,7 @@ mod containers;
 mod haproxy;
 mod http;
 mod in_flight;
+mod peers;
 mod process;
 
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use std::sync::Arc;
 pub(crate) use self::containers::container_warnings;
 pub(crate) use self::http::{inspect, start, status};
 pub(crate) use self::in_flight::{in_flight, relayed_in_flight};
+pub(crate) use self::peers::request_peers;
 pub(crate) use self::process::{nginx_master, signal_number};
 use crate::decide::agent::Fault;
 use crate::decide::reload::Driver;

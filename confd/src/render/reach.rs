@@ -12,6 +12,7 @@ use catalog::relay::Address;
 
 use crate::render::engine::Host;
 use crate::render::fleet::Fleet;
+use crate::render::instances::{Instance, InstancesRead};
 use crate::render::relayed::{Drained, Path, Relayed, Way};
 use crate::render::tree::Registration;
 
@@ -24,6 +25,8 @@ pub(crate) struct Reach {
     pub(crate) way: Way,
     /// Present if `way` leads through the relay, and this host can use it.
     pub(crate) relayed: Option<Relayed>,
+    /// Without records for the built-in proxy, whose routes report its drains.
+    pub(crate) instances: InstancesRead,
     /// Read at the first record of another host, because listing interfaces is slow on a host with many containers.
     networks: OnceLock<Vec<Network>>,
     /// The networks, by the node of the records.
@@ -87,6 +90,17 @@ impl Reach {
                         }
                     }
                 }
+            }
+            if !self.way.is_built_in() {
+                let instance = Instance {
+                    address: (path != Path::Closed)
+                        .then(|| SocketAddr::new(record.address, record.port)),
+                    is_drained,
+                    is_relayed: matches!(path, Path::Relay(_)),
+                };
+                self.instances
+                    .records
+                    .insert([prefix, &one.key].concat(), instance);
             }
             if is_drained {
                 *self.drained.entry(address).or_default() |= path == Path::Direct;

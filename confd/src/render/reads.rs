@@ -15,6 +15,7 @@ use store_client::mirror::ChangeKind;
 
 use crate::render::additions::AdditionsRead;
 use crate::render::glob::Glob;
+use crate::render::instances::InstancesRead;
 use crate::render::left_out::Fingerprints;
 use crate::render::relayed::RelayRead;
 pub(crate) use crate::routing::SideFileKind;
@@ -43,6 +44,8 @@ pub struct ReadSet {
     pub routes: Option<Box<RoutesRead>>,
     /// Present if the template asked for instances, and reaches those of other hosts through the relay.
     pub(crate) relay: Option<Arc<RelayRead>>,
+    /// Present if a user's template read records.
+    pub(crate) instances: Option<Arc<InstancesRead>>,
 }
 
 /// The files that an output refers to: their contents by folder and name.
@@ -164,6 +167,10 @@ impl ReadSet {
         if let Some(other) = other.relay {
             Arc::make_mut(self.relay.get_or_insert_default()).merge(Arc::unwrap_or_clone(other));
         }
+        if let Some(other) = other.instances {
+            Arc::make_mut(self.instances.get_or_insert_default())
+                .merge(Arc::unwrap_or_clone(other));
+        }
         self.time |= other.time;
         self.host |= other.host;
         self.has_fleet |= other.has_fleet;
@@ -213,6 +220,10 @@ impl ReadSet {
             || (self.has_fleet && path.starts_with(HOSTS_PREFIX))
             || self.globs.iter().any(|glob| glob.matches(path))
             || contains_ancestor(&self.trees, path)
+            || self
+                .instances
+                .as_ref()
+                .is_some_and(|one| contains_ancestor(&one.folders, path))
             || (existence && contains_ancestor(&self.names, path))
     }
 }

@@ -14,6 +14,7 @@ use store_client::mirror::{KeyRange, KeyState, Snapshot};
 pub(crate) use self::optional::optional_path;
 use crate::render::engine::Host;
 use crate::render::glob::{Glob, GlobError};
+use crate::render::instances::InstancesRead;
 use crate::render::left_out::{self, LeftOut};
 use crate::render::reach::Reach;
 use crate::render::reads::{HttpsRead, ReadSet};
@@ -308,6 +309,7 @@ impl Reader {
 
     /// Returns the recorded reads and notes.
     pub fn finish(mut self) -> ReadLog {
+        self.finish_instances();
         if let Some(relayed) = self.reach.relayed {
             self.notes.extend(relayed.notes);
             self.reads.relay = Some(Arc::new(relayed.read));
@@ -396,7 +398,9 @@ impl Reader {
     pub fn find(&mut self, path: &str) -> Option<Pair> {
         let key = absolute(path);
         self.reads.record_key(&key);
-        self.entry(&key).map(|entry| pair(&key, entry))
+        let found = pair(&key, self.entry(&key)?);
+        self.reach.instances.record_value(&key, &found.value);
+        Some(found)
     }
 
     /// True if the key exists; a directory alone does not count.
@@ -425,6 +429,7 @@ impl Reader {
                 !is_directory_marker(path, entry) && glob.matches(path) && is_shown(entry)
             })
             .map(|(path, entry)| pair(path, entry))
+            .inspect(|one| self.reach.instances.record_value(&one.key, &one.value))
             .collect())
     }
 
@@ -474,11 +479,16 @@ impl Reader {
         let directory = clean(path);
         self.reads.record_tree(&directory);
         let mut root = BTreeMap::new();
+        let mut instances = InstancesRead::default();
         let pairs = self.below(&directory);
         for (rest, entry) in pairs.filter(|(rest, entry)| !is_directory_marker(rest, entry)) {
             let value = pair(rest, entry).text()?.to_owned();
+            if value.starts_with('{') {
+                instances.record_value(&[&directory, rest].concat(), &entry.value);
+            }
             insert_path(&mut root, rest, value);
         }
+        self.reach.instances.merge(instances);
         Ok(Node::Directory(root))
     }
 

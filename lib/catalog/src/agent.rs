@@ -190,6 +190,10 @@ pub struct Confd {
     /// The resources that reach other hosts through the relay, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub drains: BTreeMap<String, Drains>,
+    /// The user's resources that read records, by name. A registrator takes an entry of `drains` as a request for the relay,
+    /// and a grant may write none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub listings: BTreeMap<String, Listing>,
     /// Its part in `muster config`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings: Option<Box<crate::change::Reader>>,
@@ -212,6 +216,30 @@ impl Drains {
     pub fn covers(&self, key: &str) -> bool {
         self.prefixes.iter().any(|prefix| key.starts_with(prefix))
     }
+}
+
+/// What the file that a service runs on does with drained and vanished instances. Instances are given by their records' keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Listing {
+    /// `open` has each drained instance that the file was rendered with, and 0 for those of the next three sets.
+    #[serde(flatten)]
+    pub drains: Drains,
+    /// The file still has them as enabled servers of a proxy.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub offered: BTreeSet<String>,
+    /// The file still names them in another way, as a list of monitoring targets does.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub listed: BTreeSet<String>,
+    /// The file has dropped them, and confd cannot see the requests of its reader.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub uncounted: BTreeSet<String>,
+    /// Present while the file cannot be updated: the enabled servers of a proxy that runs on it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stuck: Option<BTreeSet<String>>,
+    /// The addresses in such a file whose instances are no longer registered.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub gone: BTreeSet<SocketAddr>,
 }
 
 /// Status of one confd resource.

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 
-use crate::agent::{Agent, FrontEnd};
+use crate::agent::{Agent, FrontEnd, Listing};
 use crate::fleet::{Host, HostStatus, Role};
 use crate::grant::USAGE_PREFIX;
 use crate::grant::usage::Usage;
-use crate::record::Record;
+use crate::record::{Record, State};
 
 /// The port of a proxy, if no front end announces one.
 const HTTP_PORT: u16 = 80;
@@ -33,6 +33,14 @@ pub enum Wait {
         open: usize,
         idle: usize,
     },
+}
+
+/// A limit of a drain that waiting does not remove. Each has the name of a resource.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Caveat {
+    Offered(String),
+    Uncounted(String),
+    Stale(String),
 }
 
 /// Values from the store, by key.
@@ -65,6 +73,32 @@ impl Reports {
         let usages = self.usages.iter();
         let links = usages.filter_map(|(key, usage)| connections(key, usage, drained));
         front_ends.chain(links).collect()
+    }
+
+    /// What the end of [`Self::waits`] does not prove.
+    #[must_use]
+    pub fn caveats(&self, drained: &BTreeMap<String, Record>) -> Vec<Caveat> {
+        let mut caveats = Vec::new();
+        for status in self.statuses.values() {
+            let Some(Agent::Confd(confd)) = Agent::from_json(status) else {
+                continue;
+            };
+            for (resource, one) in &confd.listings {
+                let name = format!("{}/{resource}", confd.node);
+                let keys = || covered(one, drained);
+                if keys().any(|key| one.offered.contains(key)) {
+                    caveats.push(Caveat::Offered(name));
+                } else if keys().any(|key| one.listed.contains(key) || one.uncounted.contains(key))
+                {
+                    caveats.push(Caveat::Uncounted(name));
+                } else if one.stuck.is_some()
+                    && keys().any(|key| !one.drains.open.contains_key(key))
+                {
+                    caveats.push(Caveat::Stale(name));
+                }
+            }
+        }
+        caveats
     }
 
     /// The members that may have a proxy and have no front end in the store, each with the address that such a proxy has.
@@ -108,12 +142,42 @@ impl Reports {
         }
         // These replace the counts by address, which cannot tell the containers of two hosts apart.
         for (resource, drains) in &confd.drains {
-            let keys = drained.keys().filter(|key| drains.covers(key));
+            let listing = confd.listings.get(resource);
+            let is_listed = |key: &String| listing.is_some_and(|one| one.listed.contains(key));
+            let keys = drained
+                .keys()
+                .filter(|key| drains.covers(key) && !is_listed(key));
             let open = keys.map(|key| drains.open.get(key));
             counts.insert(format!("{}/{resource}", confd.node), open.sum());
         }
+        for (resource, listing) in &confd.listings {
+            let open = |key: &String| match (listing.drains.open.get(key), &listing.stuck) {
+                // A broken file delays only the drains of the servers in it.
+                (None, Some(servers)) if !servers.contains(key) => Some(0),
+                (count, _) => count.copied(),
+            };
+            let open = covered(listing, drained)
+                .try_fold(0_usize, |sum, key| Some(sum.saturating_add(open(key)?)));
+            let count = counts
+                .entry(format!("{}/{resource}", confd.node))
+                .or_insert(Some(0));
+            *count = count.zip(open).map(|(count, open)| count.max(open));
+        }
         counts
     }
+}
+
+/// The keys of the drained records that the resource reads.
+fn covered<'a>(
+    listing: &'a Listing,
+    drained: &'a BTreeMap<String, Record>,
+) -> impl Iterator<Item = &'a String> {
+    let started = drained
+        .iter()
+        .filter(|(_, one)| one.state != State::Starting);
+    started
+        .map(|(key, _)| key)
+        .filter(|key| listing.drains.covers(key))
 }
 
 /// `key` and `usage` are those of a host's [`Usage`].
@@ -153,6 +217,25 @@ impl fmt::Display for Wait {
             Self::Connections { host, open, .. } => write!(
                 f,
                 "{host} has {open} open connection(s) through grants, which end when the container stops"
+            ),
+        }
+    }
+}
+
+impl fmt::Display for Caveat {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Offered(name) => write!(
+                f,
+                "{name} still sends requests to a drained instance; let its template list only those with state=\"up\""
+            ),
+            Self::Uncounted(name) => write!(
+                f,
+                "{name} has an up-to-date file; its requests in flight were not checked"
+            ),
+            Self::Stale(name) => write!(
+                f,
+                "{name} cannot apply its file, so its requests were not checked; see `muster agents`"
             ),
         }
     }
@@ -207,6 +290,46 @@ mod tests {
             count: 2,
         };
         assert_eq!(waits, [busy, Wait::FrontEnd("h1/proxy".to_owned())]);
+    }
+
+    #[test]
+    fn a_listing_gives_a_wait_or_says_what_is_unknown() {
+        for (fields, expected) in [
+            (r#""open": {}"#, r#"[FrontEnd("/web")] []"#),
+            (
+                r#""open": {"/s/a": 2}"#,
+                r#"[Requests { front_end: "/web", count: 2 }] []"#,
+            ),
+            (r#""open": {"/s/a": 0}"#, "[] []"),
+            (
+                r#""open": {"/s/a": 0}, "offered": ["/s/a"]"#,
+                r#"[] [Offered("/web")]"#,
+            ),
+            (
+                r#""open": {"/s/a": 0}, "listed": ["/s/a"]"#,
+                r#"[] [Uncounted("/web")]"#,
+            ),
+            (
+                r#""stuck": ["/s/a"]"#,
+                r#"[FrontEnd("/web")] [Stale("/web")]"#,
+            ),
+            (r#""stuck": ["/s/b"]"#, r#"[] [Stale("/web")]"#),
+        ] {
+            let listings = format!(
+                r#"{{"web": {{"prefixes": ["/s/"], {fields}}}, "db": {{"prefixes": ["/t/"]}}}}"#
+            );
+            let status = Agent::Confd(Confd {
+                listings: serde_json::from_str(&listings).unwrap(),
+                ..Confd::default()
+            });
+            let reports = Reports {
+                statuses: [(String::new(), status.to_json().into_bytes())].into(),
+                ..Reports::default()
+            };
+            let drained = [("/s/a".to_owned(), example())].into();
+            let (waits, caveats) = (reports.waits(&drained), reports.caveats(&drained));
+            assert_eq!(format!("{waits:?} {caveats:?}"), expected);
+        }
     }
 
     #[test]

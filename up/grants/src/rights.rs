@@ -334,6 +334,17 @@ impl Granted {
                 if !status.drains.is_empty() || !proxies.all(is_plain) {
                     return Err("a container with a grant is not a front end".to_owned());
                 }
+                let mut prefixes = status
+                    .listings
+                    .values()
+                    .flat_map(|one| &one.drains.prefixes);
+                let is_readable = |prefix: &String| {
+                    let mut readable = self.grant.readable().chain(&self.implied);
+                    readable.any(|one| prefix.starts_with(one.as_str()))
+                };
+                if !prefixes.all(is_readable) {
+                    return Err("it may delay only the drains of records that it reads".to_owned());
+                }
                 status.node
             }
             Some(Agent::Dns(status)) => status.node,

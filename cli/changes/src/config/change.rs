@@ -144,7 +144,7 @@ impl Change<'_> {
         let started = Instant::now();
         let (mut verified_at, mut counted_at) = (started, started);
         loop {
-            survey.count(self.store, &rollout.drained).await;
+            survey.count(self.store, &rollout.drained, report).await;
             if let Some((traffic, since)) = traffic.as_mut().zip(rollout.watched_since())
                 && counted_at.elapsed() >= POLL_INTERVAL
             {

@@ -58,6 +58,12 @@ impl Report {
         self.notes.push(text);
     }
 
+    pub(super) fn note_once(&mut self, text: String) {
+        if !self.notes.contains(&text) {
+            self.note(text);
+        }
+    }
+
     pub(super) fn finish(self, result: Result<Outcome, Failure>) -> Result<ExitCode, Failure> {
         let (word, number) = match &result {
             Ok(Outcome::Unchanged) => ("unchanged", None),

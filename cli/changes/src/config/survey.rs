@@ -74,8 +74,13 @@ impl Survey {
         Ok(())
     }
 
-    /// Updates [`Observation::idle`].
-    pub(super) async fn count(&mut self, store: &Store, drained: &BTreeMap<String, Record>) {
+    /// Updates [`Observation::idle`], and notes what a drain does not prove.
+    pub(super) async fn count(
+        &mut self,
+        store: &Store,
+        drained: &BTreeMap<String, Record>,
+        report: &mut Report,
+    ) {
         let out = drained
             .keys()
             .filter_map(|key| self.observation.records.get_key_value(key))
@@ -94,6 +99,9 @@ impl Survey {
             && let Ok(reports) = reports(&self.registry, &below).await
         {
             is_idle = drain_waits(&reports, &out, &below).await.is_empty();
+            for caveat in reports.caveats(&out) {
+                report.note_once(caveat.to_string());
+            }
         }
         self.observation.idle = out.keys().filter(|_| is_idle).cloned().collect();
     }

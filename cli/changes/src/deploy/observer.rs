@@ -123,6 +123,9 @@ impl Deployer<'_> {
                     }
                 }
                 _ => {
+                    for caveat in &observation.caveats {
+                        say(name, &caveat.to_string());
+                    }
                     sleep(span.saturating_sub(started.elapsed()) + observation.drain_delay()).await;
                     return Ok(());
                 }
@@ -178,6 +181,7 @@ impl Deployer<'_> {
         let mut drained = stored.records;
         drained.retain(|_, one| is_of(old, one) && !matches!(one.state, State::Up | State::Down));
         observation.waits = drain_waits(&stored.reports, &drained, &below).await;
+        observation.caveats = stored.reports.caveats(&drained);
         stored.services.extend(callers.services.iter().cloned());
         if !stored.services.is_empty() {
             self.count(stored.services, (old, new), callers, &mut observation)

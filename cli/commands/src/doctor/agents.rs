@@ -1,7 +1,7 @@
 //! Names what the agents report as wrong: their own errors, and the files that confd cannot keep current.
-//! Without `--strict`, `doctor.rs` turns them into notes.
+//! Without `--strict`, they are notes, except for a file that leads to an instance that has gone.
 
-use catalog::agent::{Agent, PREFIX};
+use catalog::agent::{Agent, Confd, PREFIX};
 use store_ctl::flags::Globals;
 
 use super::finding::Finding;
@@ -9,21 +9,42 @@ use crate::overview::agents::name;
 use crate::overview::table::printable;
 
 /// Reports nothing without permission to read the statuses.
-pub(super) async fn check(globals: &Globals) -> Vec<Finding> {
+pub(super) async fn check(globals: &Globals, is_strict: bool) -> Vec<Finding> {
     let pairs = super::readable(PREFIX, globals).await;
-    let mut found = Vec::new();
+    let (mut found, mut stuck) = (Vec::new(), Vec::new());
     for pair in pairs {
         let Some(agent) = Agent::from_json(&pair.value) else {
             continue;
         };
         let name = name(&String::from_utf8_lossy(&pair.key), &agent);
+        if let Agent::Confd(confd) = &agent {
+            stuck.extend(stuck_files(confd));
+        }
         let (node, problems) = problems(agent);
         found.extend(problems.iter().map(|text| {
             let detail = format!("{name} on {node}: {text}");
             Finding::warning("agents", printable(&detail), "")
         }));
     }
-    found
+    stuck.extend(super::notes_unless(is_strict, found));
+    stuck
+}
+
+fn stuck_files(confd: &Confd) -> impl Iterator<Item = Finding> {
+    let stuck = confd
+        .listings
+        .iter()
+        .filter(|(_, one)| !one.gone.is_empty());
+    stuck.map(|(name, listing)| {
+        let gone = Vec::from_iter(listing.gone.iter().map(ToString::to_string)).join(", ");
+        let detail = format!(
+            "the file of {}/{name} is stuck with an instance that has gone; another container may answer at {gone}",
+            confd.node
+        );
+        let advice = "correct the error that `muster agents` shows; an nginx upstream without instances needs \
+                      `server 127.0.0.1:1 down;`";
+        Finding::warning("agents", printable(&detail), advice)
+    })
 }
 
 /// The agent's host, and its problems.

@@ -114,7 +114,10 @@ impl Runner {
         });
     }
 
-    fn resource(&self, name: String, report: Report) -> status::Resource {
+    fn resource(&self, name: String, mut report: Report) -> status::Resource {
+        if let Some((files, keys)) = report.files.as_mut().zip(self.machine.snapshot()) {
+            files.find_deleted(keys);
+        }
         let unix_ms =
             |at: Duration| u64::try_from((self.started_unix + at).as_millis()).unwrap_or(u64::MAX);
         let problem = |fault: Fault| status::Problem {
@@ -150,6 +153,7 @@ impl Runner {
             notes: report.notes,
             routing: report.routing,
             relaying: report.relaying,
+            files: report.files,
             would_change: report.would_change,
         }
     }

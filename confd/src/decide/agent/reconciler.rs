@@ -366,6 +366,7 @@ impl Reconciler {
             .widened(routes.map(|read| read.wider.clone()).unwrap_or_default());
         let hash = ContentHash::of(&text);
         self.schedule.attempt(Some(hash));
+        self.record_file(hash, &text);
         if self.options.noop {
             let (name, pass) = self.enter(PassState::Comparing);
             return Next::Perform(Effect::Compare { name, pass, text });
@@ -533,6 +534,7 @@ impl Reconciler {
     fn end_without_failure(&mut self, now: Duration) {
         self.isolated = false;
         self.status.stale = None;
+        self.status.file_applied();
         self.culprits.accepted();
         self.schedule.reset_backoff();
         self.schedule.plan_resync(now, &self.options);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Durations, Fault};
+use crate::decide::listing::Files;
 use crate::decide::reload::Driver;
 use crate::render::reads::RoutesRead;
 use crate::render::relayed::RelayRead;
@@ -143,6 +144,8 @@ pub struct Report {
     /// Present if its template reads routes.
     pub routing: Option<Routing>,
     pub relaying: Option<Relaying>,
+    /// Present if a user's template reads records.
+    pub files: Option<Files>,
     /// True in `noop` mode if the file would change.
     pub would_change: bool,
 }
@@ -185,6 +188,7 @@ impl Report {
             notes: Vec::new(),
             routing: None,
             relaying: None,
+            files: None,
             would_change: false,
         }
     }

@@ -17,7 +17,7 @@ use crate::decide::reload::Driver;
 use crate::decide::reload::master::parse_processes;
 
 /// In these states a process may still receive, even if it has ended its own direction.
-const RECEIVING: [u8; 3] = [ESTABLISHED, FIN_WAIT1, FIN_WAIT2];
+pub(super) const RECEIVING: [u8; 3] = [ESTABLISHED, FIN_WAIT1, FIN_WAIT2];
 
 /// Returns one count per instance; zero if the proxy cannot be inspected.
 pub(crate) async fn in_flight(

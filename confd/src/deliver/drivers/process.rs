@@ -70,7 +70,7 @@ pub(super) fn is_blank(pid_file: &Path) -> bool {
     !pid_file.exists() || std::fs::metadata(pid_file).is_ok_and(|file| file.len() == 0)
 }
 
-fn read_pid(pid_file: &Path) -> Result<Pid, Fault> {
+pub(super) fn read_pid(pid_file: &Path) -> Result<Pid, Fault> {
     let text = std::fs::read_to_string(pid_file).map_err(|error| {
         fault_with_hint(
             format!("read {}: {error}", pid_file.display()),

@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use catalog::certificate::SERVED_PREFIX;
 use catalog::fleet::HOSTS_PREFIX;
+use catalog::record::Record;
 use catalog::route::{Route, lock};
 use store_client::mirror::KeyRange;
 
 use super::{Pair, Reader, below, clean, overlap, pair, unread_marker};
 use crate::render::fleet::Fleet;
+use crate::render::instances::Instance;
 use crate::render::relayed::{Relayed, Way};
 
 impl Reader {
@@ -59,15 +61,40 @@ impl Reader {
     pub(super) fn record_instances(&mut self, directory: &str) -> bool {
         let scope = &self.scope;
         let prefix = |path: &str| format!("{}{path}/", scope.prefix);
+        let visible = scope.keys.iter().filter_map(|key| {
+            let whole = below(key, directory).map(|_| directory);
+            whole.or(below(directory, key).map(|_| key.as_str()))
+        });
+        let visible = visible.map(prefix);
+        self.reach.instances.prefixes.extend(visible.clone());
         if let Some(relayed) = &mut self.reach.relayed {
-            let visible = scope.keys.iter().filter_map(|key| {
-                let whole = below(key, directory).map(|_| directory);
-                whole.or(below(directory, key).map(|_| key.as_str()))
-            });
-            relayed.read.prefixes.extend(visible.map(prefix));
+            relayed.read.prefixes.extend(visible);
         }
         let wanted = KeyRange::prefix(prefix(directory).as_bytes());
         scope.ranges.iter().any(|range| overlap(range, &wanted))
+    }
+
+    /// Adds the records beside those that were read as plain keys, and puts all into the reads.
+    pub(super) fn finish_instances(&mut self) {
+        if self.reach.way.is_built_in() || !self.scope.space.is_empty() {
+            return;
+        }
+        // The relay has no part in plain keys.
+        let relayed = self.reach.relayed.take();
+        for folder in self.reach.instances.folders.clone() {
+            self.record_instances(&folder);
+        }
+        self.reach.relayed = relayed;
+        let mut read = std::mem::take(&mut self.reach.instances);
+        for folder in &read.folders {
+            for (rest, entry) in self.stored_below(folder) {
+                if let Ok(record) = Record::from_json(&entry.value) {
+                    let key = format!("{}{folder}{rest}", self.scope.prefix);
+                    read.records.entry(key).or_insert(Instance::plain(&record));
+                }
+            }
+        }
+        self.reads.instances = (!read.prefixes.is_empty()).then(|| Arc::new(read));
     }
 
     /// The routes that the locks of the registry at `root` hold, with their owners. Locks lie outside the view.

@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use self::instances::{Instance, Instances, matches_target};
 use self::last_instance::Services;
+use super::front_ends::DrainEnd;
 use super::inspector::{Inspector, override_store};
 use super::show::{print, printable};
 use super::{EXIT_SUCCESS, VerbResult, front_ends};
@@ -118,17 +119,13 @@ pub(super) async fn run(
         }
     };
     say(format!("{target}: {}", override_value.to_json()));
-    let mut unfinished = Vec::new();
+    let mut end = DrainEnd::default();
     if args.wait || args.then.is_some() {
         await_deregistered(&instances, limit.unwrap_or(WAIT_DEFAULT)).await?;
         check_again(guarded.as_ref(), &instances, before).await?;
         let limit = remaining().unwrap_or(REQUESTS_TIMEOUT_DEFAULT);
-        unfinished = await_requests(config, store, &target, limit).await?;
-        say(format!(
-            "out of traffic after {} ms",
-            started.elapsed().as_millis()
-        ));
-        unfinished.iter().cloned().for_each(say);
+        end = await_requests(config, store, &target, limit).await?;
+        describe(&end, started.elapsed()).into_iter().for_each(say);
     }
     let stopped = args.then.as_deref().zip(inspector);
     let delay = stopped
@@ -152,10 +149,25 @@ pub(super) async fn run(
     }
     print(
         args.json,
-        &json!({"target": target.key(), "override": override_value, "unfinished": unfinished, "ms": started.elapsed().as_millis()}),
+        &json!({"target": target.key(), "override": override_value, "unfinished": end.unfinished, "unchecked": end.unchecked, "ms": started.elapsed().as_millis()}),
         "",
     );
     Ok(EXIT_SUCCESS)
+}
+
+fn describe(end: &DrainEnd, elapsed: Duration) -> Vec<String> {
+    let result = match end.unfinished.is_empty() {
+        true => "out of traffic",
+        false => "drain unfinished",
+    };
+    let mut lines = vec![format!("{result} after {} ms", elapsed.as_millis())];
+    lines.extend(
+        end.unfinished
+            .iter()
+            .chain(&end.unchecked)
+            .map(|line| printable(line)),
+    );
+    lines
 }
 
 fn check_flags(args: &Args, target: &Target) -> Result<(), String> {
@@ -366,9 +378,13 @@ async fn await_requests(
     store: &dyn OverrideStore,
     target: &Target,
     limit: Duration,
-) -> Result<Vec<String>, String> {
+) -> Result<DrainEnd, String> {
+    const OTHER_READERS: &str = "requests in flight were not checked for proxies that read other records than native ones in the store";
     let Some(registry) = front_ends::registry(config) else {
-        return Ok(Vec::new());
+        return Ok(DrainEnd {
+            unchecked: vec![OTHER_READERS.to_owned()],
+            ..DrainEnd::default()
+        });
     };
     let values = store.read_prefix(&registry).await?;
     let records = values
@@ -376,7 +392,10 @@ async fn await_requests(
         .filter_map(|(key, value)| Some((key, Record::from_json(&value).ok()?)));
     let drained =
         records.filter(|(_, record)| matches_target(record, target) && record.state != State::Down);
-    Ok(front_ends::await_idle(store, &registry, &drained.collect(), limit).await)
+    let mut end = front_ends::await_idle(store, &registry, &drained.collect(), limit).await;
+    end.unchecked
+        .extend((config.rules.layouts.len() > 1).then(|| OTHER_READERS.to_owned()));
+    Ok(end)
 }
 
 /// Returns warnings: the target matches no instance, or a service is left without one. Only layouts with full records

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use catalog::agent::{CONFD_PREFIX, FrontEnd};
-use catalog::drain::{Reports, Wait};
+use catalog::drain::{Caveat, Reports, Wait};
 use catalog::fleet::{HOSTS_PREFIX, Host, STATUS_PREFIX};
 use catalog::grant::USAGE_PREFIX;
 use catalog::layout::{Kind, Layout};
@@ -85,30 +85,81 @@ pub async fn drain_waits<E>(
     waits
 }
 
-/// Waits until the drain of these records has ended. Returns a line for what is left after `limit`.
+/// How the wait for a drain has ended, in lines for the user.
+#[derive(Default)]
+pub(super) struct DrainEnd {
+    /// Why the instances may still get requests.
+    pub(super) unfinished: Vec<String>,
+    /// What could not be checked.
+    pub(super) unchecked: Vec<String>,
+}
+
+impl DrainEnd {
+    /// `seen` has the last status of each confd that has had one during the wait.
+    fn new(
+        waits: &[Wait],
+        reports: &Reports,
+        mut seen: Reports,
+        drained: &BTreeMap<String, Record>,
+    ) -> Self {
+        let mut end = Self {
+            unfinished: waits.iter().map(Wait::to_string).collect(),
+            unchecked: Vec::new(),
+        };
+        for caveat in reports.caveats(drained) {
+            match caveat {
+                Caveat::Offered(_) => end.unfinished.push(caveat.to_string()),
+                _ => end.unchecked.push(caveat.to_string()),
+            }
+        }
+        seen.statuses
+            .retain(|key, _| !reports.statuses.contains_key(key));
+        for wait in seen.waits(drained) {
+            if let Wait::FrontEnd(name)
+            | Wait::Requests {
+                front_end: name, ..
+            } = wait
+            {
+                end.unchecked.push(format!(
+                    "the confd of {name} has stopped, so its requests were not checked"
+                ));
+            }
+        }
+        end
+    }
+}
+
+/// Waits until the drain of these records has ended, at most for `limit`.
 pub(super) async fn await_idle(
     store: &dyn OverrideStore,
     registry: &str,
     drained: &BTreeMap<String, Record>,
     limit: Duration,
-) -> Vec<String> {
+) -> DrainEnd {
     let below = async |prefix: &str| store.read_prefix(prefix).await;
     let deadline = Instant::now() + limit;
-    let mut was_read = false;
+    let mut seen: Option<Reports> = None;
     loop {
-        let remaining = match reports(registry, &below).await {
+        match reports(registry, &below).await {
             Ok(reports) => {
-                was_read = true;
                 let waits = drain_waits(&reports, drained, &below).await;
-                waits.iter().map(Wait::to_string).collect()
+                if waits.is_empty() || Instant::now() >= deadline {
+                    return DrainEnd::new(&waits, &reports, seen.unwrap_or_default(), drained);
+                }
+                let seen = seen.get_or_insert_default();
+                seen.registry = reports.registry;
+                seen.statuses.extend(reports.statuses);
             }
-            Err(reason) => vec![format!(
-                "requests in flight may be cut: read {CONFD_PREFIX}: {reason}"
-            )],
-        };
-        // The store has just responded, so a failing first read means a missing permission.
-        if remaining.is_empty() || !was_read || Instant::now() >= deadline {
-            return remaining;
+            // The store has just responded, so a failing first read means a missing permission.
+            Err(reason) if seen.is_none() || Instant::now() >= deadline => {
+                return DrainEnd {
+                    unfinished: vec![format!(
+                        "requests in flight may be cut: read {CONFD_PREFIX}: {reason}"
+                    )],
+                    unchecked: Vec::new(),
+                };
+            }
+            Err(_) => {}
         }
         sleep(POLL_INTERVAL).await;
     }

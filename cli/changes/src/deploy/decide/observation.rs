@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use agent::Failure;
-use catalog::drain::Wait;
+use catalog::drain::{Caveat, Wait};
 use catalog::record::State;
 use catalog::route::{Route, lock};
 use catalog::traffic::Tally;
@@ -59,6 +59,7 @@ pub(crate) struct Observation {
     pub(crate) new: Vec<ContainerState>,
     /// What is left of the drain of the old containers.
     pub(crate) waits: Vec<Wait>,
+    pub(crate) caveats: Vec<Caveat>,
     /// The requests to the old containers within the last minute.
     pub(crate) recent: Tally,
     /// Why some or all requests are not counted.

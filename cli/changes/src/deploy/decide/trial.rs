@@ -387,6 +387,8 @@ impl Trial {
             Drain::Overdue(reason) => self.lines.push(format!("going on, although {reason}")),
             Drain::Ended => {}
         }
+        self.lines
+            .extend(observation.caveats.iter().map(ToString::to_string));
         let hosts = Vec::from_iter(observation.waits.iter().filter_map(|wait| match wait {
             Wait::Connections { host, .. } => Some(host.as_str()),
             _ => None,

@@ -1,14 +1,18 @@
 //! The results of a resource's past passes, and the [`Report`] built from them.
 //! Only the failure count survives a restart.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::Reconciler;
 use crate::decide::agent::Fault;
 use crate::decide::agent::report::{Counts, Phase, Relaying, Report, Routing, Step};
+use crate::decide::bundle;
 use crate::decide::culprits::{describe, wider_reason};
+use crate::decide::listing::{File, Files, Reload};
 use crate::decide::plan::Manifest;
 use crate::render::additions::{SUSPECT, suspect};
+use crate::render::hash::ContentHash;
 use crate::render::relayed::Way;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +35,9 @@ pub(in crate::decide::agent) struct Status {
     pub(super) stale: Option<(Step, Fault, Duration)>,
     pub(super) notes: Vec<String>,
     pub(super) would_change: bool,
+    /// See [`Files`].
+    rendered: Option<Arc<File>>,
+    running: Option<Arc<File>>,
     pub(in crate::decide::agent) counts: Counts,
     pub(in crate::decide::agent) reload_started: Duration,
 }
@@ -40,6 +47,12 @@ impl Status {
         !self.is_kept && !matches!(self.stale, Some((Step::Render | Step::Check, ..)))
     }
 
+    pub(super) fn file_applied(&mut self) {
+        if !self.is_kept {
+            self.running.clone_from(&self.rendered);
+        }
+    }
+
     pub(super) fn mark_stale(&mut self, now: Duration, step: Step, fault: Fault) {
         let since = self.stale.as_ref().map_or(now, |(_, _, since)| *since);
         self.stale = Some((step, fault, since));
@@ -47,6 +60,44 @@ impl Status {
 }
 
 impl Reconciler {
+    /// Keeps the render if it has read records.
+    pub(super) fn record_file(&mut self, hash: ContentHash, text: &Arc<[u8]>) {
+        let read = self
+            .reads
+            .as_ref()
+            .and_then(|reads| reads.instances.clone());
+        self.status.rendered = read.map(|read| {
+            Arc::new(File {
+                hash,
+                read,
+                text: bundle::joined(self.resource(), text),
+            })
+        });
+    }
+
+    fn files(&self, manifest: &Manifest) -> Option<Files> {
+        let (status, resource) = (&self.status, self.resource());
+        status.rendered.as_ref().or(status.running.as_ref())?;
+        let fault = status.stale.as_ref().map(|(_, fault, _)| fault);
+        // A rollback can go back further than the last success.
+        let is_loaded = |file: &Arc<File>| {
+            fault.is_none() || self.running(manifest).is_none_or(|hash| hash == file.hash)
+        };
+        Some(Files {
+            rendered: status.rendered.clone(),
+            running: status.running.clone().filter(is_loaded),
+            reload: match &resource.reload {
+                _ if self.options.sync_only || !self.has_reload() => Reload::None,
+                Some(driver) => Reload::Driver(driver.clone()),
+                None if resource.has_reload() => Reload::Command,
+                None => Reload::Exec,
+            },
+            is_stuck: fault.is_some() || status.is_kept,
+            is_down: fault.is_some_and(|fault| fault.is_unheard),
+            ..Files::default()
+        })
+    }
+
     /// Writes the failure count to the manifest once the pass has ended. Returns whether the manifest changed.
     pub(in crate::decide::agent) fn record_failures(&self, manifest: &mut Manifest) -> bool {
         !self.is_busy()
@@ -145,6 +196,7 @@ impl Reconciler {
                 is_applied: self.is_applied(),
                 driver: self.resource().reload.clone(),
             }),
+            files: self.files(manifest),
             would_change: status.would_change,
         }
     }

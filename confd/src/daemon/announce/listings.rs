@@ -1,0 +1,148 @@
+//! The published state of drains for each of the user's resources that reads records.
+//! `decide/listing.rs` says which instances have left the file; this module counts their requests until none is left.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use catalog::agent::Listing;
+
+use crate::daemon::status::Status;
+use crate::decide::listing::{Files, Reload};
+use crate::deliver::drivers;
+
+/// After a signal or a command, the old workers accept requests until the proxy has read its file. nginx needs about
+/// 200 ms for 1,000 routes.
+const HANDOVER: Duration = Duration::from_secs(1);
+
+/// By the name of the resource.
+#[derive(Default)]
+pub(super) struct Listings(BTreeMap<String, Tracked>);
+
+#[derive(Default)]
+struct Tracked {
+    files: Files,
+    /// Without the instances of `counts`.
+    listing: Listing,
+    /// By the key of the record.
+    counts: BTreeMap<String, (SocketAddr, Count)>,
+}
+
+#[derive(Clone, Copy)]
+enum Count {
+    DueAt(Instant),
+    Open(usize),
+    Unknown,
+}
+
+impl Listings {
+    pub(super) async fn update(&mut self, all: Vec<(String, String, Files)>) {
+        let mut before = std::mem::take(&mut self.0);
+        for (name, dest, files) in all {
+            let mut tracked = before.remove(&name).unwrap_or_default();
+            if tracked.files != files {
+                tracked.adopt(&files, dest).await;
+            }
+            // Also if they are equal, so that the next comparison finds the same pointers.
+            tracked.files = files;
+            tracked.count().await;
+            self.0.insert(name, tracked);
+        }
+    }
+
+    pub(super) fn is_counting(&self) -> bool {
+        let mut counts = self.0.values().flat_map(|one| one.counts.values());
+        counts.any(|(_, count)| matches!(count, Count::DueAt(_) | Count::Open(1..)))
+    }
+
+    pub(super) fn by_resource(&self) -> BTreeMap<String, Listing> {
+        let all = self.0.iter();
+        all.map(|(name, one)| (name.clone(), one.published()))
+            .collect()
+    }
+}
+
+impl Tracked {
+    async fn adopt(&mut self, files: &Files, dest: String) {
+        let (listing, to_count) = files.listing();
+        self.listing = listing;
+        if files.is_stuck
+            && files.running.is_none()
+            && let Ok(Ok(on_disk)) = tokio::task::spawn_blocking(|| std::fs::read(dest)).await
+        {
+            self.listing.gone = files.gone_from(&on_disk);
+        }
+        let first = || match &files.reload {
+            Reload::Driver(driver) if driver.is_for_proxy() => Count::DueAt(Instant::now()),
+            Reload::None => Count::Unknown,
+            _ if files
+                .running
+                .as_ref()
+                .is_some_and(|file| file.is_for_proxy()) =>
+            {
+                Count::DueAt(Instant::now() + HANDOVER)
+            }
+            _ => Count::Unknown,
+        };
+        self.counts
+            .retain(|key, (address, _)| to_count.get(key) == Some(address));
+        for (key, address) in to_count {
+            self.counts.entry(key).or_insert_with(|| (address, first()));
+        }
+    }
+
+    async fn count(&mut self) {
+        let due = self.counts.values_mut().filter(|(_, count)| match count {
+            Count::DueAt(at) => *at <= Instant::now(),
+            other => matches!(other, Count::Open(1..)),
+        });
+        let due = Vec::from_iter(due);
+        if due.is_empty() {
+            return;
+        }
+        let peers = drivers::request_peers(&self.files.reload).await;
+        for (address, count) in due {
+            match &peers {
+                Ok(Some(peers)) => {
+                    *count = Count::Open(peers.iter().filter(|peer| *peer == address).count())
+                }
+                Ok(None) => *count = Count::Unknown,
+                // The proxy is reloading, or hangs.
+                Err(_) => {}
+            }
+        }
+    }
+
+    fn published(&self) -> Listing {
+        let mut listing = self.listing.clone();
+        for (key, (_, count)) in &self.counts {
+            let open = match count {
+                Count::DueAt(_) => {
+                    // Without a count, a drain waits only for these servers of a stuck file.
+                    if let Some(stuck) = &mut listing.stuck {
+                        stuck.insert(key.clone());
+                    }
+                    continue;
+                }
+                Count::Open(open) => *open,
+                Count::Unknown => {
+                    listing.uncounted.insert(key.clone());
+                    0
+                }
+            };
+            listing.drains.open.insert(key.clone(), open);
+        }
+        listing
+    }
+}
+
+/// The name, the destination and the renders of each resource that reads records.
+pub(super) fn files(status: &Status) -> Vec<(String, String, Files)> {
+    let all = status.resources.iter();
+    all.filter_map(|one| {
+        one.files
+            .clone()
+            .map(|files| (one.name.clone(), one.dest.clone(), files))
+    })
+    .collect()
+}

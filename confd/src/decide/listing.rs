@@ -1,0 +1,260 @@
+//! Pure: What a user's file does with the instances that its template has read: which it still offers to a proxy, and which
+//! it keeps although they have gone. `daemon/announce/listings.rs` adds the requests in flight, and publishes the result.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use catalog::agent::Listing;
+use store_client::mirror::Snapshot;
+
+use crate::decide::reload::Driver;
+use crate::render::hash::ContentHash;
+use crate::render::instances::InstancesRead;
+
+/// 1,000 servers of a stuck file, about 50 KiB of the status. A drain of a further one is reported as not checked.
+const STUCK_MAX: usize = 1_000;
+/// 10 addresses fill a line of `muster doctor`.
+const GONE_MAX: usize = 10;
+
+/// One successful render.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct File {
+    pub(crate) hash: ContentHash,
+    pub(crate) read: Arc<InstancesRead>,
+    pub(crate) text: Arc<[u8]>,
+}
+
+/// How the reader of a file learns of a change.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum Reload {
+    #[default]
+    None,
+    Exec,
+    Command,
+    Driver(Driver),
+}
+
+/// The renders of a resource that reads records.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Files {
+    pub(crate) rendered: Option<Arc<File>>,
+    /// The one that the service runs on, if that is known.
+    pub(crate) running: Option<Arc<File>>,
+    pub(crate) reload: Reload,
+    /// The last pass has left an older file in use.
+    pub(crate) is_stuck: bool,
+    /// It failed because the service does not run.
+    pub(crate) is_down: bool,
+    /// The records of a stuck `running` that the store no longer has at that address.
+    pub(crate) deleted: BTreeSet<String>,
+}
+
+/// How a file names an address. The last one wins if it does so in several ways.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Mention {
+    Other,
+    Server,
+    DisabledServer,
+}
+
+impl File {
+    /// Whether it looks like a configuration of nginx or haproxy.
+    pub(crate) fn is_for_proxy(&self) -> bool {
+        let text = String::from_utf8_lossy(&self.text);
+        let mut words = statements(&text).flat_map(str::split_whitespace);
+        words.any(|word| is_server(word) || ["upstream", "backend", "listen"].contains(&word))
+    }
+}
+
+impl Files {
+    /// Asks the keys, because a template that fails may never get to its records.
+    pub(crate) fn find_deleted(&mut self, keys: &Snapshot) {
+        let Some(running) = self.running.as_ref().filter(|_| self.is_stuck) else {
+            return;
+        };
+        for (key, old) in &running.read.records {
+            let new = self
+                .rendered
+                .as_ref()
+                .and_then(|file| file.read.records.get(key));
+            if keys.get(key.as_bytes()).is_none()
+                || new.is_some_and(|new| new.address != old.address)
+            {
+                self.deleted.insert(key.clone());
+            }
+        }
+    }
+
+    /// Returns the status, and the drained instances whose requests are yet to be counted, by key.
+    pub(crate) fn listing(&self) -> (Listing, BTreeMap<String, SocketAddr>) {
+        let (mut listing, mut to_count) = (Listing::default(), BTreeMap::new());
+        for file in self.running.iter().chain(&self.rendered) {
+            listing
+                .drains
+                .prefixes
+                .extend(file.read.prefixes.iter().cloned());
+        }
+        listing.stuck = self.is_stuck.then(BTreeSet::new);
+        let has_work = |file: &&Arc<File>| {
+            self.is_stuck || file.read.records.values().any(|one| one.is_drained)
+        };
+        let Some(running) = self.running.as_ref().filter(has_work) else {
+            return (listing, to_count);
+        };
+        let (mentions, records) = (mentions(&running.text), &running.read.records);
+        let serving = records.values().filter(|one| !one.is_drained);
+        let serving = BTreeSet::from_iter(serving.filter_map(|one| one.address));
+        for (key, one) in records {
+            let mention = one
+                .address
+                .and_then(|address| mentions.get(&address).copied());
+            let is_server = mention == Some(Mention::Server);
+            let is_used = is_server || mention == Some(Mention::Other);
+            if is_used && self.deleted.contains(key) && listing.gone.len() < GONE_MAX {
+                listing.gone.extend(one.address);
+            }
+            if let Some(stuck) = &mut listing.stuck
+                && is_server
+                && !self.is_down
+                && stuck.len() < STUCK_MAX
+            {
+                stuck.insert(key.clone());
+            }
+            // A file that offers the instance again may be in place at any moment.
+            let newest = self
+                .rendered
+                .as_ref()
+                .and_then(|file| file.read.records.get(key));
+            if !one.is_drained || newest.is_some_and(|newest| !newest.is_drained) {
+                continue;
+            }
+            match one.address {
+                Some(address) if is_server && !serving.contains(&address) => {
+                    _ = listing.offered.insert(key.clone())
+                }
+                Some(_) if is_server || (is_used && !running.is_for_proxy()) => {
+                    _ = listing.listed.insert(key.clone())
+                }
+                Some(address) if !one.is_relayed => {
+                    to_count.insert(key.clone(), address);
+                    continue;
+                }
+                _ => {}
+            }
+            listing.drains.open.insert(key.clone(), 0);
+        }
+        (listing, to_count)
+    }
+
+    /// For a stuck file from before confd's start: its servers that neither a record nor the newest render has.
+    pub(crate) fn gone_from(&self, on_disk: &[u8]) -> BTreeSet<SocketAddr> {
+        let Some(rendered) = &self.rendered else {
+            return BTreeSet::new();
+        };
+        let mut known = BTreeSet::from_iter(mentions(&rendered.text).into_keys());
+        known.extend(rendered.read.records.values().filter_map(|one| one.address));
+        let mut servers = mentions(on_disk);
+        servers.retain(|address, mention| *mention == Mention::Server && !known.contains(address));
+        servers.into_keys().take(GONE_MAX).collect()
+    }
+}
+
+fn is_server(word: &str) -> bool {
+    word == "server" || word.ends_with("_pass")
+}
+
+/// The lines of haproxy and the directives of nginx, without comments.
+fn statements(text: &str) -> impl Iterator<Item = &str> {
+    let lines = text.lines().filter_map(|line| line.split('#').next());
+    lines.flat_map(|line| line.split([';', '{', '}']))
+}
+
+fn mentions(text: &[u8]) -> BTreeMap<SocketAddr, Mention> {
+    let mut found = BTreeMap::new();
+    for statement in statements(&String::from_utf8_lossy(text)) {
+        let words = Vec::from_iter(statement.split_whitespace());
+        let is_disabled =
+            |pair: &[&str]| matches!(pair, [_, "down" | "disabled"] | ["weight", "0"]);
+        let mention = match words.first().is_some_and(|word| is_server(word)) {
+            true if words.windows(2).any(is_disabled) => Mention::DisabledServer,
+            true => Mention::Server,
+            false => Mention::Other,
+        };
+        let parts =
+            statement.split(|char: char| !char.is_ascii_alphanumeric() && !".:[]".contains(char));
+        for address in parts.flat_map(str::parse) {
+            let known = found.entry(address).or_insert(mention);
+            *known = mention.max(*known);
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::render::instances::Instance;
+
+    fn file(text: &str, is_drained: bool) -> Arc<File> {
+        let instance = Instance {
+            address: "10.0.0.1:80".parse().ok(),
+            is_drained,
+            is_relayed: false,
+        };
+        let read = InstancesRead {
+            records: [("a".to_owned(), instance)].into(),
+            ..InstancesRead::default()
+        };
+        Arc::new(File {
+            hash: ContentHash::of(text.as_bytes()),
+            read: Arc::new(read),
+            text: text.as_bytes().into(),
+        })
+    }
+
+    #[test]
+    fn a_drained_instance_is_offered_listed_or_counted() {
+        for (text, expected) in [
+            (
+                "upstream a { server 10.0.0.1:80; server 10.0.0.2:80 down; }",
+                [1, 0, 0],
+            ),
+            (
+                "backend a\r\n server a 10.0.0.1:80 weight 10\r\n",
+                [1, 0, 0],
+            ),
+            ("proxy_pass http://10.0.0.1:80/;", [1, 0, 0]),
+            (r#"[{"targets": ["10.0.0.1:80"]}]"#, [0, 1, 0]),
+            ("server 10.0.0.1:80 down;", [0, 0, 1]),
+            ("server a 10.0.0.1:80 weight 0 check", [0, 0, 1]),
+            (
+                "server 10.0.0.1:8080; server 110.0.0.1:80; # server 10.0.0.1:80;",
+                [0, 0, 1],
+            ),
+        ] {
+            let files = Files {
+                running: Some(file(text, true)),
+                ..Files::default()
+            };
+            let (listing, to_count) = files.listing();
+            assert_eq!(
+                [listing.offered.len(), listing.listed.len(), to_count.len()],
+                expected,
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_drain_is_not_confirmed_while_either_file_has_the_instance() {
+        for is_drained in [false, true] {
+            let files = Files {
+                running: Some(file("", is_drained)),
+                rendered: Some(file("", !is_drained)),
+                ..Files::default()
+            };
+            assert_eq!(files.listing(), (Listing::default(), BTreeMap::new()));
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Finds the user's nginx or haproxy that reads a resource's file, and the addresses to which it has requests in flight.
+//! Unlike `in_flight.rs`, it relies on no names of servers, and follows a proxy into a network namespace of its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use agent::process::{Stat, all_pids};
+use transport::socket_table::{self, Entry, OWN};
+
+use super::haproxy::{await_master, send_command};
+use super::in_flight::RECEIVING;
+use super::process::read_pid;
+use super::{fault, http};
+use crate::decide::agent::Fault;
+use crate::decide::listing::Reload;
+use crate::decide::reload::Driver;
+
+/// A slow engine must not hold up the status.
+const INSPECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// 8: a worker is a few generations below a container's first process.
+const ANCESTORS_MAX: usize = 8;
+
+/// One address for each request or connection; `None` if confd sees no such proxy. An error may pass.
+pub(crate) async fn request_peers(reload: &Reload) -> Result<Option<Vec<SocketAddr>>, Fault> {
+    let named_in =
+        |pid_file: &Path| Vec::from_iter(read_pid(pid_file).map(|pid| pid.as_raw_nonzero().get()));
+    let roots = match reload {
+        Reload::None => return Ok(None),
+        Reload::Command => None,
+        Reload::Exec => Some(vec![std::process::id().cast_signed()]),
+        Reload::Driver(driver) => match driver {
+            Driver::HaproxyMaster { socket, .. }
+            | Driver::HaproxyRuntime {
+                master: Some(socket),
+                ..
+            } => {
+                return ask_haproxy(socket, true).await;
+            }
+            Driver::HaproxyRuntime { socket, .. } => return ask_haproxy(socket, false).await,
+            Driver::Nginx(settings) => Some(named_in(&settings.pid_file)),
+            Driver::Signal { pid_file, .. } => Some(named_in(pid_file)),
+            Driver::Docker { label, socket, .. } => {
+                let containers = http::inspect(label, socket, INSPECT_TIMEOUT).await;
+                let pids = containers
+                    .iter()
+                    .flatten()
+                    .filter_map(|one| one["State"]["Pid"].as_i64());
+                Some(
+                    pids.flat_map(i32::try_from)
+                        .filter(|pid| *pid > 0)
+                        .collect(),
+                )
+            }
+            Driver::Systemd { .. } | Driver::Http { .. } => None,
+        },
+    };
+    let found = tokio::task::spawn_blocking(move || connections(roots.as_deref())).await;
+    found.map_err(|error| fault(error.to_string()))
+}
+
+/// Asks each worker for its own servers, because a name such as `web1` may mean another address after a reload.
+async fn ask_haproxy(socket: &Path, is_master: bool) -> Result<Option<Vec<SocketAddr>>, Fault> {
+    let mut workers = vec![String::new()];
+    if is_master {
+        let Ok(all) = await_master(socket).await else {
+            return Ok(None);
+        };
+        let pids = all.workers.iter().chain(&all.old_workers);
+        workers = pids.map(|pid| format!("@!{pid} ")).collect();
+    } else if send_command(socket, "show info").await.is_err() {
+        return Ok(None);
+    }
+    let mut peers = Vec::new();
+    for worker in &workers {
+        let servers = send_command(socket, &format!("{worker}show servers state")).await?;
+        let streams = send_command(socket, &format!("{worker}show sess")).await?;
+        // The command's own stream is always listed.
+        if !servers.contains("srv_addr") || !streams.contains(" srv=") {
+            return Err(fault("a worker of haproxy did not answer"));
+        }
+        peers.extend(stream_peers(&servers, &streams));
+    }
+    Ok((!workers.is_empty()).then_some(peers))
+}
+
+/// haproxy's management guide, "show servers state" and "show sess".
+fn stream_peers(servers: &str, streams: &str) -> Vec<SocketAddr> {
+    let servers = BTreeMap::from_iter(servers.lines().filter_map(|line| {
+        let fields = Vec::from_iter(line.split(' '));
+        let address = SocketAddr::new(fields.get(4)?.parse().ok()?, fields.get(18)?.parse().ok()?);
+        Some(((fields[1], fields[3]), address))
+    }));
+    let peers = streams.lines().filter_map(|line| {
+        let field = |name| line.split(' ').find_map(|word| word.strip_prefix(name));
+        servers.get(&(field("be=")?, field("srv=")?)).copied()
+    });
+    peers.collect()
+}
+
+/// The peers of the proxies at or below these processes; without any, of those in confd's network.
+fn connections(roots: Option<&[i32]>) -> Option<Vec<SocketAddr>> {
+    let processes = BTreeMap::from_iter(all_pids().filter_map(|pid| Some((pid, Stat::of(pid)?))));
+    let network = |pid: &str| fs::read_link(format!("/proc/{pid}/ns/net")).ok();
+    // By a process that stands for their network.
+    let mut proxies = BTreeMap::<String, Vec<i32>>::new();
+    for (&pid, stat) in &processes {
+        if stat.has_ended || !["nginx", "openresty", "haproxy"].contains(&stat.name.as_str()) {
+            continue;
+        }
+        let ancestors = std::iter::successors(Some(pid), |pid| Some(processes.get(pid)?.parent));
+        let root = match roots {
+            Some(roots) => ancestors
+                .take(ANCESTORS_MAX)
+                .find(|pid| roots.contains(pid))
+                .map(|pid| pid.to_string()),
+            None => network(&pid.to_string())
+                .is_none_or(|one| Some(one) == network(OWN))
+                .then(|| OWN.to_owned()),
+        };
+        if let Some(root) = root {
+            proxies.entry(root).or_default().push(pid);
+        }
+    }
+    let mut peers = Vec::new();
+    for (root, pids) in &proxies {
+        let files = open_files(pids);
+        let is_held = |one: &Entry| {
+            one.inode != 0
+                && RECEIVING.contains(&one.state)
+                && files.as_ref().is_none_or(|all| all.contains(&one.link()))
+        };
+        peers.extend(
+            socket_table::tcp(root, is_held)
+                .ok()?
+                .iter()
+                .map(|one| one.peer),
+        );
+    }
+    (!proxies.is_empty()).then_some(peers)
+}
+
+/// `None` if those of a process that may have old requests are not readable. In a container, even root cannot read
+/// another user's.
+fn open_files(pids: &[i32]) -> Option<BTreeSet<String>> {
+    let mut all = BTreeSet::new();
+    for pid in pids {
+        let files = fs::read_dir(format!("/proc/{pid}/fd"))
+            .into_iter()
+            .flatten()
+            .flatten();
+        let targets = Vec::from_iter(files.flat_map(|file| fs::read_link(file.path())));
+        let title = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        if targets.is_empty() && (title.contains("shutting down") || title.contains("haproxy")) {
+            return None;
+        }
+        all.extend(targets.iter().map(|target| target.display().to_string()));
+    }
+    Some(all)
+}
