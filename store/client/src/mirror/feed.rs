@@ -134,6 +134,8 @@ impl Runner {
                         status.reason = None;
                     });
                     let Err(lost) = self.serve(&connection.client).await;
+                    // A runtime that shuts down ends the connection's task too, and does not resume this one.
+                    tokio::task::yield_now().await;
                     self.driver.lost();
                     self.connector.mark_failed();
                     self.report_loss(&connection.client, &lost).await;

@@ -294,7 +294,8 @@ impl Store {
         tracing::info!(
             cluster = format!("{:016x}", identity.cluster),
             member = format!("{:016x}", identity.member),
-            revision = machine.revision().0,
+            // The entries of the log are applied later.
+            snapshot_revision = machine.revision().0,
             entries = recovered.entries.len(),
             ms = took.as_millis(),
             "recovered"
