@@ -276,7 +276,11 @@ impl Runner {
                 Ok(()) = self.source_status.changed() => self.source_changed(&mut effects),
                 // A request stays in the channel until received; `None` means that the handle was dropped.
                 order = control.recv() => match order {
-                    Some(Request::Reload) => self.reload(&mut effects).await,
+                    Some(Request::Reload) => {
+                        self.machine.resync(self.now());
+                        self.reload(&mut effects).await;
+                        self.step(Input::Tick, &mut effects);
+                    }
                     // Fails only if the caller has stopped waiting.
                     Some(Request::Ping(reply)) => _ = reply.send(()),
                     Some(Request::Halt(reply)) => break Some(reply),

@@ -168,7 +168,7 @@ impl Agent {
         self.address
     }
 
-    /// Reloads the configuration directory. The agent also does this automatically when files change.
+    /// Reloads the configuration directory, renders every resource and compares it with its file.
     pub async fn reload(&self) {
         // Fails only if the task has ended.
         let _ = self.control.send(Request::Reload).await;

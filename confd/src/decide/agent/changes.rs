@@ -8,6 +8,13 @@ use store_client::mirror::{Change, KeyState, Snapshot};
 use super::Machine;
 
 impl Machine {
+    /// Makes each resource render again and compare the result with its file, as after `--interval`.
+    pub fn resync(&mut self, now: Duration) {
+        for reconciler in self.reconcilers.values_mut() {
+            reconciler.schedule.request_resync(now);
+        }
+    }
+
     /// Call this when a render may choose other certificates although no key has changed.
     pub fn certificates_changed(&mut self, now: Duration) {
         for reconciler in self.reconcilers.values_mut() {

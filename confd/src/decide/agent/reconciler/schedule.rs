@@ -35,6 +35,8 @@ pub(in crate::decide::agent) struct Schedule {
     attempted: Option<ContentHash>,
     pub(super) retry_at: Option<Duration>,
     resync_at: Option<Duration>,
+    /// Unlike `resync_at`, this outlasts the end of a running pass.
+    is_resync_requested: bool,
     /// End of `min_reload_interval` after the last reload of this resource or its group.
     pub(in crate::decide::agent) not_before: Option<Duration>,
 }
@@ -52,6 +54,7 @@ impl Schedule {
             attempted: failures.content,
             retry_at: None,
             resync_at: None,
+            is_resync_requested: false,
             not_before: None,
         }
     }
@@ -82,6 +85,7 @@ impl Schedule {
     pub(super) fn trigger(&self, now: Duration) -> String {
         let due = |at: Option<Duration>| at.is_some_and(|at| at <= now);
         match &self.first_change {
+            _ if self.is_resync_requested => "a resync was requested".to_owned(),
             _ if self.is_urgent() => "the resource or its template was loaded".to_owned(),
             Some((path, revision)) => format!("{path} changed at revision {revision}"),
             None if due(self.retry_at) => "the previous pass failed".to_owned(),
@@ -99,6 +103,7 @@ impl Schedule {
         self.urgent_since = None;
         self.retry_at = None;
         self.resync_at = None;
+        self.is_resync_requested = false;
     }
 
     pub(in crate::decide::agent) fn make_urgent(&mut self, now: Duration) {
@@ -170,8 +175,13 @@ impl Schedule {
         self.resync_at = (!options.resync.is_zero() && !options.once).then(|| now + options.resync);
     }
 
+    pub(in crate::decide::agent) fn request_resync(&mut self, now: Duration) {
+        self.is_resync_requested = true;
+        self.make_urgent(now);
+    }
+
     pub(super) fn is_resync_due(&self, now: Duration) -> bool {
-        self.resync_at.is_some_and(|at| at <= now)
+        self.is_resync_requested || self.resync_at.is_some_and(|at| at <= now)
     }
 }
 
