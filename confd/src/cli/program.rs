@@ -159,11 +159,19 @@ async fn check(config: &Config) -> ExitCode {
 
 /// Reloads on `SIGHUP` until a shutdown signal arrives.
 async fn serve(agent: &Agent, signals: &mut Signals) {
+    use rustix::process::Signal as Number;
+    // A sidecar may run in its proxy's image. A container's first process ignores a stop signal that it does not handle.
+    let is_first = rustix::process::getpid().is_init();
+    let others = is_first.then(ForwardedSignals::new).and_then(Result::ok);
+    let mut others = others.unwrap_or_else(ForwardedSignals::disabled);
     loop {
         tokio::select! {
             // Signals stay pending until taken.
             () = signals.shutdown.requested() => return,
             _ = signals.hangup.recv() => agent.reload().await,
+            other = others.next() => if [Number::QUIT, Number::USR1].contains(&other) {
+                return;
+            },
         }
     }
 }

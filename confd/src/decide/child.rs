@@ -87,6 +87,12 @@ pub enum Input {
     Exited(Ending),
     /// Whether the files may be about to be rolled back. A child that has failed on them waits for that.
     Hold(bool),
+    /// The child was passed the signal at which it stops. It gets no further reload, and confd ends with it.
+    StopForwarded,
+    /// The child was passed a signal at which some programs stop. confd ends if it soon exits with status 0.
+    SignalForwarded,
+    /// The child was passed any other signal, so an exit no longer answers an earlier one.
+    OtherForwarded,
     /// confd is shutting down.
     Stop,
     /// [`Machine::next_deadline`] has passed.
@@ -135,6 +141,10 @@ pub struct Machine {
     /// The child has ended with status 0 before any change, so that ending says nothing about its files.
     is_short_lived: bool,
     stopping: bool,
+    /// See [`Input::StopForwarded`].
+    is_leaving: bool,
+    /// When this run last got [`Input::SignalForwarded`].
+    forwarded_at: Option<Duration>,
     backoff: Backoff,
 }
 
@@ -154,6 +164,8 @@ impl Machine {
             is_held: false,
             is_short_lived: false,
             stopping: false,
+            is_leaving: false,
+            forwarded_at: None,
             backoff: Backoff::new(RESTART.0, RESTART.1, seed),
         }
     }
@@ -166,6 +178,19 @@ impl Machine {
     /// Whether the child was sent the stop signal and has not exited yet.
     pub fn is_stopping(&self) -> bool {
         matches!(self.phase, Phase::Stopping { .. })
+    }
+
+    /// Whether this exit answers a forwarded signal.
+    pub fn ends_with(&self, now: Duration, ending: Ending) -> bool {
+        let is_soon = self
+            .forwarded_at
+            .is_some_and(|at| now <= at + self.settings.kill_timeout);
+        self.is_leaving || (is_soon && matches!(ending, Ending::Success | Ending::Detached))
+    }
+
+    /// Replaces [`Settings::reload_signal`].
+    pub fn set_reload_signal(&mut self, signal: Option<&'static str>) {
+        self.settings.reload_signal = signal;
     }
 
     /// Whether the child is running and has been started or signalled since the last change.
@@ -224,6 +249,9 @@ impl Machine {
             Input::Changed => self.on_change(),
             Input::Exited(ending) => self.on_exit(now, ending),
             Input::Hold(is_held) => self.on_hold(now, is_held),
+            Input::StopForwarded => self.is_leaving = true,
+            Input::SignalForwarded => self.forwarded_at = (!self.is_stopping()).then_some(now),
+            Input::OtherForwarded => self.forwarded_at = None,
             Input::Stop => self.stopping = true,
             Input::Tick => {}
         }
@@ -279,6 +307,7 @@ impl Machine {
 
     fn on_exit(&mut self, now: Duration, ending: Ending) {
         self.phase = match self.phase {
+            _ if self.ends_with(now, ending) => Phase::Stopped,
             Phase::Running { since } => {
                 let ran = now.saturating_sub(since);
                 self.judge(now, ran, ending);
@@ -300,16 +329,21 @@ impl Machine {
     fn reconcile(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let may_start = self.restarts_at().is_none_or(|at| at <= now);
         match self.phase {
-            Phase::Waiting | Phase::Backoff { .. } if self.stopping => self.phase = Phase::Stopped,
+            Phase::Waiting | Phase::Backoff { .. } if self.stopping || self.is_leaving => {
+                self.phase = Phase::Stopped
+            }
             Phase::Waiting | Phase::Backoff { .. } if may_start && self.version > 0 => {
                 self.notified = self.version;
                 self.started_with = self.version;
                 self.signalled_at = None;
+                self.forwarded_at = None;
                 self.phase = Phase::Running { since: now };
                 effects.push(Effect::Start);
             }
             Phase::Running { .. } if self.stopping => self.stop_child(now, effects),
-            Phase::Running { .. } if self.notified != self.version => {
+            Phase::Running { .. } if self.notified != self.version && !self.is_leaving => {
+                // An exit may now be the answer to the reload.
+                self.forwarded_at = None;
                 match self.settings.reload_signal {
                     Some(signal) => {
                         self.notified = self.version;
@@ -432,6 +466,32 @@ mod tests {
         assert!(wait < Duration::from_secs(1));
         child.step(now + STABLE_AFTER, Input::Stop, &mut effects);
         assert!(child.is_stopped());
+    }
+
+    #[test]
+    fn only_an_exit_that_answers_a_forwarded_signal_ends_the_supervision() {
+        use Input::{Changed, SignalForwarded, StopForwarded};
+        let ended = Input::Exited(Ending::Success);
+        for (inputs, expected) in [
+            (
+                &[
+                    (1, StopForwarded),
+                    (2, Changed),
+                    (90, Input::Tick),
+                    (90, CRASHED),
+                ][..],
+                true,
+            ),
+            (&[(1, CRASHED), (1, StopForwarded)], true),
+            (&[(1, SignalForwarded), (2, ended)], true),
+            (&[(1, SignalForwarded), (2, CRASHED)], false),
+            (&[(1, SignalForwarded), (9, ended)], false),
+        ] {
+            let mut child = machine(Some("HUP"));
+            effects_of(&mut child, &[(0, Changed)]);
+            assert_eq!(effects_of(&mut child, inputs).concat(), "");
+            assert_eq!(child.is_stopped(), expected, "{inputs:?}");
+        }
     }
 
     #[test]

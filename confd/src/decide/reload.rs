@@ -97,6 +97,17 @@ impl Driver {
         )
     }
 
+    pub(crate) fn only_signals(&self) -> bool {
+        matches!(
+            self,
+            Self::Signal { .. }
+                | Self::Docker {
+                    action: DockerAction::Signal(_),
+                    ..
+                }
+        )
+    }
+
     /// Whether the driver needs the running configuration to compute a diff.
     pub fn needs_running_config(&self) -> bool {
         matches!(self, Self::HaproxyRuntime { .. })

@@ -2,6 +2,7 @@
 //! service has accepted or rejected the new file.
 
 mod containers;
+mod exec;
 mod haproxy;
 mod http;
 mod in_flight;
@@ -11,6 +12,7 @@ mod process;
 use std::sync::Arc;
 
 pub(crate) use self::containers::container_warnings;
+pub(crate) use self::exec::Running;
 pub(crate) use self::http::{inspect, start, status};
 pub(crate) use self::in_flight::{in_flight, relayed_in_flight};
 pub(crate) use self::peers::request_peers;

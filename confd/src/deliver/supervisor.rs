@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use agent::process::{Stat, all_pids, listed_children};
@@ -15,16 +16,18 @@ use rustix::process::{
 };
 use syntax::dotenv::{self, Dialect, Entry};
 use tokio::process::{Child, Command};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::decide::child::{Effect, Ending, Failure, Input, Machine, Settings};
+use crate::decide::program::{self, Program};
 use crate::deliver::background::{Remains, Run};
-use crate::deliver::drivers::signal_number;
+use crate::deliver::drivers::{Running, signal_number};
 
 const SHELL: &str = "/bin/sh";
 /// The remedy for a program that goes into the background.
-const FOREGROUND: &str = "keep it in the foreground, as with nginx -g 'daemon off;' or haproxy -db";
+const FOREGROUND: &str =
+    "keep it in the foreground, as with nginx -g 'daemon off;' or haproxy -W -db";
 /// Interval between scans for orphaned zombies. They are harmless for 1 s.
 const REAP_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between looks at a group that is being stopped. Each reads all of `/proc`.
@@ -57,6 +60,10 @@ pub(crate) struct Link {
     pub(crate) hold: watch::Sender<bool>,
     /// Announces each reload, also one by a command or a driver.
     pub(crate) reloads: watch::Sender<()>,
+    /// Updated before the reply to a change.
+    pub(crate) running: watch::Receiver<Running>,
+    /// Held during a reload whose result shows in the child's workers. Has the start of the last successful one.
+    pub(crate) reload_turn: Arc<Mutex<Option<std::time::Instant>>>,
 }
 
 impl Link {
@@ -81,6 +88,7 @@ pub(crate) struct Inbox {
     failure: watch::Sender<Option<Failure>>,
     starts: watch::Sender<()>,
     is_held: watch::Receiver<bool>,
+    running: watch::Sender<Running>,
     reloads: watch::Receiver<()>,
 }
 
@@ -90,7 +98,10 @@ pub(crate) fn link() -> (Link, Inbox) {
     let (failure, receiver) = watch::channel(None);
     let (hold, is_held) = watch::channel(false);
     let starts = watch::Sender::new(());
+    let running = watch::Sender::new(Running::default());
     let link = Link {
+        running: running.subscribe(),
+        reload_turn: Arc::default(),
         changes: sender,
         failure: receiver,
         starts: starts.subscribe(),
@@ -102,6 +113,7 @@ pub(crate) fn link() -> (Link, Inbox) {
         failure,
         starts,
         is_held,
+        running,
         reloads: link.reloads.subscribe(),
     };
     (link, inbox)
@@ -116,9 +128,14 @@ pub(crate) async fn supervise(
     let started = Instant::now();
     let seed = u64::from(std::process::id());
     let mut supervisor = Supervisor {
-        command: settings.command.clone(),
+        command: match settings.reload_signal {
+            Some(_) => program::with_master(&settings.command),
+            None => settings.command.clone(),
+        },
         env_file: settings.env_file.clone(),
-        restarts_on_change: settings.reload_signal.is_none(),
+        reload_signal: settings.reload_signal,
+        is_leaving: false,
+        stop_signal: None,
         child: None,
         guard: None,
         group: None,
@@ -143,6 +160,7 @@ pub(crate) async fn supervise(
             input = Input::Exited(Ending::Error);
             continue;
         }
+        inbox.running.send_replace(supervisor.running());
         let failure = machine.failure(&supervisor.cause);
         if *inbox.failure.borrow() != failure {
             inbox.failure.send_replace(failure);
@@ -165,6 +183,7 @@ pub(crate) async fn supervise(
                     Some(restart_error) => _ = change.send(Err(restart_error)),
                     None => {
                         unanswered.push(change);
+                        machine.set_reload_signal(supervisor.running().signal_for_change());
                         break Input::Changed;
                     }
                 },
@@ -174,11 +193,14 @@ pub(crate) async fn supervise(
                 ended = supervisor.wait() => {
                     let is_success = ended.as_ref().is_ok_and(ExitStatus::success);
                     let mut ending = ended.as_ref().map_or(Ending::Error, |status| supervisor.ending(*status));
+                    if supervisor.was_stopped(&ended) || machine.ends_with(started.elapsed(), ending) {
+                        machine.step(started.elapsed(), Input::StopForwarded, &mut effects);
+                    }
                     let mut ended = ended.map_or_else(|error| error.to_string(), |status| status.to_string());
-                    let kill_at = if machine.is_stopping() {
+                    let kill_at = if machine.is_stopping() || machine.ends_with(started.elapsed(), ending) {
                         tracing::info!("the service ended: {ended}");
                         supervisor.end_run();
-                        Some(deadline.unwrap_or_else(Instant::now))
+                        machine.is_stopping().then(|| deadline.unwrap_or_else(Instant::now))
                     } else {
                         if let Some(pid) = supervisor.background(is_success) {
                             ended = format!("{ended}; it went into the background as process {pid}; {FOREGROUND}");
@@ -199,7 +221,7 @@ pub(crate) async fn supervise(
                 () = sleep_until(deadline) => break Input::Tick,
                 // Cancel safe: an order stays in the channel until received.
                 order = commands.recv() => match order {
-                    Some(SupervisorCommand::Signal(signal)) => supervisor.signal(signal),
+                    Some(SupervisorCommand::Signal(signal)) => break supervisor.forward(signal),
                     Some(SupervisorCommand::Stop) | None => break Input::Stop,
                 },
             }
@@ -217,8 +239,12 @@ async fn sleep_until(deadline: Option<Instant>) {
 struct Supervisor {
     command: String,
     env_file: Option<PathBuf>,
-    /// A change restarts the child, so the env file must be validated before the child is stopped.
-    restarts_on_change: bool,
+    /// With `None`, a change restarts the child, so the env file must be validated before the child is stopped.
+    reload_signal: Option<&'static str>,
+    /// See [`Running::is_leaving`].
+    is_leaving: bool,
+    /// The container's stop signal, if this run was passed it while it was no known program, such as an entry point.
+    stop_signal: Option<Signal>,
     child: Option<Child>,
     /// See [`guard`].
     guard: Option<Child>,
@@ -267,6 +293,7 @@ impl Supervisor {
                 self.group = self.pid();
                 self.run = self.group.and_then(Run::new);
                 self.reloads.mark_unchanged();
+                self.stop_signal = None;
                 true
             }
             Err(error) => {
@@ -288,7 +315,7 @@ impl Supervisor {
     /// Returns an error message if the running child must not be restarted because its env file is invalid. confd
     /// validates the files that it renders; this catches edits by others.
     fn restart_error(&self) -> Option<String> {
-        if !self.restarts_on_change || self.child.is_none() {
+        if self.reload_signal.is_some() || self.child.is_none() {
             return None;
         }
         let error = self.environment().err()?;
@@ -319,6 +346,41 @@ impl Supervisor {
     fn pid(&self) -> Option<Pid> {
         let id = self.child.as_ref()?.id()?;
         Pid::from_raw(i32::try_from(id).ok()?)
+    }
+
+    fn running(&self) -> Running {
+        Running {
+            pid: self.pid(),
+            reload_signal: self.reload_signal,
+            is_leaving: self.is_leaving,
+        }
+    }
+
+    /// Passes a signal on. `docker stop` sends the one that the program's image names, which need not be SIGTERM.
+    fn forward(&mut self, signal: Signal) -> Input {
+        let stops =
+            |program: Program| program.stop_signal().and_then(signal_number) == Some(signal);
+        let is_meant_to_stop = signal == Signal::QUIT || stops(Program::of_command(&self.command));
+        let program = self.running().program();
+        self.signal(signal);
+        if stops(program) || (is_meant_to_stop && self.child.is_none()) {
+            self.is_leaving = true;
+            return Input::StopForwarded;
+        }
+        if program != Program::Other
+            || ![Signal::QUIT, Signal::USR1, Signal::WINCH].contains(&signal)
+        {
+            return Input::OtherForwarded;
+        }
+        self.stop_signal = is_meant_to_stop.then_some(signal);
+        Input::SignalForwarded
+    }
+
+    /// Whether the child had no handler for [`Self::stop_signal`].
+    fn was_stopped(&self, ended: &io::Result<ExitStatus>) -> bool {
+        let killed_by = ended.as_ref().ok().and_then(|status| status.signal());
+        self.stop_signal
+            .is_some_and(|signal| killed_by == Some(signal.as_raw()))
     }
 
     fn signal(&self, signal: Signal) {

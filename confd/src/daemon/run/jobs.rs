@@ -17,7 +17,7 @@ use self::storage::Storage;
 use super::listeners::Delivery;
 use super::redact_output::redact;
 use super::render_timer::{GRACE_MIN, PassTimer};
-use super::services::Outcome;
+use super::services::{ONLY_SIGNALLED, Outcome};
 use super::staging;
 use super::template_time::TemplateTimes;
 use super::versions::Versions;
@@ -96,6 +96,8 @@ pub(super) struct Jobs {
     reload_warnings: BTreeMap<String, Vec<String>>,
     /// The pass numbers of the running checks in which the `--exec` service just has to answer.
     answer_checks: BTreeSet<u64>,
+    /// The pass numbers of the running restores that follow no rejection.
+    planned_restores: BTreeSet<u64>,
     /// Results of steps that ran inline.
     ready: VecDeque<StepResult>,
     /// Channel to the supervisor of the `--exec` service.
@@ -134,6 +136,7 @@ impl Jobs {
             notes: BTreeMap::new(),
             reload_warnings: BTreeMap::new(),
             answer_checks: BTreeSet::new(),
+            planned_restores: BTreeSet::new(),
             ready: VecDeque::new(),
             exec: None,
             relay: None,
@@ -309,6 +312,10 @@ impl Jobs {
     pub(super) fn log(&mut self, finished: &StepResult) {
         let resource = &finished.name;
         let is_only_answer = self.answer_checks.remove(&finished.pass);
+        let restored = match self.planned_restores.remove(&finished.pass) {
+            true => "rollback: restored an earlier file",
+            false => "the service rejected the new file: restored the last good one",
+        };
         let (step, fault) = match &finished.done {
             Done::Rendered(Output {
                 waits_for: Some(key),
@@ -348,7 +355,7 @@ impl Jobs {
                 return;
             }
             Done::Reloaded(Ok(())) => {
-                tracing::info!(%resource, "reloaded");
+                tracing::info!(%resource, not_checked = self.not_checked(finished), "reloaded");
                 return self.log_reload_warnings(finished);
             }
             Done::Verified(Ok(())) if is_only_answer => {
@@ -370,7 +377,7 @@ impl Jobs {
             }
             Done::Restored(Ok(true)) => return,
             Done::Restored(Ok(false)) => {
-                tracing::warn!(%resource, "the service rejected the new file: restored the last good one");
+                tracing::warn!(%resource, "{restored}");
                 return;
             }
             Done::Staged(Ok(_))
@@ -383,6 +390,18 @@ impl Jobs {
         };
         let output = (!finished.output.is_empty()).then_some(finished.output.as_str());
         tracing::error!(%resource, step, hint = fault.hint.as_deref(), output, "{}", fault.message);
+    }
+
+    /// What a successful reload leaves open.
+    fn not_checked(&self, finished: &StepResult) -> Option<&'static str> {
+        let resource = self.resource(&finished.name)?;
+        let only_signals = match &resource.reload {
+            Some(driver) => driver.only_signals(),
+            None if resource.has_reload() => !resource.has_reload_script(),
+            None => finished.output == ONLY_SIGNALLED,
+        };
+        (only_signals && !resource.is_verified())
+            .then_some("whether the service took the file after the signal")
     }
 
     fn log_reload_warnings(&mut self, finished: &StepResult) {

@@ -32,6 +32,9 @@ async fn run(setting: &'static str, command: &str, limit: Duration) -> Outcome {
     (result.map_err(Fault::from), output)
 }
 
+/// The output of [`reload_exec`] if it could only send a signal.
+pub(super) const ONLY_SIGNALLED: &str = "only signalled";
+
 const DONE: Outcome = (Ok(()), String::new());
 
 /// Runs the `check_cmd` of each staged file, then that of the set.
@@ -187,6 +190,46 @@ pub(crate) async fn notify_exec(supervisor: mpsc::Sender<Change>, limit: Duratio
     }
 }
 
+/// Reloads the `--exec` service through the supervisor, and waits for the new workers of nginx or haproxy.
+pub(super) async fn reload_exec(exec: Link, limit: Duration) -> Outcome {
+    let later_reloads = exec.reloads.subscribe();
+    let has_waited = exec.reload_turn.try_lock().is_err();
+    let requested = Instant::now();
+    let mut turn = exec.reload_turn.lock().await;
+    // That reload has read this file too.
+    if turn.is_some_and(|started| started > requested) {
+        return DONE;
+    }
+    let running = *exec.running.borrow();
+    let Some(workers) = running.workers().await else {
+        drop(turn);
+        let (result, _) = notify_exec(exec.changes, limit).await;
+        let is_same_run =
+            result.is_ok() && running.pid.is_some() && exec.running.borrow().pid == running.pid;
+        return (
+            result,
+            if is_same_run { ONLY_SIGNALLED } else { "" }.to_owned(),
+        );
+    };
+    let proof = async {
+        notify_exec(exec.changes, limit).await.0?;
+        let proof = tokio::time::timeout(limit, workers.await_successors()).await;
+        proof.map_err(|_| Fault::new(format!("the reload timed out after {limit:?}")))?
+    };
+    let started = Instant::now();
+    let result = proof.await;
+    *turn = result.is_ok().then_some(started);
+    // The proxy may have rejected another resource's file, so this content is tried again.
+    let is_unheard = has_waited || later_reloads.has_changed().unwrap_or_default();
+    (
+        result.map_err(|fault| Fault {
+            is_unheard,
+            ..fault
+        }),
+        String::new(),
+    )
+}
+
 /// Reloads with the resource's own driver or command. These cannot reach an `--exec` service that waits for its
 /// restart, so the supervisor then starts it on the new file.
 pub(crate) async fn reload_or_start(
@@ -197,6 +240,12 @@ pub(crate) async fn reload_or_start(
     let Some(mut exec) = exec else {
         return reload(resource, running).await;
     };
+    if exec.running.borrow().is_leaving {
+        return (
+            Err(Fault::new("the --exec service is stopping").unheard()),
+            String::new(),
+        );
+    }
     let is_down = |failure: &Option<Failure>| failure.as_ref().is_some_and(|one| one.is_down);
     // The driver would wait for workers that never come. A command has to finish, because it may have other work.
     let has_lost_master = |failure: &Option<Failure>| match &resource.reload {

@@ -179,7 +179,7 @@ async fn await_idle(master: Pid, started: Instant) {
 }
 
 /// The CPU time that a process has used; `None` while it runs, waits for the CPU or the disk, or is stopped.
-fn idle_ticks(pid: Pid) -> Option<u64> {
+pub(super) fn idle_ticks(pid: Pid) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero()));
     let stat = stat.unwrap_or_default();
     let rest = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
@@ -239,7 +239,7 @@ fn is_master(pid: Pid) -> bool {
 }
 
 /// Lists the children of a process. `others` caches the PIDs of all other processes, to speed up the next scan.
-async fn children(parent: Pid, others: &mut BTreeSet<u32>) -> Vec<Child> {
+pub(super) async fn children(parent: Pid, others: &mut BTreeSet<u32>) -> Vec<Child> {
     let (parent, known) = (parent.as_raw_nonzero().get(), std::mem::take(others));
     let probe = move || {
         if let Some(pids) = listed_children(parent) {

@@ -244,7 +244,7 @@ impl Jobs {
             exec.reloads.send_replace(());
         }
         if let Some(exec) = self.exec.clone().filter(|_| !resource.has_reload()) {
-            let reload = services::notify_exec(exec.changes, resource.reload_cmd_timeout);
+            let reload = services::reload_exec(exec, resource.reload_cmd_timeout);
             return self.spawn(name, pass, Done::Reloaded, reload);
         }
         let compares = resource
@@ -338,6 +338,8 @@ impl Jobs {
         let Some(resource) = self.resource(&name) else {
             return self.fail_without_pass(name, pass, Done::Restored);
         };
+        self.planned_restores
+            .extend(manifest.is_some().then_some(pass));
         let storage = self.storage.clone();
         let await_writes = self.earlier_writes(&name);
         self.spawn_blocking(name, pass, move || {
