@@ -3,15 +3,19 @@
 
 mod consul_template;
 mod dialects;
+mod drains;
 mod exec;
 mod existing;
 mod faults;
+mod images;
 mod init;
 mod limits;
 mod mistakes;
+mod own_proxy;
 mod pace;
 mod rejected;
 mod reloads;
+mod signals;
 mod values;
 mod verbs;
 

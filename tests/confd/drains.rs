@@ -1,0 +1,139 @@
+//! What `muster drain` and `muster doctor` say about a user's files that are no well-behaved proxy's.
+//! `own_proxy.rs` has those that are.
+
+use std::process::Command;
+
+use end_to_end::agents::Agent;
+use end_to_end::process::Process;
+use end_to_end::{programs, wait};
+
+use super::{Fixture, MUSTER, muster};
+
+const SERVERS: &str =
+    "{% for one in services(name='web', state='up') %}server {{ one.hostport }};{% endfor %}";
+
+impl Fixture {
+    /// The status that confd has published.
+    pub(super) fn status(&self) -> String {
+        self.client.run(&[
+            "get",
+            "--prefix",
+            "--print-value-only",
+            "/muster/status/confd/",
+        ])
+    }
+
+    #[track_caller]
+    pub(super) fn await_status(&self, text: &str) {
+        wait::until(text, wait::LONG, || {
+            let status = self.status();
+            status.contains(text).then_some(()).ok_or(status)
+        });
+    }
+
+    fn muster_command(&self, words: &str) -> Command {
+        let mut command = Command::new(MUSTER);
+        command
+            .args(words.split(' '))
+            .args(["--endpoints", &self.store.endpoint()]);
+        command
+    }
+
+    #[track_caller]
+    fn prints(&self, words: &str, parts: &[&str]) {
+        let output = self.muster_command(words).output().expect("muster runs");
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(parts.iter().all(|part| text.contains(part)), "{output:?}");
+    }
+}
+
+/// The registrator of one instance, and a confd with this resource.
+fn start(template: &str, more: &str) -> (Fixture, Agent, Agent) {
+    let fixture = Fixture::new(muster());
+    let services = "services: [{name: web, address: 192.0.2.9, port: 80}]";
+    let registrator = Agent::registrator_of_file(
+        MUSTER,
+        fixture.confdir.path(),
+        &fixture.store.endpoint(),
+        services,
+    )
+    .started();
+    wait::until("the record", wait::LONG, || {
+        fixture
+            .client
+            .keys("/services/")?
+            .pop()
+            .ok_or_else(String::new)
+    });
+    fixture.confdir.add("app", "/services/", template, more);
+    let confd = fixture.agent().started();
+    fixture.await_status(r#""state":"current""#);
+    (fixture, registrator, confd)
+}
+
+#[test]
+fn a_list_of_targets_delays_a_drain_only_until_it_is_written() {
+    let template =
+        std::fs::read_to_string(programs::source().join("templates/prometheus/targets.json.tera"));
+    let more = "vars: {only: [], metrics_path: /, scheme: http}\ncheck_cmd: sleep 1";
+    let (fixture, _registrator, _confd) = start(&template.expect("the template"), more);
+    fixture.prints(
+        "drain service/web --wait",
+        &["out of traffic", "were not checked"],
+    );
+    assert!(
+        fixture
+            .confdir
+            .rendered("app")
+            .is_some_and(|text| text.contains("draining"))
+    );
+}
+
+#[test]
+fn a_template_that_keeps_a_drained_server_is_named() {
+    let (fixture, _registrator, _confd) =
+        start(&SERVERS.replace(", state='up'", ""), "reload_cmd: 'true'");
+    fixture.prints(
+        "drain service/web --wait",
+        &["drain unfinished", "/app still sends requests"],
+    );
+}
+
+#[test]
+fn a_dead_confd_delays_a_drain_until_its_status_expires() {
+    let (fixture, _registrator, mut confd) = start(SERVERS, "reload_cmd: 'true'");
+    confd.kill();
+    let mut drain = Process::spawn(
+        "drain",
+        &mut fixture.muster_command("drain service/web --wait"),
+    );
+    drain.wait_line("out of traffic", wait::LONG);
+    assert_eq!(fixture.status().trim(), "");
+    drain.wait_line(
+        "/app has stopped, so its requests were not checked",
+        wait::LONG,
+    );
+}
+
+#[test]
+fn doctor_warns_of_a_file_that_is_stuck_with_an_instance_that_has_gone() {
+    let (fixture, mut registrator, mut confd) = start(SERVERS, "check_cmd: grep -q server {{src}}");
+    let warns = || {
+        fixture.await_status(r#""gone""#);
+        fixture.prints(
+            "doctor",
+            &[
+                "WARN   agents       the file of",
+                "may answer at 192.0.2.9:80",
+            ],
+        );
+    };
+    registrator.stop();
+    warns();
+    confd.stop();
+    confd.start();
+    warns();
+    registrator.start();
+    fixture.await_status(r#""state":"current""#);
+    assert!(!fixture.status().contains(r#""gone""#));
+}
