@@ -25,11 +25,15 @@ fn failure(case: &str, endpoint: &str, line_break: &str) -> Option<String> {
     let dest = home.join("out").display().to_string();
     let mut resource = BTreeMap::from([("src:", "a.tera"), ("dest:", &dest), ("keys:", "[/]")]);
     let (mut command, mut expected) = (None, Vec::new());
+    let mut endpoint = endpoint.to_owned();
+    let mut absent = Vec::new();
     for line in case.lines() {
         match line.split_once(' ').expect("two words") {
             ("#", _) => {}
             ("+", setting) => resource.extend(setting.split_once(' ')),
             ("$", words) => command = words.split_once(' '),
+            ("@", scheme) => endpoint = endpoint.replace("http://", scheme),
+            ("!", part) => absent.push(part),
             (">", part) => expected.push(part),
             (name, text) if name.contains('/') => write(home, name.trim_end_matches(':'), text),
             (name, text) => {
@@ -54,6 +58,7 @@ fn failure(case: &str, endpoint: &str, line_break: &str) -> Option<String> {
     );
     let is_right = status.to_string() == wanted
         && expected.iter().all(|part| text.contains(part))
+        && !absent.iter().any(|part| text.contains(part))
         && !(expected.is_empty() && text.contains("warning:"));
     (!is_right).then(|| format!("{case}\nstatus {status}: {text}\n"))
 }
@@ -101,6 +106,33 @@ fn lint_finds_no_mistake_in_a_shipped_template() {
             |line: &str| line.contains("doubt:") && !line.contains("is reloaded but not checked");
         assert!(status == 0 && !text.lines().any(is_mistake), "{text}");
     }
+}
+
+#[test]
+fn lint_doubts_no_file_of_the_page_on_own_proxies() {
+    let page =
+        std::fs::read_to_string(programs::source().join("docs/own-proxy.md")).expect("the page");
+    let files = |start: &str| {
+        Vec::from_iter(page.split("```").filter_map(|block| {
+            let (_, text) = block.split_once('\n')?;
+            Some((text.strip_prefix(start)?.lines().next()?, text))
+        }))
+    };
+    let mut count = 0;
+    for (name, resource) in files("# conf.d/") {
+        let (proxy, _) = name.split_once('-').expect("a proxy's name");
+        let templates = files("# templates/").into_iter();
+        for (src, template) in templates.filter(|(src, _)| src.starts_with(proxy)) {
+            let home = tempfile::tempdir().expect("a folder");
+            let resource = resource.replace(&format!("{proxy}-services.tera"), src);
+            write(home.path(), &format!("conf.d/{name}"), &resource);
+            write(home.path(), &format!("templates/{src}"), template);
+            let (_, text) = run(home.path(), "muster confd lint --confdir confd");
+            assert_eq!(text, "1 resources: 0 faults, 0 doubts\n", "{name}, {src}");
+            count += 1;
+        }
+    }
+    assert!(count >= 18, "{count} combinations");
 }
 
 #[test]

@@ -8,6 +8,7 @@ use std::time::Duration;
 use agent::shutdown::{FORCED, Shutdown};
 use agent::{Failure, chain};
 use bytes::Bytes;
+use regex::Regex;
 use store_client::mirror::KeyState;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
@@ -38,6 +39,15 @@ pub async fn run(
 ) -> ExitCode {
     for note in &config.notes {
         tracing::warn!("{note}");
+    }
+    if config
+        .child
+        .as_ref()
+        .is_some_and(|child| has_second_command(&child.command))
+    {
+        tracing::warn!(
+            "--exec runs only its first command: write --exec \"sh -c 'FIRST && exec LAST'\""
+        );
     }
     let config = match &config.request {
         Some(request) if request.verb == Verb::Dev => verb::preview(config),
@@ -96,6 +106,16 @@ pub async fn run(
         // A second signal skips the graceful shutdown.
         () = signals.shutdown.requested() => ExitCode::from(FORCED),
     }
+}
+
+/// Whether a command follows `&&`, `||`, `;` or a line break, outside quotes and substitutions.
+fn has_second_command(line: &str) -> bool {
+    let pattern =
+        r#"(?s)\\.|'[^']*'|"(?:[^"\\]|\\.)*"|`[^`]*`|\$\([^)]*\)|(&&|\|\||[;\n])\s*[^\s#]"#;
+    let parts = Regex::new(pattern).expect("the pattern is a constant");
+    parts
+        .captures_iter(line.trim())
+        .any(|part| part.get(1).is_some())
 }
 
 /// Validates resources and templates. With `--preflight`, also checks that their keys can be read.

@@ -1,5 +1,7 @@
-//! Pure: Renders a template with a made-up instance that is up, draining, down or gone, and warns of unsafe results.
+//! Pure: Renders a template with made-up instances that are up, draining, down or gone, and warns of unsafe results.
 //! It judges only reads and output, so it works for every template language.
+
+mod flaws;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,6 +11,7 @@ use store_client::mirror::{KeyState, Snapshot};
 use crate::decide::agent::Output;
 use crate::decide::format::{EMPTY_UPSTREAM_HINT, empty_upstream};
 use crate::decide::output::render;
+use crate::decide::reload::Driver;
 use crate::decide::resource::{MissingKeys, Resource};
 use crate::render::directives;
 use crate::render::engine::{EngineName, Globals, Template};
@@ -17,6 +20,9 @@ use crate::render::relayed::Way;
 
 /// Reserved for documentation (RFC 5737), so no real file has it.
 const ADDRESS: &str = "192.0.2.77";
+const SECOND_ADDRESS: &str = "192.0.2.78";
+/// The name, address and port of each made-up instance.
+const SAMPLES: [(&str, &str, u16); 2] = [("sample", ADDRESS, 80), ("second", SECOND_ADDRESS, 81)];
 /// Where a template that reads records as plain keys finds them.
 const ROOT: &str = "/services";
 /// Stands in for a missing key. It is valid as a number, a port, a word and JSON.
@@ -48,11 +54,11 @@ pub(crate) fn warnings(
     {
         return found;
     }
-    let [gone, up, draining, down] =
-        [None, Some("up"), Some("draining"), Some("down")].map(|state| {
-            let keys = with_instances(&resource, keys, &first.reads, state);
-            render(&resource, template, &keys, globals)
-        });
+    let states: [&[&str]; 5] = [&[], &["up"], &["draining"], &["down"], &["up", "up"]];
+    let [gone, up, draining, down, pair] = states.map(|states| {
+        let keys = with_instances(&resource, keys, &first.reads, states);
+        render(&resource, template, &keys, globals)
+    });
     // A guessed value, or the absent host, may be the cause of an error.
     let is_certain = |output: &Output| {
         let reads = &output.reads;
@@ -70,7 +76,7 @@ pub(crate) fn warnings(
             .result
             .as_ref()
             .err()
-            .filter(|_| is_certain(output))?;
+            .filter(|fault| is_certain(output) || is_wrong_call(&fault.message))?;
         let hint = fault.hint.as_ref().map(|hint| format!("; {hint}"));
         Some(format!(
             "{case}, the render fails: {}{}",
@@ -82,7 +88,7 @@ pub(crate) fn warnings(
         unused_instances(&resource, keys, &first.reads).filter(|_| first.result == gone.result),
     );
     let reads_records = !up.reads.registries.is_empty();
-    let [gone, up, draining, down] = [&gone, &up, &draining, &down].map(|output| {
+    let [gone, up, draining, down, pair] = [&gone, &up, &draining, &down, &pair].map(|output| {
         let bytes = output.result.as_deref().ok()?;
         str::from_utf8(bytes).ok()
     });
@@ -105,17 +111,26 @@ pub(crate) fn warnings(
             "{src} prints a whole record as a server: use its field hostport"
         ));
     }
-    found.extend(nginx_warning(src, text, [gone, draining]));
+    found.extend(nginx_warning(&resource, text, [gone, draining]));
+    found.extend(flaws::warnings(&resource, text, pair.unwrap_or(text)));
     found
 }
 
+/// Whether the error is about a call that fails whatever the keys and the host are.
+fn is_wrong_call(message: &str) -> bool {
+    message.contains("has no argument")
+        || (message.contains("unknown service state") && !message.contains(&format!("\"{GUESS}\"")))
+}
+
 /// Warns of a file that nginx rejects. `unserved` has the outputs while no instance is up.
-fn nginx_warning(src: &str, served: &str, unserved: [Option<&str>; 2]) -> Option<String> {
+fn nginx_warning(resource: &Resource, served: &str, unserved: [Option<&str>; 2]) -> Option<String> {
+    let src = &resource.src;
     let parsed = directives::parse(served, None);
     if let Err((_, cause)) = &parsed {
-        let is_nginx =
-            served.contains("upstream ") && served.contains(&format!("server {ADDRESS}"));
-        return is_nginx
+        let is_nginx = served.contains("upstream ")
+            || matches!(resource.reload, Some(Driver::Nginx(_)))
+            || resource.dest.to_string_lossy().contains("nginx");
+        return (is_nginx && served.contains(&format!("server {ADDRESS}")))
             .then(|| format!("{src} gives invalid nginx syntax with a sample instance: {cause}"));
     }
     // A file of server lines is included in an upstream.
@@ -168,12 +183,12 @@ fn outside_keys(resource: &Resource, reads: &ReadSet) -> Vec<String> {
     hidden.collect()
 }
 
-/// Replaces the records with one instance in this state for each service that was read, or with none.
+/// Replaces the records with one instance in each of these states, for each service that was read.
 fn with_instances(
     resource: &Resource,
     keys: &Snapshot,
     reads: &ReadSet,
-    state: Option<&str>,
+    states: &[&str],
 ) -> Snapshot {
     let prefix = format!("{}{}", resource.space(), resource.prefix);
     let mut entries =
@@ -181,7 +196,6 @@ fn with_instances(
     for root in BTreeSet::from_iter(reads.registries.iter().map(String::as_str).chain([ROOT])) {
         let folder = format!("{prefix}{root}/");
         entries.retain(|key, _| !key.starts_with(folder.as_bytes()));
-        let Some(state) = state else { continue };
         for read in reads.entries() {
             let path = match read {
                 Read::Key(_) => continue,
@@ -193,26 +207,28 @@ fn with_instances(
                 Some("") => "sample",
                 Some(rest) => rest.trim_end_matches('/'),
             };
-            let entry = KeyState {
-                value: record(name, state).into(),
-                create_revision: 1,
-                mod_revision: 1,
-            };
-            entries.insert(Bytes::from(format!("{folder}{name}/sample")), entry);
+            for (state, sample) in states.iter().zip(SAMPLES) {
+                let entry = KeyState {
+                    value: record(name, state, sample).into(),
+                    create_revision: 1,
+                    mod_revision: 1,
+                };
+                entries.insert(Bytes::from(format!("{folder}{name}/{}", sample.0)), entry);
+            }
         }
     }
     Snapshot::from_entries(1, entries.into_iter().collect())
 }
 
-fn record(name: &str, state: &str) -> String {
+fn record(name: &str, state: &str, (id, address, port): (&str, &str, u16)) -> String {
     let time = "2026-01-01T00:00:00.000Z";
     let record = serde_json::json!({
-        "version": 1, "name": name, "instance": "sample", "id": "sample", "node": "sample", "state": state,
-        "address": ADDRESS, "addresses": [{"address": ADDRESS, "family": "ipv4"}],
-        "port": 80, "proto": "tcp", "port_name": "80", "weight": 100, "priority": 10,
+        "version": 1, "name": name, "instance": id, "id": id, "node": id, "state": state,
+        "address": address, "addresses": [{"address": address, "family": "ipv4"}],
+        "port": port, "proto": "tcp", "port_name": "80", "weight": 100, "priority": 10,
         "tags": ["sample"], "meta": {}, "updated_at": time,
         "routes": [{"host": "sample.example.com", "path": "/"}],
-        "container": {"id": "sample", "name": "sample", "image": "sample", "port": 80, "started_at": time},
+        "container": {"id": id, "name": id, "image": "sample", "port": 80, "started_at": time},
     });
     record.to_string()
 }

@@ -109,7 +109,12 @@ const EXPRESSIONS: &[(&str, &str)] = &[
 ];
 
 /// Valid forms that rarely do what their author meant, each with its warning.
-const MISLEADING_FORMS: [(&str, &str); 4] = [
+const MISLEADING_FORMS: [(&str, &str); 5] = [
+    // Not rsyslog's `<%pri%>`, or the `<%= ENV[…] %>` of a file for Rails.
+    (
+        r"<%(?:= *|-? +)[@a-z].*%>",
+        "ERB's tags are copied as text; print a value with {{ … }}",
+    ),
     (
         r#"(?:^|[^{])\{ *(?:getv(?:\(key| "/)|[a-z_]+\.hostport *\})"#,
         "single braces are copied as text; write {{ … }}",
@@ -221,7 +226,7 @@ pub(crate) fn warnings(name: &str, named: Option<EngineName>, sources: &Sources)
             warn(line_at(tag.start()), IS_TERA);
         }
     }
-    static PATTERNS: LazyLock<[Regex; 4]> =
+    static PATTERNS: LazyLock<[Regex; 5]> =
         LazyLock::new(|| MISLEADING_FORMS.map(|(pattern, _)| regex(pattern)));
     for (pattern, (_, warning)) in PATTERNS.iter().zip(MISLEADING_FORMS) {
         if let Some(form) = pattern.find(&text) {

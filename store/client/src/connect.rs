@@ -399,8 +399,13 @@ impl ConnectError {
             Self::Failed { reason, .. } if certificate_hint(reason).is_some() => {
                 certificate_hint(reason).map(str::to_owned)
             }
+            // rustls's name for an answer that is not TLS.
+            Self::Failed { reason, .. } if reason.contains("InvalidContentType") => {
+                Some("this port answers without TLS: write http:// in --endpoints".to_owned())
+            }
             Self::Failed { endpoint, .. } if endpoint.is_tls() => Some(
-                "check that the store runs there, and the certificates (--cacert, --cert, --key)"
+                "check that the store runs there, and the certificates (--cacert, --cert, --key); \
+                 for a store without TLS, write http://"
                     .to_owned(),
             ),
             Self::Failed { endpoint, .. } | Self::TimedOut { endpoint, .. } => {

@@ -67,10 +67,7 @@ pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
         let mut one = compiled.clone();
         one.resource = sample.map_or(one.resource, Into::into);
         let rehearsed = super::rehearse(&one, &Snapshot::from_entries(1, Vec::new()));
-        for warning in rehearsed
-            .into_iter()
-            .chain(delivery_warning(&one.resource, config))
-        {
+        for warning in rehearsed.into_iter().chain(delivery_warning(&one.resource)) {
             line(name, false, &warning);
         }
         if let Some(warning_text) = secret_warning(&calls, &compiled.resource) {
@@ -98,21 +95,13 @@ pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
     Ok(if faults == 0 { 0 } else { FAILED })
 }
 
-/// Warns if the new file would not be written, checked or read.
-fn delivery_warning(resource: &Resource, config: &Config) -> Option<String> {
+/// Warns if the new file would not be written or checked.
+fn delivery_warning(resource: &Resource) -> Option<String> {
     let dest = resource.dest.to_string_lossy();
     if resource.dest.is_dir() || dest.ends_with('/') {
         return Some(format!("dest {dest} is a folder: add the name of the file"));
     }
-    let Some(check) = &resource.check_cmd else {
-        // A file of a set is named `set/file`, and the set has its reload.
-        let may_reload =
-            resource.has_service() || config.child.is_some() || resource.name.contains('/');
-        let is_of_proxy = dest.starts_with("/etc/nginx/") || dest.starts_with("/etc/haproxy/");
-        return (is_of_proxy && !may_reload).then(|| {
-            format!("{dest} is neither checked nor reloaded: add reload or reload_cmd, or only check_cmd under --exec")
-        });
-    };
+    let check = resource.check_cmd.as_ref()?;
     let has_any = |words: &[&str]| {
         words
             .iter()
