@@ -10,7 +10,7 @@ use end_to_end::wait;
 use end_to_end::zookeeper::ZooKeeper;
 use registrator::{Args, Config, StopPolicy};
 use tokio::runtime::Runtime;
-use zookeeper::{Client, Error, Options};
+use zookeeper::{Acl, Client, CreateMode, Error, Options};
 
 use crate::fixture::{EXITS_ON_TERM, Fixture, Running};
 
@@ -215,14 +215,25 @@ fn nodes_of_an_agent_with_a_password_are_its_own() {
 fn an_agent_that_was_replaced_writes_nothing() {
     let (fixture, server) = (Fixture::new(), ZooKeeper::start());
     let first = Running::start(config(&fixture, &server)).ready();
-    // With another prefix, no conflict between their nodes tells the first agent.
-    let elsewhere = fixture.config_for(&format!("zookeeper://{}/other", server.address()));
-    let _second = Running::start(Config {
-        takeover: true,
-        ..elsewhere
-    })
-    .ready();
+    // Take the presence node as an agent on another machine does. The first agent would take it back from one in this process.
+    let nodes = Nodes::new(&server, &fixture);
+    nodes.runtime.block_on(async {
+        let names = nodes.client.list_children("/muster/agents").await.unwrap();
+        let path = format!("/muster/agents/{}", names[0]);
+        let (value, stat) = nodes.client.get_data(&path).await.unwrap();
+        let mut identity: serde_json::Value = serde_json::from_slice(&value).unwrap();
+        identity["boot"] = "another".into();
+        let mut transaction = nodes.client.transaction();
+        transaction.delete(&path, stat.version);
+        transaction.create(
+            &path,
+            identity.to_string().as_bytes(),
+            Acl::Open,
+            CreateMode::Ephemeral,
+        );
+        transaction.commit().await.unwrap();
+    });
     let _container = fixture.container(&[], EXITS_ON_TERM);
     first.shows("that it stands by", |status| !status.store.up);
-    assert_eq!(Nodes::new(&server, &fixture).now(), Ok(Vec::new()));
+    assert_eq!(nodes.now(), Ok(Vec::new()));
 }
