@@ -474,7 +474,8 @@ fn the_page_reloads_its_data_from_a_recreated_store() {
 fn an_etcd_is_shown_to_the_browser_that_has_the_key() {
     let browser = Browser::start();
     shown_by_muster_ui(&browser, StoreKind::Etcd, "3.5.1");
-    shown_by_muster_ui(&browser, StoreKind::EtcdOfDistribution, "3.4.");
+    let version = &end_to_end::programs::etcd_version_of_distribution();
+    shown_by_muster_ui(&browser, StoreKind::EtcdOfDistribution, version);
     assert_eq!(browser.console_errors(), Vec::<String>::new());
 }
 

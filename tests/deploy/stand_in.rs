@@ -1,6 +1,7 @@
 //! An image that stands in for the parts of an application. Its services call each other, and keep data in volumes.
 
 use end_to_end::docker::Engine;
+use end_to_end::programs;
 
 use super::site::Site;
 
@@ -64,7 +65,7 @@ impl Site {
             ("index.cgi", CGI),
             ("job", JOB),
         ];
-        let (engine, busybox) = (Engine::of_machine(), end_to_end::programs::busybox());
+        let (engine, busybox) = (Engine::of_machine(), programs::busybox());
         let base = engine.shared_image(BASE_IMAGE, &files, &[(&busybox, "bin/busybox")]);
         base.expect("the base image");
         let own = format!("FROM {BASE_IMAGE}\nCMD [\"app\"]\n");
@@ -76,7 +77,26 @@ impl Site {
     }
 
     pub(super) fn write_project(&self, text: &str) {
+        let lines = text
+            .lines()
+            .filter(|line| !line.contains("pre_start:") || self.has_pre_start());
+        let text = Vec::from_iter(lines).join("\n");
         self.write("compose.yaml", &format!("{HEAD}{text}\n"));
+    }
+
+    /// Whether this Compose knows the hook `pre_start`. Earlier ones refuse a file that has it.
+    pub(super) fn has_pre_start(&self) -> bool {
+        self.write(
+            "hook.yaml",
+            "{name: a, services: {a: {image: a, pre_start: [{command: [a]}]}}}",
+        );
+        let mut compose = std::process::Command::new(programs::compose());
+        let output = compose
+            .arg("--file")
+            .arg(self.path("hook.yaml"))
+            .arg("config")
+            .output();
+        !String::from_utf8_lossy(&output.expect("Compose runs").stderr).contains("not allowed")
     }
 
     /// The lines that jobs and hooks have written.

@@ -72,7 +72,10 @@ fn the_old_version_returns_with_its_settings_and_files_and_nothing_of_the_new_fi
         before.1,
         after.1
     );
-    assert_eq!(site.journal(), ["hook v2"]);
+    assert_eq!(
+        site.journal(),
+        Vec::from_iter(site.has_pre_start().then_some("hook v2"))
+    );
     site.await_only("v1");
 
     // The old version cannot return without its secret's file, so the new one keeps the volume.

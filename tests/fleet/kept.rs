@@ -140,7 +140,8 @@ fn a_released_fleet_starts_with_its_routes_and_certificates() {
     });
 }
 
-/// A new copy of each service is kept out, by the kept holder and the kept reservation.
+/// A new copy of each service is kept out, by the kept holder and the kept reservation. The worker that wrote
+/// the reservation has left the fleet, so it binds only that host.
 fn assert_single_services_keep_their_places(host: &Host) {
     let engine = FakeEngine::start();
     for (number, name) in [(2, "db"), (3, "queue")] {
@@ -151,8 +152,8 @@ fn assert_single_services_keep_their_places(host: &Host) {
     }
     let program = env!("CARGO_BIN_EXE_muster");
     let _registrator =
-        Agent::registrator_at(program, &engine.address(), &host.endpoint, "other").started();
-    for problem in ["is a second copy", "h2/db-1", "reserved for w1/queue-1"] {
+        Agent::registrator_at(program, &engine.address(), &host.endpoint, "w1").started();
+    for problem in ["is a second copy", "h2/db-1", "w1/queue-1"] {
         wait::until(problem, wait::LONG, || {
             let services = run(host, "services")?;
             services.contains(problem).then_some(()).ok_or(services)

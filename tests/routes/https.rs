@@ -49,8 +49,21 @@ impl Issuer {
 
     /// One from a CA of its own. `kind` is the value of openssl's `-newkey`, with its options.
     fn with_key(&self, name: &str, host: &str, kind: &str) -> Pair {
+        self.with_keys(name, host, kind, "rsa:2048")
+    }
+
+    /// muster accepts such a chain, and OpenSSL refuses the key of its CA as too small.
+    fn weak(&self, name: &str, host: &str) -> Pair {
+        let own = "ec -pkeyopt ec_paramgen_curve:P-256";
+        let pair = self.with_keys(name, host, own, "rsa-pss -pkeyopt rsa_keygen_bits:1024");
+        let chain = read(&pair.certificate) + &read(self.home.path().join("other.ca"));
+        std::fs::write(&pair.certificate, chain).unwrap();
+        pair
+    }
+
+    fn with_keys(&self, name: &str, host: &str, kind: &str, ca_kind: &str) -> Pair {
         let script = format!(
-            "openssl req -x509 -nodes -newkey rsa:2048 -subj /CN=other -keyout other.tmp -out other.ca && \
+            "openssl req -x509 -nodes -newkey {ca_kind} -subj /CN=other -keyout other.tmp -out other.ca && \
              openssl req -x509 -CA other.ca -CAkey other.tmp -nodes -days 99 -newkey {kind} -subj /CN={name} \
              -addext subjectAltName=DNS:{host} -keyout {name}.key -out {name}.pem"
         );

@@ -14,8 +14,8 @@ readonly CONSUL_DEB_SHA256=e4e888bba104daba1d9161f49bfc52649a7e4efd45b1a7ead5bc5
 # Debian keeps a release here after it has left the mirrors.
 readonly DEBIAN_ARCHIVE=http://archive.debian.org/debian
 readonly CONSUL_DIR="$CACHE/consul-1.8.7"
-# Debian 12 has only version 1 of Compose, which `muster deploy` cannot use.
-readonly COMPOSE_VERSION=5.5.1 COMPOSE=$CACHE/compose/docker-compose
+# The Compose of Debian 12 and 13 is older than the tests of `muster deploy` need.
+readonly COMPOSE_VERSION=5.5.1 COMPOSE_VERSION_MIN=2.37.2 COMPOSE=$CACHE/compose/docker-compose
 readonly NEXTEST_VERSION=0.9.132 DENY_VERSION=0.19.0
 # A current Docker engine for dev/scripts/engine.sh, unpacked beside the machine's. Debian removes old versions from its testing
 # release, so this takes whichever that release has, and the archive's signature verifies it. The name stays valid when that
@@ -132,11 +132,12 @@ install_consul() {
     rm -rf "$work"
 }
 
-# Prints the path of this machine's Compose, unless it is of version 1.
+# Prints the path of this machine's Compose, unless it is too old.
 own_compose() {
-    local file
+    local file version
     for file in {"$HOME/.docker",/usr{/local,}/lib{,exec}/docker}/cli-plugins/docker-compose $(type -ap docker-compose); do
-        if [[ $("$file" version --short 2>/dev/null) =~ ^v?([2-9]|[1-9][0-9]) ]]; then realpath "$file" && return; fi
+        version=$("$file" version --short 2>/dev/null) || continue
+        if printf '%s\n' $COMPOSE_VERSION_MIN "${version#v}" | sort --version-sort --check=quiet; then realpath "$file" && return; fi
     done
     return 1
 }

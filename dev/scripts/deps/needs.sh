@@ -100,6 +100,9 @@ need_one() {
             program podman podman
             program catatonit catatonit
             exists /usr/lib/cni/bridge || package "Podman's networks" containernetworking-plugins
+            # Podman 5 uses these instead.
+            program nft nftables
+            program pasta passt
             ;;
         systemd)
             program systemd-analyze systemd
@@ -121,7 +124,7 @@ need_one() {
         compose)
             # The system's package collides with Docker's own, whose Compose then takes its place.
             has_dockers_packages || program docker-compose docker-compose
-            download compose "Compose 2 or newer (conda-forge, this machine's own, or Debian $TESTING_SUITE)" debian-keys
+            download compose "Compose $COMPOSE_VERSION_MIN or newer (conda-forge, this machine's own, or Debian $TESTING_SUITE)" debian-keys
             ;;
         *) fail "unknown dependency: $1" "dev/scripts/deps/needs.sh lists the names" ;;
     esac

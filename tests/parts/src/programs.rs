@@ -136,6 +136,22 @@ pub fn etcd_of_distribution() -> PathBuf {
     present(PathBuf::from("/usr/bin/etcd"))
 }
 
+/// The version of that `etcd` and its `etcdctl`, such as `3.4.23`.
+///
+/// # Panics
+/// When it does not run.
+#[must_use]
+pub fn etcd_version_of_distribution() -> String {
+    let output = Command::new(etcd_of_distribution())
+        .arg("--version")
+        .output();
+    let text = String::from_utf8(output.expect("etcd runs").stdout).expect("text");
+    text.split_whitespace()
+        .nth(2)
+        .expect("etcd Version: NUMBER")
+        .to_owned()
+}
+
 /// A program of the distribution's PostgreSQL server, of the latest series that is there.
 ///
 /// # Panics

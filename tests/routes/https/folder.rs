@@ -10,9 +10,6 @@ use serde_json::json;
 use super::{DAY, Issuer, claim, read};
 use crate::routes::fronts::{Front, Kind};
 
-/// muster accepts such a certificate, and OpenSSL refuses its signature as too weak.
-const WEAK: &str = "ec -pkeyopt ec_paramgen_curve:P-256 -sha1 -sigopt rsa_padding_mode:pss";
-
 fn start(proxy: &'static str, hosts: &[&str]) -> Front {
     Front::start(Kind::BuiltIn(proxy), false, |endpoint| {
         let routes = hosts.iter().map(|host| json!({"host": host}));
@@ -31,10 +28,7 @@ fn skips_bad_files(proxy: &'static str) {
     let folder = front.file("certificates");
     front.end();
     put(&folder.join("good.pem"), &issuer.ecdsa("good", good));
-    put(
-        &folder.join("weak.pem"),
-        &issuer.with_key("weak", bad, WEAK),
-    );
+    put(&folder.join("weak.pem"), &issuer.weak("weak", bad));
     let short = issuer.with_key("short", bad, "rsa:1024");
     put(&folder.join("short.pem"), &short);
     front.start_again();
@@ -46,7 +40,7 @@ fn skips_bad_files(proxy: &'static str) {
     assert_eq!(answer.summary(), "web GET /");
 
     // A file that turns bad keeps its last good certificate.
-    put(&folder.join("good.pem"), &issuer.with_key("no", good, WEAK));
+    put(&folder.join("good.pem"), &issuer.weak("no", good));
     logs(&mut front, "good.pem for good.example.com is left out");
     front.follows("one");
     assert_eq!(front.presents(good, &[]), "good");

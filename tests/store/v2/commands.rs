@@ -96,7 +96,11 @@ ls /x/y";
                 command
             };
             let output = about(outcome(with(muster_client(&first))));
-            let expected = about(outcome(with(official_client(&second))));
+            let mut expected = about(outcome(with(official_client(&second))));
+            // For a missing argument, etcdctl 3.5 exits with 128 where 3.4 exits with 1.
+            expected.0 = expected
+                .0
+                .map(|status| if status == 128 { 1 } else { status });
             assert_eq!(output, expected, "{form}: {line}");
         }
     }

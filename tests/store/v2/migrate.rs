@@ -39,7 +39,7 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("a path in UTF-8")
 }
 
-/// An etcd 3.4 whose history uses most features of version 2.
+/// An etcd whose history uses most features of version 2.
 fn filled(options: &[&str]) -> Store {
     let mut store = Store::prepare(StoreKind::EtcdOfDistribution).with_option("--enable-v2");
     for option in options {
@@ -72,6 +72,11 @@ PUT /ends value=1&ttl=1"
             .lines()
             .map(str::to_owned),
     );
+    // etcd 3.5 cannot change the TTL of a directory.
+    if !programs::etcd_version_of_distribution().starts_with("3.4.") {
+        lines.retain(|line| !line.starts_with("PUT /dir ") && !line.starts_with("PUT /gone"));
+        lines.insert(0, "PUT /dir dir=true&ttl=1000".to_owned());
+    }
     for line in &lines {
         let answer = ask(&store, line);
         assert!(answer.status < 500, "{line}: {answer:?}");
