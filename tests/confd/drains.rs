@@ -90,6 +90,42 @@ fn a_list_of_targets_delays_a_drain_only_until_it_is_written() {
 }
 
 #[test]
+fn a_throttled_list_delays_no_drain() {
+    let more = "reload_cmd: 'true'\nmin_reload_interval: 1h";
+    let (fixture, _registrator, _confd) = start(&SERVERS.replace("server ", ""), more);
+    fixture.prints(
+        "drain service/web --wait",
+        &["out of traffic", "/app has not applied its file"],
+    );
+}
+
+#[test]
+fn a_drain_without_a_confd_says_that_no_proxy_was_checked() {
+    let (fixture, _registrator, mut confd) = start(SERVERS, "reload_cmd: 'true'");
+    confd.stop();
+    fixture.prints("drain service/web --wait", &["no proxy was checked"]);
+}
+
+#[test]
+fn a_drain_waits_for_a_file_of_consul_template() {
+    let template = r#"{{range service "web"}}server {{.Address}}:{{.Port}};{{end}}#"#;
+    let (fixture, _registrator, _confd) =
+        start(template, "engine: consul-template\ncheck_cmd: sleep 1");
+    fixture.prints("drain service/web --wait", &["out of traffic"]);
+    assert_eq!(fixture.confdir.rendered("app").as_deref(), Some("#"));
+}
+
+#[test]
+fn the_file_of_a_stopped_haproxy_stays_current() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let socket = folder.path().join("master.sock");
+    drop(std::os::unix::net::UnixListener::bind(&socket).expect("a socket"));
+    let more = format!("reload: {{driver: haproxy_master, socket: {socket:?}, absent: fine}}");
+    let (fixture, _registrator, _confd) = start(SERVERS, &more);
+    fixture.confdir.becomes("app", "server 192.0.2.9:80;");
+}
+
+#[test]
 fn a_template_that_keeps_a_drained_server_is_named() {
     let (fixture, _registrator, _confd) =
         start(&SERVERS.replace(", state='up'", ""), "reload_cmd: 'true'");

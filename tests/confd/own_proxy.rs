@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 
 use end_to_end::agents::Agent;
 use end_to_end::confdir::Confdir;
-use end_to_end::docker::{Container, Engine, Spec};
+use end_to_end::docker::{Container, Engine, Spec, bridge_address};
 use end_to_end::process::Process;
 use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, programs, wait, web};
@@ -64,15 +64,7 @@ fn block(title: &str) -> String {
 impl Site {
     fn new(store_kind: StoreKind) -> Self {
         let engine = Engine::of_machine();
-        let bridge = Command::new(programs::system("ip"))
-            .args(["-4", "-brief", "address", "show", "docker0"])
-            .output();
-        let bridge = String::from_utf8(bridge.expect("ip runs").stdout).expect("text");
-        let gateway = bridge
-            .split('/')
-            .next()
-            .and_then(|line| line.split(' ').next_back())
-            .expect("an address");
+        let gateway = bridge_address();
         let store = Store::prepare(store_kind);
         let endpoint = format!("http://{gateway}:{}", store.port());
         let listen = format!("--listen-client-urls={},{endpoint}", store.endpoint());

@@ -1,26 +1,13 @@
 //! The start page for the three separate parts, with free ports, unique names and an image that needs no network.
 
-use std::process::Command;
-
-use end_to_end::{port, programs};
+use end_to_end::docker::bridge_address;
+use end_to_end::port;
 
 use crate::guides::host::Image;
 use crate::guides::script::{Shell, blocks, document};
 use crate::guides::{TIMEOUT, path_with};
 
 const DOCUMENT: &str = "three-parts.md";
-
-fn bridge_address() -> String {
-    let mut ip = Command::new(programs::system("ip"));
-    let output = ip
-        .args(["-4", "-brief", "address", "show", "docker0"])
-        .output();
-    let text = String::from_utf8(output.expect("ip runs").stdout).expect("text");
-    let address = text
-        .split_whitespace()
-        .find_map(|word| word.split_once('/'));
-    address.expect("the bridge has an address").0.to_owned()
-}
 
 #[test]
 fn the_separate_parts_serve_a_request_and_configure_a_sidecar() {

@@ -330,7 +330,7 @@ impl Machine {
         let may_start = self.restarts_at().is_none_or(|at| at <= now);
         match self.phase {
             Phase::Waiting | Phase::Backoff { .. } if self.stopping || self.is_leaving => {
-                self.phase = Phase::Stopped
+                self.phase = Phase::Stopped;
             }
             Phase::Waiting | Phase::Backoff { .. } if may_start && self.version > 0 => {
                 self.notified = self.version;

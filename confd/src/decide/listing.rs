@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use catalog::agent::Listing;
 use store_client::mirror::Snapshot;
@@ -16,6 +17,9 @@ use crate::render::instances::InstancesRead;
 const STUCK_MAX: usize = 1_000;
 /// 10 addresses fill a line of `muster doctor`.
 const GONE_MAX: usize = 10;
+/// A drain does not wait for a list whose own settings can hold it back for longer: a third of the 90 s after which a
+/// deploy gives up.
+const LIST_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// One successful render.
 #[derive(Debug, PartialEq, Eq)]
@@ -42,6 +46,8 @@ pub struct Files {
     /// The one that the service runs on, if that is known.
     pub(crate) running: Option<Arc<File>>,
     pub(crate) reload: Reload,
+    /// How long the resource's settings can hold a change back.
+    pub(crate) delay_max: Duration,
     /// The last pass has left an older file in use.
     pub(crate) is_stuck: bool,
     /// It failed because the service does not run.
@@ -95,7 +101,12 @@ impl Files {
                 .prefixes
                 .extend(file.read.prefixes.iter().cloned());
         }
-        listing.stuck = self.is_stuck.then(BTreeSet::new);
+        let is_slow_list = self.delay_max > LIST_DELAY_MAX
+            && self
+                .running
+                .as_ref()
+                .is_some_and(|file| !file.is_for_proxy());
+        listing.stuck = (self.is_stuck || is_slow_list).then(BTreeSet::new);
         let has_work = |file: &&Arc<File>| {
             self.is_stuck || file.read.records.values().any(|one| one.is_drained)
         };
@@ -131,10 +142,10 @@ impl Files {
             }
             match one.address {
                 Some(address) if is_server && !serving.contains(&address) => {
-                    _ = listing.offered.insert(key.clone())
+                    listing.offered.insert(key.clone());
                 }
                 Some(_) if is_server || (is_used && !running.is_for_proxy()) => {
-                    _ = listing.listed.insert(key.clone())
+                    listing.listed.insert(key.clone());
                 }
                 Some(address) if !one.is_relayed => {
                     to_count.insert(key.clone(), address);

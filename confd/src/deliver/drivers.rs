@@ -62,7 +62,7 @@ async fn perform(
         Driver::HaproxyMaster {
             socket,
             may_be_absent: true,
-        } if !socket.exists() => Ok(()),
+        } if haproxy::is_absent(socket).await => Ok(()),
         Driver::HaproxyMaster { socket, .. } => haproxy::reload_master(socket).await,
         Driver::HaproxyRuntime { socket, master } => {
             let Err(reason) = haproxy::apply_at_runtime(resource, socket, running.as_deref()).await

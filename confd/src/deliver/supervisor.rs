@@ -162,9 +162,9 @@ pub(crate) async fn supervise(
         }
         inbox.running.send_replace(supervisor.running());
         let failure = machine.failure(&supervisor.cause);
-        if *inbox.failure.borrow() != failure {
-            inbox.failure.send_replace(failure);
-        }
+        inbox
+            .failure
+            .send_if_modified(|known| std::mem::replace(known, failure) != *known);
         if machine.is_up_to_date() {
             for change in unanswered.drain(..) {
                 // Fails only if the caller has stopped waiting.

@@ -234,7 +234,7 @@ pub struct Listing {
     /// The file has dropped them, and confd cannot see the requests of its reader.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub uncounted: BTreeSet<String>,
-    /// Present while the file cannot be updated: the enabled servers of a proxy that runs on it.
+    /// Present while the file cannot be updated soon: the enabled servers of a proxy that runs on it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stuck: Option<BTreeSet<String>>,
     /// The addresses in such a file whose instances are no longer registered.

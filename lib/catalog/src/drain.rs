@@ -75,6 +75,29 @@ impl Reports {
         front_ends.chain(links).collect()
     }
 
+    /// Whether any front end, resource or link reports on these records. A confd that has stopped leaves no report.
+    #[must_use]
+    pub fn have_reader(&self, drained: &BTreeMap<String, Record>) -> bool {
+        let confds = self
+            .statuses
+            .values()
+            .filter_map(|status| match Agent::from_json(status)? {
+                Agent::Confd(confd) => Some(confd),
+                _ => None,
+            });
+        let files = confds.flat_map(|confd| {
+            let listed = confd.listings.into_values().map(|one| one.drains);
+            listed.chain(confd.drains.into_values())
+        });
+        let usages = self
+            .usages
+            .values()
+            .flat_map(|json| serde_json::from_slice::<Usage>(json));
+        let mut readers = files.chain(usages.map(|usage| usage.drains));
+        self.front_ends().next().is_some()
+            || readers.any(|one| drained.keys().any(|key| one.covers(key)))
+    }
+
     /// What the end of [`Self::waits`] does not prove.
     #[must_use]
     pub fn caveats(&self, drained: &BTreeMap<String, Record>) -> Vec<Caveat> {
@@ -235,7 +258,7 @@ impl fmt::Display for Caveat {
             ),
             Self::Stale(name) => write!(
                 f,
-                "{name} cannot apply its file, so its requests were not checked; see `muster agents`"
+                "{name} has not applied its file, so its requests were not checked; see `muster agents`"
             ),
         }
     }

@@ -252,6 +252,21 @@ impl Engine {
     }
 }
 
+/// The address at which containers on the default network reach this machine.
+///
+/// # Panics
+/// When the engine has no bridge.
+#[must_use]
+pub fn bridge_address() -> String {
+    let mut ip = Command::new(programs::system("ip"));
+    ip.args(["-4", "-brief", "address", "show", "docker0"]);
+    let text = String::from_utf8(ip.output().expect("ip runs").stdout).expect("text");
+    let address = text
+        .split_whitespace()
+        .find_map(|word| word.split_once('/'));
+    address.expect("the bridge has an address").0.to_owned()
+}
+
 /// Changes with each file's text, and whenever a program is rebuilt.
 fn stamp(files: &[(&str, &str)], programs: &[(&Path, &str)]) -> String {
     let mut hasher = DefaultHasher::new();

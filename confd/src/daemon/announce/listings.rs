@@ -104,7 +104,7 @@ impl Tracked {
         for (address, count) in due {
             match &peers {
                 Ok(Some(peers)) => {
-                    *count = Count::Open(peers.iter().filter(|peer| *peer == address).count())
+                    *count = Count::Open(peers.iter().filter(|peer| *peer == address).count());
                 }
                 Ok(None) => *count = Count::Unknown,
                 // The proxy is reloading, or hangs.

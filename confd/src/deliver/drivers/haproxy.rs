@@ -97,6 +97,14 @@ pub(super) async fn await_master(socket: &Path) -> Result<Processes, Fault> {
     }
 }
 
+/// A haproxy that has stopped leaves its socket behind. One that re-executes refuses connections only for a moment.
+pub(super) async fn is_absent(socket: &Path) -> bool {
+    let is_refused = |error: std::io::Error| error.kind() == std::io::ErrorKind::ConnectionRefused;
+    !socket.exists()
+        || (await_master(socket).await.is_err()
+            && UnixStream::connect(socket).await.is_err_and(is_refused))
+}
+
 /// Reloads through the master and waits for its verdict or for new workers. The caller applies the timeout.
 pub(super) async fn reload_master(socket: &Path) -> Result<(), Fault> {
     let before = await_master(socket).await.map_err(Fault::unheard)?;

@@ -125,6 +125,12 @@ impl DrainEnd {
                 ));
             }
         }
+        if end.unchecked.is_empty() && !drained.is_empty() && !reports.have_reader(drained) {
+            end.unchecked.push(
+                "no running confd reports that it reads this service, so no proxy was checked"
+                    .to_owned(),
+            );
+        }
         end
     }
 }

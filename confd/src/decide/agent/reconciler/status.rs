@@ -92,6 +92,8 @@ impl Reconciler {
                 None if resource.has_reload() => Reload::Command,
                 None => Reload::Exec,
             },
+            delay_max: (resource.quiet_max.saturating_add(resource.splay))
+                .max(resource.min_reload_interval),
             is_stuck: fault.is_some() || status.is_kept,
             is_down: fault.is_some_and(|fault| fault.is_unheard),
             ..Files::default()

@@ -126,7 +126,7 @@ fn descendants(folder: &str) -> Result<Pairs> {
     while let Some((path, node)) = pending.pop() {
         match node {
             Node::Leaf(value) => {
-                drop(pairs.insert(path.trim_matches('/').to_owned(), value.into()))
+                pairs.insert(path.trim_matches('/').to_owned(), value.into());
             }
             Node::Directory(nodes) => {
                 pending.extend(
