@@ -1,6 +1,6 @@
 //! [pure] The step of each service, and the order of the steps. Compose's own dry run says which containers have changed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use agent::Failure;
@@ -153,9 +153,11 @@ impl Facts<'_> {
                 true => kept.push(one.clone()),
             }
         }
+        // Compose 2.40 reports only the second event.
         let removed = self
             .events()
-            .filter(|[kind, _, verb]| *kind == "Network" && *verb == "Removing");
+            .filter(|[kind, _, verb]| *kind == "Network" && ["Removing", "Removed"].contains(verb));
+        let removed = BTreeSet::from_iter(removed.map(|[_, name, _]| name.to_owned()));
         Step {
             name: name.to_owned(),
             action: Action::Keep,
@@ -167,7 +169,7 @@ impl Facts<'_> {
             stopped,
             cause: None,
             gap: None,
-            changed_networks: removed.map(|[_, name, _]| name.to_owned()).collect(),
+            changed_networks: Vec::from_iter(removed),
         }
     }
 

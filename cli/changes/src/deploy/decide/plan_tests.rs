@@ -180,6 +180,12 @@ fn composes_dry_run_decides_which_containers_go() {
             "the network n has changed",
         ),
         (
+            &web,
+            "running",
+            "DRY-RUN MODE -  Network n  Removed",
+            "the network n has changed",
+        ),
+        (
             &json!({"web": {"deploy": {"replicas": 3}}}),
             "running",
             "Container a Running",
