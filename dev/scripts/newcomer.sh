@@ -21,7 +21,9 @@ prepare() {
     cp --archive "$(dev/scripts/debian-root.sh "$suite" make ca-certificates)" "$root"
     # A real system starts the services that it installs, and a new one may have no package lists.
     rm -r "$root/usr/sbin/policy-rc.d" "$root"/var/lib/apt/lists/*
+    # The system uses this machine's mirror, so it needs the same certificates and settings for that.
     copy /usr/local/share/ca-certificates
+    apt-config dump | sed -nE '/^Acquire::(Check-|https?::Proxy)/p' >"$root/etc/apt/apt.conf.d/90mirror"
     mkdir -p "$root$PWD" "$root$CARGO_HOME" "$root$rust"
     tar --create --format=posix --exclude ./target . | tar --extract --no-same-owner --directory "$root$PWD"
     if [ -n "${REUSE_BUILD-}" ]; then copy "$CARGO_HOME/registry" "$PWD"/target/debug/{.fingerprint,build,deps}; fi
