@@ -76,7 +76,8 @@ fn a_list_of_targets_delays_a_drain_only_until_it_is_written() {
     let template =
         std::fs::read_to_string(programs::source().join("templates/prometheus/targets.json.tera"));
     let more = "vars: {only: [], metrics_path: /, scheme: http}\ncheck_cmd: sleep 1";
-    let (fixture, _registrator, _confd) = start(&template.expect("the template"), more);
+    let (fixture, _registrator, mut confd) = start(&template.expect("the template"), more);
+    confd.process().wait_line("none is configured", wait::LONG);
     fixture.prints(
         "drain service/web --wait",
         &["out of traffic", "were not checked"],
@@ -103,7 +104,10 @@ fn a_throttled_list_delays_no_drain() {
 fn a_drain_without_a_confd_says_that_no_proxy_was_checked() {
     let (fixture, _registrator, mut confd) = start(SERVERS, "reload_cmd: 'true'");
     confd.stop();
-    fixture.prints("drain service/web --wait", &["no proxy was checked"]);
+    fixture.prints(
+        "drain service/web --wait",
+        &["reads web, so no proxy was checked"],
+    );
 }
 
 #[test]
@@ -121,7 +125,10 @@ fn the_file_of_a_stopped_haproxy_stays_current() {
     let socket = folder.path().join("master.sock");
     drop(std::os::unix::net::UnixListener::bind(&socket).expect("a socket"));
     let more = format!("reload: {{driver: haproxy_master, socket: {socket:?}, absent: fine}}");
-    let (fixture, _registrator, _confd) = start(SERVERS, &more);
+    let (fixture, _registrator, mut confd) = start(SERVERS, &more);
+    confd
+        .process()
+        .wait_line("the service does not run", wait::LONG);
     fixture.confdir.becomes("app", "server 192.0.2.9:80;");
 }
 

@@ -47,9 +47,9 @@ fn failure(case: &str, endpoint: &str, line_break: &str) -> Option<String> {
             }
         }
     }
-    let settings = resource
-        .iter()
-        .map(|(key, value)| format!("{key} {value}\n"));
+    let settings = resource.iter().map(|(key, value)| {
+        format!("{key} {value}\n").replace("CONFDIR", &home.join("confd").to_string_lossy())
+    });
     write(home, "conf.d/web.yaml", &String::from_iter(settings));
     let (wanted, words) = command.expect("a command");
     let (status, text) = run(

@@ -37,17 +37,29 @@ pub(crate) async fn reload(
     }
 }
 
+/// Whether the driver has `absent: fine`, and its service does not run.
+pub(crate) async fn is_absent(driver: &Driver) -> bool {
+    match driver {
+        Driver::Signal {
+            pid_file,
+            may_be_absent: true,
+            ..
+        } => process::is_blank(pid_file),
+        Driver::Nginx(settings) => settings.may_be_absent && process::is_blank(&settings.pid_file),
+        Driver::HaproxyMaster {
+            socket,
+            may_be_absent: true,
+        } => haproxy::is_absent(socket).await,
+        _ => false,
+    }
+}
+
 async fn perform(
     resource: &Resource,
     driver: &Driver,
     running: Option<Arc<[u8]>>,
 ) -> Result<(), Fault> {
     match driver {
-        Driver::Signal {
-            pid_file,
-            may_be_absent: true,
-            ..
-        } if process::is_blank(pid_file) => Ok(()),
         Driver::Signal {
             pid_file, signal, ..
         } => process::signal(pid_file, signal).map(drop),
@@ -59,10 +71,6 @@ async fn perform(
         } => http::docker(label, action, socket).await,
         Driver::Http { url, method } => http::request(method, url).await.map(drop),
         Driver::Nginx(settings) => process::nginx(settings, resource).await,
-        Driver::HaproxyMaster {
-            socket,
-            may_be_absent: true,
-        } if haproxy::is_absent(socket).await => Ok(()),
         Driver::HaproxyMaster { socket, .. } => haproxy::reload_master(socket).await,
         Driver::HaproxyRuntime { socket, master } => {
             let Err(reason) = haproxy::apply_at_runtime(resource, socket, running.as_deref()).await

@@ -109,7 +109,11 @@ const EXPRESSIONS: &[(&str, &str)] = &[
 ];
 
 /// Valid forms that rarely do what their author meant, each with its warning.
-const MISLEADING_FORMS: [(&str, &str); 5] = [
+const MISLEADING_FORMS: [(&str, &str); 6] = [
+    (
+        r"server +(?:[\w-]+ +)?[a-z_]+\.hostport\b",
+        "a name without braces is copied as text; write {{ … }}",
+    ),
     // Not rsyslog's `<%pri%>`, or the `<%= ENV[…] %>` of a file for Rails.
     (
         r"<%(?:= *|-? +)[@a-z].*%>",
@@ -226,7 +230,7 @@ pub(crate) fn warnings(name: &str, named: Option<EngineName>, sources: &Sources)
             warn(line_at(tag.start()), IS_TERA);
         }
     }
-    static PATTERNS: LazyLock<[Regex; 5]> =
+    static PATTERNS: LazyLock<[Regex; 6]> =
         LazyLock::new(|| MISLEADING_FORMS.map(|(pattern, _)| regex(pattern)));
     for (pattern, (_, warning)) in PATTERNS.iter().zip(MISLEADING_FORMS) {
         if let Some(form) = pattern.find(&text) {

@@ -105,6 +105,13 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, Co
                             resolve_paths(&mut resource, &templates, &mut sources, &mut unreadable);
                         }
                         language::select(&mut resource, &sources)?;
+                        if std::path::absolute(templates.join(&resource.src))
+                            .is_ok_and(|src| src == resource.dest)
+                        {
+                            resource.warnings.push(
+                                "dest is the template itself, so a render overwrites it".to_owned(),
+                            );
+                        }
                         let source_text = format!("{}\0{}", defaults.fingerprint(), part.source);
                         let mut compiled =
                             compile_resource(resource, &source_text, &sources, &unreadable)?;

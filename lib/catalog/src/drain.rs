@@ -1,7 +1,7 @@
 //! Decides whether a drain has ended, from what the front ends and the links report.
 //! `muster drain`, `muster deploy` and `muster config` all ask here, and differ only in how long they wait.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 
@@ -75,9 +75,12 @@ impl Reports {
         front_ends.chain(links).collect()
     }
 
-    /// Whether any front end, resource or link reports on these records. A confd that has stopped leaves no report.
+    /// The services among these records on which no front end, resource or link reports. A confd that has stopped leaves no report.
     #[must_use]
-    pub fn have_reader(&self, drained: &BTreeMap<String, Record>) -> bool {
+    pub fn unread<'a>(&self, drained: &'a BTreeMap<String, Record>) -> BTreeSet<&'a str> {
+        if self.front_ends().next().is_some() {
+            return BTreeSet::new();
+        }
         let confds = self
             .statuses
             .values()
@@ -93,9 +96,11 @@ impl Reports {
             .usages
             .values()
             .flat_map(|json| serde_json::from_slice::<Usage>(json));
-        let mut readers = files.chain(usages.map(|usage| usage.drains));
-        self.front_ends().next().is_some()
-            || readers.any(|one| drained.keys().any(|key| one.covers(key)))
+        let readers = Vec::from_iter(files.chain(usages.map(|usage| usage.drains)));
+        let unread = drained
+            .iter()
+            .filter(|(key, _)| !readers.iter().any(|one| one.covers(key)));
+        unread.map(|(_, record)| record.name.as_str()).collect()
     }
 
     /// What the end of [`Self::waits`] does not prove.

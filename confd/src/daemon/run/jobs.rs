@@ -17,7 +17,7 @@ use self::storage::Storage;
 use super::listeners::Delivery;
 use super::redact_output::redact;
 use super::render_timer::{GRACE_MIN, PassTimer};
-use super::services::{ONLY_SIGNALLED, Outcome};
+use super::services::{ABSENT, ONLY_SIGNALLED, Outcome};
 use super::staging;
 use super::template_time::TemplateTimes;
 use super::versions::Versions;
@@ -348,12 +348,13 @@ impl Jobs {
                 let dest = self
                     .resource(resource)
                     .map(|resource| resource.dest.display().to_string());
-                tracing::info!(%resource, dest, "file replaced");
+                tracing::info!(%resource, dest, reload = self.missing_reload(resource), "file replaced");
                 for note in notes {
                     tracing::warn!(%resource, "{note}");
                 }
                 return;
             }
+            Done::Reloaded(Ok(())) if finished.output == ABSENT => return log_absence(resource),
             Done::Reloaded(Ok(())) => {
                 tracing::info!(%resource, not_checked = self.not_checked(finished), "reloaded");
                 return self.log_reload_warnings(finished);
@@ -402,6 +403,11 @@ impl Jobs {
         };
         (only_signals && !resource.is_verified())
             .then_some("whether the service took the file after the signal")
+    }
+
+    /// A forgotten `reload` is no error, because many programs read their files again by themselves.
+    fn missing_reload(&self, name: &str) -> Option<&'static str> {
+        (!self.resource(name)?.has_reload() && self.exec.is_none()).then_some("none is configured")
     }
 
     fn log_reload_warnings(&mut self, finished: &StepResult) {
@@ -499,4 +505,8 @@ fn run_timed(name: String, pass: u64, work: impl FnOnce() -> (Done, Vec<Staged>)
         staged,
         elapsed: started.elapsed(),
     }
+}
+
+fn log_absence(resource: &str) {
+    tracing::info!(%resource, "{ABSENT}");
 }

@@ -34,6 +34,8 @@ async fn run(setting: &'static str, command: &str, limit: Duration) -> Outcome {
 
 /// The output of [`reload_exec`] if it could only send a signal.
 pub(super) const ONLY_SIGNALLED: &str = "only signalled";
+/// The output of [`reload`] if there was no service to reload.
+pub(super) const ABSENT: &str = "the service does not run, and will read the file when it starts";
 
 const DONE: Outcome = (Ok(()), String::new());
 
@@ -156,8 +158,18 @@ fn link_set(resource: &Resource, staged: &[Staged], folder: &Path) -> std::io::R
 pub(crate) async fn reload(resource: &Resource, running: Option<Arc<[u8]>>) -> Outcome {
     match (&resource.reload, &resource.reload_cmd) {
         (Some(driver), _) => {
-            let result = drivers::reload(resource, driver, running).await;
-            (result, String::new())
+            let is_absent = drivers::is_absent(driver).await;
+            // The driver for nginx also checks the file.
+            let result = match is_absent && !matches!(driver, Driver::Nginx(_)) {
+                true => Ok(()),
+                false => drivers::reload(resource, driver, running).await,
+            };
+            let output = if is_absent && result.is_ok() {
+                ABSENT
+            } else {
+                ""
+            };
+            (result, output.to_owned())
         }
         (None, Some(command)) => {
             // The staged file is in place by now, so both names mean the destination.

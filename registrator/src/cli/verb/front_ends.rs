@@ -125,11 +125,11 @@ impl DrainEnd {
                 ));
             }
         }
-        if end.unchecked.is_empty() && !drained.is_empty() && !reports.have_reader(drained) {
-            end.unchecked.push(
-                "no running confd reports that it reads this service, so no proxy was checked"
-                    .to_owned(),
-            );
+        let unread = Vec::from_iter(reports.unread(drained)).join(", ");
+        if !unread.is_empty() {
+            end.unchecked.push(format!(
+                "no running confd reports that it reads {unread}, so no proxy was checked"
+            ));
         }
         end
     }
