@@ -259,7 +259,7 @@ impl Jobs {
         let reload = async move {
             let outcome = services::reload_or_start(&resource, running, exec).await;
             match (&outcome.0, &resource.reload) {
-                (Ok(()), Some(driver)) => (
+                (Ok(()), Some(driver)) if outcome.1.is_empty() => (
                     Ok(()),
                     drivers::container_warnings(driver, &dests, reaches_fleet)
                         .await
