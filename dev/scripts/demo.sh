@@ -9,6 +9,7 @@ dev/scripts/deps.sh demo
 no_engine=$(dev/scripts/with-docker.sh dev/scripts/why-no-engine.sh)
 if [ -n "$no_engine" ]; then
     echo "The demo uses local processes instead of containers, because $no_engine."
+    echo "It leaves out the update and the bad setting, which need containers."
     set -- --local "$@"
 fi
 

@@ -104,8 +104,6 @@ fail_missing() {
 }
 
 install_packages() {
-    have apt-get || fail_missing "apt-get not found (automatic installation needs Debian or Ubuntu)"
-    can_become_root || fail_missing "installing needs root, and sudo is unavailable or was denied"
     ! as_root dev/scripts/deps/apt.sh "${packages[@]}" >"$log" 2>&1 </dev/null || return 0
     tail -n 10 "$log" >&2
     case $(<"$log") in
@@ -127,7 +125,12 @@ find_missing "$@"
 [ ${#missing[@]} -gt 0 ] || exit 0
 ! $check_only || fail_missing "dependency check failed"
 
-[ ${#packages[@]} = 0 ] || log_info "will install with apt-get: ${packages[*]}"
+if [ ${#packages[@]} -gt 0 ]; then
+    have apt-get || fail_missing "apt-get not found (automatic installation needs Debian or Ubuntu)"
+    can_become_root || fail_missing "installing needs root, and sudo is unavailable or was denied" \
+        "let an administrator run \`dev/scripts/deps/apt.sh ${packages[*]}\`"
+    log_info "will install with apt-get: ${packages[*]}"
+fi
 for source in "${sources[@]}"; do log_info "will fetch into $CACHE: $source"; done
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT

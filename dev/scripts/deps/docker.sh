@@ -1,11 +1,12 @@
 # shellcheck shell=bash disable=SC2154 # dev/scripts/deps.sh sets $log.
-# Finds and starts the machine's Docker engine, and gives the user access to it. Sourced by dev/scripts/deps.sh.
+# Finds and starts the machine's Docker engine, and gives the user access to it. Sourced by deps.sh and why-no-engine.sh.
 
 # 60 s: a cold start of dockerd with containerd takes 2 to 10 s on a small machine.
 readonly ENGINE_WAIT_SECONDS=60
 # 10 s: a running engine responds within a second, even on a busy machine.
 readonly ENGINE_RESPONSE_SECONDS=10
 readonly CAP_SYS_ADMIN=21
+readonly NO_PRIVILEGES="this is a container without the privileges that an engine needs"
 
 # Prints "up", "denied" (no permission for this user), "silent" (requests time out), "down" (dockerd is installed but
 # not running) or "absent".
@@ -22,6 +23,7 @@ engine_state() {
 
 systemd_runs() { [ -d /run/systemd/system ] && have systemctl; }
 is_in_docker_group() { [[ " $(id -nG "$(id -un)") " == *" docker "* ]]; }
+lacks_privileges() { ((!(0x$(sed -n 's/^CapBnd:\s*//p' /proc/self/status) >> CAP_SYS_ADMIN & 1))); }
 
 has_dockers_packages() {
     local states
@@ -31,10 +33,8 @@ has_dockers_packages() {
 
 # engine_obstacle STATE: prints why this script cannot provide an engine, or nothing.
 engine_obstacle() {
-    local capabilities
-    capabilities=$(sed -n 's/^CapBnd:\s*//p' /proc/self/status)
-    if [ "$1" != denied ] && ((!(0x$capabilities >> CAP_SYS_ADMIN & 1))); then
-        echo "this is a container without the privileges that an engine needs"
+    if [ "$1" != denied ] && lacks_privileges; then
+        echo "$NO_PRIVILEGES"
     elif [ "$1" = absent ] && has_dockers_packages; then
         echo "Docker's own packages are installed without their engine, docker-ce"
     elif [ "$1" = absent ] && ! have apt-get; then
