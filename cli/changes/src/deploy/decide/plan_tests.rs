@@ -182,7 +182,7 @@ fn composes_dry_run_decides_which_containers_go() {
         (
             &web,
             "running",
-            "DRY-RUN MODE -  Network n  Removed",
+            "DRY-RUN MODE -  Network n  Removed\nDRY-RUN MODE -  Container a  Running",
             "the network n has changed",
         ),
         (
