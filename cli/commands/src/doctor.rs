@@ -128,7 +128,7 @@ pub struct Args {
     /// Also warn of a host that is drained or in maintenance, and of each agent's problems
     #[arg(long)]
     strict: bool,
-    /// Print JSON: a list of objects with the fields what, ok, state, detail and advice
+    /// Print JSON: a list of objects with the fields what, kind, subject, ok, state, detail and advice
     #[arg(long)]
     json: bool,
 }

@@ -62,29 +62,35 @@ pub(super) fn check_advertised(members: &[Member]) -> Vec<Finding> {
             CHECK,
             format!("{url} is advertised, but clients cannot connect to a wildcard address"),
             "use the machine's address in --advertise-client-urls and --initial-advertise-peer-urls",
-        ));
+        ).about("wildcard-address", url));
     }
     let local = all_urls
         .iter()
         .filter(|url| scope(url) == AddressScope::Local);
     let local: Vec<&String> = local.collect();
     if members.len() > 1 && !local.is_empty() && local.len() < all_urls.len() {
-        found.push(Finding::error(
-            CHECK,
-            format!(
-                "{} is reachable only from the machine that advertises it",
-                local[0]
-            ),
-            "advertise an address the other machines can reach",
-        ));
+        found.push(
+            Finding::error(
+                CHECK,
+                format!(
+                    "{} is reachable only from the machine that advertises it",
+                    local[0]
+                ),
+                "advertise an address the other machines can reach",
+            )
+            .about("local-address", ""),
+        );
     }
     let clear = |url: &&String| url.starts_with("http:") && scope(url) == AddressScope::Remote;
     if let Some(url) = all_urls.iter().find(clear) {
-        found.push(Finding::warning(
-            CHECK,
-            format!("{url} is not encrypted"),
-            "use TLS: keys and passwords can be read from the network traffic",
-        ));
+        found.push(
+            Finding::warning(
+                CHECK,
+                format!("{url} is not encrypted"),
+                "use TLS: keys and passwords can be read from the network traffic",
+            )
+            .about("unencrypted", ""),
+        );
     }
     if found.is_empty() {
         let list = all_urls.join(", ");
@@ -109,7 +115,7 @@ pub(super) async fn peers(members: &[Member], globals: &Globals) -> Vec<Finding>
                 CHECK,
                 format!("peer URL {url} cannot be reached from here: {failure}"),
                 "if this machine runs a member, check the firewall and routing; otherwise this may be intended",
-            ));
+            ).about("peer-port", url));
         }
     }
     found
@@ -129,7 +135,8 @@ pub(super) fn check_bindable(url: &str) -> Finding {
             CHECK,
             format!("{url} has no port"),
             "write http://host:port",
-        );
+        )
+        .about("listen", url);
     };
     let port: u16 = port;
     let addresses = (host(url), port).to_socket_addrs();
@@ -143,12 +150,14 @@ pub(super) fn check_bindable(url: &str) -> Finding {
             CHECK,
             format!("cannot listen on {url}: {cause}"),
             "this machine may have no IPv6: listen on 127.0.0.1, an address it has, or 0.0.0.0",
-        ),
+        )
+        .about("listen", url),
         Err(cause) => Finding::error(
             CHECK,
             format!("cannot listen on {url}: {cause}"),
             "listen on an address that this machine has, and a port the user may use",
-        ),
+        )
+        .about("listen", url),
     }
 }
 
@@ -165,7 +174,8 @@ fn port_in_use(url: &str, by: Option<port_owner::PortOwner>) -> Finding {
             CHECK,
             format!("{detail} by {by}"),
             "stop that program, or choose another port",
-        ),
+        )
+        .about("listen", url),
     }
 }
 

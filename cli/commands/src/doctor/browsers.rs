@@ -38,6 +38,7 @@ pub(super) async fn check(endpoint: &str, globals: &Globals) -> Option<Finding> 
             detail,
             format!("set {}, or enable authentication", missing.join(" and ")),
         )
+        .about(CHECK, endpoint)
     })
 }
 

@@ -29,7 +29,7 @@ pub(super) fn check_file(kind: &str, path: &Path) -> Finding {
             let cause = std::error::Error::source(&error);
             let cause = cause.map_or_else(String::new, |cause| format!(": {cause}"));
             let advice = error.hint().to_owned();
-            Finding::error(CHECK, format!("{error}{cause}"), advice)
+            Finding::error(CHECK, format!("{error}{cause}"), advice).about(CHECK, name)
         }
     }
 }
@@ -55,7 +55,8 @@ pub(super) async fn check_url(url: &str, globals: &Globals) -> Finding {
             CHECK,
             format!("{name}: {reason}"),
             "replace that member's certificate",
-        ),
+        )
+        .about(CHECK, name),
     }
 }
 
@@ -70,7 +71,8 @@ fn evaluate_chain(name: &str, all: &[Certificate]) -> Finding {
             CHECK,
             format!("{name}: no certificate found"),
             "configure a certificate",
-        ),
+        )
+        .about(CHECK, name),
     }
 }
 
@@ -83,14 +85,16 @@ fn evaluate(name: &str, starts_in: i64, expires_in: i64) -> Finding {
             CHECK,
             format!("{name} is not valid for another {} days", starts_in / DAY),
             "check the clocks of this machine and of the issuer",
-        );
+        )
+        .about(CHECK, name);
     }
     if expires_in <= 0 {
         Finding::error(CHECK, format!("{name} expired {} days ago", -days), RENEW)
+            .about(CHECK, name)
     } else if days < ERROR_DAYS {
-        Finding::error(CHECK, format!("{name} expires in {days} days"), RENEW)
+        Finding::error(CHECK, format!("{name} expires in {days} days"), RENEW).about(CHECK, name)
     } else if days < WARNING_DAYS {
-        Finding::warning(CHECK, format!("{name} expires in {days} days"), RENEW)
+        Finding::warning(CHECK, format!("{name} expires in {days} days"), RENEW).about(CHECK, name)
     } else {
         Finding::ok(CHECK, format!("{name} is valid for {days} days"))
     }

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use super::finding::Finding;
+use super::finding::{Finding, LOAD};
 
 const CHECK: &str = "clock";
 
@@ -56,14 +56,15 @@ fn evaluate(run: ClockSample) -> Finding {
             CHECK,
             detail,
             "the wall clock jumps: let one service (chrony, systemd-timesyncd) correct it slowly",
-        );
+        )
+        .about(LOAD, "clock jumps");
     }
     if run.pause > PAUSE_MAX {
         return Finding::warning(
             CHECK,
             detail,
             "processes pause for longer than a heartbeat: check for overload, swapping or CPU limits",
-        );
+        ).about(LOAD, "pauses");
     }
     Finding::ok(CHECK, detail)
 }
@@ -100,9 +101,9 @@ pub(super) fn evaluate_skew(endpoint: &str, ahead: Option<f64>) -> Finding {
     const ADVICE: &str = "synchronize the clocks (chrony, systemd-timesyncd): the validity of certificates and \
                           tokens depends on them";
     if skew >= SKEW_ERROR {
-        Finding::error(CHECK, detail, ADVICE)
+        Finding::error(CHECK, detail, ADVICE).about(CHECK, endpoint)
     } else if skew >= SKEW_MAX {
-        Finding::warning(CHECK, detail, ADVICE)
+        Finding::warning(CHECK, detail, ADVICE).about(CHECK, endpoint)
     } else {
         Finding::ok(CHECK, detail)
     }

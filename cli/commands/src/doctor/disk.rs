@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use rustix::fs::{fdatasync, fstatfs, fstatvfs};
 
-use super::finding::{Finding, bytes};
+use super::finding::{Finding, LOAD, bytes};
 
 const CHECK: &str = "disk";
 
@@ -176,14 +176,16 @@ fn evaluate(folder: &Path, measured: &Measured) -> Finding {
             CHECK,
             detail,
             "this file system is in memory: all data is lost when the machine restarts",
-        );
+        )
+        .about("disk-in-memory", "");
     }
     if slowest >= TOO_SLOW {
         return Finding::error(
             CHECK,
             detail,
             "every write waits for a sync: use a dedicated local SSD",
-        );
+        )
+        .about(LOAD, "syncs");
     }
     if measured.free_bytes < FREE_BYTES_MIN {
         return Finding::warning(CHECK, detail, LOW_SPACE_ADVICE);
@@ -193,7 +195,7 @@ fn evaluate(folder: &Path, measured: &Measured) -> Finding {
             CHECK,
             detail,
             "99% of syncs should take less than 10 ms; check what else uses this disk, or use a faster one",
-        );
+        ).about(LOAD, "syncs");
     }
     Finding::ok(CHECK, detail)
 }

@@ -1,7 +1,7 @@
 //! Finds ways around the protections: routed ports that are published on a public address, and client ports that
 //! answer other machines or containers without a login.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ fn evaluate_published(routed: &[Record], containers: &[Value]) -> Vec<Finding> {
     const ADVICE: &str = "requests to it bypass the proxy's logins and limits, and Docker opens it in spite of ufw \
                           or firewalld: remove -p (ports: in Compose), or name a private address, as in \
                           -p 127.0.0.1:8000:80";
-    let mut details = BTreeSet::new();
+    let mut details = BTreeMap::new();
     for record in routed {
         let Some(container) = &record.container else {
             continue;
@@ -60,21 +60,22 @@ fn evaluate_published(routed: &[Record], containers: &[Value]) -> Vec<Finding> {
             Some(at) => at.to_string(),
             None => continue,
         };
-        details.insert(printable(&format!(
+        let detail = printable(&format!(
             "{} on {}: its routed port {} is published on {place}",
             container.name, record.node, container.port
-        )));
+        ));
+        details.insert(detail, format!("{} on {}", record.name, record.node));
     }
     let more = details.len().saturating_sub(SHOWN_MAX);
-    let mut details: Vec<String> = details.into_iter().take(SHOWN_MAX).collect();
-    details.extend((more > 0).then(|| format!("and {more} more")));
-    let last = details
-        .pop()
-        .map(|one| Finding::warning(CHECK, one, ADVICE));
-    let others = details
-        .into_iter()
-        .map(|one| Finding::warning(CHECK, one, ""));
-    others.chain(last).collect()
+    let shown = details.into_iter().take(SHOWN_MAX);
+    let rest = (more > 0).then(|| (format!("and {more} more"), String::new()));
+    let warning =
+        |(detail, subject)| Finding::warning(CHECK, detail, "").about("published-port", subject);
+    let mut found = Vec::from_iter(shown.chain(rest).map(warning));
+    if let Some(last) = found.last_mut() {
+        ADVICE.clone_into(&mut last.advice);
+    }
+    found
 }
 
 /// Where the engine publishes a container's TCP port.
@@ -125,7 +126,7 @@ pub(super) async fn client_ports(
                      --listen-client-urls, and give containers their keys with `muster grant`",
                     host.role
                 ),
-            )
+            ).about("open-store", address.to_string())
         })
     });
     join_all(checks).await.into_iter().flatten().collect()
@@ -154,7 +155,7 @@ pub(super) async fn bridges(list: &MemberListResponse, globals: &Globals) -> Opt
         format!("containers can write to the store at {address} without a login"),
         "under `muster up`, remove --listen-client-urls and give each container its keys with `muster grant`; give a \
          separate store users (`muster ctl auth enable`)",
-    ))
+    ).about("open-store", "containers"))
 }
 
 fn known_ports<'a>(listed: &'a [Member], globals: &'a Globals) -> impl Iterator<Item = u16> + 'a {

@@ -3,6 +3,9 @@
 
 use serde_json::{Value, json};
 
+/// The kind of a finding from a brief measurement, which any busy moment can cause.
+pub(crate) const LOAD: &str = "load";
+
 /// Ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Severity {
@@ -20,6 +23,10 @@ pub(crate) enum Severity {
 pub(crate) struct Finding {
     /// Name of the check, one word.
     pub(crate) check: &'static str,
+    /// With `subject`, identifies a problem from one run to the next, whatever its text. By default, the check's name.
+    pub(crate) kind: &'static str,
+    /// The route, host or file; empty if the kind has only one.
+    pub(crate) subject: String,
     pub(crate) state: Severity,
     pub(crate) detail: String,
     /// Suggested fix; may be empty.
@@ -30,6 +37,8 @@ impl Finding {
     fn new(check: &'static str, state: Severity, detail: impl Into<String>) -> Self {
         Self {
             check,
+            kind: check,
+            subject: String::new(),
             state,
             detail: detail.into(),
             advice: String::new(),
@@ -61,6 +70,11 @@ impl Finding {
         Self::new(check, Severity::Error, detail).with_advice(advice)
     }
 
+    pub(crate) fn about(mut self, kind: &'static str, subject: impl Into<String>) -> Self {
+        (self.kind, self.subject) = (kind, subject.into());
+        self
+    }
+
     fn with_advice(mut self, advice: impl Into<String>) -> Self {
         self.advice = advice.into();
         self
@@ -75,6 +89,8 @@ impl Finding {
         };
         json!({
             "what": self.check,
+            "kind": self.kind,
+            "subject": self.subject,
             "ok": self.state <= Severity::Skipped,
             "state": state,
             "detail": self.detail,

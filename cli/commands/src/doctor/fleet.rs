@@ -41,7 +41,7 @@ fn host(fleet: &Fleet, row: &Row, now: i64) -> Option<Finding> {
             ),
             Some(_) => format!("open TCP port {port} of {name} to the other hosts"),
         };
-        return Some(Finding::warning("host", detail, advice));
+        return Some(Finding::warning("host", detail, advice).about("host", name));
     }
     let mut detail = format!("{subject} is silent");
     let silence = row.silent_since().and_then(|since| age(since, now));
@@ -53,7 +53,7 @@ fn host(fleet: &Fleet, row: &Row, now: i64) -> Option<Finding> {
         let detail =
             format!("{subject} still renews its lease, but does not answer the leader {leader}");
         let advice = format!("open TCP port {port} from {leader} to {name}");
-        return Some(Finding::error("host", detail, advice));
+        return Some(Finding::error("host", detail, advice).about("host", name));
     }
     if let Some(seconds) = silence {
         detail = format!("{detail} for {}", format_seconds(seconds));
@@ -74,7 +74,7 @@ fn host(fleet: &Fleet, row: &Row, now: i64) -> Option<Finding> {
     if fleet.is_current {
         advice = format!("{advice}; if it is gone for good, run `muster hosts remove {name}`");
     }
-    Some(Finding::error("host", detail, advice))
+    Some(Finding::error("host", detail, advice).about("host", name))
 }
 
 /// A drain outlives a reboot, so it is easily forgotten.
@@ -84,6 +84,7 @@ pub(crate) fn drain(node: &str, state: State) -> Finding {
         format!("the containers of {node} get no traffic: an override sets them to {state}"),
         format!("`muster undrain node/{node}` ends that"),
     )
+    .about("drain", node)
 }
 
 /// One finding for each host whose clock differs from the leader's.
@@ -93,10 +94,13 @@ pub(super) fn clocks(fleet: &Fleet) -> impl Iterator<Item = Finding> {
         let ahead = row.status.as_ref()?.clock_ahead_seconds;
         let leader = names(fleet, |row| row.vote() == Vote::Leader);
         let subject = format!("compared with {leader}, {}", row.host.name);
-        Some(evaluate_skew(
-            &subject,
-            Some(f64::from(i32::try_from(ahead).unwrap_or(i32::MAX))),
-        ))
+        Some(
+            evaluate_skew(
+                &subject,
+                Some(f64::from(i32::try_from(ahead).unwrap_or(i32::MAX))),
+            )
+            .about("clock", &row.host.name),
+        )
     });
     found.filter(|finding| finding.state != Severity::Ok)
 }
@@ -140,7 +144,8 @@ pub(crate) fn quorum(fleet: &Fleet) -> Finding {
                  and see `muster up` on each"
             ),
         };
-        return Finding::error(CHECK, format!("{detail}, but there is no leader"), advice);
+        return Finding::error(CHECK, format!("{detail}, but there is no leader"), advice)
+            .about("no-leader", "");
     }
     if !fleet.is_current {
         let survivor = survivor(fleet, |_| true);
@@ -152,7 +157,8 @@ pub(crate) fn quorum(fleet: &Fleet) -> Finding {
             "start muster on {silent}, or open port {port} to {object}; if {subject} lost for good, run \
              `muster recover` on {survivor}"
         );
-        return Finding::error(CHECK, format!("no majority: {detail}"), advice);
+        return Finding::error(CHECK, format!("no majority: {detail}"), advice)
+            .about("no-leader", "");
     }
     if answering <= needed && !silent.is_empty() {
         let advice =
@@ -174,7 +180,7 @@ pub(crate) fn quorum(fleet: &Fleet) -> Finding {
             advice =
                 format!("{advice}. Until then, run `muster recover` on {name} after such a loss");
         }
-        return Finding::warning(CHECK, detail, advice);
+        return Finding::warning(CHECK, detail, advice).about("no-failover", "");
     }
     Finding::ok(CHECK, detail)
 }

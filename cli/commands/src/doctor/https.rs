@@ -29,11 +29,14 @@ pub(super) async fn check(globals: &Globals) -> Vec<Finding> {
         } else {
             Finding::warning
         };
-        Some(finding(
-            CHECK,
-            detail,
-            "`muster certs` lists all, and `muster certs renew NAME` orders one now",
-        ))
+        Some(
+            finding(
+                CHECK,
+                detail,
+                "`muster certs` lists all, and `muster certs renew NAME` orders one now",
+            )
+            .about(CHECK, &row.name),
+        )
     });
     let mut found: Vec<Finding> = problems.take(SHOWN_MAX).collect();
     if found.is_empty() && !rows.is_empty() {

@@ -8,7 +8,7 @@ use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::{Member, RangeRequest, StatusResponse};
 
-use super::finding::{Finding, bytes};
+use super::finding::{Finding, LOAD, bytes};
 use super::page::{self, Page};
 use crate::overview::hosts::Fleet;
 use store_ctl::connect::{to_endpoints, with_timeout};
@@ -163,7 +163,7 @@ fn evaluate_member(member: &MemberProbe, highest_index: u64) -> Finding {
                 CHECK,
                 format!("{} at {}: {reason}", member.name, member.endpoint),
                 "start it or check its log; if it is permanently gone, run `muster ctl member remove`",
-            );
+            ).about(CHECK, &member.name);
         }
     };
     let role = match (member.learner, status.leader == member.id) {
@@ -182,7 +182,8 @@ fn evaluate_member(member: &MemberProbe, highest_index: u64) -> Finding {
                 CHECK,
                 format!("{detail}, a read fails: {reason}"),
                 "reads need a majority of the members: check the others",
-            );
+            )
+            .about(CHECK, &member.name);
         }
         Ok(took) => detail.push_str(&format!(
             ", a read takes {:.1} ms",
@@ -202,16 +203,19 @@ fn evaluate_member(member: &MemberProbe, highest_index: u64) -> Finding {
             CHECK,
             format!("{detail}; {}", status.errors.join("; ")),
             advice,
-        );
+        )
+        .about(CHECK, &member.name);
     }
     let lag = highest_index.saturating_sub(status.raft_applied_index);
     if lag > LAG_MAX {
         let advice = "it is catching up, or its machine is too slow: check again in a minute";
-        return Finding::warning(CHECK, format!("{detail}, {lag} entries behind"), advice);
+        return Finding::warning(CHECK, format!("{detail}, {lag} entries behind"), advice)
+            .about(CHECK, &member.name);
     }
     if member.read.as_ref().is_ok_and(|took| *took > READ_SLOW) {
         let advice = "check its disk, its CPU and the network between the members";
-        return Finding::warning(CHECK, detail, advice);
+        return Finding::warning(CHECK, detail, advice)
+            .about(LOAD, format!("reads of {}", member.name));
     }
     Finding::ok(CHECK, detail)
 }
@@ -235,7 +239,8 @@ fn quorum(all: &[MemberProbe]) -> Finding {
             CHECK,
             format!("{detail}; there is no leader"),
             "start the other members",
-        );
+        )
+        .about("no-leader", "");
     }
     if leaders.len() > 1 {
         let advice =
@@ -244,7 +249,8 @@ fn quorum(all: &[MemberProbe]) -> Finding {
             CHECK,
             format!("{detail}; members report different leaders"),
             advice,
-        );
+        )
+        .about("several-leaders", "");
     }
     if healthy == needed && voters > 1 {
         let advice =
@@ -253,7 +259,7 @@ fn quorum(all: &[MemberProbe]) -> Finding {
     }
     if voters.is_multiple_of(2) {
         let advice = "use an odd number of voters: the extra voter adds no fault tolerance";
-        return Finding::warning(CHECK, detail, advice);
+        return Finding::warning(CHECK, detail, advice).about("even-voters", "");
     }
     Finding::ok(CHECK, detail)
 }
@@ -313,9 +319,9 @@ fn quota(member: &MemberProbe) -> Option<Finding> {
     const ADVICE: &str = "delete unneeded keys, compact (`muster ctl compaction`), defragment (etcd only), or raise \
                           --quota-backend-bytes; the prefixes below show what uses the space";
     Some(if percent >= QUOTA_ERROR {
-        Finding::error(CHECK, detail, ADVICE)
+        Finding::error(CHECK, detail, ADVICE).about(CHECK, &member.name)
     } else if percent >= QUOTA_WARNING {
-        Finding::warning(CHECK, detail, ADVICE)
+        Finding::warning(CHECK, detail, ADVICE).about(CHECK, &member.name)
     } else {
         Finding::ok(CHECK, detail)
     })
@@ -338,7 +344,7 @@ fn files(member: &MemberProbe) -> Finding {
     let detail = format!("{}: {open} open, limit {max}", member.name);
     const ADVICE: &str = "each client needs a file descriptor: raise the limit (LimitNOFILE= in the unit, ulimit -n)";
     if max < FILES_MIN || open * 100.0 > max * FILES_WARNING {
-        Finding::warning(CHECK, detail, ADVICE)
+        Finding::warning(CHECK, detail, ADVICE).about(CHECK, &member.name)
     } else {
         Finding::ok(CHECK, detail)
     }

@@ -16,7 +16,7 @@ pub(crate) fn faults(fleet: &Fleet) -> Vec<Finding> {
             let detail = format!("the relay of {name} does not run: {fault}");
             let advice =
                 format!("no request passes to or from {name}; `muster up` there shows more");
-            found.push(Finding::error("relay", detail, advice));
+            found.push(Finding::error("relay", detail, advice).about("relay", name));
             continue;
         }
         for (from, status) in reports.clone() {
@@ -24,7 +24,7 @@ pub(crate) fn faults(fleet: &Fleet) -> Vec<Finding> {
             found.extend(status.unreached.get(name).map(|reason| {
                 let detail = format!("the relay of {from} does not reach {name} at {at}: {reason}");
                 let advice = format!("open TCP port {port} from {from} to {name}; if it is open, see `muster up` there");
-                Finding::error("relay", detail, advice)
+                Finding::error("relay", detail, advice).about("relay", format!("{from} to {name}"))
             }));
         }
     }
@@ -40,11 +40,14 @@ pub(crate) fn missing(fleet: &Fleet) -> Option<Finding> {
     let detail = format!(
         "no relay is known on {hosts}, as in version 0.2, so requests between the hosts reach only published ports"
     );
-    Some(Finding::error(
-        "version",
-        detail,
-        format!("upgrade {hosts} to 0.3.0 first, or remove them"),
-    ))
+    Some(
+        Finding::error(
+            "version",
+            detail,
+            format!("upgrade {hosts} to 0.3.0 first, or remove them"),
+        )
+        .about("no-relay", ""),
+    )
 }
 
 #[cfg(test)]
