@@ -23,6 +23,8 @@ readonly NEXTEST_VERSION=0.9.132 DENY_VERSION=0.19.0
 readonly TESTING_SUITE=forky DOCKER_VERSION_MIN=28
 readonly DOCKER_PROGRAMS=(docker dockerd docker-proxy containerd containerd-shim-runc-v2)
 readonly DOCKER_DIR="$CACHE/docker-current"
+# buildx and a second Compose from the same release, for the tests of builds. Ubuntu has this series of Compose.
+readonly BUILDERS="$CACHE/builders" COMPOSE_SERIES_OLDER=2.40
 readonly DEBIAN_KEYS=/usr/share/keyrings/debian-archive-keyring.gpg
 # systemd-resolved is only unpacked, because its package would take over this machine's resolver.
 readonly RESOLVED_DIR="$CACHE/resolved"
@@ -35,6 +37,7 @@ readonly LINT="$CACHE/lint" LINT_PINS="cli/commands/lint"
 consul_installed() { [ -x "$CONSUL_DIR/consul" ]; }
 compose_installed() { [ -x "${MUSTER_TEST_COMPOSE:-$COMPOSE}" ]; }
 docker_installed() { [ -x "$DOCKER_DIR/dockerd" ]; }
+builders_installed() { [ -x "$BUILDERS/buildx/docker-buildx" ] && [ -x "$BUILDERS/compose/docker-compose" ]; }
 resolved_installed() { [ -x "$RESOLVED_DIR/lib/systemd/systemd-resolved" ]; }
 etcd_installed() { [ -x "$ETCD_DIR/etcd" ] && [ -x "$ETCD_DIR/etcdctl" ] && [ -x "$ETCD_DIR/etcdutl" ]; }
 
@@ -169,6 +172,23 @@ install_docker() {
     [ "$version" -ge $DOCKER_VERSION_MIN ] || fail "Debian $TESTING_SUITE has Docker $version" "$by_hand"
     rm -rf "$DOCKER_DIR"
     mv "$new/programs" "$DOCKER_DIR"
+    rm -rf "$new"
+}
+
+install_builders() {
+    local new=$BUILDERS.new name version
+    fetch "buildx and Compose of Debian $TESTING_SUITE" from_testing "$new" docker-buildx docker-compose
+    for name in buildx compose; do
+        mkdir -p "$new/programs/$name"
+        find "$new/root" -type f -name "docker-$name" -perm -u+x -exec mv {} "$new/programs/$name/" \;
+        "$new/programs/$name/docker-$name" version >/dev/null ||
+            fail "docker-$name of Debian $TESTING_SUITE does not run here" "put that program into $BUILDERS/$name by hand"
+    done
+    version=$("$new/programs/compose/docker-compose" version --short)
+    [[ $version == "$COMPOSE_SERIES_OLDER".* ]] ||
+        log_info "Debian $TESTING_SUITE has Compose $version; to test $COMPOSE_SERIES_OLDER, put it into $BUILDERS/compose by hand"
+    rm -rf "$BUILDERS"
+    mv "$new/programs" "$BUILDERS"
     rm -rf "$new"
 }
 

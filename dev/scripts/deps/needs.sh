@@ -120,7 +120,8 @@ need_one() {
         oxlint) need node && download oxlint "oxlint (npm)" npm ;;
         nextest) download nextest "cargo-nextest $NEXTEST_VERSION ($(cargo_tool_source))" ;;
         deny) download deny "cargo-deny $DENY_VERSION ($(cargo_tool_source))" ;;
-        docker-current) download docker "Docker $DOCKER_VERSION_MIN or newer (Debian $TESTING_SUITE)" debian-keys ;;
+        docker-current) need builders && download docker "Docker $DOCKER_VERSION_MIN or newer (Debian $TESTING_SUITE)" debian-keys ;;
+        builders) download builders "buildx and Compose $COMPOSE_SERIES_OLDER (Debian $TESTING_SUITE)" debian-keys ;;
         compose)
             # The system's package collides with Docker's own, whose Compose then takes its place.
             has_dockers_packages || program docker-compose docker-compose
