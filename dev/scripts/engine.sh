@@ -53,7 +53,9 @@ replace() {
 start_current() {
     local programs=$CACHE/docker-current name
     [ -x "$programs/dockerd" ] || fail "$programs/dockerd is missing" "\`make deps\` installs it"
-    for name in docker docker-proxy containerd containerd-shim-runc-v2; do replace $name "$programs/$name"; done
+    for name in docker-proxy containerd containerd-shim-runc-v2; do replace $name "$programs/$name"; done
+    # The unpacked client needs four times as much CPU to start as Docker's own build.
+    [[ $(docker --version) =~ ^Docker\ version\ ([0-9]+) && ${BASH_REMATCH[1]} -ge 28 ]] || replace docker "$programs/docker"
     replace docker-compose "${MUSTER_TEST_COMPOSE:-$CACHE/compose/docker-compose}"
     printf '#!/bin/bash\nDOCKER_MIN_API_VERSION=1.44 exec %q --feature containerd-snapshotter=true "$@"\n' "$programs/dockerd" |
         install -m 755 /dev/stdin "$work/dockerd"
