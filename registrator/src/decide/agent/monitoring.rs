@@ -179,7 +179,10 @@ impl Agent {
             .saturating_sub(monitor.check.started_nanos.unwrap_or(i64::MIN));
         let in_grace = u64::try_from(ran_nanos / 1_000_000).unwrap_or(0) < spec.grace_ms;
         let changed = monitor.streak.record(result.is_ok(), spec, in_grace);
-        monitor.reason = result.err().unwrap_or_default();
+        let has_new_reason = matches!(&result, Err(reason) if *reason != monitor.reason);
+        if let Err(reason) = result {
+            monitor.reason = reason;
+        }
         // Jitter of a tenth of the interval, derived from the token, spreads checks that started together.
         let spread = spec.interval_ms / 10;
         let jitter = token.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 33;
@@ -205,6 +208,8 @@ impl Agent {
                 _ => (Level::Warn, format!("its {name} check fails: {reason}")),
             };
             note(effects, level, subject, text);
+        }
+        if changed || (state == State::Down && has_new_reason) {
             self.evaluate(now, &container, effects);
         }
     }
