@@ -67,6 +67,7 @@ need_engine() { [ "$engine" = required ] || engine=$1; }
 
 no_engine() {
     [ "$engine" = optional ] || fail "no Docker engine can run here: $1" "\`make demo\` and \`make test\` also work without one"
+    [[ ${CI:-false} == @(false|0) ]] || fail "CI is set, and $1" "give the job a Docker engine, or unset CI to go on without one"
     log_info "going on without a Docker engine: $1"
     engine=unused
 }

@@ -77,6 +77,11 @@ fn a_missing_engine_stops_only_ci_and_the_targets_that_need_one() {
         ),
         ("./why-no-engine.sh", true, "Docker is not installed"),
         ("CI=true ./why-no-engine.sh", false, "error: CI is set"),
+        (
+            "CI=true ./deps.sh docker-if-possible",
+            false,
+            "error: CI is set",
+        ),
     ] {
         let (is_success, output) = run(line, &[]);
         assert!(
