@@ -62,7 +62,7 @@ impl Template {
         executor::run(self, self.file.as_bytes(), data, meter)
     }
 
-    /// Executes a template that the file defines; `None` if there is none of that name.
+    /// Executes a template that the file defines; `None` if no template has that name.
     pub fn render_defined(
         &self,
         name: &[u8],
