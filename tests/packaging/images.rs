@@ -1,17 +1,17 @@
 //! Images made from local files: the muster under test by the script that ships, nginx and haproxy out of this machine's programs
-//! and their libraries. They go with the last test that uses them. `MUSTER_IMAGE=muster:latest` has the tests use an image that is
-//! there instead, such as the one that `make image` has made.
+//! and their libraries. The tests of a run share them, and the next run removes them.
+//! `MUSTER_IMAGE=muster:latest` has the tests use an image that is there instead, such as the one that `make image` has made.
 
 use std::path::Path;
 use std::process::Command;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use end_to_end::docker::Engine;
+use end_to_end::lock::Lock;
 use end_to_end::programs;
 
 use crate::packaging::{MUSTER, shipped};
 
-/// Names of images that are made here; the tag is the pid of the process that made them.
+/// Names of images that are made here; the tag begins with the pid of the run that made them.
 const NAMES: [&str; 4] = [
     "muster-test",
     "muster-test-nginx",
@@ -32,38 +32,39 @@ pub(crate) struct Images {
 }
 
 impl Images {
-    /// Made once for all tests that run at the same time.
-    pub(crate) fn made() -> Arc<Self> {
-        static MADE: Mutex<Weak<Images>> = Mutex::new(Weak::new());
-        // A test that failed in here has left nothing half made behind.
-        let mut made = MADE.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(images) = made.upgrade() {
-            return images;
-        }
+    /// Made once for all tests of a run.
+    pub(crate) fn made() -> Self {
+        let _turn = Lock::take("packaging-images");
         let engine = Engine::of_machine();
-        sweep(&engine);
-        let [muster, nginx, haproxy, _] = tags();
-        match std::env::var(READY) {
-            Ok(ready) => drop(engine.run(&["tag", &ready, &muster]).unwrap()),
-            Err(_) => of_muster(&muster),
+        // cargo-nextest starts a process for each test.
+        let [muster, nginx, haproxy, _] = tags(match std::env::var_os("NEXTEST") {
+            Some(_) => std::os::unix::process::parent_id(),
+            None => std::process::id(),
+        });
+        if engine.run(&["image", "inspect", &haproxy]).is_err() {
+            sweep(&engine);
+            match std::env::var(READY) {
+                Ok(ready) => drop(engine.run(&["tag", &ready, &muster]).unwrap()),
+                Err(_) => of_muster(&muster),
+            }
+            of_program(&engine, "nginx", &nginx);
+            of_program(&engine, "haproxy", &haproxy);
         }
-        of_program(&engine, "nginx", &nginx);
-        of_program(&engine, "haproxy", &haproxy);
-        let web = engine.build_web_image().unwrap();
-        let images = Arc::new(Self {
+        Self {
             muster,
             nginx,
             haproxy,
-            web,
-        });
-        *made = Arc::downgrade(&images);
-        images
+            web: engine.build_web_image().unwrap(),
+        }
     }
 }
 
-/// Where the images of this process are.
-fn tags() -> [String; NAMES.len()] {
-    NAMES.map(|name| format!("{name}:{}", std::process::id()))
+/// The tags of a process's images. Its start time keeps a later process with the same pid from using them.
+fn tags(pid: u32) -> [String; NAMES.len()] {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
+    let mut after_name = stat.rsplit(')').next().unwrap().split_whitespace();
+    let started = after_name.nth(19).unwrap();
+    NAMES.map(|name| format!("{name}:{pid}-{started}"))
 }
 
 /// An image of Prometheus, which goes with it.
@@ -72,7 +73,7 @@ pub(crate) struct Prometheus(pub(crate) String);
 impl Prometheus {
     pub(crate) fn made() -> Self {
         let engine = Engine::of_machine();
-        let [.., tag] = tags();
+        let [.., tag] = tags(std::process::id());
         of_program(&engine, "prometheus", &tag);
         Self(tag)
     }
@@ -81,15 +82,6 @@ impl Prometheus {
 impl Drop for Prometheus {
     fn drop(&mut self) {
         let _ = Engine::of_machine().run(&["rmi", "--force", &self.0]);
-    }
-}
-
-impl Drop for Images {
-    fn drop(&mut self) {
-        let engine = Engine::of_machine();
-        for image in [&self.muster, &self.nginx, &self.haproxy] {
-            let _ = engine.run(&["rmi", "--force", image]);
-        }
     }
 }
 
@@ -108,7 +100,8 @@ fn sweep(engine: &Engine) {
     for name in NAMES {
         let listed = engine.run(&["images", "--format", "{{.Tag}}", name]);
         for tag in listed.unwrap_or_default().lines() {
-            if !Path::new("/proc").join(tag).exists() {
+            let pid = tag.split('-').next().unwrap_or_default();
+            if !Path::new("/proc").join(pid).exists() {
                 let _ = engine.run(&["rmi", "--force", &format!("{name}:{tag}")]);
             }
         }

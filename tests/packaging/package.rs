@@ -147,9 +147,10 @@ fn changed(package: &Path, name: &str, change: impl Fn(&Path)) -> PathBuf {
 }
 
 /// Asks Debian's own judge of packages.
-fn lintian(package: &Path) -> (bool, String) {
+fn lintian(options: &[&str], package: &Path) -> (bool, String) {
     let output = Command::new(programs::system("lintian"))
         .args(["--allow-root", "--fail-on", "error,warning"])
+        .args(options)
         .arg(package)
         .output()
         .unwrap();
@@ -171,12 +172,15 @@ fn lintian_accepts_the_package() {
             .status();
         assert!(status.unwrap().success(), "strip");
     };
-    let (passed, output) = lintian(&changed(&first, "small", small));
+    let (passed, output) = lintian(&[], &changed(&first, "small", small));
     assert!(passed, "{output}");
-    let (passed, output) = lintian(&changed(&first, "spoilt", |tree| {
-        small(tree);
-        std::fs::remove_file(tree.join("usr/share/doc/muster/copyright")).unwrap();
-    }));
+    let (passed, output) = lintian(
+        &["--tags", "no-copyright-file"],
+        &changed(&first, "spoilt", |tree| {
+            small(tree);
+            std::fs::remove_file(tree.join("usr/share/doc/muster/copyright")).unwrap();
+        }),
+    );
     assert!(!passed && output.contains("no-copyright-file"), "{output}");
 }
 

@@ -3,7 +3,6 @@
 
 use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use end_to_end::docker::{Container, Engine, Spec};
@@ -20,7 +19,7 @@ const PREFIX: &str = "muster-test-pods-";
 pub(crate) struct Network {
     engine: Engine,
     name: String,
-    images: Arc<Images>,
+    images: Images,
 }
 
 impl Network {

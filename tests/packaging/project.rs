@@ -3,7 +3,6 @@
 
 use std::path::Path;
 use std::process::Command;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
@@ -28,7 +27,6 @@ pub(crate) struct Project {
     name: String,
     files: Vec<&'static str>,
     environment: Vec<(String, String)>,
-    _images: Arc<Images>,
 }
 
 impl Project {
@@ -50,7 +48,6 @@ impl Project {
             name: name.clone(),
             files: files.to_vec(),
             environment: Vec::new(),
-            _images: Arc::clone(&images),
         };
         project
             .with("COMPOSE_PROJECT_NAME", &name)
