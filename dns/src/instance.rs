@@ -55,12 +55,12 @@ pub(crate) struct Instance {
 }
 
 impl Instance {
-    /// Parses a key under `prefix`; `None` if it is not a registration, or one for the relay alone.
+    /// Parses a key under `prefix`; `None` if it is not a registration, one for the relay alone, or a stand-in.
     pub(crate) fn read(prefix: &str, key: &str, value: &[u8]) -> Option<Self> {
         let read = |kind| Layout::new(kind, prefix).read(key, value).ok();
         let found = read(Kind::Native).or_else(|| read(Kind::Registrator))?;
         Some(match found.record {
-            Some(record) if record.is_unpublished() => return None,
+            Some(record) if record.is_unpublished() || record.is_stand_in() => return None,
             Some(record) => Self::from_record(*record),
             None => Self::from_address(found),
         })

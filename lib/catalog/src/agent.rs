@@ -99,6 +99,9 @@ pub struct Registrator {
     /// Whether it applies [`crate::overrides::Override::stages`]; version 0.2 does not.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stages: bool,
+    /// Whether its process serves a [`crate::stand_in`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stand_ins: bool,
     /// The flags that affect registration, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub settings: BTreeMap<String, String>,

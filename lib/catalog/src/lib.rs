@@ -19,6 +19,7 @@ pub mod record;
 pub mod relay;
 pub mod route;
 pub mod single;
+pub mod stand_in;
 pub mod timestamp;
 pub mod traffic;
 pub mod unconfirmed;

@@ -232,6 +232,13 @@ impl Overrides {
         })
     }
 
+    /// Whether `muster deploy` runs on this node, or has left an update unfinished.
+    #[must_use]
+    pub fn has_update(&self, node: &str) -> bool {
+        let updates = Target::update(node, "")..Target::update(node, "\u{7f}");
+        self.by_target.range(updates).next().is_some()
+    }
+
     /// The containers that a killed update on this node has left unproven, by id, each with `PROJECT:SERVICE`. A running update
     /// also has the key of its project.
     pub fn unfinished<'a>(&'a self, node: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {

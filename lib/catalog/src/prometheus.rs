@@ -49,6 +49,7 @@ pub fn targets<'a>(records: impl IntoIterator<Item = &'a Record>) -> String {
 fn is_target(record: &Record) -> bool {
     record.proto == Proto::Tcp
         && !record.is_unpublished()
+        && !record.is_stand_in()
         && !record.address.is_unspecified()
         && matches!(record.state, State::Up | State::Starting | State::Down)
 }

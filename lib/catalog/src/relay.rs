@@ -7,6 +7,7 @@
 //! | [`INSTANCES_PREFIX`]… | `muster up`, for its registrator and for the store | [`Instances`]: where this host delivers |
 //! | [`listeners_file`] | confd, for each resource | [`Listeners`]: the local addresses of other hosts' instances |
 //! | [`services::FILE`] | `muster up`, for the grants | [`services::Services`]: the sockets of whole services |
+//! | [`STAND_INS_FILE`] | `muster up`, for `muster deploy` | the sockets of [`crate::stand_in`] |
 //!
 //! A writer replaces its file in one step, and sends [`SYNC`] to [`CONTROL_SOCKET`] to have it read at once.
 //!
@@ -29,6 +30,7 @@ use crate::record::Record;
 /// Below the data folder of `muster up`. Only its owner may enter it.
 pub const FOLDER: &str = "relay";
 pub const HOSTS_FILE: &str = "hosts.json";
+pub const STAND_INS_FILE: &str = "stand-ins.json";
 /// The start of the name of each file with [`Instances`]. If two name an instance, the later name wins.
 pub const INSTANCES_PREFIX: &str = "instances-";
 /// The start of the name of each [`listeners_file`].
@@ -136,6 +138,16 @@ pub struct State {
     pub sockets: u64,
     /// The hosts that it needs and does not reach, by name, each with the reason.
     pub unreached: BTreeMap<String, String>,
+    /// By the key of the record.
+    pub stand_ins: BTreeMap<String, StandInState>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StandInState {
+    /// On 127.0.0.1.
+    pub port: u16,
+    /// Whether a connection has waited up to the limit.
+    pub is_overdue: bool,
 }
 
 impl Listener {

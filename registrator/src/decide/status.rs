@@ -29,6 +29,12 @@ pub struct Status {
     /// See [`catalog::agent::Registrator::unpublished`].
     #[serde(skip)]
     pub unpublished: bool,
+    /// See [`catalog::agent::Registrator::stand_ins`].
+    #[serde(skip)]
+    pub has_stand_ins: bool,
+    /// See [`catalog::overrides::Overrides::has_update`].
+    #[serde(skip)]
+    pub is_updating: bool,
     pub engine: Link,
     pub store: Link,
     /// Whether the first engine's agent fails to open a session, although no other agent has its node.

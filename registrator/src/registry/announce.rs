@@ -107,6 +107,7 @@ fn registrator(status: &Status, since: &str, revision: i64) -> Registrator {
         addresses: status.addresses.clone(),
         unpublished: status.unpublished,
         stages: true,
+        stand_ins: status.has_stand_ins,
         withheld: withheld.into_iter().cloned().collect(),
         unrouted: unrouted.into_iter().cloned().collect(),
         report: Some(Box::new(status.report.clone())),

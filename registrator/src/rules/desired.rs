@@ -58,6 +58,8 @@ pub struct Rules {
     pub unpublished: Option<Demand>,
     /// Whether a proxy on this host serves the routes.
     pub has_proxy: bool,
+    /// See [`catalog::agent::Registrator::stand_ins`].
+    pub has_stand_ins: bool,
     /// The host's own addresses.
     pub host: HostAddresses,
     pub preference: Preference,
@@ -108,6 +110,7 @@ impl Rules {
             internal: false,
             unpublished: None,
             has_proxy: false,
+            has_stand_ins: false,
             host: HostAddresses::default(),
             preference: Preference::default(),
             layouts,

@@ -6,7 +6,7 @@
 //! ```
 //! The relay is a process of its own (`process`), which carries all connections on one thread. It outlives the `muster up` that runs its `supervisor`.
 //!
-//! Each module imports only from those before it: `limits`, `budget`, `table`, `control`, `wire`, `pipe`, `calls`, `link_socket`, `instances`, `choice`, `connection`, `peer`, `service_sockets`, `receiver`, `fleet_port`, `sender`, `listeners`, `commands`, `process`, `supervisor`.
+//! Each module imports only from those before it: `limits`, `budget`, `table`, `control`, `wire`, `pipe`, `calls`, `link_socket`, `instances`, `stand_ins`, `choice`, `connection`, `peer`, `service_sockets`, `receiver`, `fleet_port`, `sender`, `listeners`, `commands`, `process`, `supervisor`.
 
 mod budget;
 mod calls;
@@ -25,6 +25,7 @@ mod process;
 mod receiver;
 mod sender;
 mod service_sockets;
+mod stand_ins;
 mod supervisor;
 mod table;
 mod wire;
@@ -32,4 +33,4 @@ mod wire;
 pub use self::link_socket::LinkSocket;
 pub use self::process::{Args, run};
 pub use self::supervisor::{Supervisor, counts, is_listening, pass, stop};
-pub use self::table::Folder;
+pub use self::table::{Folder, StandIn, StandInTable};

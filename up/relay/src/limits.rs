@@ -75,3 +75,13 @@ pub(crate) const FILES_RESERVED: (usize, usize) = (64, 24);
 pub(crate) const GRANT_CONNECTIONS_MAX: usize = 8192;
 /// How long a receiver waits for its table to admit a worker, which may have heard of a grant or an instance first.
 pub(crate) const ADMISSION_WAIT: Duration = Duration::from_millis(750);
+
+/// Connections that wait at one stand-in; further ones are closed. Each takes two of the proxy's connections, which other
+/// routes need too.
+pub(crate) const WAITING_MAX: usize = 1024;
+/// Waiting connections that an instance gets at a time. Python's standard server has a listen queue of 5.
+pub(crate) const RELEASES_MAX: usize = 4;
+/// The next one follows after the first reply, or after this time. A full queue thus leaves within 13 s.
+pub(crate) const RELEASE_TURN: Duration = Duration::from_millis(50);
+/// At its limit, a connection has this long to be accepted by an instance that runs.
+pub(crate) const RELEASE_GRACE: Duration = Duration::from_secs(2);

@@ -31,6 +31,7 @@ use crate::limits::{COMMAND_TIMEOUT, DIAL_TIMEOUT, OFFER_TIMEOUT, ORPHAN_TIMEOUT
 use crate::listeners::Listeners;
 use crate::receiver::Receiver;
 use crate::sender::Sender;
+use crate::stand_ins::StandIns;
 use crate::table::{Folder, Table, on_disk};
 use crate::wire::{Stage, ticker};
 
@@ -59,6 +60,7 @@ struct Relay {
     receiver: Rc<Receiver>,
     sender: Rc<Sender>,
     listeners: Listeners,
+    stand_ins: StandIns,
     /// `None` before the start and after it has retired.
     control: Option<ControlSocket>,
     last_sync: Instant,
@@ -116,6 +118,7 @@ impl Relay {
             build: args.build.clone(),
             table: Table::default(),
             hosts,
+            stand_ins: StandIns::new(Rc::clone(&instances), Rc::clone(&sender.budget)),
             instances,
             receiver: Rc::new(receiver),
             listeners: Listeners::new(Rc::clone(&sender)),
@@ -250,6 +253,7 @@ impl Relay {
         if instances {
             self.instances.set(self.table.instances.values().flatten());
         }
+        self.stand_ins.set(self.table.stand_ins.values().flatten());
         match &self.control {
             Some(_) if listeners => self.listeners.set(self.table.listeners()),
             Some(_) if hosts => self.listeners.follow(),
@@ -296,6 +300,7 @@ impl Relay {
             build: self.build.clone(),
             sockets: self.listeners.stamp(),
             unbound: self.listeners.unbound(),
+            stand_ins: self.stand_ins.states(),
             unreached: wanted
                 .filter_map(|(name, peer)| Some((name, peer.problem()?)))
                 .collect(),

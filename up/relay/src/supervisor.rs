@@ -15,7 +15,7 @@ use std::{fs, io};
 
 use agent::process::{is_running, run_name};
 use catalog::relay::services::{COUNTS_PREFIX, Counts};
-use catalog::relay::{HOSTS_FILE, Hosts, INSTANCES_PREFIX, Instances, State};
+use catalog::relay::{HOSTS_FILE, Hosts, INSTANCES_PREFIX, Instances, STAND_INS_FILE, State};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::AsyncReadExt as _;
 use tokio::sync::{Notify, watch};
@@ -23,7 +23,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::control::{self, CALLER, PING, STOP, Sockets, WAIT};
 use crate::limits::DIAL_TIMEOUT;
-use crate::table::Folder;
+use crate::table::{Folder, StandInTable};
 
 /// Between two questions for the relay's state.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -82,6 +82,14 @@ impl Supervisor {
     /// Replaces the instances that one `source` knows of.
     pub fn set_instances(&self, source: &str, instances: &Instances) -> io::Result<()> {
         self.write(&format!("{INSTANCES_PREFIX}{source}.json"), instances)
+    }
+
+    /// The file exists from the first stand-in on.
+    pub fn set_stand_ins(&self, table: &StandInTable) -> io::Result<()> {
+        match table.is_empty() && !self.folder.path().join(STAND_INS_FILE).exists() {
+            true => Ok(()),
+            false => self.write(STAND_INS_FILE, table),
+        }
     }
 
     /// Holds up the calling task, so that no write overtakes another, but no other task.

@@ -7,14 +7,15 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use catalog::relay::services::{self, Services};
 use catalog::relay::{
     CONTROL_SOCKET, FOLDER, HOSTS_FILE, Hosts, INSTANCES_PREFIX, Instances, LISTENERS_PREFIX,
-    Listeners,
+    Listeners, STAND_INS_FILE,
 };
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 /// The relay's folder below a data folder.
 #[derive(Debug)]
@@ -101,6 +102,19 @@ pub(crate) async fn on_disk<T: Send + 'static>(
     Ok(tokio::task::spawn_blocking(move || work(&folder)).await?)
 }
 
+/// The content of [`STAND_INS_FILE`], by the key of each record.
+pub type StandInTable = BTreeMap<String, StandIn>;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StandIn {
+    /// How long a connection may wait.
+    pub limit: Duration,
+    /// Whether connections wait even if there is an instance.
+    pub is_holding: bool,
+    /// The id of the instance on this host that gets them.
+    pub instance: Option<String>,
+}
+
 /// The last good content of the table's files.
 #[derive(Default)]
 pub(crate) struct Table {
@@ -108,6 +122,7 @@ pub(crate) struct Table {
     pub(crate) instances: Files<Instances>,
     listeners: Files<Listeners>,
     pub(crate) services: Files<Services>,
+    pub(crate) stand_ins: Files<StandInTable>,
     /// The sockets of `services`.
     service_sockets: Option<Listeners>,
 }
@@ -117,6 +132,7 @@ impl Table {
     pub(crate) fn read(&mut self, folder: &Folder) -> io::Result<[bool; 4]> {
         let names = folder.list("")?;
         let named = |prefix| names.iter().filter(move |name| name.starts_with(prefix));
+        self.stand_ins.read(folder, named(STAND_INS_FILE));
         let services = self.services.read(folder, named(services::FILE));
         if services {
             self.service_sockets = self.services.values().next().map(Services::listeners);

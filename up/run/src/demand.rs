@@ -23,7 +23,9 @@ pub(super) fn follow(
     let saved = saved(&file);
     // Version 0.3.0 ran a relay, registered all ports and saved no demand. Its front ends do not say what they need, so this
     // run keeps all.
-    let keeps_all = saved.is_none() && settings.data_dir.join(catalog::relay::FOLDER).exists();
+    let relay = settings.data_dir.join(catalog::relay::FOLDER);
+    let keeps_all =
+        saved.is_none() && relay.exists() && !relay.join(catalog::relay::STAND_INS_FILE).exists();
     let mut saved = saved.unwrap_or_default();
     saved.all |= keeps_all;
     let first = has_relay.borrow().then(|| saved.clone());

@@ -23,6 +23,7 @@ mod renewal;
 mod report;
 mod running;
 mod settings;
+mod stand_ins;
 mod traffic;
 
 use std::process::ExitCode;

@@ -90,6 +90,7 @@ impl Parts {
 
     async fn start_all(&mut self, settings: &Settings) -> Result<(), Failure> {
         let mut grants = None;
+        let is_worker = settings.store.as_ref().is_some_and(|one| one.is_worker());
         if let Some(store) = &settings.store {
             let data = store.config.store.data_dir.display().to_string();
             let fleet = Box::pin(Fleet::start(
@@ -115,7 +116,7 @@ impl Parts {
             // After a power cut, the embedded store still names the last boot's registrator. Its lease would delay this one.
             config.takeover |= self.store.is_some() && is_first_start_of_boot(&settings.data_dir);
             config.has_grants = settings.data_dir.join(catalog::grant::FOLDER).exists();
-            let is_worker = settings.store.as_ref().is_some_and(|one| one.is_worker());
+            config.rules.has_stand_ins = settings.relay.is_some();
             if let Some((fleet, _)) = &self.store {
                 config.fleet_address = fleet.own_address();
                 if let (Some(grants), Some(relay)) = (&grants, &settings.relay)
@@ -144,7 +145,13 @@ impl Parts {
             let status = self.registrator.as_ref().map(|(agent, ..)| agent.status());
             let store = relay.store.clone();
             self.causes = Some(causes::follow(store.clone(), status.clone()));
-            let relay = Relay::start(relay, port, grants.relay_need.subscribe(), status.clone());
+            let relay = Relay::start(
+                relay,
+                port,
+                grants.relay_need.subscribe(),
+                status.clone(),
+                is_worker,
+            );
             let report = self.relay.insert(relay).report();
             if let Some(address) = &settings.metrics_listen {
                 self.metrics = Some(metrics::Server::start(address, store, report).await?);

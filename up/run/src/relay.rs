@@ -1,8 +1,8 @@
-//! The relay of `muster up`. It starts once the host is in a fleet, or a grant names a service. It gets the hosts from the
-//! fleet, this host's instances from the registrator and the store, and its listeners from confd and the grants.
+//! The relay of `muster up`. It starts once the host is in a fleet, a grant names a service, or an update needs a stand-in.
+//! It gets the hosts from the fleet, this host's instances from the registrator and the store, and its listeners from confd and the grants.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent::Failure;
-use catalog::record::{Proto, Record};
+use catalog::record::{Proto, Record, State};
 use catalog::relay::{Hosts, Instance, Instances, instance_id, logins_of};
 use fleet::{RelayCallers, RelayPort, RelayReport};
 use registrator::Status as RegistratorStatus;
@@ -25,6 +25,7 @@ use tokio::task::JoinSet;
 
 use crate::board::{Problem, StatusBoard};
 use crate::settings::Args;
+use crate::stand_ins::StandIns;
 
 /// This program, also after an upgrade has replaced its file.
 const PROGRAM: &str = "/proc/self/exe";
@@ -86,6 +87,7 @@ impl Relay {
         (port, mut callers): (RelayPort, RelayCallers),
         need: Need,
         registrator: Option<watch::Receiver<RegistratorStatus>>,
+        is_worker: bool,
     ) -> Self {
         let (report, mut tasks) = (port.report.subscribe(), JoinSet::new());
         let data_dir = settings.data_dir.clone();
@@ -95,11 +97,20 @@ impl Relay {
                 relay::pass(&data_dir, socket).await;
             }
         });
+        let stand_ins = StandIns::default();
+        if let Some(status) = registrator.clone() {
+            tasks.spawn(
+                stand_ins
+                    .clone()
+                    .run(settings.store.clone(), status, is_worker),
+            );
+        }
         tasks.spawn(Box::pin(run(
             settings.clone(),
             port,
             need.clone(),
             registrator,
+            stand_ins,
         )));
         Self {
             settings,
@@ -145,33 +156,44 @@ async fn run(
     mut port: RelayPort,
     mut need: Need,
     registrator: Option<watch::Receiver<RegistratorStatus>>,
+    stand_ins: StandIns,
 ) {
-    let mut table = port.hosts.clone();
+    let (mut table, mut need_of_update) = (port.hosts.clone(), stand_ins.need.subscribe());
     let (id, hosts) = loop {
         if let Some(found) = table.borrow_and_update().clone() {
             break found;
         }
         let own = need.borrow_and_update().clone();
+        let own = own.or(need_of_update.borrow_and_update().clone());
+        let is_idle = own.is_none();
         let alone = async {
             if let Some(own) = own {
                 let hosts = Hosts {
                     own,
                     ..Hosts::default()
                 };
-                serve(&settings, &mut port, ("", &hosts), registrator.clone()).await;
+                serve(
+                    &settings,
+                    &mut port,
+                    ("", &hosts),
+                    registrator.clone(),
+                    &stand_ins,
+                )
+                .await;
             }
             std::future::pending::<()>().await;
         };
         tokio::select! {
             biased;
-            // Both only observe.
+            // These only observe.
             Ok(()) = table.changed() => {}
             Ok(()) = need.changed() => {}
+            Ok(()) = need_of_update.changed(), if is_idle => {}
             // Cancelling it leaves the relay as it is. The fleet's relay takes over from it.
             () = Box::pin(alone) => {}
         }
     };
-    serve(&settings, &mut port, (&id, &hosts), registrator).await;
+    serve(&settings, &mut port, (&id, &hosts), registrator, &stand_ins).await;
 }
 
 /// `id` is that of the host's key; empty outside a fleet.
@@ -180,6 +202,7 @@ async fn serve(
     port: &mut RelayPort,
     (id, hosts): (&str, &Hosts),
     registrator: Option<watch::Receiver<RegistratorStatus>>,
+    stand_ins: &StandIns,
 ) {
     let supervisor = loop {
         match supervisor(settings, id, hosts).await {
@@ -207,14 +230,26 @@ async fn serve(
         let mut state = supervisor.state.subscribe();
         while state.changed().await.is_ok() {
             let known = state.borrow().clone();
+            stand_ins
+                .relay
+                .send_replace(known.clone().and_then(Result::ok).unwrap_or_default());
             let report = known.map_or(Ok(BTreeMap::new()), |known| Ok(known?.unreached));
             drop(port.report.send_replace(report));
+        }
+    };
+    let pass_stand_ins = async {
+        let mut table = stand_ins.table.subscribe();
+        table.mark_changed();
+        while table.changed().await.is_ok() {
+            let latest = table.borrow().clone();
+            persist(|| supervisor.set_stand_ins(&latest)).await;
         }
     };
     tokio::join!(
         supervisor.run(listener),
         pass_hosts,
         pass_state,
+        pass_stand_ins,
         follow_store(&supervisor, settings, &hosts.own, registrator.is_some()),
         follow_registrator(&supervisor, registrator.clone()),
     );
@@ -322,7 +357,11 @@ fn instances_of(record: Record) -> Vec<(String, Instance)> {
 
 fn instance(record: &Record) -> Option<(String, Instance)> {
     let id = (record.proto == Proto::Tcp).then(|| instance_id(record))?;
-    let address = SocketAddr::new(record.address, record.port);
+    let address = match (record.is_stand_in(), record.state) {
+        (true, State::Starting) => return None,
+        (true, _) => (Ipv4Addr::LOCALHOST, record.port).into(),
+        (false, _) => SocketAddr::new(record.address, record.port),
+    };
     let process = record.evidence(&record.node);
     Some((id, Instance { address, process }))
 }

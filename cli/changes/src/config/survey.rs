@@ -144,6 +144,7 @@ impl Survey {
                 .after
                 .as_ref()
                 .and_then(|state| Record::from_json(&state.value).ok())
+                .filter(|record| !record.is_stand_in())
             {
                 Some(record) => self.observation.records.insert(key, record),
                 None => self.observation.records.remove(&key),

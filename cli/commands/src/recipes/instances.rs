@@ -48,7 +48,7 @@ impl Registry {
             .ok()?
             .record
             .map(|record| *record)
-            .filter(|record| !record.is_unpublished())
+            .filter(|record| !record.is_unpublished() && !record.is_stand_in())
     }
 
     /// Reads the instances of one service, or of all services, in key order.

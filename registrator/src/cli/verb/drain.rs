@@ -390,8 +390,9 @@ async fn await_requests(
     let records = values
         .into_iter()
         .filter_map(|(key, value)| Some((key, Record::from_json(&value).ok()?)));
-    let drained =
-        records.filter(|(_, record)| matches_target(record, target) && record.state != State::Down);
+    let drained = records.filter(|(_, record)| {
+        matches_target(record, target) && record.state != State::Down && !record.is_stand_in()
+    });
     let mut end = front_ends::await_idle(store, &registry, &drained.collect(), limit).await;
     end.unchecked
         .extend((config.rules.layouts.len() > 1).then(|| OTHER_READERS.to_owned()));

@@ -35,6 +35,8 @@ impl Agent {
             node: self.rules.node.clone(),
             addresses: self.rules.host.host_addresses().to_vec(),
             unpublished: self.rules.unpublished.is_some(),
+            has_stand_ins: self.rules.has_stand_ins,
+            is_updating: self.rules.overrides.has_update(&self.rules.node),
             engine: Link {
                 up: self.engine_down.is_none(),
                 detail: self

@@ -46,6 +46,9 @@ impl Instances<'_> {
                 let Ok(found) = layout.read(&key, &value) else {
                     continue;
                 };
+                if found.record.as_deref().is_some_and(Record::is_stand_in) {
+                    continue;
+                }
                 // The ids of the other layouts usually name node and container.
                 let is_target = match (&found.record, self.target) {
                     (Some(record), target) => matches_target(record, target),
