@@ -34,14 +34,20 @@ fn attachments(site: &Site) -> Vec<String> {
 fn a_bad_version_is_replaced_by_the_old_one_with_its_volumes_even_if_the_tag_has_moved() {
     let site = Site::serving("nginx", SINGLE);
     let before = attachments(&site);
-    site.deploy("INSTANCE=v2", 0, &["with a gap"]);
+    site.under(&["POST /"], || {
+        site.deploy(
+            "INSTANCE=v2 START_MS=2000",
+            0,
+            &["with a gap", " 0 of them with 5xx"],
+        );
+    });
     site.deploy(
         "INSTANCE=v3 CRASH_MS=0 MONITOR=60s",
         1,
         &["the old version runs again"],
     );
     site.await_only("v2");
-    site.deploy("INSTANCE=v2", 0, &["web: unchanged"]);
+    site.deploy("INSTANCE=v2 START_MS=2000", 0, &["web: unchanged"]);
 
     docker(&[
         "commit",
@@ -50,7 +56,7 @@ fn a_bad_version_is_replaced_by_the_old_one_with_its_volumes_even_if_the_tag_has
         &site.name,
     ]);
     site.deploy(
-        "INSTANCE=v2",
+        "INSTANCE=v2 START_MS=2000",
         1,
         &["PORT=none", "the old version runs again"],
     );
@@ -61,7 +67,7 @@ fn a_bad_version_is_replaced_by_the_old_one_with_its_volumes_even_if_the_tag_has
         *site.name
     );
     // The tag stays with the new image, so the next run tries that again.
-    site.deploy("INSTANCE=v2 --dry-run", 0, &["web: replace"]);
+    site.deploy("INSTANCE=v2 START_MS=2000 --dry-run", 0, &["web: replace"]);
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! `planner.rs` gets the images and plans the whole project. `run.rs` performs the steps, `update.rs` one update, and `undo.rs`
 //! the way back. The decisions are in `decide`. Start reading at `command.rs` and `decide/trial.rs`.
 
+mod admission;
 mod args;
 mod callers;
 mod command;

@@ -43,14 +43,11 @@ impl Deployer<'_> {
                 && (peer.is_direct_caller || !change.is_linked);
         }
         options.restarts = change.kept.iter().map(Container::restarts).sum();
-        let staged = if change.has_others {
-            &change.created[..]
-        } else {
-            &[]
-        };
+        // A container that serves already, as after a killed run, goes on doing so.
+        let staged = &self.claim.held(name, &change.created)[..];
         let mut trial = Trial::new(options, change.baseline.clone());
         let (mut prober, mut now) = (Prober::default(), Duration::ZERO);
-        let (mut has_shifted, mut has_stopped) = (false, false);
+        let (mut has_admitted, mut has_shifted, mut has_stopped) = (false, false, false);
         loop {
             if context.is_interrupted() {
                 return Ok(Decision::Failed(
@@ -59,6 +56,9 @@ impl Deployer<'_> {
                 ));
             }
             let (old, new_stage) = trial.stages();
+            if new_stage != Stage::Held && !std::mem::replace(&mut has_admitted, true) {
+                self.admit(name, staged).await?;
+            }
             self.claim
                 .stage(name, &[(&change.old, old), (staged, new_stage)])
                 .await?;
@@ -89,7 +89,13 @@ impl Deployer<'_> {
             observation.probes = prober.follow(targets);
             // Only the time with a view of the service counts as watched.
             now += started.elapsed().min(SETTLE);
-            let Some(decision) = trial.step(now, &observation) else {
+            let decision = trial.step(now, &observation);
+            match decision {
+                None if trial.is_reached(&observation) => self.admitted(name).await?,
+                Some(Decision::Provisional(_)) => self.admitted(name).await?,
+                _ => {}
+            }
+            let Some(decision) = decision else {
                 continue;
             };
             trial.lines.drain(..).for_each(|line| say(name, &line));

@@ -5,7 +5,7 @@
 //! itself. A lasting drain would cause an outage if `docker compose up` then removed the old containers.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use agent::Failure;
@@ -18,6 +18,7 @@ use store_client::link::{Link, Retry};
 use store_client::mirror::KeyRange;
 use store_client::ops::{self, Operation};
 use store_client::session::Session;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::deploy::decide::container::Container;
@@ -40,8 +41,8 @@ pub(crate) struct Claim {
     session: Session,
     /// The create revision of the project's key. Every write depends on it.
     revision: i64,
-    /// The stages in the store; `None` after a write with an unknown outcome.
-    written: RefCell<Option<Stages>>,
+    /// The stages in the store; `None` after a write with an unknown outcome. The lock keeps the writes in order.
+    written: Mutex<Option<Stages>>,
     /// The stages that the run wants, by service.
     wanted: RefCell<BTreeMap<String, Stages>>,
 }
@@ -182,7 +183,7 @@ impl Registry {
                     project,
                     session,
                     revision,
-                    written: RefCell::new(Some(Stages::new())),
+                    written: Mutex::new(Some(Stages::new())),
                     wanted: RefCell::default(),
                 });
             }
@@ -212,19 +213,41 @@ impl Claim {
         self.set_stages(service, stages(groups)).await
     }
 
-    /// Keeps these containers drained, and holds back the next ones of their names.
-    pub(crate) async fn hold_successors(
+    /// Like [`Self::stage`], and holds back any other container with one of these names.
+    pub(crate) async fn hold_names(
+        &self,
+        service: &str,
+        names: BTreeSet<String>,
+        groups: &[(&[Container], Stage)],
+    ) -> Result<(), Failure> {
+        let mut all = stages(groups);
+        all.extend(names.into_iter().map(|name| (name, Stage::Held)));
+        self.set_stages(service, all).await
+    }
+
+    /// Lets these containers serve. The other stages stay.
+    pub(crate) async fn lift_hold(
         &self,
         service: &str,
         containers: &[Container],
     ) -> Result<(), Failure> {
-        let mut all = stages(&[(containers, Stage::Draining)]);
-        all.extend(
-            containers
-                .iter()
-                .map(|one| (one.name().to_owned(), Stage::Held)),
-        );
+        let mut all = self
+            .wanted
+            .borrow()
+            .get(service)
+            .cloned()
+            .unwrap_or_default();
+        all.extend(stages(&[(containers, Stage::Serving)]));
         self.set_stages(service, all).await
+    }
+
+    /// Those of these containers that this run keeps without a record.
+    pub(crate) fn held(&self, service: &str, containers: &[Container]) -> Vec<Container> {
+        let wanted = self.wanted.borrow();
+        let stage = |key: &str| wanted.get(service)?.get(key).copied();
+        let is_held =
+            |one: &&Container| stage(one.id()).or_else(|| stage(one.name())) == Some(Stage::Held);
+        containers.iter().filter(is_held).cloned().collect()
     }
 
     /// Whether this run keeps containers of a service without a record.
@@ -237,12 +260,13 @@ impl Claim {
 
     async fn set_stages(&self, service: &str, stages: Stages) -> Result<(), Failure> {
         self.wanted.borrow_mut().insert(service.to_owned(), stages);
+        let mut written = self.written.lock().await;
         let all = Stages::from_iter(self.wanted.borrow().values().flat_map(Stages::clone));
-        if self.written.take().as_ref() != Some(&all) {
+        if written.take().as_ref() != Some(&all) {
             let put = ops::put(self.key(), running(all.clone()), self.session.lease());
             patiently(async || self.write(put.clone()).await).await?;
         }
-        self.written.replace(Some(all));
+        *written = Some(all);
         Ok(())
     }
 

@@ -105,6 +105,15 @@ impl<'a, 'c> Run<'a, 'c> {
         }
     }
 
+    /// Does the `work` for one service, while the others that have started get traffic once they are ready.
+    fn admitting<T>(&self, name: &str, work: impl Future<Output = T>) -> impl Future<Output = T> {
+        let all = self.progress.iter();
+        let started =
+            all.filter(|(other, progress)| **progress == Progress::Starting && **other != name);
+        self.deployer()
+            .admitting(started.map(|(other, _)| *other).collect(), Box::pin(work))
+    }
+
     async fn perform_steps(&mut self) -> Result<(), Failure> {
         let (plan, project) = (self.plan, self.context.project);
         let is_watched = |name: &str| project.services[name].is_watched();
@@ -177,7 +186,7 @@ impl<'a, 'c> Run<'a, 'c> {
                 .retire(name, &[step.old, step.stopped].concat())
                 .await
                 .map(|()| Ok(Progress::Done))?,
-            _ => self.start(&step).await,
+            _ => self.admitting(name, self.start(&step)).await,
         };
         self.note(name, result);
         Ok(())
@@ -231,7 +240,9 @@ impl<'a, 'c> Run<'a, 'c> {
         }
         // The name may mean the old image again after a failure.
         let image = new_image(self.context, step).await?;
-        let outcome = Box::pin(self.deployer().update(step, point, &others)).await?;
+        let outcome = self
+            .admitting(&step.name, self.deployer().update(step, point, &others))
+            .await?;
         match outcome {
             Outcome::Done => {}
             Outcome::Provisional(change) => self.provisional.push(*change),
@@ -257,6 +268,9 @@ impl<'a, 'c> Run<'a, 'c> {
                 let watchdog = Watchdog::for_restart(&containers);
                 // Unlike `compose restart`, this runs the hooks that `up` would run.
                 context.engine().stop(&containers).await?;
+                if step.has_route {
+                    self.deployer().hold_successors(name, &[]).await?;
+                }
                 let flags = ["--detach", "--no-recreate"];
                 let started = context.compose.up(context.project, &group, &flags).await;
                 if let Some(watchdog) = watchdog {
@@ -266,6 +280,9 @@ impl<'a, 'c> Run<'a, 'c> {
             }
             _ => {
                 say(name, "starting");
+                if step.has_route && step.action == Action::Start {
+                    self.deployer().hold_successors(name, &[]).await?;
+                }
                 let started = context
                     .compose
                     .up(context.project, &[name], &["--detach"])
@@ -322,8 +339,7 @@ impl<'a, 'c> Run<'a, 'c> {
         let result = match self.progress.get(name) {
             Some(Progress::Starting) => {
                 self.context.node.refresh().await.map_err(Failure::new)?;
-                self.deployer()
-                    .judge_start(name, step.has_route)
+                self.admitting(name, self.deployer().judge_start(name, step.has_route))
                     .await?
                     .map(|()| Progress::Done)
             }

@@ -54,7 +54,7 @@ impl Deployer<'_> {
         if let Some(watchdog) = watchdog {
             watchdog.dismiss();
         }
-        self.claim.stage(&name, &[]).await?;
+        self.finish(&name).await?;
         Ok(with_outcome(fault, &outcome))
     }
 
@@ -99,7 +99,7 @@ impl Deployer<'_> {
             }
             self.claim.set_unproven(name, &[]).await?;
         }
-        self.claim.stage(name, &[]).await
+        self.finish(name).await
     }
 
     /// Gives the traffic back to the `old` containers of a start-first update, and removes the `new` ones. Says which stay.
@@ -275,8 +275,9 @@ impl Deployer<'_> {
             }
             Err(failure) => Err(failure),
         };
-        self.claim.stage(name, &[]).await?;
+        self.admit(name, &restored).await?;
         self.await_traffic(&restored, &[], ready.is_ok()).await?;
+        self.admitted(name).await?;
         Ok(match ready {
             Ok(()) => "the old version runs again".to_owned(),
             Err(second) => format!("the old version is back, but {}", second.message),

@@ -79,7 +79,7 @@ impl Deployer<'_> {
         };
         let started = match step.action {
             Action::Update(Order::StartFirst) => {
-                (change.old, change.has_others) = (old, true);
+                change.old = old;
                 Box::pin(self.start_beside(step, &mut change)).await?
             }
             _ => match Box::pin(self.prepare_gap(&old, point, &mut change)).await? {
@@ -146,16 +146,13 @@ impl Deployer<'_> {
             .keys()
             .map(String::as_str)
             .collect();
-        match Box::pin(self.judge(
-            &change,
-            options,
-            &Others {
-                starting,
-                ..Others::default()
-            },
-        ))
-        .await?
-        {
+        let others = Others {
+            starting,
+            ..Others::default()
+        };
+        let decision = Box::pin(self.judge(&change, options, &others)).await?;
+        self.finish(name).await?;
+        match decision {
             Decision::Failed(fault) => {
                 self.context.show_logs(name, &change.created).await;
                 Ok(Err(with_outcome(fault, "no earlier version was running")))
@@ -178,7 +175,7 @@ impl Deployer<'_> {
         if let Some(watchdog) = change.watchdog {
             watchdog.dismiss();
         }
-        self.claim.stage(name, &[]).await
+        self.finish(name).await
     }
 
     async fn act_on(self, decision: Decision, change: Change) -> Result<Outcome, Failure> {
@@ -328,7 +325,7 @@ impl Deployer<'_> {
             point = RestorePoint::default();
         }
         if prepared.is_err() {
-            self.claim.stage(name, &[]).await?;
+            self.finish(name).await?;
         } else if !point.is_empty() {
             change.watchdog = Watchdog::start(name);
         }
@@ -366,21 +363,6 @@ impl Deployer<'_> {
             self.reload_nginx(name).await?;
         }
         Ok(replaced.map(drop))
-    }
-
-    /// If other instances serve, drains these containers and holds back the next ones of their names. Otherwise that would
-    /// only widen the gap.
-    pub(crate) async fn vacate(
-        self,
-        name: &str,
-        containers: &[Container],
-        has_others: bool,
-    ) -> Result<(), Failure> {
-        if !has_others {
-            return self.claim.stage(name, &[]).await;
-        }
-        self.drain(name, containers).await?;
-        self.claim.hold_successors(name, containers).await
     }
 }
 

@@ -7,6 +7,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::project::Project;
+
 /// The engine names an anonymous volume with 64 hex digits.
 const ANONYMOUS_DIGITS: usize = 64;
 /// The engine's default for the interval and the timeout of a health check.
@@ -160,11 +162,58 @@ pub(crate) fn names(containers: &[Container]) -> String {
     Vec::from_iter(containers.iter().map(Container::name)).join(", ")
 }
 
+/// The names that Compose may give to the next containers of a service and of its group, beside the `present` ones.
+pub(crate) fn next_names(project: &Project, name: &str, present: &[Container]) -> BTreeSet<String> {
+    let mut names = BTreeSet::from_iter(present.iter().map(|one| one.name().to_owned()));
+    for member in project.group(name) {
+        let service = &project.services[member];
+        let own = present.iter().filter(|one| one.service() == member);
+        let number = |one: &Container| {
+            one.text("/Config/Labels/com.docker.compose.container-number")
+                .parse()
+                .ok()
+        };
+        let mut numbers = BTreeSet::<usize>::from_iter(own.filter_map(number));
+        let last = numbers.last().copied().unwrap_or(0);
+        numbers.extend((1..=service.replicas()).map(|count| last.saturating_add(count)));
+        names.extend(service.container_name.clone());
+        for number in numbers {
+            // The second is that of `COMPOSE_COMPATIBILITY`.
+            names.extend(
+                ["-", "_"].map(|mark| format!("{}{mark}{member}{mark}{number}", project.name)),
+            );
+        }
+    }
+    names
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn the_next_names_cover_a_first_start_a_replacement_and_a_fixed_name() {
+        let services = json!({"a": {"scale": 2}, "b": {"container_name": "fixed"}});
+        let project = serde_json::from_value(json!({"name": "p", "services": services})).unwrap();
+        let labels =
+            json!({"com.docker.compose.service": "a", "com.docker.compose.container-number": "7"});
+        let old = [Container(
+            json!({"Name": "/earlier", "Config": {"Labels": labels}}),
+        )];
+        for (name, present, expected) in [
+            ("a", &[][..], "p-a-1 p-a-2 p_a_1"),
+            ("a", &old, "earlier p-a-7 p-a-8"),
+            ("b", &[], "fixed"),
+        ] {
+            let found = next_names(&project, name, present);
+            assert!(
+                expected.split(' ').all(|one| found.contains(one)),
+                "{found:?}"
+            );
+        }
+    }
 
     #[test]
     fn the_time_for_a_verdict_follows_the_health_check() {

@@ -67,6 +67,8 @@ pub(crate) struct Trial {
     span: Duration,
     /// The part of it in which the callers' errors do not count.
     grace: Duration,
+    /// The new version's counts when it became ready. Earlier errors are the proxy's own.
+    unready: Tally,
     /// The new version's counts when the phase began.
     earlier: Tally,
     /// The callers' counts at the end of the grace, and a few seconds ago. The latter keeps a long phase from diluting errors.
@@ -92,6 +94,7 @@ impl Trial {
             since: Duration::ZERO,
             span: Duration::ZERO,
             grace: Duration::ZERO,
+            unready: Tally::default(),
             earlier: Tally::default(),
             callers: Default::default(),
             callers_at: Duration::ZERO,
@@ -113,6 +116,12 @@ impl Trial {
         }
     }
 
+    /// Whether the new containers have their records, and they and their callers answer.
+    pub(crate) fn is_reached(&self, observation: &Observation) -> bool {
+        !matches!(self.phase, Phase::Starting | Phase::Joining)
+            && observation.probes.iter().all(|one| one.unready().is_none())
+    }
+
     pub(crate) fn stops_old(&self) -> bool {
         self.phase == Phase::WatchingAlone
     }
@@ -131,9 +140,12 @@ impl Trial {
             return Ok(Some(Decision::Passed));
         }
         if let Some(reason) = self.allowed_restart(observation) {
-            (self.phase, self.since, self.earlier) =
-                (Phase::Starting, Duration::ZERO, sum(&observation.new));
+            (self.phase, self.since) = (Phase::Starting, Duration::ZERO);
             return self.await_ready(now, observation, reason);
+        }
+        if self.phase == Phase::Starting {
+            self.unready = sum(&observation.new);
+            self.earlier = self.unready;
         }
         self.judge(now, observation, false)?;
         if let Some(decision) = self.judge_callers(now, observation)? {
@@ -182,10 +194,10 @@ impl Trial {
         let has_restarted = new.iter().map(|one| one.restarts).sum::<u64>() > self.options.restarts;
         let restarted = new.iter().find(|one| has_restarted && one.restarts > 0);
         let latest = difference(sum(new), self.earlier);
-        let all = if self.options.is_first {
-            latest
-        } else {
-            sum(new)
+        let all = difference(sum(new), self.unready);
+        // A first version may fail until a later one of the run has started. The run's last checks judge it.
+        let worse = |tally, is_last| {
+            regression(tally, &self.before.recent, is_last).filter(|_| !self.options.is_first)
         };
         let is_serving = !matches!(self.phase, Phase::Starting | Phase::Joining);
         let failure = |probe: &Probe| probe.failure_within(now - self.since);
@@ -198,8 +210,8 @@ impl Trial {
                     .filter(|_| is_serving)
             })
             .or_else(|| observation.rejection(&self.before))
-            .or_else(|| regression(&all, &self.before.recent, is_last))
-            .or_else(|| regression(&latest, &self.before.recent, false))
+            .or_else(|| worse(&all, is_last))
+            .or_else(|| worse(&latest, false))
             .or_else(|| {
                 self.own_probes(observation)
                     .find_map(failure)
@@ -437,7 +449,7 @@ impl Trial {
             true => "exits and health",
             false => "its own requests to the project's routes, exits and health",
         };
-        let Tally { requests, errors } = sum(&observation.new);
+        let Tally { requests, errors } = difference(sum(&observation.new), self.unready);
         let has_route = observation.new_routes().next().is_some();
         let line = match (has_route, requests, self.was_called) {
             (true, 0, _) if gap.is_some() => None,

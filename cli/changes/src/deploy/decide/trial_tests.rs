@@ -497,3 +497,26 @@ fn a_version_that_serves_nothing_fails_only_if_it_gets_the_requests_of_a_busy_se
         check(spoil, &[verdict]);
     }
 }
+
+#[test]
+fn errors_before_a_version_listens_are_not_its_own() {
+    for is_first in [false, true] {
+        let spoil = |second: u64, seen: &mut Observation| {
+            seen.old.clear();
+            seen.new[0].open_ports.retain(|_| second >= 5);
+            seen.new[0].tally = Tally {
+                requests: 8 * second,
+                errors: 8 * second.min(5),
+            };
+        };
+        let parts = ["^5 Serving/Serving", "16 passed", " 0 of them with 5xx"];
+        check_with(
+            Options {
+                is_first,
+                ..options()
+            },
+            spoil,
+            &parts,
+        );
+    }
+}
