@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use http_body_util::Full;
-use hyper::Request;
+use hyper::{Request, StatusCode};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -20,11 +20,8 @@ pub(crate) async fn run(engine: &Engine, check: &Check) -> Result<(), String> {
     let response = async {
         match &check.spec.probe {
             Probe::Tcp => connect(check.address).await.map(drop),
-            Probe::Http { tls: false, path } => {
-                get(connect(check.address).await?, check.address, path).await
-            }
-            Probe::Http { tls: true, path } => {
-                get(connect_tls(check.address, None).await?, check.address, path).await
+            Probe::Http { tls, path } => {
+                get(check.address, *tls, check.host.as_deref(), path).await
             }
             Probe::Grpc(service) => health(check.address, service).await,
             Probe::Exec(command) => engine.exec(&check.container, command).await,
@@ -43,19 +40,32 @@ pub(crate) async fn connect(at: SocketAddr) -> Result<TcpStream, String> {
         .map_err(|error| format!("connect to {at}: {error}"))
 }
 
-async fn get(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    at: SocketAddr,
-    path: &str,
-) -> Result<(), String> {
-    let status = get_response_head(stream, &at.to_string(), path)
-        .await?
-        .status;
+/// Sends the address as `Host`, and then the `name` if the application refuses that.
+async fn get(at: SocketAddr, tls: bool, name: Option<&str>, path: &str) -> Result<(), String> {
+    let mut status = get_status(at, tls, None, path).await;
+    if name.is_some() && status.as_ref().ok().is_none_or(StatusCode::is_client_error) {
+        status = get_status(at, tls, name, path).await;
+    }
+    let status = status?;
     if status.is_success() || status.is_redirection() {
         Ok(())
     } else {
         Err(format!("GET {path}: {status}"))
     }
+}
+
+async fn get_status(
+    at: SocketAddr,
+    tls: bool,
+    name: Option<&str>,
+    path: &str,
+) -> Result<StatusCode, String> {
+    let host = name.map_or_else(|| at.to_string(), str::to_owned);
+    let head = match tls {
+        true => get_response_head(connect_tls(at, name).await?, &host, path).await,
+        false => get_response_head(connect(at).await?, &host, path).await,
+    };
+    Ok(head?.status)
 }
 
 /// Sends a GET and reads the head of the response.
@@ -224,5 +234,39 @@ async fn script(at: SocketAddr, command: &str) -> Result<(), String> {
         Ok(())
     } else {
         Err(format!("the script ended with {status}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_application_that_refuses_its_address_is_asked_by_name() {
+        for (for_address, for_name, passes) in [
+            (400, 200, true),
+            (200, 404, true),
+            (403, 503, false),
+            (503, 301, false),
+        ] {
+            let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+            let at = listener.local_addr().unwrap();
+            std::thread::spawn(move || {
+                for mut client in listener.incoming().flatten() {
+                    let lines = BufReader::new(&client).lines().map_while(Result::ok);
+                    let head = String::from_iter(lines.take_while(|line| !line.is_empty()));
+                    let status = if head.contains("shop.test") {
+                        for_name
+                    } else {
+                        for_address
+                    };
+                    write!(client, "HTTP/1.1 {status} X\r\nContent-Length: 0\r\n\r\n").unwrap();
+                }
+            });
+            let result = get(at, false, Some("shop.test"), "/up").await;
+            assert_eq!(result.is_ok(), passes, "{for_address} {for_name}");
+        }
     }
 }

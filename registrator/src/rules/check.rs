@@ -29,6 +29,8 @@ pub struct Check {
     pub started_nanos: Option<i64>,
     /// Where the instance is reached.
     pub address: SocketAddr,
+    /// The host name of one of its routes, for an application that refuses its address as `Host`.
+    pub host: Option<String>,
     pub spec: CheckSpec,
 }
 

@@ -272,7 +272,14 @@ impl Draft<'_> {
             return None;
         }
         let spec = CheckSpec::read(&settings.check, self.rules.scripts, warnings)?;
+        let named = self
+            .routes
+            .iter()
+            .filter(|route| route.host != catalog::route::ANY_HOST);
+        let route =
+            named.min_by_key(|route| (route.options.redirect.is_some(), route.host.contains('*')));
         Some(Check {
+            host: route.map(|route| route.host.replace('*', "any")),
             instance: record.instance.clone(),
             id: record.id.clone(),
             container: self.container.id.clone(),
