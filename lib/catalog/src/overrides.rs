@@ -2,7 +2,7 @@
 //! changes its weight. Overrides live in the store, so they outlive containers and agents. An override attached to a
 //! lease expires with it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -116,6 +116,9 @@ pub struct Override {
     /// Only at a [`Target::update`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub stages: Stages,
+    /// Only at a [`Target::update`]: the containers, by id, whose health check has passed for the command before the engine has run it.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub checked: BTreeSet<String>,
     /// Only at a [`reservation::target`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserved_for: Option<Holder>,
@@ -237,6 +240,14 @@ impl Overrides {
     pub fn has_update(&self, node: &str) -> bool {
         let updates = Target::update(node, "")..Target::update(node, "\u{7f}");
         self.by_target.range(updates).next().is_some()
+    }
+
+    /// Whether a container is among the [`Override::checked`] of an update on this node.
+    #[must_use]
+    pub fn is_checked(&self, node: &str, id: &str) -> bool {
+        let mut updates =
+            (self.by_target).range(Target::update(node, "")..Target::update(node, "\u{7f}"));
+        updates.any(|(_, one)| one.checked.contains(id))
     }
 
     /// The containers that a killed update on this node has left unproven, by id, each with `PROJECT:SERVICE`. A running update

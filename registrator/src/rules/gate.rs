@@ -52,7 +52,7 @@ pub struct GateDecision {
 }
 
 impl GateDecision {
-    /// Also blocks a container that `muster deploy` holds back.
+    /// Also blocks a container that `muster deploy` holds back, and passes one whose first check that command has run.
     #[must_use]
     pub fn during_update(
         mut self,
@@ -60,6 +60,9 @@ impl GateDecision {
         node: &str,
         overrides: &Overrides,
     ) -> Self {
+        if self.state == State::Starting && overrides.is_checked(node, &container.id) {
+            (self.state, self.blocked_reason) = (State::Up, None);
+        }
         let stage = overrides.stage(node, (&container.name, &container.id));
         if let (None, Some((Stage::Held, _))) = (self.blocked_reason, stage) {
             self.state = State::Starting;

@@ -97,3 +97,27 @@ fn labels_override_the_agent_s_gate_and_invalid_ones_warn() {
         );
     }
 }
+
+#[test]
+fn a_check_that_deploy_has_run_counts_until_the_engine_has_a_result() {
+    let mut container = web("a", 0);
+    let value = format!(r#"{{"checked":["{}"]}}"#, container.id);
+    let overrides = Overrides::read([(
+        "/muster/overrides/container/h/deploy:shop",
+        value.as_bytes(),
+    )]);
+    for (node, health, state) in [
+        ("h", Health::Starting, State::Up),
+        ("g", Health::Starting, State::Starting),
+        ("h", Health::Unhealthy, State::Down),
+    ] {
+        container.health = Some(health);
+        let got = Gate::default()
+            .evaluate(&container, SECOND)
+            .during_update(&container, node, &overrides);
+        assert_eq!(
+            (got.state, got.blocked_reason.is_none()),
+            (state, state == State::Up)
+        );
+    }
+}

@@ -16,7 +16,7 @@ use super::{front_ends, running_agent, with_etcdctl_env};
 use crate::daemon::run::rules;
 use crate::observe::probe;
 use crate::registry::override_store::read_active;
-use crate::rules::container::Container;
+use crate::rules::container::{Container, Health, NetworkMode};
 use crate::rules::routes::Claims;
 use crate::rules::scheme::Scheme;
 use crate::settings::config::{Args, Config};
@@ -25,6 +25,9 @@ use crate::system::listening::{self, tcp_listeners};
 
 /// 500 ms: a container on this host accepts or refuses at once.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Linux chooses the port of a listener from here on, if the program names none.
+const EPHEMERAL_PORT_MIN: u16 = 32768;
 
 pub struct Node {
     pub config: Config,
@@ -35,7 +38,7 @@ pub struct Node {
 
 /// What the agent makes of a container if its checks pass and no override applies.
 pub struct Forecast {
-    /// The verdict of the engine's health check. Unless it is `Up`, there may be no records.
+    /// The verdict of the engine's health check. If it is `Down`, there may be no records.
     pub health: State,
     /// By key.
     pub records: BTreeMap<String, Record>,
@@ -43,6 +46,8 @@ pub struct Forecast {
     pub unrouted: Option<String>,
     /// The registered TCP ports on which it listens, by their numbers inside the container.
     pub open_ports: BTreeSet<u16>,
+    /// All fixed TCP ports on which other containers can reach it. Empty on the host's network, and if its process is not visible.
+    pub listening: BTreeSet<u16>,
     /// Whether one of its routed ports has a connection.
     pub is_called: bool,
     pub drain_delay: Duration,
@@ -114,13 +119,16 @@ impl Node {
         let Some(container) = self.inspector.engine.inspect_now(id).await? else {
             return Ok(None);
         };
-        let container = self.inspector.with_shared_network(container).await?;
+        let mut container = self.inspector.with_shared_network(container).await?;
         let health = self
             .inspector
             .rules
             .gate
             .evaluate(&container, wall_nanos())
             .state;
+        if health == State::Starting {
+            container.health = Some(Health::Healthy);
+        }
         let evaluation = self.inspector.evaluate_healthy(&container);
         let check_ms = evaluation.checks.iter().map(|check| {
             let rounds = 2 * u64::from(check.spec.rise);
@@ -154,6 +162,7 @@ impl Node {
             health,
             records,
             unrouted: evaluation.unrouted,
+            listening: fixed_ports(&container),
             open_ports,
             is_called,
             check_time,
@@ -193,6 +202,17 @@ pub fn store(
     let config = Config::resolve(&args)
         .map_err(|error| Failure::usage(error.to_string()).maybe_hint(error.hint()))?;
     Ok(config.store)
+}
+
+fn fixed_ports(container: &Container) -> BTreeSet<u16> {
+    let run = container
+        .process
+        .as_deref()
+        .filter(|_| container.network_mode != NetworkMode::Host);
+    let all = run.and_then(tcp_listeners).into_iter().flatten();
+    all.filter(|at| !at.ip().is_loopback() && at.port() < EPHEMERAL_PORT_MIN)
+        .map(|at| at.port())
+        .collect()
 }
 
 /// Tries the registered address last, because the engine accepts connections to a published port before the container does.
