@@ -7,6 +7,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
+use std::process::Command;
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
@@ -356,4 +357,45 @@ fn a_proxy_that_cannot_drop_a_reused_address_is_stopped() {
     assert!(http::get_from(site.address, "gone.test", "/").is_err());
     site.start(&[]);
     site.answers(HOST, 200);
+}
+
+#[test]
+fn a_proxy_whose_reload_was_only_slow_keeps_running() {
+    let mut site = Site::new(Shape::Up, "nginx");
+    site.start(&[KEEP]);
+    guard(&site, 0);
+    let port = port::free();
+    site.run_instance("gone", ("gone", port));
+    site.follows("barrier");
+    await_servers(&site, 3);
+    site.end(Signal::TERM);
+    // The master sleeps until this pipe has a writer.
+    let [file, pipe] = ["nginx.cfg", "slow"].map(|name| site.folder().unwrap().join(name));
+    assert!(
+        Command::new("mkfifo")
+            .arg(&pipe)
+            .status()
+            .unwrap()
+            .success()
+    );
+    std::fs::write(
+        &file,
+        format!("{}include {};\n", read(&file), pipe.display()),
+    )
+    .unwrap();
+    site.end_container("gone");
+    // The fault: four times as long as the guard waits for an idle master.
+    std::thread::sleep(Duration::from_secs(2));
+    let _writer = std::fs::File::options()
+        .read(true)
+        .write(true)
+        .open(&pipe)
+        .unwrap();
+    let stranger = TcpListener::bind(("127.0.0.1", port)).unwrap();
+    // The guard's time to see the stranger, and to stop the proxy by mistake.
+    std::thread::sleep(Duration::from_secs(2));
+    assert_taken_out(&site, "gone.test");
+    drop(stranger);
+    site.end_container("barrier");
+    assert_taken_out(&site, "barrier.test");
 }

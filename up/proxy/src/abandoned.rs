@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 
 use transport::socket_table::{self, CLOSE_WAIT, OWN};
 
-use crate::streams::Stream;
-use crate::take_out::send;
+use crate::streams::{Stream, send};
 use crate::traffic;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -4,6 +4,14 @@
 //! confd does the same, but may be stopped, hang, or fail to replace the file. The guard needs only that file (`marks.rs`).
 //! `stale.rs` covers the workers that still run on an earlier one.
 
+mod exits;
+mod marks;
+mod reuse;
+mod stale;
+mod take_out;
+mod unix_table;
+mod waiting;
+
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -17,14 +25,14 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use rustix::process::{Pid, Resource, getppid, getrlimit, setrlimit};
 
-use crate::exits::{Exits, POLL_INTERVAL};
-use crate::marks::{Mark, marks};
+use self::exits::{Exits, POLL_INTERVAL};
+use self::marks::{Mark, marks};
+use self::reuse::accepting;
+use self::stale::Stale;
+use self::take_out::{Haproxy, Nginx};
 use crate::output;
 use crate::process::{self, Process};
 use crate::proxy::Proxy;
-use crate::reuse::accepting;
-use crate::stale::Stale;
-use crate::take_out::{self, Haproxy};
 
 /// Names the current guard. A guard ends when this file changes.
 const PID_FILE: &str = "guard.pid";
@@ -51,6 +59,7 @@ struct Guard<'a> {
     proxy: Process,
     master: String,
     exits: Exits,
+    nginx: Nginx,
     haproxy: Haproxy,
     stale: Stale,
     /// When the file first named a process that has ended, if the guard has yet to act.
@@ -105,6 +114,7 @@ pub fn run(args: &Args) {
         master: agent::process::run_name(proxy.pid).unwrap_or_default(),
         proxy,
         exits: Exits::default(),
+        nginx: Nginx::default(),
         haproxy: Haproxy::default(),
         stale: Stale::load(&args.folder),
         due_since: None,
@@ -198,7 +208,7 @@ impl Guard<'_> {
                 return Some(CONFD_WAIT - waited);
             }
             let result = match kind {
-                Proxy::Nginx => take_out::from_nginx(&self.proxy, (file, text), ended),
+                Proxy::Nginx => self.nginx.take_out(&self.proxy, (file, text), ended),
                 Proxy::Haproxy => (self.haproxy).take_out((&self.proxy, folder), text, ended),
             };
             self.report(ended, &result);
@@ -210,6 +220,16 @@ impl Guard<'_> {
             && !self.is_muster_running()
             && !accepting(ended.iter().map(|mark| mark.address)).is_empty()
         {
+            // On a busy host, the proxy may only have been slow.
+            let result = match kind {
+                Proxy::Nginx => self.nginx.await_reload(&self.proxy),
+                Proxy::Haproxy => (self.haproxy).take_out((&self.proxy, folder), text, ended),
+            };
+            if result.is_ok() {
+                tracing::info!("the proxy has now dropped the ended containers");
+                self.has_failed = false;
+                return Some(Duration::ZERO);
+            }
             tracing::error!(
                 "stopping the proxy, because it would send a route's requests to another container; start muster"
             );

@@ -160,9 +160,18 @@ impl Process {
         self.proxy == Proxy::Haproxy && self.has_master() && !is_idle(&self.status())
     }
 
-    /// Whether the master computes, or waits for a processor or the disk.
+    /// Whether the master computes, or waits for a processor or the disk, or a new worker of nginx has yet to take its own title.
     pub(crate) fn is_working(&self) -> bool {
-        self.has_master() && !self.status().contains("\nState:\tS")
+        let is_starting = |pid| {
+            let title = std::fs::read_to_string(format!("/proc/{pid}/cmdline"));
+            title.is_ok_and(|title| title.contains("master process"))
+        };
+        self.has_master()
+            && (!self.status().contains("\nState:\tS")
+                || listed_children(self.pid)
+                    .into_iter()
+                    .flatten()
+                    .any(is_starting))
     }
 
     /// The master's status (proc_pid_status(5)).

@@ -1,7 +1,12 @@
 //! The streams of a haproxy worker: one for each request and each WebSocket (haproxy's management guide, "show sess").
 
-use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::io::{self, Read as _, Write as _};
+use std::net::{IpAddr, Shutdown, SocketAddr};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::Duration;
+
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A line of `show sess`.
 pub(crate) struct Stream<'a> {
@@ -41,4 +46,14 @@ impl<'a> Stream<'a> {
             .iter()
             .any(|status| details.contains(status)))
     }
+}
+
+/// Sends a command of haproxy's runtime API, and returns the response.
+pub(crate) fn send(socket: &Path, command: &str) -> io::Result<String> {
+    let (mut stream, mut response) = (UnixStream::connect(socket)?, String::new());
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+    stream.write_all(format!("{command}\n").as_bytes())?;
+    stream.shutdown(Shutdown::Write)?;
+    stream.read_to_string(&mut response)?;
+    Ok(response)
 }

@@ -11,11 +11,11 @@ use rustix::process::{Gid, Pid, Resource, Rlimit, Uid, prlimit};
 use rustix::thread::{set_thread_res_gid, set_thread_res_uid};
 use transport::socket_table::{self, Entry, OWN, SYN_SENT};
 
-use crate::marks::ANY_PEER;
+use super::marks::ANY_PEER;
+use super::take_out;
+use super::unix_table;
 use crate::proxy::Proxy;
 use crate::streams::Stream;
-use crate::take_out;
-use crate::unix_table;
 
 /// Each needs a command, and the guard has little time. A further stream counts as waiting.
 const STREAMS_MAX: usize = 500;

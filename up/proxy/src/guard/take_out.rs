@@ -3,17 +3,16 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, Read as _, Write as _};
-use std::net::Shutdown;
+use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::marks::{Mark, haproxy_servers, nginx_edits};
+use super::marks::{Mark, haproxy_servers, nginx_edits};
 use crate::process::Process;
+use crate::streams::send;
 
 /// In place of a backend's name.
 pub(crate) const ALL_ROUTES: &str = "all";
@@ -24,38 +23,58 @@ const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 const RELOAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// haproxy's master answers nothing while it reads its file.
 const MASTER_TIMEOUT: Duration = Duration::from_secs(2);
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// `text` is the content of `file`. The edits are made in place: they then need no free space, and cannot undo a newer file
-/// that confd has renamed to the same path.
-pub(crate) fn from_nginx(
-    proxy: &Process,
-    (file, text): (&File, &str),
-    ended: &[Mark<'_>],
-) -> io::Result<()> {
-    for (range, new) in nginx_edits(text, ended) {
-        file.write_all_at(new.as_bytes(), range.start as u64)?;
+/// The workers that nginx had before the guard's last reload; `None` if its file could not be edited.
+#[derive(Default)]
+pub(crate) struct Nginx(Option<Vec<(i32, u64)>>);
+
+impl Nginx {
+    /// `text` is the content of `file`. The edits are made in place: they then need no free space, and cannot undo a newer file
+    /// that confd has renamed to the same path.
+    pub(crate) fn take_out(
+        &mut self,
+        proxy: &Process,
+        (file, text): (&File, &str),
+        ended: &[Mark<'_>],
+    ) -> io::Result<()> {
+        self.0 = None;
+        for (range, new) in nginx_edits(text, ended) {
+            file.write_all_at(new.as_bytes(), range.start as u64)?;
+        }
+        let [_, before] = proxy.workers();
+        self.0 = Some(before);
+        proxy.signal(Signal::HUP);
+        self.await_reload(proxy)
     }
-    let [_, before] = proxy.workers();
-    proxy.signal(Signal::HUP);
-    let (start, mut worked_at) = (Instant::now(), Instant::now());
-    while start.elapsed() < RELOAD_TIMEOUT && worked_at.elapsed() < IDLE_TIMEOUT {
-        let [_, now] = proxy.workers();
-        let (old, new): (Vec<_>, Vec<_>) = now.into_iter().partition(|one| before.contains(one));
-        if !new.is_empty() && new.len() >= old.len() {
-            // The master would let them accept connections for another 100 ms.
-            for pid in old.iter().filter_map(|(pid, _)| Pid::from_raw(*pid)) {
-                // Fails only if it has just ended.
-                let _ = kill_process(pid, Signal::QUIT);
+
+    /// Waits for the new workers for as long as nginx works on them.
+    pub(crate) fn await_reload(&self, proxy: &Process) -> io::Result<()> {
+        let (start, mut worked_at) = (Instant::now(), Instant::now());
+        while let Some(before) = &self.0 {
+            // In this order, a pause of the guard itself is followed by another look.
+            let is_late = worked_at.elapsed() >= IDLE_TIMEOUT;
+            let is_working = proxy.is_working();
+            let [_, now] = proxy.workers();
+            let (old, new): (Vec<_>, Vec<_>) =
+                now.into_iter().partition(|one| before.contains(one));
+            if !new.is_empty() && new.len() >= old.len() {
+                // The master would let them accept connections for another 100 ms.
+                for pid in old.iter().filter_map(|(pid, _)| Pid::from_raw(*pid)) {
+                    // Fails only if it has just ended.
+                    let _ = kill_process(pid, Signal::QUIT);
+                }
+                return Ok(());
             }
-            return Ok(());
+            if (is_late && !is_working) || start.elapsed() >= RELOAD_TIMEOUT {
+                break;
+            }
+            if is_working {
+                worked_at = Instant::now();
+            }
+            std::thread::sleep(POLL_INTERVAL);
         }
-        if proxy.is_working() {
-            worked_at = Instant::now();
-        }
-        std::thread::sleep(POLL_INTERVAL);
+        Err(io::Error::other("nginx did not load its file"))
     }
-    Err(io::Error::other("nginx did not load its file"))
 }
 
 /// The servers that the guard has put into maintenance, each as `BACKEND/SERVER`.
@@ -162,13 +181,4 @@ fn order(folder: &Path, command: &str) -> io::Result<()> {
             Err(_) => std::thread::sleep(POLL_INTERVAL),
         }
     }
-}
-
-pub(crate) fn send(socket: &Path, command: &str) -> io::Result<String> {
-    let (mut stream, mut response) = (UnixStream::connect(socket)?, String::new());
-    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
-    stream.write_all(format!("{command}\n").as_bytes())?;
-    stream.shutdown(Shutdown::Write)?;
-    stream.read_to_string(&mut response)?;
-    Ok(response)
 }

@@ -15,13 +15,13 @@ use std::time::{Duration, Instant, SystemTime};
 use agent::process::Stat;
 use serde::{Deserialize, Serialize};
 
-use crate::exits::Exits;
-use crate::marks::{Mark, haproxy_marked, peers};
+use super::exits::Exits;
+use super::marks::{Mark, haproxy_marked, peers};
+use super::reuse::{Interfaces, POLL_INTERVAL, accepting};
+use super::take_out::Haproxy;
+use super::waiting;
 use crate::process::Process;
 use crate::proxy::Proxy;
-use crate::reuse::{Interfaces, POLL_INTERVAL, accepting};
-use crate::take_out::Haproxy;
-use crate::waiting;
 
 /// Holds the servers for the next guard.
 const FILE: &str = "guard.json";
