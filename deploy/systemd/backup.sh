@@ -39,7 +39,7 @@ for name in fleet sealing.key; do
     if [ -e "$data/$name" ]; then set -- "$@" "$name"; fi
 done
 [ $# -gt 0 ] || fail "$data has no keys" "$kept; set MUSTER_BACKUP_DATA_DIR to the data folder of \`muster up\`"
-{ tar -C "$data" -cf "$new/keys.tar" "$@" && tar -tf "$new/keys.tar"; } >/dev/null || fail "the keys could not be saved" "$kept"
+{ tar -C "$data" -chf "$new/keys.tar" "$@" && tar -tf "$new/keys.tar"; } >/dev/null || fail "the keys could not be saved" "$kept"
 
 backup=$root/$(date -u +%Y-%m-%dT%H-%M-%SZ)
 sync "$new"/* "$new"

@@ -138,6 +138,7 @@ fn a_released_fleet_starts_with_its_routes_and_certificates() {
         assert_settings_roll_back(hosts[1]);
         assert_single_services_keep_their_places(hosts[0]);
     });
+    assert_backups_restore_by_one_recipe();
 }
 
 /// A new copy of each service is kept out, by the kept holder and the kept reservation. The worker that wrote
@@ -179,15 +180,101 @@ fn the_backups_of_a_release_open_with_their_certificates() {
         for mut command in [restore, tar] {
             assert!(command.status().expect("it runs").success(), "{command:?}");
         }
-        host.start();
-        let authority = fs::read_to_string(kept.path().join("authority.pem")).expect("the CA");
-        assert_eq!(
-            run(&host, "certs trust --print").as_deref(),
-            Ok(authority.trim())
-        );
-        let listed = run(&host, "certs").expect("the certificates");
-        assert!(listed.contains("kept.example.com"), "{listed}");
+        assert_starts_with_certificates(&mut host, kept.path());
     }
+}
+
+fn assert_starts_with_certificates(host: &mut Host, kept: &Path) {
+    host.start();
+    let authority = fs::read_to_string(kept.join("authority.pem")).expect("the CA");
+    assert_eq!(
+        run(host, "certs trust --print").as_deref(),
+        Ok(authority.trim())
+    );
+    let listed = run(host, "certs").expect("the certificates");
+    assert!(listed.contains("kept.example.com"), "{listed}");
+}
+
+fn recover(host: &Host, from: &Path) -> Result<String, String> {
+    host.try_ask(&["recover", "--yes", "--from", from.to_str().expect("text")])
+}
+
+/// The fleet's backup has the addresses of the archives.
+fn assert_backups_restore_by_one_recipe() {
+    let kept = unpack("544432e");
+    for (name, text) in [
+        ("alone", "without a fleet"),
+        ("fleet", "Its hosts are h1, h2"),
+    ] {
+        let mut host = Host::new("h1");
+        let said = recover(&host, &kept.path().join("backups").join(name)).expect("a restore");
+        assert!(
+            said.contains(text) && !said.contains("is missing"),
+            "{said}"
+        );
+        assert_starts_with_certificates(&mut host, kept.path());
+        assert_eq!(
+            sealing_key(&host.data()),
+            sealing_key(&kept.path().join("h1"))
+        );
+        host.put("new", "written");
+    }
+}
+
+fn sealing_key(data: &Path) -> Vec<u8> {
+    fs::read(data.join("sealing.key")).expect("a key")
+}
+
+#[test]
+fn a_damaged_backup_is_refused_before_anything_is_replaced() {
+    let (kept, mut host) = (unpack("544432e"), Host::new("other"));
+    host.start();
+    host.stop();
+    let (own, key) = (
+        sealing_key(&host.data()),
+        sealing_key(&kept.path().join("h1")),
+    );
+    let [alone, fleet] = ["backups/alone", "backups/fleet"].map(|name| kept.path().join(name));
+    for (file, marks) in [
+        (alone.join("store.db"), vec![&b"CERTIFICATE"[..]]),
+        (alone.join("keys.tar"), vec![&key[..], b"sealing.key"]),
+        (
+            fleet.join("keys.tar"),
+            vec![&b"store_generation"[..], b"BEGIN PRIVATE"],
+        ),
+    ] {
+        let whole = fs::read(&file).unwrap();
+        let flipped = marks.iter().map(|mark| {
+            let mut bytes = whole.clone();
+            bytes[whole
+                .windows(mark.len())
+                .position(|one| one == *mark)
+                .unwrap()] ^= 1;
+            bytes
+        });
+        for bytes in flipped.chain([Vec::new(), whole[..1024].to_vec(), vec![0; whole.len()]]) {
+            fs::write(&file, bytes).unwrap();
+            let refusal = recover(&host, file.parent().unwrap()).unwrap_err();
+            assert!(
+                refusal.contains(file.file_name().unwrap().to_str().unwrap()),
+                "{refusal}"
+            );
+            let left = ["store", "set-aside", "fleet", "store.restoring"]
+                .map(|name| host.data().join(name).exists());
+            assert_eq!(left, [true, false, false, false]);
+            assert_eq!(sealing_key(&host.data()), own);
+        }
+        fs::write(&file, whole).unwrap();
+    }
+    let refusal = recover(&host, kept.path()).unwrap_err();
+    assert!(refusal.contains("the folder of one backup"), "{refusal}");
+    let said = recover(&host, &alone.join("store.db")).unwrap();
+    assert!(said.contains("certificates is missing"), "{said}");
+    recover(&host, &alone).unwrap();
+    assert_eq!(
+        [host.data(), host.data().join("set-aside")].map(|data| sealing_key(&data)),
+        [key, own]
+    );
 }
 
 fn unpack(release: &str) -> tempfile::TempDir {

@@ -22,7 +22,7 @@ pub(crate) const FORMAT: u32 = 1;
 pub(crate) const FLEET: &str = "fleet";
 pub(crate) const STORE: &str = "store";
 pub(crate) const SEALING_KEY: &str = "sealing.key";
-const STATE: &str = "fleet/state.json";
+pub(crate) const STATE: &str = "fleet/state.json";
 /// The token of a join whose outcome is unknown.
 pub(crate) const PENDING_TOKEN: &str = "fleet/token";
 /// Says that this folder is a copy of a running host's. It keeps the host from starting.
@@ -229,6 +229,18 @@ impl Folder {
         })
     }
 
+    /// Moves a file or folder here from another folder on this disk, if it exists there.
+    pub(crate) fn take(&self, name: &str, from: &Self) -> Result<(), Failure> {
+        let (from, to) = (from.path(name), self.path(name));
+        let rename = || {
+            if from.try_exists()? {
+                fs::rename(&from, &to)?;
+            }
+            File::open(&self.0)?.sync_all()
+        };
+        rename().map_err(|error| Failure::during(&format!("replace {}", to.display()), &error))
+    }
+
     /// Ends the membership. The state goes last: until then, the next start learns of the removal again.
     pub(crate) fn leave(&self) -> Result<PathBuf, Failure> {
         [STORE, SEALING_KEY, FLEET]
@@ -238,6 +250,6 @@ impl Folder {
     }
 }
 
-fn create(folder: &Path) -> io::Result<()> {
+pub(crate) fn create(folder: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(folder)
 }

@@ -5,10 +5,11 @@
 //! other hosts, `client_port` the local clients and `control` the operator. `leader` runs on the store's leader, and `contact`
 //! on the others. `join` and `welcome` are the two sides of a join.
 //!
-//! Each module imports only from those before it: `token`, `table`, `admission`, `voters`, `address`, `wire`, `folder`, `message`, `voter_call`, `worker`, `keys`, `cut_off`, `removal`, `config`, `control`, `tunnel`, `local_store`, `relay_port`, `callbacks`, `node`, `orders`, `client_port`, `grant_port`, `leader`, `contact`, `welcome`, `commands`, `recovery`, `join`, `traffic`, `listener`, `service`.
+//! Each module imports only from those before it: `token`, `table`, `admission`, `voters`, `address`, `wire`, `folder`, `message`, `voter_call`, `worker`, `keys`, `cut_off`, `removal`, `config`, `control`, `tunnel`, `local_store`, `relay_port`, `callbacks`, `node`, `orders`, `client_port`, `grant_port`, `leader`, `contact`, `welcome`, `commands`, `backup`, `recovery`, `join`, `traffic`, `listener`, `service`.
 
 mod address;
 pub mod admission;
+mod backup;
 mod callbacks;
 mod client_port;
 mod commands;
@@ -48,7 +49,7 @@ pub use self::folder::{Folder, State};
 pub use self::grant_port::{GrantConnection, GrantPort, GrantServer};
 pub use self::join::enter;
 pub use self::message::{Command, GrantCaller, Invite, Outcome};
-pub use self::recovery::restore;
+pub use self::recovery::{Restore, restore};
 pub use self::relay_port::{RelayCallers, RelayPort, RelayReport, await_free_port};
 pub use self::service::{Fleet, Status};
 pub use self::token::{Token, TokenError};

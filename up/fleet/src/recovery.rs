@@ -6,14 +6,17 @@ use std::path::Path;
 
 use agent::Failure;
 use catalog::fleet::{Host, PREFIX, Role};
+use certs::SealingKey;
 use certs::identity::Identity;
 use futures::future::join_all;
+use store_machine::Machine;
 use store_machine::request::RangeRequest;
 use store_server::replica::handle::{Consistency, MemberInfo};
 use tokio::time::timeout;
 
 use crate::address;
-use crate::folder::{Folder, STORE, State};
+use crate::backup;
+use crate::folder::{FLEET, Folder, SEALING_KEY, STORE, State, create};
 use crate::keys::{self, Stored};
 use crate::message::{Hello, Outcome, Problem, RESTORE_REFUSAL, Reply, Report, Request};
 use crate::node::{Node, now_ms};
@@ -92,57 +95,115 @@ pub(crate) async fn recover(node: &Node, confirmed: bool) -> Result<Outcome, Pro
     Ok(outcome)
 }
 
-/// Replaces the store of a stopped member. `unpack` restores the backup into the folder that it is given, and `confirm`
-/// gets the names of the backup's hosts and of the running members that still have a copy. Returns the host's saved address if
-/// this machine lacks it and will announce it anyway.
+/// What a restore does.
+pub struct Restore {
+    /// The names of the backup's hosts; empty for a host without a fleet.
+    pub hosts: Vec<String>,
+    /// The running members that still have a copy of the store.
+    pub copies: Vec<String>,
+    /// The data folder will not have the sealing key of the backup's certificates.
+    pub lacks_key: bool,
+    /// The host's saved address, if this machine lacks it and will announce it anyway.
+    pub foreign: Option<IpAddr>,
+}
+
+/// Replaces the store of a stopped host, and its keys with those of `archive`. `unpack` restores the snapshot into the folder
+/// that it is given. Nothing is replaced before all is unpacked, checked and confirmed.
 pub async fn restore(
     folder: &Folder,
+    archive: Option<&Path>,
     unpack: impl FnOnce(&Path) -> Result<(), Failure>,
-    confirm: impl FnOnce(&[String], &[String]) -> Result<(), Failure>,
-) -> Result<Option<IpAddr>, Failure> {
-    let mut state = folder
-        .state()?
-        .filter(|state| state.role == Role::Member)
-        .ok_or_else(|| {
-            Failure::new(format!(
-                "{} is not the data folder of a member",
-                folder.0.display()
-            ))
-            .hint("copy `fleet` and `sealing.key` from a member's backup into it")
-        })?;
+    confirm: impl FnOnce(&Restore) -> Result<(), Failure>,
+) -> Result<Restore, Failure> {
     if crate::control::is_running(folder) {
         return Err(
             Failure::new("muster up is running with this data folder").hint("stop it first")
         );
     }
-    let identity = folder.identity()?;
-    let (id, path) = (identity.id.clone(), folder.path(RESTORING));
-    let prepare = async {
-        unpack(&path)?;
-        let stored = read(&path)?;
-        if stored
-            .hosts
-            .iter()
-            .all(|host| host.id != id || host.leaving)
-        {
-            return Err(Failure::new(format!(
-                "the backup does not list this host, {}",
-                state.name
-            ))
-            .hint("restore it on a member that was in the fleet at that time"));
-        }
-        let copies = check_stopped(&identity, &state, &stored.hosts).await?;
-        let hosts = Vec::from_iter(stored.hosts.iter().map(|host| host.name.clone()));
-        confirm(&hosts, &copies)?;
-        Ok(stored)
-    };
+    let staged = Folder(folder.path(RESTORING));
     // A leftover makes `unpack` fail with the reason.
-    let _ = std::fs::remove_dir_all(&path);
-    let stored = prepare
-        .await
-        .inspect_err(|_| drop(std::fs::remove_dir_all(&path)))?;
-    // The old store goes first, so that it never runs under the new generation.
-    folder.set_aside(STORE)?;
+    let _ = std::fs::remove_dir_all(&staged.0);
+    let steps = async {
+        create(&staged.0)
+            .map_err(|error| Failure::during(&format!("create {}", staged.0.display()), &error))?;
+        if let Some(archive) = archive {
+            backup::unpack_keys(archive, &staged)?;
+        }
+        unpack(&staged.path(STORE))?;
+        let (restore, state) = plan(folder, &staged, archive).await?;
+        confirm(&restore)?;
+        // The old store goes first, so that it never runs under the new generation.
+        folder.set_aside(STORE)?;
+        if archive.is_some() {
+            folder.set_aside(FLEET)?;
+            folder.take(FLEET, &staged)?;
+        }
+        if staged.path(SEALING_KEY).exists() {
+            folder.set_aside(SEALING_KEY)?;
+            folder.take(SEALING_KEY, &staged)?;
+        }
+        if let Some(state) = state {
+            folder.save(&state)?;
+        }
+        folder.take(STORE, &staged).map(|()| restore)
+    };
+    let result = steps.await;
+    // The next restore tries again.
+    let _ = std::fs::remove_dir_all(&staged.0);
+    result
+}
+
+/// Checks the unpacked backup. Also returns the host's next state in its fleet.
+async fn plan(
+    folder: &Folder,
+    staged: &Folder,
+    archive: Option<&Path>,
+) -> Result<(Restore, Option<State>), Failure> {
+    let (machine, stored) = read(&staged.path(STORE))?;
+    let [saved, own] = [staged, folder].map(|one| SealingKey::read(&one.path(SEALING_KEY)).ok());
+    let mut restore = Restore {
+        hosts: Vec::new(),
+        copies: Vec::new(),
+        lacks_key: backup::needs_other_key(&machine, saved.as_ref().or(own.as_ref())),
+        foreign: None,
+    };
+    if restore.lacks_key && saved.is_some() {
+        return Err(Failure::new("the sealing key in keys.tar is damaged, or is not that of the backup's certificates").hint(
+            "nothing was changed; use another backup. If `muster up` gets its key from --sealing-key, unpack keys.tar \
+             into the data folder, and name store.db with --from",
+        ));
+    }
+    let keys = if archive.is_some() { staged } else { folder };
+    let mut state = match keys.state()? {
+        Some(state) if state.role == Role::Member => state,
+        None if archive.is_some() || stored.hosts.is_empty() => {
+            // The backup is from before the first invitation, and this host would leave its fleet.
+            if let (Ok(Some(state)), Ok(identity)) = (folder.state(), folder.identity()) {
+                restore.copies = check_stopped(&identity, &state, &state.table.hosts).await?;
+            }
+            return Ok((restore, None));
+        }
+        _ => {
+            let path = archive.unwrap_or(&folder.0).display();
+            return Err(
+                Failure::new(format!("{path} is not the data folder of a member")).hint(
+                    "give --from the folder of a member's backup, with store.db and keys.tar",
+                ),
+            );
+        }
+    };
+    let identity = keys.identity()?;
+    if (stored.hosts.iter()).all(|host| host.id != identity.id || host.leaving) {
+        return Err(Failure::new(format!(
+            "the backup does not list this host, {}",
+            state.name
+        ))
+        .hint("restore it with the keys of a member that was in the fleet at that time"));
+    }
+    restore.copies = check_stopped(&identity, &state, &stored.hosts).await?;
+    restore.hosts = stored.hosts.iter().map(|host| host.name.clone()).collect();
+    restore.foreign =
+        Some(state.socket.ip()).filter(|ip| !state.is_own_address && address::is_foreign(*ip));
     let generation = next_generation(state.table.version);
     state.store_generation = generation;
     state.table = Table {
@@ -153,10 +214,7 @@ pub async fn restore(
         },
         hosts: stored.hosts,
     };
-    folder.save(&state)?;
-    std::fs::rename(&path, folder.path(STORE))
-        .map_err(|error| Failure::during("move the restored store into place", &error))?;
-    Ok(Some(state.socket.ip()).filter(|ip| !state.is_own_address && address::is_foreign(*ip)))
+    Ok((restore, Some(state)))
 }
 
 /// Refuses while the fleet works or this host's original runs, so that the test of a backup does not roll the fleet back.
@@ -202,11 +260,12 @@ async fn check_stopped(
     )
 }
 
-fn read(path: &Path) -> Result<Stored, Failure> {
+fn read(path: &Path) -> Result<(Machine, Stored), Failure> {
     let read = store_server::replica::store::read(path, None)
         .map_err(|error| Failure::from_error(&error))?;
     let (_, machine) = read.ok_or_else(|| Failure::new("the backup holds no store"))?;
     let pairs = machine.range(&RangeRequest::latest(keys::below(PREFIX)));
     let pairs = pairs.map_err(|refusal| Failure::during("read the backup", &refusal))?;
-    Ok(Stored::parse(machine.revision().0, &pairs.kvs)?)
+    let stored = Stored::parse(machine.revision().0, &pairs.kvs)?;
+    Ok((machine, stored))
 }

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 
 use agent::Failure;
 use clap::Parser as _;
-use fleet::{Command, Outcome};
+use fleet::{Command, Outcome, Restore};
 
 use crate::running::Running;
 
 #[derive(Debug, clap::Args)]
 pub struct RecoverArgs {
-    /// Restore this file of `muster ctl snapshot save` instead of continuing with this host's copy; stop `muster up` first
+    /// Restore a backup's folder with store.db and keys.tar, or only a file of `muster ctl snapshot save`; stop `muster up` first
     #[arg(long, value_name = "SNAPSHOT")]
     from: Option<PathBuf>,
     /// Do not ask
@@ -22,41 +22,8 @@ pub struct RecoverArgs {
 }
 
 pub async fn run(args: &RecoverArgs) -> Result<(), Failure> {
-    if let Some(snapshot) = &args.from {
-        let foreign = fleet::restore(
-            &args.running.folder()?,
-            |folder| unpack(snapshot, folder),
-            |hosts, copies| {
-                println!(
-                    "No host that this one reaches has a majority. The whole fleet goes back to this backup, and every \
-                     later write is lost."
-                );
-                println!(
-                    "Its hosts are {}. Any other host must join again.",
-                    hosts.join(", ")
-                );
-                if !copies.is_empty() {
-                    println!(
-                        "A copy of the store still runs on {}. To keep its writes, run `muster recover` there \
-                         instead, without --from.",
-                        copies.join(", ")
-                    );
-                }
-                confirm(args.yes)
-            },
-        )
-        .await?;
-        match foreign {
-            None => {
-                println!("restored; start `muster up`, and the other hosts follow by themselves");
-            }
-            Some(ip) => println!(
-                "restored, but this machine does not have the host's saved address, {ip}\nUnless that address still \
-                 leads here, start `muster up` with --fleet-address and this machine's address. The other hosts then \
-                 follow by themselves."
-            ),
-        }
-        return Ok(());
+    if let Some(backup) = &args.from {
+        return restore(backup, args).await;
     }
     if let Outcome::Recovery { silent, revision } = args
         .running
@@ -79,6 +46,69 @@ pub async fn run(args: &RecoverArgs) -> Result<(), Failure> {
         .await?;
     println!("recovered; remove the hosts that will not come back with `muster hosts remove NAME`");
     Ok(())
+}
+
+async fn restore(backup: &Path, args: &RecoverArgs) -> Result<(), Failure> {
+    let (snapshot, archive) = match backup.is_dir() {
+        true => (backup.join("store.db"), Some(backup.join("keys.tar"))),
+        false => (backup.to_owned(), None),
+    };
+    if archive.is_some() && matches!(snapshot.try_exists(), Ok(false)) {
+        return Err(
+            Failure::new(format!("{} has no store.db", backup.display())).hint(
+                "name the folder of one backup, such as /var/backups/muster/2026-12-29T00-14-07Z",
+            ),
+        );
+    }
+    let restored = fleet::restore(
+        &args.running.folder()?,
+        archive.as_deref(),
+        |folder| unpack(&snapshot, folder),
+        |restore| {
+            describe(restore);
+            confirm(args.yes)
+        },
+    )
+    .await?;
+    match restored.foreign {
+        None if restored.hosts.is_empty() => println!("restored; start `muster up`"),
+        None => println!("restored; start `muster up`, and the other hosts follow by themselves"),
+        Some(ip) => println!(
+            "restored, but this machine does not have the host's saved address, {ip}\nUnless that address still \
+             leads here, start `muster up` with --fleet-address and this machine's address. The other hosts then \
+             follow by themselves."
+        ),
+    }
+    Ok(())
+}
+
+fn describe(restore: &Restore) {
+    if restore.hosts.is_empty() {
+        println!(
+            "The backup is of a host without a fleet. This host goes back to it, and every later write is lost."
+        );
+    } else {
+        println!(
+            "No host that this one reaches has a majority. The whole fleet goes back to this backup, and every \
+             later write is lost."
+        );
+        println!(
+            "Its hosts are {}. Any other host must join again.",
+            restore.hosts.join(", ")
+        );
+    }
+    if !restore.copies.is_empty() {
+        println!(
+            "A copy of the store still runs on {}. To keep its writes, run `muster recover` there instead, without --from.",
+            restore.copies.join(", ")
+        );
+    }
+    if restore.lacks_key {
+        println!(
+            "The sealing key of the backup's certificates is missing. To keep them, give --from a folder whose keys.tar \
+             has that key, or start `muster up` with --sealing-key."
+        );
+    }
 }
 
 /// The restore of `muster utl`, which raises the revision, so that no agent takes old data for new.
