@@ -38,6 +38,8 @@ pub(super) struct Clients {
     pub(super) seen: Mutex<Seen>,
     pub(super) is_over: AtomicBool,
     orders: AtomicUsize,
+    /// A stream ends when this changes.
+    reopenings: AtomicUsize,
 }
 
 /// `headers` are whole lines.
@@ -90,6 +92,10 @@ impl Clients {
             });
             self.repeat(scope, move || self.hold_stream(front, address));
         }
+    }
+
+    pub(super) fn reopen_streams(&self) {
+        self.reopenings.fetch_add(1, Ordering::Relaxed);
     }
 
     fn repeat<'s>(&'s self, scope: &'s Scope<'s, '_>, action: impl Fn() + Send + 's) {
@@ -149,6 +155,7 @@ impl Clients {
     /// Reads numbered lines from an upgraded connection until it ends.
     fn hold_stream(&self, front: usize, address: SocketAddr) {
         let (mut instance, mut last) = (None, Instant::now());
+        let reopenings = self.reopenings.load(Ordering::Relaxed);
         let mut read = || {
             let mut stream = TcpStream::connect_timeout(&address, http::TIMEOUT)?;
             stream.set_read_timeout(Some(http::TIMEOUT))?;
@@ -178,7 +185,9 @@ impl Clients {
                         .find(|host| line.contains(&shop::name(*host))),
                     Instant::now(),
                 );
-                if self.is_over.load(Ordering::Relaxed) {
+                if self.is_over.load(Ordering::Relaxed)
+                    || self.reopenings.load(Ordering::Relaxed) != reopenings
+                {
                     return Ok(());
                 }
             }

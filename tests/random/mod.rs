@@ -133,7 +133,11 @@ fn judge(
     let taken = play(&stage, fleet, round);
     let mut kept_up = has_kept_up();
     let mut violations = stage.violations.into_inner().unwrap();
-    let whole = settle(|| checks::model(fleet).and_then(|()| checks::leftovers(fleet)));
+    let whole = settle(|| {
+        checks::model(fleet)?;
+        // A replaced relay must run for as long as it carries a stream, and those of the clients have no end.
+        checks::leftovers(fleet).inspect_err(|_| clients.reopen_streams())
+    });
     kept_up &= has_kept_up();
     violations.extend(whole.clone().err());
     if whole.is_ok() {
