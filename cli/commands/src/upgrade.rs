@@ -216,8 +216,8 @@ fn margin(healthy: usize, voters: usize) -> Finding {
     if healthy > needed {
         Finding::ok(CHECK, format!("{detail}: one can be stopped"))
     } else if voters < 3 {
-        let advice = "with fewer than three voters the cluster is unavailable while one restarts: plan for a few \
-                      seconds of downtime, or add members";
+        let advice = "with fewer than three voters, changes and the store's clients wait a few seconds while one restarts; \
+                      a proxy that keeps running, as with --proxy-keep, serves all routes meanwhile";
         Finding::warning(CHECK, detail, advice)
     } else {
         let advice = "restore the missing member first";
