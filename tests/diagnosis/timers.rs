@@ -8,6 +8,7 @@ use end_to_end::net::Net;
 use end_to_end::process::Signal;
 use end_to_end::small_disk::SmallDisk;
 use end_to_end::wait;
+use serde_json::json;
 
 use crate::grants::containers::await_text;
 use crate::hosts::hosts_in;
@@ -89,35 +90,47 @@ fn the_watch_tells_each_change_once_and_repeats_a_failed_message() {
     let [host] = hosts_in(&net);
     // This stands in for `muster doctor`, whose verdict on a busy machine is not predictable.
     let program = host.folder().join("doctor");
-    fs::write(&program, "#!/bin/sh\ncat report\nexit $(cat status)\n").unwrap();
+    let real = crate::hosts::MUSTER;
+    fs::write(
+        &program,
+        format!("#!/bin/sh\n[ $2 = --json ] || exec {real} \"$@\"\ncat report\nexit 1\n"),
+    )
+    .unwrap();
     host.run("chmod +x doctor");
     host.install(&program);
     let failing = |count, name| {
-        format!(
-            "ok     store        fine\nWARN   traffic      {count} of {count}0 requests to {name} failed\n      → a hint\n"
-        )
+        let detail = format!("{count} requests to {name} failed");
+        json!([{"what": "traffic", "kind": "route", "subject": name, "state": "warning", "detail": detail, "advice": "a hint"}]).to_string()
     };
-    for (status, report, command, expected) in [
-        (0, "ok     store        fine\n".to_owned(), "cat", Ok("")),
-        (1, failing(3, "h2"), "false", Err(())),
+    let first = "muster on h1: warning\nWARN   traffic      4 requests to h2 failed\n                    → a hint";
+    let crash = "muster on h1: wrong\nWRONG  doctor       ended with status 1: a crash";
+    // Without a number, the default time applies.
+    for (seconds, report, command, expected) in [
+        ("0", "[]".to_owned(), "cat", Ok("")),
+        ("", failing(2, "h2"), "cat", Ok("")),
+        ("soon", failing(2, "h2"), "cat", Err(())),
+        ("0", failing(3, "h2"), "false", Err(())),
+        ("0", failing(4, "h2"), "cat", Ok(first)),
+        ("0", failing(17, "h2"), "cat", Ok("")),
         (
-            1,
-            failing(4, "h2"),
-            "cat",
-            Ok(
-                "muster on h1: warning\nWARN   traffic      4 of 40 requests to h2 failed\n      → a hint",
-            ),
+            "0",
+            failing(17, "h3"),
+            "echo $MUSTER_VERDICT",
+            Ok("warning"),
         ),
-        (1, failing(17, "h2"), "cat", Ok("")),
-        (1, failing(17, "h3"), "echo $MUSTER_VERDICT", Ok("warning")),
-        (0, String::new(), "cat", Ok("muster on h1: ok")),
-        (0, String::new(), "cat", Ok("")),
+        (
+            "0",
+            "[]".to_owned(),
+            "cat",
+            Ok("muster on h1: ok\nended  traffic      h3"),
+        ),
+        ("0", "[]".to_owned(), "cat", Ok("")),
+        ("0", "a crash".to_owned(), "cat", Ok(crash)),
     ] {
         fs::write(host.folder().join("report"), &report).unwrap();
-        fs::write(host.folder().join("status"), status.to_string()).unwrap();
         let told = host.try_run(&script(
             "watch",
-            &format!("MUSTER_WATCH_COMMAND='{command}'"),
+            &format!("MUSTER_WATCH_SECONDS={seconds} MUSTER_WATCH_COMMAND='{command}'"),
         ));
         assert_eq!(told.as_deref().map_err(drop), expected, "{report}");
         // As after a reboot.
@@ -144,7 +157,10 @@ fn doctor_warns_of_the_default_folders_disk_before_it_is_full() {
         .parse()
         .unwrap();
     host.run(&format!("fallocate -l {}K /var/lib/filler", free - 20_000));
-    let watch = script("watch", "MUSTER_WATCH_COMMAND=cat");
+    let watch = script(
+        "watch",
+        "MUSTER_WATCH_SECONDS=1 MUSTER_WATCH_FLAGS=--keys-max=5 MUSTER_WATCH_COMMAND=cat",
+    );
     await_text(&host, &watch, "WARN   disk ");
     disk.fill();
     await_text(&host, &watch, "WRONG  disk ");

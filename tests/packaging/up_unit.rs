@@ -26,6 +26,27 @@ fn has_failed_once(machine: &Machine, status: &str) {
     assert_eq!(found, [status, "0"], "{}", machine.journal());
 }
 
+/// Like exim, the stand-in for `mail` delivers from a child. That child waits until the unit has ended.
+fn timers_deliver_their_mail(machine: &Machine) {
+    let mail = "cat >/queued.$1\n(until [ -e /online ]; do sleep 0.2; done; mv /queued.$1 /delivered.$1) &\n";
+    machine.write("/mail", mail);
+    let settings = "MUSTER_BACKUP_HOOK='echo $1 | sh /mail backup; false'\nMUSTER_WATCH_COMMAND='sh /mail watch'\nMUSTER_WATCH_SECONDS=0\n";
+    machine.write("/etc/muster/timers.env", settings);
+    machine.shell("! systemctl start muster-backup; systemctl start muster-watch; touch /online");
+    machine.until(
+        "grep 'WARN   backup' /delivered.watch && grep /var/backups/muster/ /delivered.backup",
+    );
+
+    machine.write(
+        "/etc/muster/timers.env",
+        "MUSTER_BACKUP_DIR=/other\nMUSTER_BACKUP_HOOK='echo $$ >/hook; exec sleep 999'\n",
+    );
+    machine.shell("systemctl start --no-block muster-backup");
+    let hook = machine.until("grep . /hook");
+    machine.shell("systemctl stop muster-backup");
+    machine.until(&format!("! kill -0 {hook}"));
+}
+
 #[test]
 #[ignore = "run by `make long`"]
 fn the_packaged_unit_serves_https_and_dns_and_keeps_its_proxy_through_restarts() {
@@ -83,13 +104,25 @@ fn the_packaged_unit_serves_https_and_dns_and_keeps_its_proxy_through_restarts()
     serves_https(&machine, &later, &start_service(&later));
     assert_eq!(machine.shell(MASTER), master);
 
+    timers_deliver_their_mail(&machine);
+
     machine.shell("systemctl stop muster");
     assert_eq!(machine.property("muster", "Result"), "success");
     machine.shell(&call);
+    let settings = machine.shell("cat /etc/default/muster");
     machine.write("/etc/default/muster", "MUSTER_FLAGS=--no-such-flag\n");
     assert!(machine.try_run(&["systemctl", "start", "muster"]).is_err());
     has_failed_once(&machine, "2");
     serves_https(&machine, &name, &container);
+
+    // The manual's restore. curl still trusts only the first CA.
+    machine.write("/etc/default/muster", &settings);
+    machine.shell("muster up --proxy-stop; rm -r /var/lib/muster; systemctl reset-failed");
+    machine.shell("muster recover --yes --from /var/backups/muster/* && systemctl start muster");
+    serves_https(&machine, &name, &container);
+    machine.until(&call);
+    let master = machine.shell(MASTER);
+    machine.shell("systemctl stop muster");
 
     machine.write("/etc/default/muster", "");
     machine.shell("systemctl reset-failed; systemctl start muster-confd");

@@ -4,6 +4,7 @@
 
 mod addresses;
 mod agents;
+mod alarm;
 mod browsers;
 mod calls;
 pub(crate) mod certificates;
@@ -20,6 +21,7 @@ mod prefixes;
 mod proxies;
 pub(crate) mod relays;
 mod traffic;
+mod watch;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -131,15 +133,21 @@ pub struct Args {
     /// Print JSON: a list of objects with the fields what, kind, subject, ok, state, detail and advice
     #[arg(long)]
     json: bool,
+    /// For watch.sh: check nothing, read a report from standard input, and tell the changes that have lasted this long
+    #[arg(long, hide = true, value_name = "SECONDS")]
+    tell_after: Option<u64>,
 }
 
 /// Runs the checks, prints the findings and returns the exit status.
-pub(crate) async fn run(mut args: Args) -> ExitCode {
+pub(crate) async fn run(mut args: Args) -> Result<ExitCode, Failure> {
+    if let Some(seconds) = args.tell_after {
+        return watch::run(seconds).map(|()| ExitCode::SUCCESS);
+    }
     let found = match resolve_endpoints(&mut args.globals).await {
         Ok(()) => check(&args).await,
         Err(failure) => vec![Finding::error("store", failure.one_line(), "")],
     };
-    print_findings(&found, args.json)
+    Ok(print_findings(&found, args.json))
 }
 
 /// Prints the findings and returns the exit status.

@@ -66,7 +66,7 @@ impl Command {
             Self::Policy(args) => Box::pin(policy::run(*args)).await,
             Self::Agents(args) => agents::run(*args).await,
             Self::Status(args) => Box::pin(status::run(*args)).await,
-            Self::Doctor(args) => Ok(Box::pin(doctor::run(*args)).await),
+            Self::Doctor(args) => Box::pin(doctor::run(*args)).await,
             Self::Upgrade(args) => Ok(Box::pin(upgrade::run(*args, build)).await),
             Self::Ui(args) => ui::run(*args).await,
         };

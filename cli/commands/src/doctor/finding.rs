@@ -1,13 +1,15 @@
 //! The result of one check, printed in the same line format as `registrator doctor`.
 //! The worst severity determines the exit status.
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 /// The kind of a finding from a brief measurement, which any busy moment can cause.
 pub(crate) const LOAD: &str = "load";
 
 /// Ordered from best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub(crate) enum Severity {
     Ok,
     /// The check did not run because a required input is missing.
@@ -15,7 +17,30 @@ pub(crate) enum Severity {
     /// Works, but is degraded or will fail eventually.
     Warning,
     /// Does not work, or is about to fail.
+    #[serde(rename = "wrong")]
     Error,
+}
+
+impl Severity {
+    /// As in JSON.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Skipped => "skipped",
+            Self::Warning => "warning",
+            Self::Error => "wrong",
+        }
+    }
+
+    /// As at the start of a line.
+    pub(crate) fn label(self) -> &'static str {
+        match self {
+            Self::Ok => "ok",
+            Self::Skipped => "-",
+            Self::Warning => "WARN",
+            Self::Error => "WRONG",
+        }
+    }
 }
 
 /// The result of one check.
@@ -81,18 +106,12 @@ impl Finding {
     }
 
     pub(crate) fn to_json(&self) -> Value {
-        let state = match self.state {
-            Severity::Ok => "ok",
-            Severity::Skipped => "skipped",
-            Severity::Warning => "warning",
-            Severity::Error => "wrong",
-        };
         json!({
             "what": self.check,
             "kind": self.kind,
             "subject": self.subject,
             "ok": self.state <= Severity::Skipped,
-            "state": state,
+            "state": self.state.name(),
             "detail": self.detail,
             "advice": self.advice,
         })
@@ -101,12 +120,7 @@ impl Finding {
 
 impl std::fmt::Display for Finding {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let state = match self.state {
-            Severity::Ok => "ok",
-            Severity::Skipped => "-",
-            Severity::Warning => "WARN",
-            Severity::Error => "WRONG",
-        };
+        let state = self.state.label();
         writeln!(formatter, "{state:<6} {:<12} {}", self.check, self.detail)?;
         if !self.advice.is_empty() {
             writeln!(formatter, "{:<19} → {}", "", self.advice)?;
