@@ -42,7 +42,7 @@ const NONE: &str = "none";
 const NOT_APPLIED: &str = "is not applied";
 
 /// The names at which a proxy in a container reaches a service on the host's network.
-const HOST_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "host.docker.internal"];
+pub(crate) const HOST_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "host.docker.internal"];
 
 /// What the meaning of a container's labels depends on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -196,6 +196,9 @@ pub(in crate::cli) fn read(
                 service.add(section, entry, value, &surroundings);
             }
         }
+        let swarm = pairs(&settings["deploy"]["labels"]).into_iter();
+        let swarm = Vec::from_iter(swarm.map(|(name, _)| surroundings.expand(name)));
+        service.faults.extend(unread_labels(&swarm, &service.labels));
         for pair in static_config::variables(&arguments(&settings["command"], &surroundings)) {
             let (name, value) = pair.split_once('=').unwrap_or_default();
             service.env.insert(name.to_owned(), value.to_owned());
@@ -380,6 +383,18 @@ impl Service {
         let value = expanded.unwrap_or_else(|_| (surroundings.stand_in)(&name));
         self.entries(section).insert(name, value);
     }
+}
+
+/// Reports a setting that is only among `swarm`, the names under `deploy.labels`.
+pub(super) fn unread_labels(swarm: &[String], labels: &BTreeMap<String, String>) -> Option<String> {
+    let is_setting = |name: &&String| CHECKED.iter().any(|start| name.starts_with(start));
+    let name = swarm
+        .iter()
+        .filter(is_setting)
+        .find(|name| !labels.contains_key(*name))?;
+    Some(format!(
+        "deploy.labels is not read, because no container gets those labels; move {name} and the like to `labels`"
+    ))
 }
 
 /// `traefik` for `docker.io/library/traefik:3.7@sha256:…`.

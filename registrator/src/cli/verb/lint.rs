@@ -2,6 +2,7 @@
 //! or of every service in a Compose file.
 
 mod mounted;
+pub(super) mod planned;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -352,6 +353,16 @@ mod tests {
             ("labels: {muster.route: '${HOST:-$DOMAIN}'}", "", ""),
             ("labels: ['muster.route=${TEAM}.test']", "whitespace", ""),
             ("labels: ['muster.route=${HOST:a}']", "Compose rejects", ""),
+            (
+                "deploy: {labels: [muster.route=a.test]}",
+                "deploy.labels is not read",
+                "",
+            ),
+            (
+                "deploy: {labels: {team: a, muster.name: a}}, labels: [muster.name=a]",
+                "",
+                "",
+            ),
             ("<<: *b", "did you mean name", ""),
             (
                 "labels: !override {muster.nmae: x}",

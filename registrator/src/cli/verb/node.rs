@@ -11,6 +11,7 @@ use tokio::time::timeout;
 
 pub use super::front_ends::{drain_waits, reports};
 use super::inspector::{Inspector, override_store};
+pub use super::lint::planned::{Linted, Planned, Unserved};
 pub use super::show::printable;
 use super::{front_ends, running_agent, with_etcdctl_env};
 use crate::daemon::run::rules;
@@ -96,6 +97,12 @@ impl Node {
     #[must_use]
     pub fn wants_route(&self, labels: &BTreeMap<String, String>, env: &[String]) -> bool {
         Claims::read(labels, env, &[], &self.inspector.rules.context).wants_route
+    }
+
+    /// The findings for each of `all`, once they have taken the place of the containers with the ids in `replaced`.
+    #[must_use]
+    pub fn lint(&self, all: &[Planned], replaced: &[&str]) -> Vec<Linted> {
+        super::lint::planned::lint(&self.inspector.rules, all, replaced)
     }
 
     /// Reads what labels refer to: policies, the owners of routes, and other containers' definitions.
