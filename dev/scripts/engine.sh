@@ -56,6 +56,9 @@ start_current() {
     for name in docker-proxy containerd containerd-shim-runc-v2; do replace $name "$programs/$name"; done
     # The unpacked client needs four times as much CPU to start as Docker's own build.
     [[ $(docker --version) =~ ^Docker\ version\ ([0-9]+) && ${BASH_REMATCH[1]} -ge 28 ]] || replace docker "$programs/docker"
+    # Compose builds with BuildKit in the tests of `muster deploy`.
+    export MUSTER_TEST_BUILDERS=$CACHE/builders
+    [ -d "$MUSTER_TEST_BUILDERS" ] || fail "$MUSTER_TEST_BUILDERS is missing" "\`make deps\` installs it"
     replace docker-compose "${MUSTER_TEST_COMPOSE:-$CACHE/compose/docker-compose}"
     printf '#!/bin/bash\nDOCKER_MIN_API_VERSION=1.44 exec %q --feature containerd-snapshotter=true "$@"\n' "$programs/dockerd" |
         install -m 755 /dev/stdin "$work/dockerd"

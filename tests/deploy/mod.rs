@@ -3,11 +3,13 @@
 
 mod bad_input;
 mod bad_versions;
+mod builds;
 mod differential;
 mod images;
 mod interruptions;
 mod kept;
 mod links;
+mod plan;
 mod project;
 mod recipes;
 mod series;

@@ -37,6 +37,7 @@ pub(super) struct Site {
     /// The last one has the containers.
     pub(super) hosts: Vec<Host>,
     pub(super) fronts: Vec<SocketAddr>,
+    pub(super) compose_program: PathBuf,
     folder: tempfile::TempDir,
     _image: Image,
 }
@@ -58,10 +59,15 @@ impl Site {
             name,
             hosts: Vec::new(),
             fronts: Vec::new(),
+            compose_program: programs::compose(),
             folder,
             _image: image,
         };
         site.write("compose.yaml", FILE);
+        if let Some(folder) = builders() {
+            let settings = serde_json::json!({"cliPluginsExtraDirs": [folder.join("buildx")]});
+            site.write("config.json", &settings.to_string());
+        }
         site.write(
             ".env",
             &format!("NAME={0}\nCOMPOSE_PROJECT_NAME={0}\n", site.name),
@@ -132,7 +138,8 @@ impl Site {
 
     /// `line` has variables and arguments, as in `INSTANCE=v2 --dry-run`.
     fn run(&self, mut command: Command, line: &str) -> Process {
-        let compose = programs::compose();
+        let compose = &self.compose_program;
+        command.envs(builders().map(|_| ("DOCKER_CONFIG", self.folder.path())));
         // Without `docker`, a plugin of the machine cannot take its place.
         command
             .current_dir(self.folder.path())
@@ -168,7 +175,7 @@ impl Site {
 
     #[track_caller]
     pub(super) fn compose(&self, line: &str) -> String {
-        ends(self.run(Command::new(programs::compose()), line), 0, &[])
+        ends(self.run(Command::new(&self.compose_program), line), 0, &[])
     }
 
     /// The ids of all its containers, holders included.
@@ -216,6 +223,16 @@ impl Site {
 
     /// Repeats each request at each front end while `change` runs.
     pub(super) fn under(&self, requests: &[&str], change: impl FnOnce()) -> Answers {
+        self.under_paced(requests, Duration::from_millis(20), change)
+    }
+
+    /// Each client waits for `pause` between its requests.
+    pub(super) fn under_paced(
+        &self,
+        requests: &[&str],
+        pause: Duration,
+        change: impl FnOnce(),
+    ) -> Answers {
         let (is_over, answers) = (
             AtomicBool::new(false),
             std::sync::Mutex::new(Answers::default()),
@@ -226,7 +243,7 @@ impl Site {
                     (Ok(version), mut all) => drop(all.versions.insert(version)),
                     (Err(reason), mut all) => all.failures.push((Instant::now(), reason)),
                 }
-                std::thread::sleep(Duration::from_millis(20));
+                std::thread::sleep(pause);
             }
         };
         std::thread::scope(|scope| {
@@ -274,6 +291,11 @@ impl Drop for Site {
             }
         }
     }
+}
+
+/// The folder with buildx and an older Compose, on the engine that is new enough for them.
+pub(super) fn builders() -> Option<PathBuf> {
+    std::env::var_os("MUSTER_TEST_BUILDERS").map(PathBuf::from)
 }
 
 #[track_caller]

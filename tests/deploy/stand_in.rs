@@ -15,13 +15,14 @@ EXPOSE 8080
 const BASE_IMAGE: &str = "muster-stand-in";
 
 /// It calls the names in `CALLS`. With `CACHE` it looks them up only at its start, and with `NEEDS` it exits unless that
-/// service answers.
+/// service answers. It listens after `START_SECONDS`.
 const APP: &str = r#"#!/bin/sh
 [ -z "$NEEDS" ] || wget -q -O /dev/null "http://$NEEDS:8080/" || exit 1
 ! grep -qs rejected /note || exit 1
 [ -z "$CACHE" ] || CALLS=$(wget -O /dev/null "http://$CALLS:8080/" 2>&1 | sed -n 's/.*(\(.*\):8080).*/\1/p')
 [ ! -d /data ] || [ -e /data/first ] || echo "$VERSION" >/data/first
 trap 'exit 0' TERM
+[ -z "$START_SECONDS" ] || { sleep "$START_SECONDS" & wait; }
 httpd -f -p 8080 -h /www &
 wait
 "#;

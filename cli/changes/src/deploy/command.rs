@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use agent::Failure;
 use registrator::node::Node;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::deploy::args::Args;
 use crate::deploy::compose::Compose;
 use crate::deploy::context::{Context, Deployer};
+use crate::deploy::docker_context;
 use crate::deploy::planner;
 use crate::deploy::registry::{Claim, Registry};
 use crate::deploy::run::{Run, unfinished};
@@ -26,6 +27,11 @@ pub async fn run(args: &Args) -> Result<ExitCode, Failure> {
     let node = Box::pin(Node::open(&args.for_registrator())).await?;
     let compose = Compose::find(args, &node.config.docker_host).await?;
     let project = &compose.project(&args.services).await?;
+    if args.for_registrator().docker_host.is_none()
+        && let Some(warning) = docker_context::warning(&node.config.docker_host)
+    {
+        say(&project.name, &warning);
+    }
     let all = project.services.keys().map(String::as_str);
     let is_named =
         |name: &&str| args.services.is_empty() || args.services.iter().any(|one| one == name);
@@ -54,9 +60,7 @@ pub async fn run(args: &Args) -> Result<ExitCode, Failure> {
         interrupt: terminal::listen()?,
     };
     let has_passed = match (registry, abandoned) {
-        (None, _) => Box::pin(planner::plan(&context, &names, None))
-            .await?
-            .is_some(),
+        (None, _) => Box::pin(dry_run(&mut context, &names)).await?,
         (Some(registry), Some(name)) => Box::pin(take_over(&mut context, &name, registry)).await?,
         (Some(registry), None) => {
             let claim = registry
@@ -88,6 +92,26 @@ async fn connect(args: &Args, mut node: Node) -> Result<(Node, Registry), Failur
             Err(_) => sleep(POLL_INTERVAL).await,
         }
     }
+}
+
+/// Returns whether the plan has no obstacle. It uses a running muster, and needs none.
+async fn dry_run(context: &mut Context<'_>, names: &[&str]) -> Result<bool, Failure> {
+    let opened = timeout(
+        planner::NOTE_TIMEOUT,
+        Box::pin(Registry::open(&context.node)),
+    )
+    .await;
+    let registry = opened.ok().and_then(Result::ok);
+    match registry {
+        Some(_) => context.node.refresh().await.map_err(Failure::new)?,
+        None => say(
+            &context.project.name,
+            "this host's muster does not answer, so labels are checked without its policies",
+        ),
+    }
+    Ok(Box::pin(planner::plan(context, names, registry.as_ref()))
+        .await?
+        .is_some())
 }
 
 /// Returns whether the project is in the state that its file describes.

@@ -84,6 +84,8 @@ impl Compose {
                 .services
                 .extend(self.config(named).await?.0.services);
         }
+        let has_unnamed_image = project.services.values().any(|one| one.image.is_none());
+        project.has_old_names = has_unnamed_image && self.is_set("COMPOSE_COMPATIBILITY").await;
         Ok(project)
     }
 
@@ -135,11 +137,11 @@ impl Compose {
         })
     }
 
-    /// Runs `pull` or `build` for a service. Returns whether it has succeeded. Compose shows its own progress and errors.
+    /// Runs `pull` or `build` for services. Returns whether it has succeeded. Compose shows its own progress and errors.
     pub(crate) async fn show(
         &self,
         words: &[&str],
-        service: &str,
+        services: &[&str],
         mut interrupt: Interrupt,
     ) -> bool {
         let mut command = self.command();
@@ -147,7 +149,7 @@ impl Compose {
         command.args((words[0] == "pull" && !io::stderr().is_terminal()).then_some("--quiet"));
         tokio::select! {
             // Cancelling kills Compose, which is harmless before any container changes.
-            status = command.args(["--", service]).kill_on_drop(true).status() => status.is_ok_and(|status| status.success()),
+            status = command.arg("--").args(services).kill_on_drop(true).status() => status.is_ok_and(|status| status.success()),
             _ = interrupt.wait_for(|is_set| *is_set) => false,
         }
     }

@@ -6,6 +6,7 @@ pub(crate) mod container;
 pub(crate) mod copy;
 pub(crate) mod drain;
 pub(crate) mod image;
+pub(crate) mod labels;
 pub(crate) mod observation;
 pub(crate) mod options;
 pub(crate) mod order;

@@ -1,10 +1,11 @@
 //! Builds and pulls the images of a run. `decide/image.rs` says which.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use agent::Failure;
 use catalog::timestamp::parse_nanos;
+use futures::future::join_all;
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -13,30 +14,94 @@ use crate::deploy::decide::container::Container;
 use crate::deploy::decide::image::{Fetch, ImageFacts, names_registry, split_tag};
 use crate::deploy::decide::order::Subject;
 use crate::deploy::decide::plan::{Action, Step};
+use crate::deploy::pins::{self, Pin};
 use crate::deploy::restore_point::SUFFIX;
 use crate::deploy::terminal::say;
 
 /// For a registry to say whether it has an image.
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) struct Images<'a> {
-    context: &'a Context<'a>,
-    /// The names that this run has pulled, built, or found to be local.
-    fetched: BTreeSet<String>,
-    /// The tags that keep running images during a build.
+/// The outcome for all services.
+#[derive(Default)]
+pub(crate) struct Fetched<'a> {
+    pub(crate) obstacles: Vec<(&'a str, Failure)>,
+    /// The tags that keep the earlier images until the run has succeeded.
     pub(crate) pins: Vec<String>,
 }
 
-impl<'a> Images<'a> {
-    pub(crate) fn new(context: &'a Context<'a>) -> Self {
-        Self {
-            context,
-            fetched: BTreeSet::new(),
-            pins: Vec::new(),
+/// Gets the images of some services, one after another.
+struct Images<'a> {
+    context: &'a Context<'a>,
+    /// The names that this run has pulled, built, or found to be local.
+    fetched: BTreeSet<String>,
+    /// `None` until the first build.
+    pinned: Option<Vec<Pin>>,
+    /// The services whose images remain to be pulled.
+    pulls: Vec<&'a str>,
+    outcome: Fetched<'a>,
+}
+
+/// Builds one image at a time, since it may be the base of the next. The registries are asked about all others at once.
+pub(crate) async fn fetch_all<'a>(
+    context: &'a Context<'a>,
+    subjects: &[Subject<'a>],
+) -> Result<Fetched<'a>, Failure> {
+    let (project, mut built, mut others) =
+        (context.project, Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    for subject in subjects {
+        let (service, image) = (&project.services[subject.name], project.image(subject.name));
+        match project.builds(&image) {
+            _ if service.replicas() == 0 && service.build.is_none() => {}
+            true => built.push(*subject),
+            false => others.entry(image).or_default().push(*subject),
         }
     }
+    // A service may use the image that another one builds.
+    built.sort_by_key(|one| project.services[one.name].build.is_none());
+    let mut all = Images::of(context, &built).await?;
+    for one in join_all(others.values().map(|sharing| Images::of(context, sharing))).await {
+        let one = one?;
+        all.pulls.extend(one.pulls);
+        all.outcome.obstacles.extend(one.outcome.obstacles);
+        all.outcome.pins.extend(one.outcome.pins);
+    }
+    // After a failure, only single pulls tell which images are missing.
+    if all.pulls.len() < 2 || !all.pull_together(&all.pulls).await {
+        for name in std::mem::take(&mut all.pulls) {
+            context.check_interrupt()?;
+            let pulled = all.pull(name, &project.image(name)).await;
+            all.outcome
+                .obstacles
+                .extend(pulled.err().map(|failure| (name, failure)));
+        }
+    }
+    context.check_interrupt()?;
+    Ok(all.outcome)
+}
 
-    pub(crate) async fn fetch(&mut self, subject: Subject<'_>) -> Result<(), Failure> {
+impl<'a> Images<'a> {
+    async fn of(context: &'a Context<'a>, subjects: &[Subject<'a>]) -> Result<Self, Failure> {
+        let mut images = Self {
+            context,
+            fetched: BTreeSet::new(),
+            pinned: None,
+            pulls: Vec::new(),
+            outcome: Fetched::default(),
+        };
+        for subject in subjects.iter().take_while(|_| !context.is_interrupted()) {
+            if let Err(failure) = Box::pin(images.fetch(*subject)).await {
+                images.outcome.obstacles.push((subject.name, failure));
+            }
+        }
+        let pinned = images.pinned.take().unwrap_or_default();
+        images
+            .outcome
+            .pins
+            .extend(pins::after_builds(context.engine(), pinned).await?);
+        Ok(images)
+    }
+
+    async fn fetch(&mut self, subject: Subject<'a>) -> Result<(), Failure> {
         let Context { args, project, .. } = self.context;
         let (name, image) = (subject.name, project.image(subject.name));
         if self.fetched.contains(&image) {
@@ -74,7 +139,7 @@ impl<'a> Images<'a> {
             Fetch::Build if args.dry_run => say(name, &format!("would build {image}")),
             _ if args.dry_run => say(name, &format!("would pull {image}")),
             Fetch::Build => self.build(name, &image, subject.containers).await?,
-            Fetch::Pull | Fetch::PullUnlessLocal => self.pull(name, &image).await?,
+            Fetch::Pull | Fetch::PullUnlessLocal => self.pulls.push(name),
             Fetch::PullOrBuild => {
                 // Compose's pull succeeds for an image that it could build.
                 let pulled = self.pull(name, &image).await;
@@ -120,17 +185,25 @@ impl<'a> Images<'a> {
     }
 
     async fn pull(&self, name: &str, image: &str) -> Result<(), Failure> {
-        say(name, &format!("pulling {image}"));
-        let Context {
-            compose, interrupt, ..
-        } = self.context;
-        match compose
-            .show(&["pull", "--policy=always"], name, interrupt.clone())
-            .await
-        {
+        match self.pull_together(&[name]).await {
             true => Ok(()),
             false => Err(cannot_pull(image)),
         }
+    }
+
+    async fn pull_together(&self, names: &[&str]) -> bool {
+        let Context {
+            compose,
+            project,
+            interrupt,
+            ..
+        } = self.context;
+        for name in names {
+            say(name, &format!("pulling {}", project.image(name)));
+        }
+        compose
+            .show(&["pull", "--policy=always"], names, interrupt.clone())
+            .await
     }
 
     /// A registry that deletes old images no longer confirms one that came from it. So if the service already runs the image, and
@@ -161,7 +234,7 @@ impl<'a> Images<'a> {
         }
         let pin = format!("{}:{SUFFIX}", split_tag(image).0);
         engine.tag(id, &pin).await?;
-        self.pins.push(pin);
+        self.outcome.pins.push(pin);
         self.pull(name, image).await?;
         let created = |image: &Value| parse_nanos(image["Created"].as_str()?);
         if engine.image(image).await?.as_ref().and_then(created) < created(found) {
@@ -180,24 +253,14 @@ impl<'a> Images<'a> {
         image: &str,
         containers: &[Container],
     ) -> Result<(), Failure> {
-        let (engine, pin) = (
-            self.context.engine(),
-            format!("{}:{SUFFIX}", split_tag(image).0),
-        );
-        // containerd's store deletes an image whose last tag a build takes, and the way back with it.
-        if let Some(running) = containers
-            .iter()
-            .find(|one| one.text("/Config/Image") == image)
-            && !engine.has_classic_store().await?
-            && engine.tag(running.text("/Image"), &pin).await.is_ok()
-        {
-            self.pins.push(pin);
+        if self.pinned.is_none() {
+            self.pinned = Some(pins::before_builds(self.context, containers).await?);
         }
         say(name, &format!("building {image}"));
         let Context {
             compose, interrupt, ..
         } = self.context;
-        match compose.show(&["build"], name, interrupt.clone()).await {
+        match compose.show(&["build"], &[name], interrupt.clone()).await {
             true => Ok(()),
             false => Err(Failure::new(format!(
                 "{image} cannot be built; the service is left as it is"
@@ -278,6 +341,11 @@ pub(crate) async fn new_image(
     }
     let name = context.project.image(&step.name);
     let image = context.engine().image(&name).await?.unwrap_or_default();
-    let is_new = |id: &&str| step.old.iter().any(|one| one.text("/Image") != *id);
-    Ok(image["Id"].as_str().filter(is_new).map(str::to_owned))
+    let id = image["Id"].as_str();
+    for one in &step.old {
+        if context.engine().image_of(one).await?.as_deref() != id {
+            return Ok(id.map(str::to_owned));
+        }
+    }
+    Ok(None)
 }

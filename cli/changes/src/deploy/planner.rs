@@ -11,19 +11,22 @@ use tokio::time::timeout;
 use crate::deploy::context::Context;
 use crate::deploy::decide::container::{Container, names};
 use crate::deploy::decide::order::{Order, Subject};
-use crate::deploy::decide::plan::{Action, Facts, Step, schedule};
-use crate::deploy::images::Images;
+use crate::deploy::decide::plan::{Action, Step, schedule};
+use crate::deploy::images::{Fetched, fetch_all};
+use crate::deploy::preview::Preview;
 use crate::deploy::registry::Registry;
+use crate::deploy::rehearsal::Rehearsal;
+pub(crate) use crate::deploy::rehearsal::facts;
 use crate::deploy::terminal::{confirm, report, say};
 
 /// For what only adds a line to the plan. A dry run needs no running muster.
-const NOTE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const NOTE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Plan {
     pub(crate) steps: Vec<Step>,
     /// The containers of services that have left the file, if the user wants them removed.
     pub(crate) orphans: Vec<Container>,
-    /// See [`Images::pins`].
+    /// See [`Fetched::pins`].
     pub(crate) pins: Vec<String>,
 }
 
@@ -34,48 +37,48 @@ pub(crate) async fn plan(
     registry: Option<&Registry>,
 ) -> Result<Option<Plan>, Failure> {
     let (project, containers) = (context.project, context.containers().await?);
-    let mut names = names.to_vec();
-    let is_off = |name: &mut &str| {
-        let has_none = !containers.iter().any(|one| one.service() == *name);
-        project.services[*name].replicas() == 0 && (has_none || !context.args.yes)
+    let mut subjects = Vec::from_iter(names.iter().map(|name| subject(context, name, &containers)));
+    let Fetched {
+        mut obstacles,
+        pins,
+    } = Box::pin(fetch_all(context, &subjects)).await?;
+    let is_off = |one: &mut Subject<'_>| {
+        let has_none = one.containers_of(one.name).next().is_none();
+        project.services[one.name].replicas() == 0 && (has_none || !context.args.yes)
     };
-    for name in names.extract_if(.., is_off) {
+    for one in subjects.extract_if(.., is_off) {
         say(
-            name,
+            one.name,
             "left as it is, because the file asks for no container; --yes removes any that it has",
         );
     }
-    let (mut images, mut obstacles) = (Images::new(context), Vec::new());
-    // A service may use the image that another one builds.
-    let mut wanted = names.clone();
-    wanted.retain(|name| project.services[*name].replicas() > 0);
-    wanted.sort_by_key(|name| project.services[*name].build.is_none());
-    for name in wanted {
-        let fetched = Box::pin(images.fetch(subject(context, name, &containers))).await;
-        context.check_interrupt()?;
-        obstacles.extend(fetched.err().map(|failure| (name, failure)));
-    }
-    let mut steps = Vec::new();
-    for name in names {
-        if obstacles.iter().all(|(other, _)| *other != name) {
-            match plan_service(
-                context,
-                subject(context, name, &containers),
-                &steps,
-                registry,
-            )
-            .await
-            {
-                Ok(step) => steps.push(step),
-                Err(refusal) => obstacles.push((name, not_updated(refusal))),
-            }
+    let preview = Preview::new(context, &subjects, &containers, registry).await?;
+    subjects.retain(|one| obstacles.iter().all(|(other, _)| *other != one.name));
+    let (rehearsal, mut steps) = (
+        Box::pin(Rehearsal::of_all(context, &subjects)).await?,
+        Vec::new(),
+    );
+    for subject in subjects {
+        let planned = async {
+            let step = rehearsal.facts(context, subject, &steps).await?.plan()?;
+            check(context, &step, &containers, &preview)
+                .await
+                .map(|()| step)
+        };
+        let planned = Box::pin(planned).await;
+        match planned {
+            Ok(step) => steps.push(step),
+            Err(refusal) => obstacles.push((subject.name, not_updated(refusal))),
         }
     }
     let steps = schedule(project, steps);
     for step in &steps {
-        tell(context, step, &containers).await?;
+        tell(context, step, &containers, &preview).await?;
+        preview.tell_findings(context, step);
     }
-    if let Ok(Some(state)) = timeout(NOTE_TIMEOUT, Box::pin(context.node.overridden_state())).await
+    if registry.is_some()
+        && let Ok(Some(state)) =
+            timeout(NOTE_TIMEOUT, Box::pin(context.node.overridden_state())).await
     {
         let host = context.node.name();
         say(
@@ -115,7 +118,7 @@ pub(crate) async fn plan(
     Ok(Some(Plan {
         steps,
         orphans,
-        pins: images.pins,
+        pins,
     }))
 }
 
@@ -132,64 +135,16 @@ pub(crate) fn subject<'a>(
     }
 }
 
-/// Asks Compose what it would do to a service.
-pub(crate) async fn facts<'a>(
+/// Refuses a step that is certain to fail.
+async fn check(
     context: &Context<'_>,
-    subject: Subject<'a>,
-    earlier: &'a [Step],
-) -> Result<Facts<'a>, Failure> {
-    let (name, compose) = (subject.name, &context.compose);
-    let (service, present) = (
-        &context.project.services[name],
-        subject.containers_of(name).count(),
-    );
-    let has_image = context
-        .engine()
-        .image(&context.project.image(name))
-        .await?
-        .is_some();
-    let mut rehearsal = None;
-    if has_image && service.replicas() > 0 {
-        let count = if service.container_name.is_some() {
-            1
-        } else {
-            present.max(1)
-        };
-        let scale = format!("--scale={name}={count}");
-        match compose
-            .up(
-                context.project,
-                &[name],
-                &["--dry-run", "--no-start", &scale],
-            )
-            .await
-        {
-            Ok(output) => rehearsal = Some(output),
-            // It may refer to a container that this run has yet to start.
-            Err(_)
-                if present == 0
-                    && (service.parents().next().is_some() || compose.outdated().is_some()) => {}
-            Err(failure) => return Err(failure.maybe_hint(compose.outdated())),
-        }
-    }
-    Ok(Facts {
-        subject,
-        rehearsal,
-        earlier,
-    })
-}
-
-async fn plan_service(
-    context: &Context<'_>,
-    subject: Subject<'_>,
-    earlier: &[Step],
-    registry: Option<&Registry>,
-) -> Result<Step, Failure> {
-    let step = Box::pin(facts(context, subject, earlier)).await?.plan()?;
+    step: &Step,
+    containers: &[Container],
+    preview: &Preview<'_>,
+) -> Result<(), Failure> {
     for network in &step.changed_networks {
         let is_own = |id: &String| {
-            subject
-                .containers
+            containers
                 .iter()
                 .any(|one| one.id() == id && context.project.services.contains_key(one.service()))
         };
@@ -202,15 +157,10 @@ async fn plan_service(
             .hint("undo that change, or stop that container first"));
         }
     }
-    if let Some(registry) = registry.filter(|_| step.action == Action::Start) {
-        check_ports(
-            context,
-            subject.name,
-            &registry.front_ends(&context.node).await?,
-        )
-        .await?;
+    if step.action == Action::Start {
+        check_ports(context, &step.name, &preview.front_ends).await?;
     }
-    Ok(step)
+    preview.refusal(step).map_or(Ok(()), Err)
 }
 
 /// Refuses a host port on which this host's proxy listens.
@@ -253,19 +203,20 @@ async fn check_ports(
 }
 
 /// Prints a step. A dry run also tells how a service that needs no update now would get one.
-async fn tell(context: &Context<'_>, step: &Step, containers: &[Container]) -> Result<(), Failure> {
+async fn tell(
+    context: &Context<'_>,
+    step: &Step,
+    containers: &[Container],
+    preview: &Preview<'_>,
+) -> Result<(), Failure> {
     let (name, mut line) = (step.name.as_str(), step.to_string());
     match step.action {
         Action::Keep | Action::Start if context.args.dry_run => {
-            match subject(context, name, containers).order() {
-                Ok(order) => line += &format!("; it can be updated {order}"),
-                Err(gap) => {
-                    let hint = gap.hint.unwrap_or_default();
-                    line += &format!(
-                        "; an update would be refused without --yes: {} ({hint})",
-                        gap.message
-                    );
-                }
+            line += &format!("; {}", preview.outlook(context, name));
+        }
+        Action::Update(Order::StartFirst) if step.is_recreated => {
+            if let Some(reason) = subject(context, name, containers).inference() {
+                line += &format!("; {reason}");
             }
         }
         Action::Update(Order::StopFirst) if step.kept.is_empty() => {

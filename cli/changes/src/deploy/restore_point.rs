@@ -102,15 +102,17 @@ impl Context<'_> {
             let files = engine
                 .copied_files(one, self.project.services[one.service()].file_targets())
                 .await?;
+            let (mut original, image) = (one.clone(), json!(engine.image_of(one).await?));
+            original.0["Image"] = image.clone();
             let saved = Saved {
                 version: VERSION,
-                original: one.clone(),
+                original,
                 files,
                 baseline: baseline.clone(),
             };
             // An image that Compose has built names its project.
             let labels = json!({SERVICE_LABEL: format!("{}/{name}", self.project.name), "muster.enable": "false", "com.docker.compose.project": ""});
-            let body = json!({"Image": one.text("/Image"), "Entrypoint": ["/never-runs"], "Labels": labels,
+            let body = json!({"Image": image, "Entrypoint": ["/never-runs"], "Labels": labels,
                 "HostConfig": {"NetworkMode": "none", "Mounts": held_mounts(one)}});
             let id = engine
                 .create(&format!("{}-{SUFFIX}", one.name()), &body)
@@ -166,7 +168,7 @@ impl Context<'_> {
         containers: &'a [Container],
     ) -> Result<Option<&'a Container>, Failure> {
         for one in containers {
-            if self.engine().image(one.text("/Image")).await?.is_none() {
+            if self.engine().image_of(one).await?.is_none() {
                 return Ok(Some(one));
             }
         }

@@ -1,5 +1,7 @@
 //! [pure] Whether the image of a service is pulled or built.
 
+use serde_json::Value;
+
 use super::project::Service;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -64,6 +66,14 @@ impl ImageFacts<'_> {
             },
         }
     }
+}
+
+/// Whether two images, as the engine describes them, give the same containers.
+pub(crate) fn has_same_content(one: &Value, other: &Value) -> bool {
+    one["RootFS"].is_object()
+        && ["RootFS", "Config", "Architecture"]
+            .iter()
+            .all(|key| one[key] == other[key])
 }
 
 /// An image's name as its repository and its tag. A digest is left out.

@@ -4,8 +4,9 @@
 use std::fmt;
 
 use agent::Failure;
+use serde_json::{Value, json};
 
-use super::container::Container;
+use super::container::{ANONYMOUS_DIGITS, Container};
 use super::project::Project;
 
 const ORDER: &str = "deploy.update_config.order";
@@ -95,6 +96,39 @@ impl<'a> Subject<'a> {
         }
     }
 
+    /// Explains a start-first update with a writable volume that the file has not asked for.
+    pub(crate) fn inference(self) -> Option<String> {
+        let service = &self.project.services[self.name];
+        let chosen = service
+            .update_config("order")
+            .or_else(|| self.order_of_muster());
+        let paths = Vec::from_iter(service.writable_volumes().into_iter().map(|(_, path)| path));
+        let is_inferred =
+            chosen.is_none() && !paths.is_empty() && matches!(self.order(), Ok(Order::StartFirst));
+        is_inferred.then(|| {
+            format!(
+                "two copies then write to {}, which muster takes to be safe because containers of its image share that anyway ({ORDER}: stop-first declines)",
+                paths.join(" and ")
+            )
+        })
+    }
+
+    /// How a later update would go. `has_consent` is `--yes`.
+    pub(crate) fn outlook(self, has_consent: bool) -> String {
+        match (self.order(), self.inference()) {
+            (Ok(order), None) => format!("it can be updated {order}"),
+            (Ok(order), Some(reason)) => format!("it can be updated {order}; {reason}"),
+            (Err(gap), _) if has_consent => {
+                format!("it can be updated {}: {}", Order::StopFirst, gap.message)
+            }
+            (Err(gap), _) => format!(
+                "an update would be refused without --yes: {} ({})",
+                gap.message,
+                gap.hint.unwrap_or_default()
+            ),
+        }
+    }
+
     /// A link keeps nothing. A sidecar's file stays in its volume, so the application has no gap.
     fn order_of_muster(self) -> Option<&'static str> {
         let arguments = self.containers_of(self.name).next()?.muster_arguments()?;
@@ -145,6 +179,36 @@ impl<'a> Subject<'a> {
         });
         writers.count() > 1
     }
+}
+
+/// The containers that a service will have after its start, as far as [`Subject::order`] reads them. `image` is the engine's
+/// description, or null.
+pub(crate) fn expected_containers(project: &Project, name: &str, image: &Value) -> Vec<Container> {
+    let (service, config) = (&project.services[name], &image["Config"]);
+    let of_image = |key: &str| serde_json::from_value::<Vec<String>>(config[key].clone()).ok();
+    let entrypoint = service
+        .entrypoint
+        .clone()
+        .or_else(|| of_image("Entrypoint"));
+    let command = service
+        .command
+        .clone()
+        .or_else(|| of_image("Cmd").filter(|_| service.entrypoint.is_none()));
+    let words = Vec::from_iter(entrypoint.into_iter().chain(command).flatten());
+    let declared = config["Volumes"].as_object().into_iter().flatten();
+    let anonymous = declared.filter(|(path, _)| !service.mounts(path));
+    let mounts = anonymous
+        .map(|(path, _)| json!({"Destination": path, "Name": "0".repeat(ANONYMOUS_DIGITS)}));
+    let container = Container(json!({
+        "Image": image["Id"].as_str().map_or_else(|| project.image(name), str::to_owned),
+        "Path": words.first(),
+        "Args": words.get(1..),
+        "Mounts": Vec::from_iter(mounts),
+        "State": {"Status": "running"},
+        "Config": {"Labels": {"com.docker.compose.service": name}},
+    }));
+    // Two show that a volume is shared.
+    vec![container; service.replicas().min(2)]
 }
 
 impl fmt::Display for Order {

@@ -135,6 +135,22 @@ impl Facts<'_> {
         Ok(step)
     }
 
+    /// Whether a dry run of several services says the same about this one as its own would. It does not say who uses a changed
+    /// network, and may replace a container only because of a dependency.
+    pub(crate) fn holds_alone(&self) -> bool {
+        let Subject { project, name, .. } = self.subject;
+        let step = self.divide(false);
+        let may_follow = !project.services[name].depends_on.is_empty()
+            && self
+                .subject
+                .containers_of(name)
+                .any(|one| self.is_stale(one));
+        self.rehearsal.is_some()
+            && step.changed_networks.is_empty()
+            && !may_follow
+            && self.check(&step).is_ok()
+    }
+
     /// Sorts its containers into those that stay and those that go.
     fn divide(&self, is_forced: bool) -> Step {
         let Subject {

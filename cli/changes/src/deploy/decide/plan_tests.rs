@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::container::Container;
-use super::order::Subject;
+use super::order::{Subject, expected_containers};
 use super::plan::{Facts, Step, schedule};
 use super::project::Project;
 
@@ -291,6 +291,77 @@ fn an_unchanged_service_is_renewed_only_for_what_it_refers_to() {
             "Container a Running\nContainer b Recreate",
         );
         assert!(found.starts_with(expected), "{web}: {found}");
+    }
+}
+
+#[test]
+fn a_dry_run_of_all_services_counts_unless_another_service_may_have_caused_its_events() {
+    let project = &project(&json!({"api": {}, "web": {"depends_on": {"api": {}}}}));
+    let containers = &[of_service("api", "a", "running"), container("w", "running")];
+    for (rehearsal, expected) in [
+        ("Container a Running\nContainer w Running", [true, true]),
+        ("Container a Recreate\nContainer w Stopping", [true, true]),
+        ("Container a Recreate\nContainer w Recreate", [true, false]),
+        ("Container a Running", [true, false]),
+        (
+            "Container a Running\nContainer w Stopping\nNetwork n Removed",
+            [false, false],
+        ),
+    ] {
+        let found = ["api", "web"].map(|name| {
+            let subject = Subject {
+                project,
+                name,
+                containers,
+                has_route: true,
+            };
+            Facts {
+                subject,
+                rehearsal: Some(rehearsal.to_owned()),
+                earlier: &[],
+            }
+            .holds_alone()
+        });
+        assert_eq!(found, expected, "{rehearsal}");
+    }
+}
+
+#[test]
+fn the_order_of_later_updates_is_known_before_the_first_start() {
+    let declaring = json!({"Volumes": {"/data": {}}});
+    let data = json!([{"type": "volume", "source": "data", "target": "/data"}]);
+    for (web, config, expected) in [
+        (
+            json!({}),
+            &declaring,
+            "(stop-first): it has the writable volume /data",
+        ),
+        (
+            json!({"tmpfs": ["/data:size=1m"]}),
+            &declaring,
+            "without a gap",
+        ),
+        (
+            json!({"volumes": data, "scale": 2}),
+            &declaring,
+            "stop-first declines)",
+        ),
+        (
+            json!({"volumes": data, "command": ["link", "db"]}),
+            &json!({"Entrypoint": ["/muster"]}),
+            "without a gap",
+        ),
+    ] {
+        let project = &project(&json!({"web": web}));
+        let containers = &expected_containers(project, "web", &json!({"Config": config}));
+        let found = Subject {
+            project,
+            name: "web",
+            containers,
+            has_route: true,
+        }
+        .outlook(true);
+        assert!(found.ends_with(expected), "{web}: {found}");
     }
 }
 

@@ -18,6 +18,9 @@ pub(crate) struct Project {
     pub(crate) name: String,
     #[serde(default)]
     pub(crate) services: BTreeMap<String, Service>,
+    /// `COMPOSE_COMPATIBILITY`, with which Compose joins the parts of a name with `_`. Read only if an image's name needs it.
+    #[serde(skip)]
+    pub(crate) has_old_names: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -25,6 +28,8 @@ pub(crate) struct Project {
 pub(crate) struct Service {
     pub(crate) image: Option<String>,
     pub(crate) build: Option<Value>,
+    pub(crate) command: Option<Vec<String>>,
+    pub(crate) entrypoint: Option<Vec<String>>,
     pub(crate) provider: Option<Value>,
     pub(crate) pull_policy: String,
     pub(crate) container_name: Option<String>,
@@ -38,6 +43,7 @@ pub(crate) struct Service {
     ports: Vec<Value>,
     volumes: Vec<Value>,
     volumes_from: Vec<String>,
+    tmpfs: Vec<String>,
     networks: BTreeMap<String, Value>,
     network_mode: String,
     mac_address: Option<String>,
@@ -150,7 +156,17 @@ impl Project {
 
     pub(crate) fn image(&self, name: &str) -> String {
         let named = self.services[name].image.clone();
-        named.unwrap_or_else(|| format!("{}-{name}", self.name))
+        named.unwrap_or_else(|| self.join(&[&self.name, name]))
+    }
+
+    /// The name of a service's first container.
+    pub(crate) fn container_name(&self, name: &str) -> String {
+        let named = self.services[name].container_name.clone();
+        named.unwrap_or_else(|| self.join(&[&self.name, name, "1"]))
+    }
+
+    fn join(&self, parts: &[&str]) -> String {
+        parts.join(if self.has_old_names { "_" } else { "-" })
     }
 
     /// Whether any service builds this image.
@@ -193,6 +209,29 @@ impl Service {
             self.update_config("failure_action"),
             Some("pause" | "continue")
         )
+    }
+
+    /// The names under `deploy.labels`.
+    pub(crate) fn swarm_labels(&self) -> Vec<String> {
+        let all = self.deploy["labels"].as_object().into_iter().flatten();
+        all.map(|(name, _)| name.clone()).collect()
+    }
+
+    pub(crate) fn has_host_network(&self) -> bool {
+        self.network_mode == "host"
+    }
+
+    pub(crate) fn fixed_addresses(&self) -> impl Iterator<Item = &str> {
+        self.networks
+            .values()
+            .filter_map(|one| one["ipv4_address"].as_str())
+    }
+
+    /// Whether the file mounts anything at this path.
+    pub(crate) fn mounts(&self, path: &str) -> bool {
+        let volumes = self.volumes.iter().filter_map(|one| one["target"].as_str());
+        let mut all = volumes.chain(self.tmpfs.iter().filter_map(|one| one.split(':').next()));
+        all.any(|target| target.trim_end_matches('/') == path.trim_end_matches('/'))
     }
 
     /// Its variables as `NAME=value`.
@@ -267,7 +306,7 @@ impl Service {
                 .iter()
                 .any(|key| network[key].is_string())
         };
-        let shares_network = self.network_mode == "host" || self.network_mode.contains(':');
+        let shares_network = self.has_host_network() || self.network_mode.contains(':');
         let all = [
             self.container_name
                 .as_ref()

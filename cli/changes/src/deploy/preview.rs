@@ -1,0 +1,101 @@
+//! What the file and the images tell about the containers before they exist: the faults in their labels, and the order of
+//! their later updates.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use agent::Failure;
+use catalog::agent::FrontEnd;
+use registrator::node::Linted;
+
+use crate::deploy::context::Context;
+use crate::deploy::decide::container::Container;
+use crate::deploy::decide::labels;
+use crate::deploy::decide::order::{Order, Subject, expected_containers};
+use crate::deploy::decide::plan::{Action, Step};
+use crate::deploy::planner::subject;
+use crate::deploy::registry::Registry;
+use crate::deploy::terminal::say;
+
+#[derive(Default)]
+pub(crate) struct Preview<'a> {
+    /// Empty in a dry run without a running muster.
+    pub(crate) front_ends: Vec<FrontEnd>,
+    linted: BTreeMap<&'a str, Linted>,
+    /// The project's containers once every service runs.
+    containers: Vec<Container>,
+    /// The services whose image a dry run has not got.
+    without_image: BTreeSet<&'a str>,
+}
+
+impl<'a> Preview<'a> {
+    pub(crate) async fn new(
+        context: &Context<'_>,
+        subjects: &[Subject<'a>],
+        present: &[Container],
+        registry: Option<&Registry>,
+    ) -> Result<Self, Failure> {
+        let (project, mut preview) = (context.project, Self::default());
+        let (mut planned, mut replaced) = (Vec::new(), Vec::new());
+        for one in subjects {
+            let image = context.engine().image(&project.image(one.name)).await;
+            // A name that the engine rejects is an obstacle already.
+            let image = image.ok().flatten().unwrap_or_default();
+            preview
+                .without_image
+                .extend(image.is_null().then_some(one.name));
+            if !one.containers_of(one.name).any(Container::is_running) {
+                preview
+                    .containers
+                    .extend(expected_containers(project, one.name, &image));
+            }
+            replaced.extend(one.containers_of(one.name).map(Container::id));
+            planned.push(labels::planned(project, one.name, image));
+        }
+        preview.containers.extend_from_slice(present);
+        let names = subjects.iter().map(|one| one.name);
+        preview.linted = names.zip(context.node.lint(&planned, &replaced)).collect();
+        if let Some(registry) = registry {
+            preview.front_ends = registry.front_ends(&context.node).await?;
+        }
+        Ok(preview)
+    }
+
+    pub(crate) fn refusal(&self, step: &Step) -> Option<Failure> {
+        labels::refusal(
+            step,
+            &self.linted[step.name.as_str()],
+            !self.front_ends.is_empty(),
+        )
+    }
+
+    /// Only a dry run prints the remarks, since no change to the file may end them.
+    pub(crate) fn tell_findings(&self, context: &Context<'_>, step: &Step) {
+        let name = step.name.as_str();
+        let shared = labels::shared_route(context.project, name, &self.linted)
+            .filter(|_| step.action == Action::Start);
+        for fault in self.linted[name].faults.iter().chain(&shared) {
+            say(name, &format!("warning: {fault}"));
+        }
+        if context.args.dry_run {
+            for remark in &self.linted[name].remarks {
+                say(name, &format!("note: {remark}"));
+            }
+        }
+    }
+
+    /// How a later update of a service would go.
+    pub(crate) fn outlook(&self, context: &Context<'_>, name: &str) -> String {
+        let subject = subject(context, name, &self.containers);
+        let is_open = self.without_image.contains(name)
+            && context.project.services[name]
+                .update_config("order")
+                .is_none()
+            && matches!(subject.order(), Ok(Order::StartFirst));
+        let caveat = if is_open {
+            ", unless its image declares a further volume"
+        } else {
+            ""
+        };
+        subject.outlook(context.args.yes) + caveat
+    }
+}
