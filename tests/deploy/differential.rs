@@ -1,20 +1,28 @@
 //! Compose is the specification: one site gets each change from `docker compose up`, another from `muster deploy`.
 //! The intended differences are in `docs/deploy-rules.md`. `MUSTER_TEST_SEEDS=FROM..TO` chooses the generated projects.
+//!
+//! Every version is good, so each run must succeed. The applications listen after 0 to 10 s, and only one has a health check.
 
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use end_to_end::wait;
 use serde_json::{Value, json};
 
 use super::site::{Site, docker};
 
+/// A start of 2 s would give the five errors that count against a version.
+const CLIENT_PAUSE: Duration = Duration::from_millis(400);
+const CLIENTS: &[&str] = &["GET /"];
+const NO_CLIENTS: &[&str] = &[];
+
 const PROJECT: &str = r"
 services:
   db:
     <<: *app
-    environment: {VERSION: '${DB:-db1}'}
+    environment: {VERSION: '${DB:-db1}', START_SECONDS: 2}
     volumes: [/data, 'shared:/shared']
-    healthcheck: {test: [CMD, wget, -q, -O, /dev/null, 'http://127.0.0.1:8080/'], interval: 3s}
+    healthcheck: {test: [CMD, wget, -q, -O, /dev/null, 'http://127.0.0.1:8080/'], interval: 5s}
     networks: {default: {aliases: [sql]}}
   migrate:
     <<: *app
@@ -32,7 +40,7 @@ services:
     image: $NAME-built
     build: {context: ., args: [NAME]}
     pull_policy: never
-    environment: {VERSION: api, CALLS: sql}
+    environment: {VERSION: api, CALLS: sql, START_SECONDS: 3}
     deploy: {update_config: {order: start-first, monitor: 1s}}
     depends_on:
       migrate: {condition: service_completed_successfully}
@@ -40,7 +48,7 @@ services:
   web:
     <<: *app
     labels: *routed
-    environment: {VERSION: , CALLS: backend}
+    environment: {VERSION: , CALLS: backend, START_SECONDS: 4}
     links: ['api:backend']
     configs: [note]
     secrets: [key]
@@ -80,19 +88,27 @@ impl Pair {
 
     /// `flags` are those that `up` and `deploy` have in common.
     #[track_caller]
-    fn apply(&self, file: &str, variables: &str, flags: &str) {
+    fn apply(&self, file: &str, variables: &str, flags: &str, requests: &[&str]) {
         self.sites()
             .iter()
             .for_each(|site| site.write_project(file));
-        let output = std::thread::scope(|scope| {
+        let mut output = String::new();
+        std::thread::scope(|scope| {
             scope.spawn(|| {
                 self.by_compose
                     .compose(&format!("{variables} up -d --wait {flags}"))
             });
-            self.by_muster
-                .deploy(&format!("{variables} --yes {flags}"), 0, &[])
+            self.by_muster.under_paced(requests, CLIENT_PAUSE, || {
+                output = self
+                    .by_muster
+                    .deploy(&format!("{variables} --yes {flags}"), 0, &[]);
+            });
         });
-        // Compose does not wait for the route.
+        // Compose does not wait for the route. It answers once all the services behind it listen.
+        let site = &self.by_compose;
+        wait::until("the route", wait::LONG, || {
+            site.ask(site.fronts[0], "GET /")
+        });
         wait::until("the same state", wait::LONG, || {
             let [expected, found] = self.sites().map(state);
             let difference = format!(
@@ -113,7 +129,14 @@ impl Pair {
 
 /// What users and applications see of a project, without its name.
 fn state(site: &Site) -> Value {
-    let mut containers = Vec::from_iter(site.containers().iter().map(|id| describe(id)));
+    let ids = site.containers();
+    let words = Vec::from_iter(
+        ["inspect"]
+            .into_iter()
+            .chain(ids.iter().map(String::as_str)),
+    );
+    let inspected: Vec<Value> = serde_json::from_str(&docker(&words)).expect("JSON");
+    let mut containers = Vec::from_iter(inspected.iter().map(describe));
     containers.sort_by_key(Value::to_string);
     let mut journal = site.journal();
     // Only `depends_on` orders them, and it leaves the hook free.
@@ -123,8 +146,8 @@ fn state(site: &Site) -> Value {
     serde_json::from_str(&all.to_string().replace(&site.name, "NAME")).expect("JSON")
 }
 
-fn describe(id: &str) -> Value {
-    let found = Site::inspect(id);
+fn describe(found: &Value) -> Value {
+    let id = found["Id"].as_str().expect("an id");
     let (config, sorted) = (&found["Config"], |mut all: Vec<String>| {
         all.sort();
         all
@@ -160,12 +183,22 @@ fn jobs_builds_orphans_dependents_hooks_profiles_and_files_end_as_under_compose(
             .for_each(|site| site.write("Dockerfile", &file));
     };
     build("1");
-    pair.apply(PROJECT, "VERSION=v1", "");
+    pair.apply(PROJECT, "VERSION=v1", "", CLIENTS);
     build("2");
-    pair.apply(PROJECT, "VERSION=v1 COMPOSE_PROFILES=seed", "--build");
-    pair.apply(PROJECT, "VERSION=v2 DB=db2", "");
+    pair.apply(
+        PROJECT,
+        "VERSION=v1 COMPOSE_PROFILES=seed",
+        "--build",
+        NO_CLIENTS,
+    );
+    pair.apply(PROJECT, "VERSION=v2 DB=db2", "", CLIENTS);
     let renamed = PROJECT.replace("  web:", "  site:");
-    pair.apply(&renamed, "VERSION=v3 DB=db2", "--remove-orphans");
+    pair.apply(
+        &renamed,
+        "VERSION=v3 DB=db2",
+        "--remove-orphans",
+        NO_CLIENTS,
+    );
     assert_eq!(state(&pair.by_muster)["route"], "v3(api2(db2))");
 }
 
@@ -207,6 +240,7 @@ fn generate(shape: u64, versions: u64) -> String {
                 ),
             ),
         };
+        let start = pick(3, &["0", "1", "2", "3", "5", "7", "10"]);
         let (labels, version) = (
             if number == 2 { "*routed" } else { "{}" },
             (versions >> number) & 1,
@@ -216,7 +250,7 @@ fn generate(shape: u64, versions: u64) -> String {
             .replace("data:", &format!("data{number}:"));
         writeln!(
             file,
-            "  s{number}: {{image: $NAME-app, {settings} labels: {labels}, environment: {{VERSION: v{version}, CALLS: '{calls}'}}, \
+            "  s{number}: {{image: $NAME-app, {settings} labels: {labels}, environment: {{VERSION: v{version}, CALLS: '{calls}', START_SECONDS: {start}}}, \
              depends_on: {{{needs}}}, deploy: {{update_config: {{{order} monitor: 1s}}}}}}"
         )
         .expect("a string");
@@ -234,8 +268,13 @@ fn generated_projects_end_as_under_compose() {
         let mixed = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let shape = mixed ^ (mixed >> 29);
         println!("seed {seed}");
-        pair.apply(&generate(shape, 0), "", "");
-        pair.apply(&generate(shape, 1 + (shape >> 48) % 7), "", "");
+        let (first, then) = if seed % 2 == 0 {
+            (CLIENTS, NO_CLIENTS)
+        } else {
+            (NO_CLIENTS, CLIENTS)
+        };
+        pair.apply(&generate(shape, 0), "", "", first);
+        pair.apply(&generate(shape, 1 + (shape >> 48) % 7), "", "", then);
         for site in pair.sites() {
             site.compose("down --volumes");
         }

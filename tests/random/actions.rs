@@ -209,7 +209,8 @@ impl<'a> Stage<'a> {
     /// Whether the version runs now; `None` after status 1.
     fn deploy(&self, step: &Step) -> Option<bool> {
         let machine = &self.fleet.machines[step.host];
-        let (service, version) = (step.word(0), format!("v{}-{}", self.number, step.word(1)));
+        let (service, start) = (step.word(0), self.round.start_seconds());
+        let version = format!("v{}-{start}s-{}", self.number, step.word(1));
         if machine
             .host
             .try_run(&format!("docker tag shop shop:{version}"))
@@ -224,7 +225,6 @@ impl<'a> Stage<'a> {
         );
         self.deploys.lock().unwrap().push(Instant::now());
         let (status, output) = self.command(machine, &line);
-        let is_alone = self.round.steps.len() == 1;
         match (status, step.word(1) == "good") {
             (None, _) => return Some(false),
             (Some(0), true) => {
@@ -239,8 +239,8 @@ impl<'a> Stage<'a> {
                 self.violate(format!("3: status 0 for the version {version}"));
             }
             (Some(0), false) => return Some(false),
-            (Some(_), true) if is_alone => {
-                self.violate(format!("3: the version {version} was refused"));
+            (Some(_), true) if self.round.keeps_good_versions() => {
+                self.violate(format!("8: the version {version} was refused"));
             }
             (Some(_), _) => {}
         }

@@ -12,7 +12,7 @@ use end_to_end::http::{self, Response};
 
 use super::shop::{self, HOSTS, ROUTED};
 
-const PAUSE: Duration = Duration::from_millis(400);
+const PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Debug)]
 pub(super) struct Failure {
@@ -37,6 +37,8 @@ pub(super) struct Seen {
 pub(super) struct Clients {
     pub(super) seen: Mutex<Seen>,
     pub(super) is_over: AtomicBool,
+    /// Stops the requests. The streams go on.
+    pub(super) is_paused: AtomicBool,
     orders: AtomicUsize,
     /// A stream ends when this changes.
     reopenings: AtomicUsize,
@@ -101,7 +103,9 @@ impl Clients {
     fn repeat<'s>(&'s self, scope: &'s Scope<'s, '_>, action: impl Fn() + Send + 's) {
         scope.spawn(move || {
             while !self.is_over.load(Ordering::Relaxed) {
-                action();
+                if !self.is_paused.load(Ordering::Relaxed) {
+                    action();
+                }
                 std::thread::sleep(PAUSE);
             }
         });

@@ -135,10 +135,11 @@ impl Damage {
 }
 
 /// The failures that no step explains. `deploys` lists when each `muster deploy` began.
-/// The time that a bad version may have traffic starts again with each deploy.
+/// The time that a bad version may have traffic starts again with each deploy. `start_time` is that of the slowest program.
 pub(super) fn unexplained<'a>(
     taken: &[Taken],
     deploys: &[Instant],
+    start_time: Duration,
     failures: &'a [Failure],
 ) -> Vec<&'a Failure> {
     let is_bad_version = |one: &&Failure| one.text.contains("-failing");
@@ -165,7 +166,7 @@ pub(super) fn unexplained<'a>(
                     .iter()
                     .any(|time| overlaps(time.start, time.end + after))
         };
-        let end = |one: &Taken| one.repair.end + stated("answers again within");
+        let end = |one: &Taken| one.repair.end + start_time + stated("answers again within");
         let lasting = Vec::from_iter(
             taken
                 .iter()
@@ -222,7 +223,7 @@ mod tests {
             time: at(30),
             text: String::new(),
         };
-        unexplained(&taken, &[], &[failure]).is_empty()
+        unexplained(&taken, &[], Duration::ZERO, &[failure]).is_empty()
     }
 
     #[test]

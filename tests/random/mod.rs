@@ -130,7 +130,11 @@ fn judge(
     resources: &[(u64, usize)],
 ) -> (Vec<String>, bool) {
     let (stage, start) = (Stage::new(fleet, round, number), Instant::now());
+    clients
+        .is_paused
+        .store(!round.has_clients(), Ordering::Relaxed);
     let taken = play(&stage, fleet, round);
+    clients.is_paused.store(false, Ordering::Relaxed);
     let mut kept_up = has_kept_up();
     let mut violations = stage.violations.into_inner().unwrap();
     let whole = settle(|| {
@@ -150,8 +154,10 @@ fn judge(
         violations.extend(checks::orders(fleet, &seen.orders).err());
     }
     let at = |time: Instant| time.saturating_duration_since(start).as_secs_f64();
-    let unexplained =
-        costs::unexplained(&taken, &stage.deploys.into_inner().unwrap(), &seen.failures);
+    let versions = fleet.model().versions.concat();
+    let slowest = versions.iter().map(|one| shop::start_time(one)).max();
+    let deploys = stage.deploys.into_inner().unwrap();
+    let unexplained = costs::unexplained(&taken, &deploys, slowest.unwrap(), &seen.failures);
     let judged = if kept_up {
         ""
     } else {
@@ -273,9 +279,11 @@ fn run(rounds: impl Iterator<Item = Round>, duration: Duration) -> (Vec<Round>, 
 #[test]
 #[ignore = "run by `make long`"]
 fn the_first_rounds_of_fixed_seeds_keep_the_invariants() {
-    let rounds = [1, 2, 3]
+    // The first round of the third seed has only steps that the others have too.
+    let rounds = [(1, 0), (2, 0), (3, 1)]
         .into_iter()
-        .flat_map(|seed| steps::of_seed(seed).take(2));
+        .flat_map(|(seed, first)| steps::of_seed(seed).take(2).skip(first))
+        .chain([Round::parse("deploy h1 web/good/stop-first, line 3, 2 s")]);
     let (rounds, violations) = run(rounds, Duration::MAX);
     assert_eq!(violations, [""; 0], "ROUNDS='{}'", steps::text(&rounds));
 }

@@ -135,6 +135,9 @@ def serve():
         sys.exit(1)
     if VERSION.endswith("hanging"):
         threading.Event().wait()
+    # As in v3-7s-good.
+    if "s-" in VERSION:
+        time.sleep(int(VERSION.split("-")[1][:-1]))
     if CALLEE:
         threading.Thread(target=keep_idle_connection, daemon=True).start()
     Server(("", 8080), Handler).serve_forever()

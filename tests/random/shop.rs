@@ -1,5 +1,7 @@
 //! The application: which program runs where, whom it calls, and each host's Compose file.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 /// The first three are members and front ends.
@@ -32,6 +34,14 @@ pub(super) fn hosts_of(service: &str) -> &'static [usize] {
 
 pub(super) fn callee(service: &str) -> Option<&'static str> {
     PROGRAMS.iter().find(|one| one.0 == service)?.2
+}
+
+/// The time that a version such as `v3-7s-good` takes to listen. The first version takes none.
+pub(super) fn start_time(version: &str) -> Duration {
+    let seconds = version
+        .split('-')
+        .find_map(|word| word.strip_suffix('s')?.parse().ok());
+    Duration::from_secs(seconds.unwrap_or(0))
 }
 
 /// The program outside Compose.

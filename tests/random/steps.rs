@@ -8,6 +8,10 @@ use rand::{Rng as _, SeedableRng as _};
 
 use super::shop::{self, HOSTS, MEMBERS, WORKER};
 
+const START_SECONDS_MAX: u64 = 10;
+/// A deploy of a good version follows each so many rounds, with no step beside it.
+const ROUNDS_PER_LONE_DEPLOY: usize = 10;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
     Stop,
@@ -217,6 +221,30 @@ impl Round {
         }
     }
 
+    fn lone_deploy(random: &mut StdRng) -> Self {
+        let mut rounds = std::iter::repeat_with(|| Self::random(random, vec![Deploy]));
+        rounds.find(|one| one.steps[0].word(1) == "good").unwrap()
+    }
+
+    /// How long the version of its deploy takes to listen. It follows from the round's text, as does `has_clients`.
+    pub(super) fn start_seconds(&self) -> u64 {
+        (self.line as u64 + self.seconds) % (START_SECONDS_MAX + 1)
+    }
+
+    /// Three of ten deploys meet no request. Only clients can reveal a failing version.
+    pub(super) fn has_clients(&self) -> bool {
+        let is_deploy = |one: &Step| one.kind == Deploy && one.word(1) != "failing";
+        self.line % 3 != 1 || !self.steps.iter().any(is_deploy)
+    }
+
+    /// Whether no step gives a deploy a reason to fail: none stops a container, a front end, the store or a call.
+    pub(super) fn keeps_good_versions(&self) -> bool {
+        self.steps.iter().all(|one| {
+            [Deploy, Password, Certificate, Command].contains(&one.kind)
+                || (one.kind == Addition && one.variant == "good")
+        })
+    }
+
     /// Such as `deploy h1 web/good/start-first + muster h1 kill, line 3, 8 s`.
     pub(super) fn parse(text: &str) -> Self {
         let step = |text: &str| {
@@ -282,7 +310,7 @@ pub(super) fn pairs() -> Vec<[Kind; 2]> {
 }
 
 /// The endless rounds of a seed. It deals them like cards, so that no pair waits long: all [`pairs`], those of `deploy` once
-/// more, each operation with two others, and a recovery.
+/// more, each operation with two others, and a recovery. Lone deploys come in between.
 pub(super) fn of_seed(seed: u64) -> impl Iterator<Item = Round> {
     let mut random = StdRng::seed_from_u64(seed);
     let deal = move || {
@@ -295,10 +323,12 @@ pub(super) fn of_seed(seed: u64) -> impl Iterator<Item = Round> {
         }
         deck.extend([vec![Recover], vec![Recover]]);
         deck.shuffle(&mut random);
-        Vec::from_iter(
+        let rounds = Vec::from_iter(
             deck.into_iter()
                 .map(|kinds| Round::random(&mut random, kinds)),
-        )
+        );
+        let parts = rounds.chunks(ROUNDS_PER_LONE_DEPLOY);
+        Vec::from_iter(parts.flat_map(|part| [part, &[Round::lone_deploy(&mut random)]].concat()))
     };
     std::iter::repeat_with(deal).flatten()
 }
@@ -345,6 +375,15 @@ mod tests {
             Vec::from_iter(text(&rounds).split(';').map(Round::parse)),
             rounds
         );
+    }
+
+    #[test]
+    fn good_versions_must_stay_at_each_start_time_with_and_without_clients() {
+        let is_good = |one: &Step| one.kind == Deploy && one.word(1) == "good";
+        let mut rounds = Vec::from_iter(of_seed(1).take(3000));
+        rounds.retain(|one| one.keeps_good_versions() && one.steps.iter().any(is_good));
+        assert!((0..=10).all(|seconds| rounds.iter().any(|one| one.start_seconds() == seconds)));
+        assert!(rounds.iter().any(Round::has_clients) && !rounds.iter().all(Round::has_clients));
     }
 
     #[test]
