@@ -16,4 +16,5 @@ mod series;
 mod site;
 mod stand_in;
 mod stop_first;
+mod waiting;
 mod way_back;

@@ -38,6 +38,8 @@ pub(super) struct Site {
     pub(super) hosts: Vec<Host>,
     pub(super) fronts: Vec<SocketAddr>,
     pub(super) compose_program: PathBuf,
+    /// How long a client waits for its response.
+    pub(super) client_timeout: Duration,
     folder: tempfile::TempDir,
     _image: Image,
 }
@@ -60,6 +62,7 @@ impl Site {
             hosts: Vec::new(),
             fronts: Vec::new(),
             compose_program: programs::compose(),
+            client_timeout: http::TIMEOUT,
             folder,
             _image: image,
         };
@@ -204,7 +207,7 @@ impl Site {
             "{request} HTTP/1.1\r\nHost: {}.test\r\nContent-Length: 0\r\nConnection: close\r\n\r\n",
             self.name
         );
-        let response = http::request(front, &head)?;
+        let response = http::request_within(front, &head, self.client_timeout)?;
         match (response.status, response.header("x-instance")) {
             (200, Some(version)) => Ok(version.to_owned()),
             (status, _) => Err(format!("{request} at {front}: status {status}")),

@@ -14,6 +14,7 @@ mod decide;
 mod docker_context;
 mod engine;
 mod files;
+mod gap;
 mod images;
 mod job;
 mod judge;

@@ -35,12 +35,15 @@ pub(crate) struct Requests {
 }
 
 impl Routed {
-    /// Leaves out the containers with the `excluded` ids.
+    /// Leaves out stand-ins, and the containers with the `excluded` ids.
     pub(crate) fn of(summary: &Summary, excluded: &[&str]) -> Self {
         let mut instances = BTreeMap::<_, Requests>::new();
         for one in summary.routes.iter().flat_map(|route| &route.instances) {
             if let Some(instance) = &one.instance
                 && !excluded.contains(&instance.container_id.as_str())
+                && !instance
+                    .container_id
+                    .starts_with(catalog::stand_in::ID_PREFIX)
             {
                 let name = format!("{} on {}", instance.container, instance.host);
                 let sum = instances.entry(name).or_default();

@@ -53,10 +53,22 @@ pub fn get_from(proxy: SocketAddr, host: &str, path: &str) -> Result<Response, S
 /// # Errors
 /// As [`get`].
 pub fn request(address: SocketAddr, text: &str) -> Result<Response, String> {
+    request_within(address, text, TIMEOUT)
+}
+
+/// Like [`request`], for a server that may take this long to respond.
+///
+/// # Errors
+/// As [`get`].
+pub fn request_within(
+    address: SocketAddr,
+    text: &str,
+    timeout: Duration,
+) -> Result<Response, String> {
     let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)
         .map_err(|cause| format!("connect: {cause}"))?;
     let _ = stream.set_nodelay(true);
-    let _ = stream.set_read_timeout(Some(TIMEOUT));
+    let _ = stream.set_read_timeout(Some(timeout));
     let _ = stream.set_write_timeout(Some(TIMEOUT));
     stream
         .write_all(text.as_bytes())

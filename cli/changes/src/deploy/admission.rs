@@ -13,7 +13,8 @@ use crate::deploy::decide::container::{Container, next_names};
 use crate::store::POLL_INTERVAL;
 
 impl Deployer<'_> {
-    /// Prepares the stop of these containers. They are drained if other instances serve; otherwise that would only widen the gap.
+    /// Prepares the stop of these containers. They are drained if a stand-in or other instances take their requests; otherwise
+    /// that would only widen the gap.
     pub(crate) async fn vacate(
         self,
         name: &str,
@@ -21,6 +22,10 @@ impl Deployer<'_> {
         has_others: bool,
     ) -> Result<(), Failure> {
         let has_traffic = self.claim.held(name, containers).len() < containers.len();
+        let serving = if has_traffic { containers } else { &[] };
+        if Box::pin(self.open_gap(name, serving)).await? {
+            return self.hold_successors(name, serving).await;
+        }
         let drained = if has_others && has_traffic {
             containers
         } else {
@@ -55,7 +60,7 @@ impl Deployer<'_> {
 
     /// Ends the gap: the admitted containers have their records, and their callers answer.
     pub(crate) async fn admitted(self, name: &str) -> Result<(), Failure> {
-        self.claim.lift_hold(name, &[]).await
+        Box::pin(self.close_gap(name)).await
     }
 
     /// Leaves a service's containers to the registrator.

@@ -64,6 +64,9 @@ pub struct Args {
     /// How long connections through links may stay open before the old version is stopped [default: as --drain-timeout, but only while they carry a call]
     #[arg(long, value_name = "DURATION", value_parser = syntax::duration::parse)]
     pub(crate) link_wait: Option<Duration>,
+    /// How long a request may wait while its only container is replaced; 0 turns waiting off
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = syntax::duration::parse)]
+    pub(crate) gap_wait: Duration,
     /// Accept a new version that lacks a route of the old one
     #[arg(long)]
     pub(crate) drop_routes: bool,

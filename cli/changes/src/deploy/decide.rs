@@ -5,6 +5,7 @@ pub(crate) mod baseline;
 pub(crate) mod container;
 pub(crate) mod copy;
 pub(crate) mod drain;
+pub(crate) mod gap;
 pub(crate) mod image;
 pub(crate) mod labels;
 pub(crate) mod observation;

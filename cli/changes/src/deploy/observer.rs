@@ -176,8 +176,9 @@ impl Deployer<'_> {
             .front_ends()
             .flat_map(|one| one.proxy.left_out)
             .collect();
-        observation.has_others = (stored.records.values())
-            .any(|one| one.state == State::Up && !is_of(old, one) && !is_of(new, one));
+        observation.has_others = (stored.records.values()).any(|one| {
+            one.state == State::Up && !one.is_stand_in() && !is_of(old, one) && !is_of(new, one)
+        });
         let mut drained = stored.records;
         drained.retain(|_, one| is_of(old, one) && !matches!(one.state, State::Up | State::Down));
         observation.waits = drain_waits(&stored.reports, &drained, &below).await;

@@ -75,6 +75,7 @@ pub(crate) async fn plan(
     for step in &steps {
         tell(context, step, &containers, &preview).await?;
         preview.tell_findings(context, step);
+        context.tell_gap(step, &containers, registry).await?;
     }
     if registry.is_some()
         && let Ok(Some(state)) =

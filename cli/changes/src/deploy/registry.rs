@@ -11,6 +11,7 @@ use std::time::Duration;
 use agent::Failure;
 use catalog::agent::{Agent, FrontEnd, Registrator, registrator_key};
 use catalog::overrides::{Override, Stage, Stages, Target};
+use catalog::record::Record;
 use catalog::traffic::{Query, Summary};
 use registrator::node::{Node, reports};
 use store_client::channel::Connection;
@@ -22,6 +23,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::deploy::decide::container::Container;
+use crate::deploy::gap::Gap;
 use crate::deploy::terminal::{Interrupt, say};
 use crate::store::{POLL_INTERVAL, TTL_SECONDS, patiently, unreachable};
 
@@ -45,6 +47,8 @@ pub(crate) struct Claim {
     written: Mutex<Option<Stages>>,
     /// The stages that the run wants, by service.
     wanted: RefCell<BTreeMap<String, Stages>>,
+    /// By service.
+    pub(crate) gaps: RefCell<BTreeMap<String, Gap>>,
 }
 
 impl Registry {
@@ -185,6 +189,7 @@ impl Registry {
                     revision,
                     written: Mutex::new(Some(Stages::new())),
                     wanted: RefCell::default(),
+                    gaps: RefCell::default(),
                 });
             }
             let since = waits_since.get_or_insert_with(|| {
@@ -284,6 +289,19 @@ impl Claim {
                 value(reason, stages(&[(containers, Stage::Standby)])),
                 0,
             ),
+        })
+        .await
+    }
+
+    /// Writes a record that ends with this run, or deletes it.
+    pub(crate) async fn set_record(
+        &self,
+        key: &str,
+        record: Option<&Record>,
+    ) -> Result<(), Failure> {
+        self.write(match record {
+            Some(record) => ops::put(key, record.to_json(), self.session.lease()),
+            None => ops::delete(key),
         })
         .await
     }

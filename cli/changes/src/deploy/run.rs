@@ -265,6 +265,9 @@ impl<'a, 'c> Run<'a, 'c> {
                 say(name, "restarting");
                 let (containers, group) =
                     (context.of_group(name).await?, context.project.group(name));
+                if step.has_route {
+                    Box::pin(self.deployer().open_gap(name, &containers)).await?;
+                }
                 let watchdog = Watchdog::for_restart(&containers);
                 // Unlike `compose restart`, this runs the hooks that `up` would run.
                 context.engine().stop(&containers).await?;
