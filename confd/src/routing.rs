@@ -25,7 +25,7 @@ mod servers;
 use std::collections::BTreeSet;
 
 use catalog::reach;
-use catalog::route::ServedRoute;
+use catalog::table::ServedRoute;
 
 pub use self::defaults::RouteDefaults;
 pub(crate) use self::hosts::Certificate;

@@ -18,4 +18,5 @@ pub use cli::verb::node;
 pub use cli::verb::with_etcdctl_env as with_client_variables;
 pub use daemon::run::{Agent, StartError};
 pub use decide::status::Status;
+pub use registry::survey;
 pub use settings::config::{Args, Config, ConfigError, StopPolicy};

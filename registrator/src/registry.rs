@@ -11,6 +11,7 @@ mod etcd;
 mod identity;
 pub(crate) mod override_store;
 mod owners;
+pub mod survey;
 mod upstreams;
 pub mod zookeeper;
 

@@ -78,6 +78,7 @@ fn imports_inside_large_crates_point_one_way() {
     let faults = [
         "cli/changes/src/",
         "confd/src/",
+        "lib/catalog/src/",
         "registrator/src/",
         "store/ctl/src/",
         "store/server/src/",

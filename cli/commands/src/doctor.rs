@@ -26,7 +26,6 @@ mod watch;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use catalog::diagnosis::Graph;
 use catalog::record::Record;
 use store_client::connect::certificate_hint;
 use store_client::failure::HANG_UP_HINT;
@@ -37,6 +36,7 @@ use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::{Member, RangeRequest};
 use store_proto::mvccpb::KeyValue;
 use tokio::task::JoinSet;
+use verdict::Graph;
 
 pub(crate) use self::finding::bytes;
 use self::finding::{Finding, Severity};

@@ -4,7 +4,6 @@
 mod explanation;
 mod survey;
 
-use catalog::diagnosis;
 use catalog::grant::service::Service;
 use catalog::grant::{HEALTH_SERVICE, RECORDS};
 use store_client::connect::Options;
@@ -52,7 +51,7 @@ pub async fn read(link: &Link, services: &[Service]) -> Result<Survey, Failure> 
 
 /// `records` are the prefixes of the records.
 async fn read_with(link: &Link, records: impl Iterator<Item = String>) -> Result<Survey, Failure> {
-    let prefixes = records.chain(diagnosis::PREFIXES.map(str::to_owned));
+    let prefixes = records.chain(verdict::PREFIXES.map(str::to_owned));
     let mut pairs = Vec::new();
     for range in KeyRange::normalise(
         prefixes

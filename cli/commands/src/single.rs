@@ -7,16 +7,18 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use catalog::agent::{Agent, CONFD_PREFIX, Resource};
-use catalog::diagnosis::Keys;
+use catalog::overrides::reservation;
 use catalog::record::Record;
-use catalog::route::{Claim, lock};
-use catalog::single::{self, reservation};
+use catalog::route::lock;
+use catalog::single;
+use catalog::table::Claim;
 use store_client::link::{Link, Retry};
 use store_client::mirror::KeyRange;
 use store_client::ops;
 use store_ctl::failure::Failure;
 use store_ctl::process::print_line;
 use tokio::time::sleep;
+use verdict::Keys;
 
 use self::plan::{Move, Stored};
 use crate::printable;
@@ -190,7 +192,7 @@ async fn read_stored(link: &Link) -> Result<Vec<Stored>, Failure> {
 }
 
 async fn read_keys(link: &Link, registry: &str) -> Result<Keys, Failure> {
-    let keys = store_client::diagnosis::read_all(&link.client().kv_client(), registry).await;
+    let keys = registrator::survey::read_all(&link.client().kv_client(), registry).await;
     match keys.unread.first() {
         Some(prefix) => Err(Failure::error(format!("cannot read {prefix}"))),
         None => Ok(keys),

@@ -4,13 +4,13 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use catalog::diagnosis::{Graph, Keys};
 use catalog::grant::RECORDS;
 use catalog::traffic::{HISTORY_SECONDS, Query, STEP_SECONDS, Summary};
 use serde_json::json;
 use store_client::link::Link;
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
+use verdict::{Graph, Keys};
 
 use crate::overview::connections::Figures;
 use crate::overview::screen::{Screen, write};
@@ -132,7 +132,7 @@ pub(crate) async fn run(args: Args) -> Result<ExitCode, Failure> {
 /// Empty if the store does not answer.
 async fn diagnose(link: &Link) -> Keys {
     match link.client_of_any_member().await {
-        Ok(client) => store_client::diagnosis::read_all(&client.kv_client(), RECORDS).await,
+        Ok(client) => registrator::survey::read_all(&client.kv_client(), RECORDS).await,
         Err(_) => Keys::default(),
     }
 }

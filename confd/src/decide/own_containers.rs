@@ -14,7 +14,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use catalog::layout::Layout;
 use catalog::record::{Record, State};
-use catalog::route::{Claim, Table, lock};
+use catalog::route::lock;
+use catalog::table::{Claim, Table};
 use store_client::mirror::{KeyState, Snapshot};
 
 /// The records that this host's registrator would write.
@@ -57,7 +58,7 @@ impl OwnContainers {
 
     /// The name of each route's lock, with the service that serves or holds the route.
     fn owned_routes(&self, keys: &Snapshot) -> BTreeSet<(String, String)> {
-        let (root, prefix) = (self.layout.root(), lock::prefix(&self.layout));
+        let (root, prefix) = (self.layout.root(), self.layout.lock_prefix());
         let records = keys.prefix(root.as_bytes()).filter_map(|(_, entry)| {
             Some((entry.create_revision, Record::from_json(&entry.value).ok()?))
         });

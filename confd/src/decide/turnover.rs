@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use catalog::record::{Record, State};
+use catalog::record::Record;
 use store_client::mirror::{Change, KeyState};
 
 use super::quiet::QuietPeriod;
@@ -39,11 +39,8 @@ impl Turnover {
     /// Returns false for a change that belongs to the common period.
     pub(crate) fn take(&mut self, now: Duration, change: &Change) -> bool {
         let record = |state: &Option<KeyState>| Record::from_json(&state.as_ref()?.value).ok();
-        let serves = |record: &Option<Record>| {
-            record
-                .as_ref()
-                .is_some_and(|one| one.state == State::Up && one.weight > 0)
-        };
+        let serves =
+            |record: &Option<Record>| record.as_ref().is_some_and(|one| one.takes_traffic());
         let (before, after) = (record(&change.before), record(&change.after));
         let leaves = serves(&before) && !serves(&after);
         let Some(Record { name, .. }) = before.or(after) else {

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
-use catalog::route::{ANY_HOST, Route, ServedRoute, Table, covers, lock};
+use catalog::route::{ANY_HOST, Route, covers, lock};
+use catalog::table::{ServedRoute, Table};
 
 /// The start of a certificate's name in [`LeftOut`] and [`Fingerprints`]. No route's name begins like this.
 pub(crate) const CERTIFICATE: &str = "certificate ";
@@ -167,7 +168,7 @@ fn bare(route: &Route) -> Route {
 #[cfg(test)]
 mod tests {
     use catalog::record::Record;
-    use catalog::route::Claim;
+    use catalog::table::Claim;
 
     use super::*;
 

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use catalog::fleet::Role;
-use catalog::record::{Proto, Record, State};
+use catalog::record::{Proto, Record};
 use catalog::relay::{Address, Destination, Listener, Listeners, Target, logins_of};
 use catalog::route::Route;
 
@@ -289,7 +289,7 @@ impl Logins {
 }
 
 fn takes_traffic(record: &Record) -> bool {
-    record.state == State::Up && record.weight > 0 && record.proto == Proto::Tcp
+    record.takes_traffic() && record.proto == Proto::Tcp
 }
 
 /// Equal for instances that may stand in for each other. A route takes any port, and a login only the one that it names.

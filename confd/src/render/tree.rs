@@ -8,7 +8,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::record::Record;
-use catalog::route::{Table, lock};
+use catalog::route::lock;
+use catalog::table::Table;
 use store_client::mirror::{KeyRange, KeyState, Snapshot};
 
 pub(crate) use self::optional::optional_path;

@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::route::lookalike::{Place, lookalikes};
-use catalog::route::{self, ANY_HOST, ServedRoute, Table, Tls, covers};
+use catalog::route::{self, ANY_HOST, Tls, covers};
+use catalog::table::{ServedRoute, Table};
 
 use super::{Output, Route, SideFileKind};
 

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use catalog::certificate::{self, CHALLENGE_KEY, Challenge, is_managed, is_private};
 use catalog::hash::fnv_1a;
-use catalog::route::{ANY_HOST, Table, Tls, covers};
+use catalog::route::{ANY_HOST, Tls, covers};
+use catalog::table::Table;
 use certs::choice::Index;
 use certs::supply::Signed;
 use certs::{Bundle, Supply};

@@ -6,7 +6,8 @@ use std::path::Path;
 
 use catalog::record::{Record, State};
 use catalog::relay::instance_id;
-use catalog::route::{self, Headers, ServedRoute};
+use catalog::route::{self, Headers};
+use catalog::table::ServedRoute;
 use serde::Serialize;
 
 use super::route::Scheme;
@@ -52,8 +53,11 @@ impl Login {
         let literal = option.literal();
         let askers = &served.instances;
         let asker = askers.first().filter(|_| literal.is_none());
-        let registered =
-            asker.and_then(|asker| option.instances(asker, &registry.records, registry.table));
+        let registered = asker.and_then(|asker| {
+            registry
+                .table
+                .login_instances(&option, asker, &registry.records)
+        });
         let equal = |record: &&Record| {
             let mut instance = registry.registration(record)?.clone();
             (instance.record.weight, instance.record.priority) = (1, 0);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use catalog::record::Record;
-use catalog::route::Table;
+use catalog::table::Table;
 
 use super::Registration;
 

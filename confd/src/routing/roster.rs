@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use catalog::record::State;
-use catalog::route::ServedRoute;
+use catalog::table::ServedRoute;
 use catalog::traffic::Instance;
 
 use super::{Registry, Route};

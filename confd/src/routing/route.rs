@@ -1,7 +1,8 @@
 //! Pure: A route as templates get it. `docs/functions.md` describes each field; a released field keeps its name and meaning.
 
 use catalog::route::lookalike::Lookalike;
-use catalog::route::{self, ANY_HOST, Headers, Keep, SameSite, ServedRoute, Tls};
+use catalog::route::{self, ANY_HOST, Headers, Keep, SameSite, Tls};
+use catalog::table::ServedRoute;
 use serde::Serialize;
 
 use super::login::ForwardAuth;

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::diagnosis::report::Report;
+use crate::fleet::{Host, Role};
 use crate::instance::{LABEL_BYTES_MAX, label};
 use crate::record::{Record, State};
+use crate::report::Report;
 use crate::route::{ANY_HOST, Route};
 
 /// Keys are `<PREFIX>registrator/<node id>`, `<PREFIX>confd/<node>/<confdir>` and `<PREFIX>dns/<node>/<address>`.
@@ -376,6 +377,25 @@ pub struct FrontEnd {
 }
 
 impl FrontEnd {
+    /// Leaves out the proxy that a worker of version 0.3 runs, which takes no clients. Gives the others the address of their host.
+    #[must_use]
+    pub fn in_fleet(hosts: &[Host], mut proxies: Vec<Self>) -> Vec<Self> {
+        proxies.retain_mut(|front_end| {
+            let node = front_end.name.split('/').next();
+            let Some(host) = hosts.iter().find(|host| Some(&*host.name) == node) else {
+                return true;
+            };
+            let proxy = &mut front_end.proxy;
+            for address in proxy.http.iter_mut().chain(&mut proxy.https) {
+                if address.ip().is_unspecified() {
+                    address.set_ip(host.address);
+                }
+            }
+            host.role == Role::Member || !front_end.name.ends_with("/proxy")
+        });
+        proxies
+    }
+
     /// Extracts from a status value the front ends that serve the records under `registry`.
     #[must_use]
     pub fn from_status(value: &[u8], registry: &str) -> Vec<Self> {

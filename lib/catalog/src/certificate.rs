@@ -5,6 +5,7 @@ pub mod order;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::domain::{NONE, covers, is_within, names_for};
 use crate::route::{ANY_HOST, Route};
 
 pub const PREFIX: &str = "/muster/certificates/";
@@ -21,9 +22,6 @@ pub const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
 /// The version written into values. Readers accept later ones: fields are only ever added.
 pub const VERSION: u32 = 1;
-
-/// The value of a route's `certificate` option that orders nothing.
-pub const NONE: &str = "none";
 
 /// What to do for a route that requires TLS and has no certificate.
 pub const NO_CERTIFICATE_HINT: &str = "get one with --acme, --private-domains or `muster certs import`, which need an HTTPS port; \
@@ -95,30 +93,6 @@ pub fn untrusted_key(name: &str) -> String {
 pub fn is_untrusted_key(key: &str) -> bool {
     let rest = key.strip_prefix(ORDERED_PREFIX);
     rest.is_some_and(|rest| rest.ends_with("/untrusted"))
-}
-
-/// Whether a certificate's name is valid for a host. Unlike a route's wildcard, a certificate's covers one label.
-#[must_use]
-pub fn covers(name: &str, host: &str) -> bool {
-    let parent = host.split_once('.').map(|(_, parent)| parent);
-    name == host || (parent.is_some() && name.strip_prefix("*.") == parent)
-}
-
-/// The names of a certificate that may serve `host`: the host, and the wildcard one level up.
-#[must_use]
-pub fn names_for(host: &str) -> Vec<String> {
-    let wildcard = host
-        .split_once('.')
-        .map(|(_, parent)| format!("*.{parent}"));
-    let wildcard = wildcard.filter(|wildcard| wildcard != host);
-    std::iter::once(host.to_owned()).chain(wildcard).collect()
-}
-
-/// Whether a host is `domain` or lies below it.
-#[must_use]
-pub fn is_within(host: &str, domain: &str) -> bool {
-    let rest = host.strip_suffix(domain);
-    rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
 }
 
 /// Whether a host lies in one of [`PRIVATE_DOMAINS`] or of `further`.

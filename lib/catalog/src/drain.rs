@@ -8,8 +8,8 @@ use std::net::SocketAddr;
 use crate::agent::{Agent, FrontEnd, Listing};
 use crate::fleet::{Host, HostStatus, Role};
 use crate::grant::USAGE_PREFIX;
-use crate::grant::usage::Usage;
 use crate::record::{Record, State};
+use crate::usage::Usage;
 
 /// The port of a proxy, if no front end announces one.
 const HTTP_PORT: u16 = 80;

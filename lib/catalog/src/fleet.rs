@@ -7,8 +7,6 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::agent::FrontEnd;
-
 pub const PREFIX: &str = "/muster/fleet/";
 /// Followed by the host's name; the value is a [`Host`].
 pub const HOSTS_PREFIX: &str = "/muster/fleet/hosts/";
@@ -135,25 +133,6 @@ pub fn id_in(url: &str) -> &str {
 #[must_use]
 pub fn server_name(id: &str) -> String {
     format!("{id}.fleet.invalid")
-}
-
-/// Leaves out the proxy that a worker of version 0.3 runs, which takes no clients. Gives the others the address of their host.
-#[must_use]
-pub fn front_ends(hosts: &[Host], mut proxies: Vec<FrontEnd>) -> Vec<FrontEnd> {
-    proxies.retain_mut(|front_end| {
-        let node = front_end.name.split('/').next();
-        let Some(host) = hosts.iter().find(|host| Some(&*host.name) == node) else {
-            return true;
-        };
-        let proxy = &mut front_end.proxy;
-        for address in proxy.http.iter_mut().chain(&mut proxy.https) {
-            if address.ip().is_unspecified() {
-                address.set_ip(host.address);
-            }
-        }
-        host.role == Role::Member || !front_end.name.ends_with("/proxy")
-    });
-    proxies
 }
 
 /// A host's part in the store.

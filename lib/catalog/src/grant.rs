@@ -5,7 +5,6 @@
 //! containers. The crate `grants` serves them.
 
 pub mod service;
-pub mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 

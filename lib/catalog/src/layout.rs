@@ -11,7 +11,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use crate::instance::{LABEL_BYTES_MAX, label};
-use crate::record::{Proto, Record, State};
+use crate::record::{Proto, Record};
 pub use traefik::{TraefikRouter, TraefikRouters};
 
 /// Where and in which form records are written.
@@ -52,6 +52,11 @@ pub struct LayoutEntry {
 pub const NAME_BYTES_MAX: usize = 253;
 
 impl Layout {
+    #[must_use]
+    pub fn lock_prefix(&self) -> String {
+        crate::route::lock::registry_prefix(&self.root())
+    }
+
     /// A layout below `prefix`; slashes at its ends do not matter. For SkyDNS the prefix already
     /// holds the reversed domain, see [`Layout::parse`].
     #[must_use]
@@ -157,7 +162,7 @@ impl Layout {
         check_segment("service name", &record.name, slashes)?;
         // Consumers of these layouts send traffic to every entry. Most have no weights, and those that have one read
         // 0 as "not given" (CoreDNS) or refuse it (Consul).
-        if self.kind != Kind::Native && (record.state != State::Up || record.weight == 0) {
+        if self.kind != Kind::Native && !record.takes_traffic() {
             return Ok(Vec::new());
         }
         let entry = match self.kind {
@@ -352,6 +357,13 @@ impl fmt::Display for LayoutError {
 }
 
 impl std::error::Error for LayoutError {}
+
+/// The layout whose routes are locked; `None` if no layout carries routes.
+#[must_use]
+pub fn with_locks(layouts: &[Layout]) -> Option<&Layout> {
+    let find_layout = |kind| layouts.iter().find(|layout| layout.kind() == kind);
+    find_layout(Kind::Native).or_else(|| find_layout(Kind::Traefik))
+}
 
 #[cfg(test)]
 #[path = "layout_tests.rs"]

@@ -1,4 +1,5 @@
 use super::*;
+use crate::record::State;
 use crate::record::tests::{any_record, example};
 use proptest::prelude::*;
 

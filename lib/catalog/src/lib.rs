@@ -1,10 +1,12 @@
 //! The registry's data formats: the record, its keys and values, and the layouts. A type belongs here if writers and
 //! readers of the registry must agree on it. All functions are pure: no Docker, no store, no clock.
+//!
+//! Each module imports only from those before it: `hash`, `timestamp`, `instance`, `domain`, `change`, `route`, `certificate`, `record`, `stand_in`, `merged`, `table`, `layout`, `prometheus`, `unconfirmed`, `single`, `overrides`, `fleet`, `reach`, `grant`, `relay`, `report`, `agent`, `usage`, `drain`, `traffic`.
 
 pub mod agent;
 pub mod certificate;
 pub mod change;
-pub mod diagnosis;
+mod domain;
 pub mod drain;
 pub mod fleet;
 pub mod grant;
@@ -17,9 +19,12 @@ pub mod prometheus;
 pub mod reach;
 pub mod record;
 pub mod relay;
+pub mod report;
 pub mod route;
 pub mod single;
 pub mod stand_in;
+pub mod table;
 pub mod timestamp;
 pub mod traffic;
 pub mod unconfirmed;
+pub mod usage;

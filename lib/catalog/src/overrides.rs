@@ -2,13 +2,15 @@
 //! changes its weight. Overrides live in the store, so they outlive containers and agents. An override attached to a
 //! lease expires with it.
 
+pub mod reservation;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
 use crate::record::State;
-use crate::single::{self, Holder, Holders, reservation};
+use crate::single::{self, Holder, Holders};
 use crate::timestamp;
 
 pub const PREFIX: &str = "/muster/overrides/";

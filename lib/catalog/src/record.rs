@@ -204,6 +204,12 @@ pub struct Origin {
 }
 
 impl Record {
+    /// Whether the instance accepts new requests and connections.
+    #[must_use]
+    pub fn takes_traffic(&self) -> bool {
+        self.state == State::Up && self.weight > 0
+    }
+
     /// Names what exists on its host as long as the address is this instance's: [`Container::process`], or else
     /// [`Origin::link`] as `BOOT/link/INDEX/BRIDGE`. The bridge tells the host, unless the record has the reader's `node`.
     #[must_use]

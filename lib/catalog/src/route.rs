@@ -10,19 +10,16 @@ mod login;
 pub mod lookalike;
 mod options;
 mod redirect;
-mod table;
-pub mod trace;
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::certificate;
+use crate::domain;
 pub use auth::{Auth, HASH_KINDS};
-pub use login::{ForwardAuth, LoginInstances};
+pub use login::ForwardAuth;
 pub use options::{Headers, Options, RateLimit, SameSite, Sticky, Tls, add_header, parse_size};
 pub use redirect::{Keep, Redirect};
-pub use table::{Claim, RejectedClaim, ServedRoute, Table};
 
 /// Matches every host that no other route matches.
 pub const ANY_HOST: &str = "_";
@@ -191,7 +188,7 @@ impl Route {
     fn check_certificate(&self) -> Result<(), RouteError> {
         let is_valid = |name: &str| {
             let is_wildcard = name.starts_with("*.") && canonical_host(name).as_deref() == Ok(name);
-            name == certificate::NONE || (is_wildcard && certificate::covers(name, &self.host))
+            name == domain::NONE || (is_wildcard && domain::covers(name, &self.host))
         };
         match self.options.certificate.as_deref().is_none_or(is_valid) {
             true => Ok(()),
@@ -222,7 +219,7 @@ impl Route {
     pub(crate) fn rejection_reason(&self, siblings: &[Self]) -> Option<String> {
         let own = |route: &Self| match route.check() {
             Err(reason) => Some(reason.to_string()),
-            Ok(()) => route.owned_by.as_deref().map(table::conflict_reason),
+            Ok(()) => route.owned_by.as_deref().map(conflict_reason),
         };
         let exposes = |other: &&Self| {
             !self.options.is_as_strict_as(&other.options)
@@ -398,6 +395,10 @@ fn check_path(path: &str) -> Result<(), RouteError> {
         Some(unexpected) => refused(&format!("it contains {unexpected:?}")),
         None => Ok(()),
     }
+}
+
+pub(crate) fn conflict_reason(service: &str) -> String {
+    format!("service {service} had it before")
 }
 
 #[cfg(test)]

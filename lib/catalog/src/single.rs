@@ -4,8 +4,6 @@
 //! A registrator keeps any other copy out of the registry, and so out of DNS and routes. The hosts of the callers check it too,
 //! because a record may come from an earlier version, or outlive its registrator.
 
-pub mod reservation;
-
 use std::collections::BTreeMap;
 use std::fmt;
 

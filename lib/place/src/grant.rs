@@ -6,8 +6,8 @@ use std::fs;
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
 
-use catalog::grant::usage::{NOTICE_FILE, Notice};
 use catalog::grant::{FOLDER, MOUNT, STORE_SOCKET};
+use catalog::usage::{NOTICE_FILE, Notice};
 
 /// A container has a few addresses, and the list is sent with each connection.
 const ADDRESSES_MAX: usize = 32;

@@ -248,7 +248,7 @@ async fn run(
         }
     };
     let id = config.node_id.as_deref().unwrap_or(&node);
-    let owners = lock::layout(&config.rules.layouts).map(|layout| {
+    let owners = catalog::layout::with_locks(&config.rules.layouts).map(|layout| {
         RouteOwners::new(
             layout.clone(),
             id,

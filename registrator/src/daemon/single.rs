@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use catalog::agent::line;
-use catalog::diagnosis::Keys;
-use catalog::diagnosis::report::ClaimFailure;
 use catalog::fleet::HOSTS_PREFIX;
 use catalog::grant::RIGHTS_PREFIX;
 use catalog::layout::{Kind, Layout};
+use catalog::overrides::reservation;
 use catalog::record::Record;
-use catalog::single::{self, Holder, reservation};
+use catalog::report::ClaimFailure;
+use catalog::single::{self, Holder};
 use etcd_client::{
     Compare, CompareOp, Error, GetOptions, KeyValue, KvClient, ResponseHeader, Txn, TxnOp,
 };
@@ -19,6 +19,7 @@ use store_client::connect::Connector;
 use store_client::failure::{describe, is_denial, is_restriction};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
+use verdict::Keys;
 
 use crate::decide::agent::Input;
 use crate::decide::status::Status;

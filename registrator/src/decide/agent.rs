@@ -30,7 +30,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
-use catalog::diagnosis::report::ClaimFailure;
+use catalog::report::ClaimFailure;
 use store_client::backoff::Backoff;
 
 pub use effect::{Effect, Level, Note, RegistryRequest};

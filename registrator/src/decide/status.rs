@@ -6,11 +6,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use catalog::agent::{Unrouted, Withheld};
-use catalog::diagnosis::report::Report;
 use catalog::prometheus::targets;
 use catalog::record::{Record, State};
+use catalog::report::Report;
 pub use catalog::route::{ANY_HOST, Route};
-use catalog::route::{Claim, Table};
+use catalog::table::{Claim, Table};
 use serde::Serialize;
 
 use crate::decide::latency::{Latency, LatencySummary};

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use catalog::diagnosis::{Graph, Keys};
 use catalog::fleet::Host;
 use catalog::grant::service::inner_port;
+use catalog::overrides::reservation::Reservation;
 use catalog::record::{Record, State};
 use catalog::single::Holder;
-use catalog::single::reservation::Reservation;
+use verdict::{Graph, Keys};
 
 /// A container that wants a holder for one of its services.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -76,7 +76,7 @@ impl Variables {
 
 /// What a grant's folder says, if the endpoint is the socket in one.
 #[must_use]
-pub fn grant_of(endpoint: &Endpoint) -> Option<catalog::grant::usage::Notice> {
+pub fn grant_of(endpoint: &Endpoint) -> Option<catalog::usage::Notice> {
     let socket = Path::new(endpoint.authority());
     place::grant::notice(
         socket

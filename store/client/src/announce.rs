@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::time::Duration;
 
-use catalog::grant::usage::Notice;
+use catalog::usage::Notice;
 use etcd_client::{Client, PutOptions};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;

@@ -12,7 +12,6 @@ pub mod announce;
 pub mod backoff;
 pub mod channel;
 pub mod connect;
-pub mod diagnosis;
 pub mod dial;
 pub mod elect;
 pub mod endpoint;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use catalog::certificate::{covers, is_managed, is_orderable};
-use catalog::route::Table;
+use catalog::table::Table;
 
 /// The service that claims each name. A label's wildcard replaces its host only if it can be validated.
 pub(crate) fn wanted(

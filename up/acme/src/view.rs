@@ -6,7 +6,7 @@ use catalog::agent::{CONFD_PREFIX, FrontEnd};
 use catalog::certificate::order::{ORDER_PREFIX, Order, REQUEST_PREFIX};
 use catalog::certificate::{IMPORTED_PREFIX, ORDERED_PREFIX, Stored, untrusted_key};
 use catalog::record::Record;
-use catalog::route::{Claim, Table};
+use catalog::table::{Claim, Table};
 use certs::sealing::SealError;
 use certs::{Leaf, SealingKey};
 use store_client::mirror::KeyState;

@@ -5,8 +5,8 @@
 //! of the invitation.
 
 use catalog::fleet::{Host, Role, VERSION};
+use catalog::overrides::reservation;
 use catalog::overrides::{self, Target};
-use catalog::single::reservation;
 use store_machine::request::{KeyRange, RangeEnd, TxnOp};
 
 use crate::admission::Invitation;

@@ -66,7 +66,7 @@ impl Traffic {
                 Ok(sampler(query)),
             );
         }
-        let announced = catalog::fleet::front_ends(&stored.hosts, announced(store).await);
+        let announced = FrontEnd::in_fleet(&stored.hosts, announced(store).await);
         add_unasked(&mut answers, announced);
         Summary::new(query, answers)
     }

@@ -9,9 +9,9 @@ use std::io;
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use catalog::grant::usage::{NOTICE_FILE, Notice};
 use catalog::grant::{SOCKETS_FOLDER, STORE_SOCKET};
 use catalog::relay::services::socket_file;
+use catalog::usage::{NOTICE_FILE, Notice};
 
 /// Entries of one folder that are searched for old sockets. A container may add any number, and an old socket is dead.
 const ENTRIES_MAX: usize = 256;

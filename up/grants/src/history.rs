@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use catalog::grant::usage::Calls;
 use catalog::relay::Target;
 use catalog::relay::services::{Counts, ServiceSocket, Services};
 use catalog::traffic::{Connections, HISTORY_SECONDS, STEP_SECONDS};
+use catalog::usage::Calls;
 
 /// See [`Calls::refusing`].
 const REFUSING_TIME: Duration = Duration::from_secs(60);

@@ -8,11 +8,11 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use catalog::fleet::Role;
-use catalog::grant::usage::{Notice, Usage, Use};
 use catalog::grant::{FOLDER, Grant, SOCKETS_FOLDER, USAGE_PREFIX, VERSION};
 use catalog::relay::State;
 use catalog::relay::services::{Counts, ServiceSocket, socket_file};
 use catalog::traffic::Connections;
+use catalog::usage::{Notice, Usage, Use};
 use fleet::{Fleet, GrantPort};
 use store_client::announce::{self, Announcer, StatusValue};
 use store_client::connect;

@@ -7,11 +7,11 @@ use std::path::Path;
 use catalog::agent::Drains;
 use catalog::fleet::Role;
 use catalog::grant::service::{Places, Service};
-use catalog::grant::usage::Calls;
 use catalog::grant::{Grants, RECORDS};
 use catalog::record::{Record, State};
 use catalog::relay::services::{Choice, Counts, ServiceSocket, Services, socket_file};
 use catalog::relay::{Target, instance_id};
+use catalog::usage::Calls;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Plan {
@@ -120,7 +120,7 @@ impl Plan {
         }
     }
 
-    /// See [`catalog::grant::usage::Usage::idle`].
+    /// See [`catalog::usage::Usage::idle`].
     pub(crate) fn idle(&self, counts: &Counts) -> BTreeMap<String, usize> {
         let drained = self.drained.iter();
         drained

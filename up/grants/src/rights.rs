@@ -7,11 +7,11 @@ use bytes::Bytes;
 use catalog::agent::{Agent, Proxy};
 use catalog::change::{ORDER_KEY, PROPOSED_PREFIX, VALUES_PREFIX};
 use catalog::fleet::{Host, Role};
-use catalog::grant::usage::status_prefix;
 use catalog::grant::{Grant, OWN_KEYS, instance_prefix, lists};
 use catalog::overrides;
 use catalog::record::Record;
 use catalog::route::{Route, lock};
+use catalog::usage::status_prefix;
 use store_machine::request::{Compare, KeyRange, PutRequest, RangeEnd, TxnOp};
 use store_machine::revision::LeaseId;
 

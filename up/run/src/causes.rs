@@ -1,4 +1,4 @@
-//! The causes of failing calls and routes on the board, from [`catalog::diagnosis`].
+//! The causes of failing calls and routes on the board, from [`verdict`].
 //!
 //! A host looks only if it has callers or a failing route, and reads the records only once a call may be broken. A quiet fleet thus
 //! pays two small reads on each host with links.
@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use catalog::agent::REGISTRATOR_PREFIX;
-use catalog::diagnosis::{Graph, Keys};
 use catalog::grant::{self, RECORDS};
+use registrator::survey::{read, read_all};
 use store_client::channel::Connection;
 use store_client::connect::Options;
-use store_client::diagnosis::{read, read_all};
 use store_client::link::Link;
 use tokio::sync::watch;
+use verdict::{Graph, Keys};
 
 use crate::board::Problem;
 

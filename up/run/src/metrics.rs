@@ -6,7 +6,6 @@ use std::time::Duration;
 use agent::Failure;
 use agent::http::{self, StatusCode, response};
 use agent::metrics::{Exposition, Kind};
-use catalog::diagnosis::{Graph, Keys};
 use catalog::fleet::SETTINGS_KEY;
 use catalog::grant::RECORDS;
 use catalog::traffic::Connections;
@@ -16,6 +15,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
+use verdict::{Graph, Keys};
 
 /// For the read that needs a majority. An election takes less.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -103,7 +103,7 @@ impl Sample {
         // Without a majority, the hosts' reports are out of date.
         if let Ok(Some(kv)) = timeout(MAJORITY_TIMEOUT, Box::pin(read)).await {
             sample.has_majority = true;
-            sample.keys = store_client::diagnosis::read_all(&kv, RECORDS).await;
+            sample.keys = registrator::survey::read_all(&kv, RECORDS).await;
         }
         sample
     }

@@ -316,7 +316,7 @@ fn tell_unwatched(rollout: &Rollout, report: &mut Report) {
         report.note(format!(
             "not watched: whether the program behind {} works with the values. No route is known to lead to it, so only its \
              checks, its exit and the other routes counted",
-            catalog::diagnosis::listed(names)
+            verdict::listed(names)
         ));
     }
 }

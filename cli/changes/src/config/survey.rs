@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use agent::Failure;
 use catalog::agent::{Agent, CONFD_PREFIX, FrontEnd};
 use catalog::fleet::{HOSTS_PREFIX, Host, Role};
-use catalog::grant::{Grants, RECORDS, RIGHTS_PREFIX, usage};
+use catalog::grant::{Grants, RECORDS, RIGHTS_PREFIX};
 use catalog::record::{Record, State};
+use catalog::usage;
 use registrator::node::{drain_waits, reports};
 use store_client::mirror::{Event, Follow, KeyRange, Snapshot};
 

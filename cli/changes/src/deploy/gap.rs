@@ -7,12 +7,12 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
 use agent::Failure;
-use catalog::grant::usage::has_link_to;
 use catalog::grant::{RECORDS, USAGE_PREFIX};
 use catalog::overrides::Stage;
 use catalog::record::{Record, State};
 use catalog::single::Holder;
 use catalog::stand_in::LIMIT_MAX;
+use catalog::usage::has_link_to;
 use tokio::time::{Instant, sleep};
 
 use crate::deploy::context::{Context, Deployer};

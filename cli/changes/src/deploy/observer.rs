@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use agent::Failure;
 use catalog::drain::Reports;
-use catalog::grant::usage;
 use catalog::overrides::Stage;
 use catalog::record::{Record, State};
+use catalog::usage;
 use registrator::node::{drain_waits, reports};
 use tokio::time::{Instant, sleep};
 
@@ -177,7 +177,7 @@ impl Deployer<'_> {
             .flat_map(|one| one.proxy.left_out)
             .collect();
         observation.has_others = (stored.records.values()).any(|one| {
-            one.state == State::Up && !one.is_stand_in() && !is_of(old, one) && !is_of(new, one)
+            one.takes_traffic() && !one.is_stand_in() && !is_of(old, one) && !is_of(new, one)
         });
         let mut drained = stored.records;
         drained.retain(|_, one| is_of(old, one) && !matches!(one.state, State::Up | State::Down));

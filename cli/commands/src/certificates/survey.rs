@@ -12,7 +12,8 @@ use catalog::certificate::{
     is_untrusted_key, is_within, names_for,
 };
 use catalog::record::Record;
-use catalog::route::{ANY_HOST, Claim, Table, Tls, lock};
+use catalog::route::{ANY_HOST, Tls, lock};
+use catalog::table::{Claim, Table};
 use certs::Leaf;
 use futures::StreamExt as _;
 use store_client::dial::reachable;

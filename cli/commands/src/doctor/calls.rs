@@ -1,8 +1,8 @@
-//! Reports the calls between services that fail, second copies and unfinished updates. [`catalog::diagnosis`] finds them.
+//! Reports the calls between services that fail, second copies and unfinished updates. [`verdict`] finds them.
 
-use catalog::diagnosis::{self, Graph, Keys};
 use catalog::record::Record;
 use store_ctl::flags::Globals;
+use verdict::{Graph, Keys};
 
 use super::finding::Finding;
 use crate::overview::table::printable;
@@ -11,8 +11,7 @@ use crate::overview::table::printable;
 pub(super) async fn read(globals: &Globals, records: &[Record]) -> Keys {
     let mut keys = Keys::default();
     if let Ok(link) = store_ctl::connect::link(globals).await {
-        store_client::diagnosis::read(&link.client().kv_client(), &diagnosis::PREFIXES, &mut keys)
-            .await;
+        registrator::survey::read(&link.client().kv_client(), &verdict::PREFIXES, &mut keys).await;
     }
     keys.records = records.to_vec();
     keys

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use catalog::agent::{CONFD_PREFIX, FrontEnd};
-use catalog::route::trace::additions::{DIFFERENCE_HINT, differences};
 use store_ctl::flags::Globals;
+use verdict::trace::additions::{DIFFERENCE_HINT, differences};
 
 use super::finding::{Finding, bytes};
 use crate::certificates::PREFIX_DEFAULT;

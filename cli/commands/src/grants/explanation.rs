@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use catalog::diagnosis::{Evidence, Finding, Graph};
 use catalog::fleet::Role;
 use catalog::grant::Grant;
 use catalog::grant::service::{Exclusion, Service, inner_port};
 use catalog::instance::{LABEL_BYTES_MAX, label};
+use verdict::{Evidence, Finding, Graph};
 
 use super::survey::{Survey, hosts, step, text};
 

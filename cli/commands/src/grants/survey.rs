@@ -3,14 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use catalog::diagnosis::{Finding, Graph, Keys};
 use catalog::fleet::{Host, Role};
 use catalog::grant::service::{Exclusion, Service, inner_port};
-use catalog::grant::usage::Use;
 use catalog::grant::{ALL_MEMBERS, Grant, MOUNT, RIGHTS_PREFIX};
 use catalog::record::Record;
+use catalog::usage::Use;
 use serde_json::{Value, json};
 use store_proto::mvccpb::KeyValue;
+use verdict::{Finding, Graph, Keys};
 
 use crate::overview::table::{Cell, Style, printable, render_table};
 

@@ -2,7 +2,7 @@
 //! One table lists the agents, and a second the files that confd manages.
 
 use catalog::agent::{Agent, Confd, Dns, PREFIX, Registrator, Resource};
-use catalog::grant::usage::grant_of_status;
+use catalog::usage::grant_of_status;
 use serde_json::{Value, json};
 
 use super::table::{Cell, Style, Tone, age, format_seconds, render_table};

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use catalog::diagnosis::report::Caller;
-use catalog::diagnosis::{Cause, Evidence, Finding, Graph, listed};
 use catalog::grant::service::Service;
+use catalog::report::Caller;
 use catalog::traffic::{Connections, Summary};
 use serde::Serialize;
 use serde_json::{Value, json};
+use verdict::{Cause, Evidence, Finding, Graph, listed};
 
 use super::table::{Cell, Style, Tone, render_table};
 use super::traffic::{first_cause, page, text};

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use catalog::agent::{Agent, CONFD_PREFIX, FrontEnd, Unrouted, Withheld, registrator_key};
 use catalog::fleet::{HOSTS_PREFIX, Host, Role};
 use catalog::record::{Record, State};
-use catalog::route::{Claim, Route, ServedRoute, Table, internal, lock};
+use catalog::route::{Route, internal, lock};
+use catalog::table::{Claim, ServedRoute, Table};
 use serde_json::{Value, json};
 
 use super::table::{Cell, Style, Tone, printable, render_table};
@@ -163,8 +164,7 @@ fn instances_cell(served: &ServedRoute<'_>) -> Cell {
 /// Whether an instance takes the route's requests.
 fn is_ready(served: &ServedRoute<'_>) -> bool {
     let mut instances = served.instances.iter();
-    !served.route.options.is_closed()
-        && instances.any(|one| one.state == State::Up && one.weight > 0)
+    !served.route.options.is_closed() && instances.any(|one| one.takes_traffic())
 }
 
 fn front_ends_cell(front_ends: &[&FrontEnd], route: &Route) -> Cell {

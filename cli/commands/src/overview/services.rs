@@ -1,12 +1,12 @@
 //! Pure: renders `muster services`, the registered instances of each service.
 //! Keys that match none of the selected layouts are hidden. A granted service without an instance is listed as missing.
 
-use catalog::diagnosis::{self, Finding, Graph, Keys};
 use catalog::grant::RECORDS;
 use catalog::layout::Layout;
 use catalog::merged;
 use catalog::record::{Container, Record, State};
 use serde_json::{Value, json};
+use verdict::{Finding, Graph, Keys};
 
 use super::table::{Cell, Style, Tone, age, format_seconds, printable, render_table};
 use super::view::{Rows, View};
@@ -175,7 +175,7 @@ impl View for Services {
 
     fn context_prefixes(&self) -> Vec<String> {
         let is_default = self.prefixes().iter().any(|root| root == RECORDS);
-        diagnosis::PREFIXES
+        verdict::PREFIXES
             .into_iter()
             .filter(|_| is_default)
             .map(str::to_owned)
@@ -196,7 +196,7 @@ impl View for Services {
 
     fn read(&self, key: &str, value: &[u8], _: i64) -> Option<Entry> {
         let context = || Entry::Context(key.to_owned(), value.to_vec());
-        if diagnosis::PREFIXES
+        if verdict::PREFIXES
             .iter()
             .any(|prefix| key.starts_with(prefix))
         {

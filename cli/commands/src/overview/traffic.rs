@@ -1,9 +1,10 @@
 //! Pure: the tables of `muster traffic`, followed by the problems and by the front ends whose requests are missing.
 //! The figures and verdicts come from [`catalog::traffic`].
 
-use catalog::diagnosis::{Cause, Graph};
-use catalog::route::{Route, trace};
+use catalog::route::Route;
 use catalog::traffic::{Figures, InstanceSummary, RouteSummary, Summary};
+use verdict::trace;
+use verdict::{Cause, Graph};
 
 use super::table::{Cell, Style, Tone, printable, render_table};
 

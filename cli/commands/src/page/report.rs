@@ -5,15 +5,16 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::agent::{self, Agent, FrontEnd, Unrouted, Withheld};
-use catalog::diagnosis::{self, Graph};
+use catalog::certificate;
 use catalog::instance::{LABEL_BYTES_MAX, label};
 use catalog::layout::{Kind, Layout};
 use catalog::record::Record;
-use catalog::route::{Claim, Route, Table, lock};
-use catalog::{certificate, fleet};
+use catalog::route::{Route, lock};
+use catalog::table::{Claim, Table};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use store_proto::mvccpb::KeyValue;
+use verdict::Graph;
 
 use super::routes::Routes;
 use crate::certificates::rows::Row;
@@ -71,7 +72,7 @@ pub(super) struct Keys {
     /// The fleet's hosts by name.
     pub(super) hosts: BTreeMap<String, hosts::Row>,
     /// The same for a trace.
-    pub(super) fleet: catalog::route::trace::relays::Fleet,
+    pub(super) fleet: verdict::trace::relays::Fleet,
     /// With the name of the host.
     pub(super) withheld: Vec<(String, Withheld)>,
     /// With the name of the host.
@@ -82,7 +83,7 @@ pub(super) struct Keys {
     domains: BTreeSet<String>,
     certificates: Vec<KeyValue>,
     denied: Vec<String>,
-    pub(super) diagnosis: diagnosis::Keys,
+    pub(super) diagnosis: verdict::Keys,
 }
 
 impl Keys {
@@ -97,7 +98,7 @@ impl Keys {
         let plain = Layout::new(Kind::Registrator, registry);
         for (key, text, created) in &question.keys {
             let value = text.as_bytes();
-            if diagnosis::PREFIXES
+            if verdict::PREFIXES
                 .iter()
                 .any(|prefix| key.starts_with(prefix))
                 && registry == catalog::grant::RECORDS
@@ -135,14 +136,14 @@ impl Keys {
                 .iter()
                 .any(|denied| prefix.starts_with(denied))
         };
-        keys.diagnosis.unread = diagnosis::PREFIXES
+        keys.diagnosis.unread = verdict::PREFIXES
             .into_iter()
             .filter(is_denied)
             .map(str::to_owned)
             .collect();
         let hosts = hosts::rows(question.pairs());
         let table = Vec::from_iter(hosts.iter().map(|row| row.host.clone()));
-        keys.front_ends = fleet::front_ends(&table, keys.proxies.clone());
+        keys.front_ends = FrontEnd::in_fleet(&table, keys.proxies.clone());
         let status = |row: &hosts::Row| Some((row.host.name.clone(), row.status.clone()?));
         keys.fleet.statuses = hosts.iter().filter_map(status).collect();
         keys.fleet.hosts = table;
@@ -266,7 +267,7 @@ pub(super) fn report(body: &[u8], now: i64) -> Result<Value, ReportError> {
 }
 
 /// When each container stopped serving, by the first digits of its id. The store keeps no time for a deletion.
-fn ended(keys: &diagnosis::Keys) -> BTreeMap<&str, &str> {
+fn ended(keys: &verdict::Keys) -> BTreeMap<&str, &str> {
     let reports = keys
         .registrators
         .iter()

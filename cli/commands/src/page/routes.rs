@@ -6,11 +6,12 @@ use std::net::SocketAddr;
 
 use catalog::agent::{self, FrontEnd, Withheld};
 use catalog::certificate::{self, names_for};
-use catalog::diagnosis::{Chain, Graph};
 use catalog::record::{Record, State};
-use catalog::route::trace::{Trace, Verdict};
-use catalog::route::{ANY_HOST, RejectedClaim, Route, ServedRoute, Table, lock};
+use catalog::route::{ANY_HOST, Route, lock};
+use catalog::table::{RejectedClaim, ServedRoute, Table};
 use serde_json::{Value, json};
+use verdict::trace::{Trace, Verdict};
+use verdict::{Chain, Graph};
 
 use super::options::options;
 use super::report::{Keys, certificate, withheld};
@@ -203,7 +204,7 @@ impl<'a> Routes<'a> {
             .get(claims.service())
             .and_then(|chain| chain.causes.first());
         let value = json!({
-            "cause": cause.map(catalog::diagnosis::Cause::sentence),
+            "cause": cause.map(verdict::Cause::sentence),
             "name": lock::name(route), "text": route.to_string(), "notes": route.notes(), "url": self.url(route),
             "service": claims.service(), "rivals": rivals, "up": count(State::Up), "total": states.len(),
             "https": self.certificate(route).map(|row| row.source),

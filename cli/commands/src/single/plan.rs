@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use catalog::agent::Proxy;
-use catalog::diagnosis::report::ClaimFailure;
-use catalog::diagnosis::{Graph, Keys, listed};
 use catalog::record::{Record, State};
-use catalog::route::{Claim, Route, Table, lock};
+use catalog::report::ClaimFailure;
+use catalog::route::{Route, lock};
 use catalog::single::Holder;
+use catalog::table::{Claim, Table};
 use store_ctl::failure::Failure;
+use verdict::{Graph, Keys, listed};
 
 use crate::printable;
 
@@ -266,7 +267,7 @@ impl Move {
         let host = &self.place.host;
         let is_up = |name: &String| {
             let mut own = keys.records.iter().filter(|one| self.includes(one));
-            own.any(|one| one.name == *name && one.state == State::Up)
+            own.any(|one| one.name == *name && one.takes_traffic())
         };
         if !self.offered.iter().all(is_up) {
             let reasons = withheld(keys, host, &self.offered);

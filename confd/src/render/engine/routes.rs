@@ -3,7 +3,7 @@
 
 use catalog::fleet::Role;
 use catalog::record::Record;
-use catalog::route::{Claim, Table};
+use catalog::table::{Claim, Table};
 
 use super::frame::Frame;
 use crate::render::fleet::Fleet;

@@ -4,7 +4,7 @@
 use ipnet::IpNet;
 
 use super::Route;
-use crate::certificate::is_within;
+use crate::domain::is_within;
 
 /// Reserved for one machine (RFC 6761), one organisation (ICANN) and one home (RFC 8375).
 const DOMAINS: [&str; 3] = ["localhost", "internal", "home.arpa"];

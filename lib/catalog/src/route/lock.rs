@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use super::Route;
 use crate::instance::{LABEL_BYTES_MAX, label};
-use crate::layout::{Kind, Layout};
 
 /// Locks are stored as `<PREFIX><registry>/<host><path>`.
 pub const PREFIX: &str = "/muster/routes/";
@@ -85,20 +84,7 @@ pub fn name(route: &Route) -> String {
     format!("{exact}{}{}", route.host, route.path)
 }
 
-/// The layout whose routes are locked; `None` if no layout carries routes.
-#[must_use]
-pub fn layout(layouts: &[Layout]) -> Option<&Layout> {
-    let find_layout = |kind| layouts.iter().find(|layout| layout.kind() == kind);
-    find_layout(Kind::Native).or_else(|| find_layout(Kind::Traefik))
-}
-
-/// The prefix of a layout's locks. Registries below different prefixes have different front ends, and so different owners.
-#[must_use]
-pub fn prefix(layout: &Layout) -> String {
-    registry_prefix(&layout.root())
-}
-
-/// Like [`prefix`], for the records below `root`.
+/// The prefix of the locks for the records below `root`. Each registry has its own front ends, and so its own owners.
 #[must_use]
 pub fn registry_prefix(root: &str) -> String {
     format!("{PREFIX}{}/", label(root, LABEL_BYTES_MAX))

@@ -3,9 +3,10 @@
 //! host's engine.
 
 use catalog::agent::{Agent, Unrouted, Withheld, registrator_key};
-use catalog::route::trace::Trace;
-use catalog::route::{Route, Table};
+use catalog::route::Route;
+use catalog::table::Table;
 use etcd_client::{GetOptions, KvClient};
+use verdict::trace::Trace;
 
 use super::inspector::Inspector;
 use crate::rules::container::{Container, Run};

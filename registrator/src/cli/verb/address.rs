@@ -1,5 +1,5 @@
 //! `muster explain` for an address or a container: asks the engine, the store and every front end, and follows one request along
-//! the whole way (`catalog::route::trace`).
+//! the whole way (`verdict::trace`).
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -7,12 +7,9 @@ use std::time::Duration;
 use catalog::agent::{FrontEnd, Proxy};
 use catalog::certificate::order::{ORDER_PREFIX, Order};
 use catalog::certificate::{CHALLENGE_KEY, NO_CERTIFICATE_HINT, covers, names_for};
-use catalog::diagnosis::{self, Graph, Keys};
-use catalog::fleet;
 use catalog::record::Record;
-use catalog::route::trace::relays::Fleet;
-use catalog::route::trace::{Trace, request};
-use catalog::route::{ANY_HOST, Claim, Options, Route, Table, Tls, lock};
+use catalog::route::{ANY_HOST, Options, Route, Tls, lock};
+use catalog::table::{Claim, Table};
 use catalog::timestamp::format_millis;
 use catalog::traffic::Query;
 use etcd_client::{GetOptions, KvClient};
@@ -20,6 +17,9 @@ use store_client::dial::reachable;
 use store_client::failure::describe;
 use tokio::time::timeout;
 use transport::tls::certificate::Certificate;
+use verdict::trace::relays::Fleet;
+use verdict::trace::{Trace, request};
+use verdict::{Graph, Keys};
 
 use super::absent::Absent;
 use super::inspector::{Inspector, override_store, store};
@@ -151,7 +151,7 @@ async fn explain_address(config: &Config, requested: &Route, service: Option<&st
     }
     trace_order(&mut trace, &mut kv, &requested.host).await;
     let mut keys = Keys::default();
-    store_client::diagnosis::read(&kv, &diagnosis::PREFIXES, &mut keys).await;
+    crate::registry::survey::read(&kv, &verdict::PREFIXES, &mut keys).await;
     if let Some(owner) = owner(&table, &keys, requested) {
         keys.records = records.into_iter().cloned().collect();
         trace.calls(&Graph::new(&keys).chain(&owner), wall_nanos());
@@ -233,8 +233,8 @@ async fn trace_route(
     fleet: &Fleet,
     kv: &KvClient,
 ) -> Option<()> {
-    let locks = lock::layout(&config.rules.layouts)
-        .map(lock::prefix)
+    let locks = catalog::layout::with_locks(&config.rules.layouts)
+        .map(catalog::layout::Layout::lock_prefix)
         .unwrap_or_default();
     let served = trace.route(table, requested, service, &locks)?;
     trace.login(served, table, records)?;
@@ -252,7 +252,7 @@ async fn trace_route(
         )?,
     };
     relays::trace(trace, fleet, served).await;
-    let front_ends = fleet::front_ends(&fleet.hosts, front_ends);
+    let front_ends = FrontEnd::in_fleet(&fleet.hosts, front_ends);
     let mut statuses = Vec::new();
     for front_end in &front_ends {
         trace.status = None;

@@ -427,7 +427,7 @@ async fn notes(
     }
     let still_up = |name: &str| {
         let mut others = others.iter().filter(|record| record.name == name);
-        others.any(|record| record.state == State::Up && record.weight > 0)
+        others.any(|record| record.takes_traffic())
     };
     let names: BTreeSet<&str> = ours.iter().map(|record| record.name.as_str()).collect();
     let remaining = names.into_iter().filter(|name| !still_up(name));

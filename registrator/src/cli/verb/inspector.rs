@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use catalog::layout::Layout;
 use catalog::record::{Record, State};
-use catalog::route::lock;
 use catalog::timestamp;
 use etcd_client::{Client, GetOptions};
 use store_client::connect::Connector;
@@ -224,7 +223,7 @@ impl Inspector {
     /// Takes the policies and the owners of routes from the store, if it answers and this user may read them.
     pub(super) async fn read_owners(&mut self, config: &Config) {
         if let Some(client) = self.read_definitions(config).await
-            && let Some(layout) = lock::layout(&config.rules.layouts)
+            && let Some(layout) = catalog::layout::with_locks(&config.rules.layouts)
             && let Ok(table) = LockTable::read(&client, layout).await
         {
             self.rules.owners = table.owners();

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
 
-use catalog::route::ServedRoute;
-use catalog::route::trace::Trace;
+use catalog::table::ServedRoute;
+use verdict::trace::Trace;
 
 use crate::system::listening::tcp_listeners;
 

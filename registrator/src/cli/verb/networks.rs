@@ -3,8 +3,8 @@
 
 use std::net::IpAddr;
 
-use catalog::route::ServedRoute;
-use catalog::route::trace::Trace;
+use catalog::table::ServedRoute;
+use verdict::trace::Trace;
 
 use super::inspector::Inspector;
 use crate::rules::address::isolating_driver;

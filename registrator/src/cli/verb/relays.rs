@@ -1,15 +1,15 @@
 //! The facts for the steps of `muster explain` in a fleet: its hosts, and whether their ports are open.
-//! `catalog::route::trace` judges them.
+//! `verdict::trace` judges them.
 
 use std::time::Duration;
 
 use catalog::fleet::{HOSTS_PREFIX, Host, STATUS_PREFIX};
-use catalog::route::ServedRoute;
-use catalog::route::trace::Trace;
-use catalog::route::trace::relays::Fleet;
+use catalog::table::ServedRoute;
 use etcd_client::{GetOptions, KvClient};
 use futures::future::join_all;
 use tokio::time::timeout;
+use verdict::trace::Trace;
+use verdict::trace::relays::Fleet;
 
 use crate::observe::probe;
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use catalog::diagnosis::report::{Caller, ENTRIES_MAX, Outage, Report, SecondCopy, USERS_MAX};
 use catalog::record::State;
+use catalog::report::{Caller, ENTRIES_MAX, Outage, Report, SecondCopy, USERS_MAX};
 use catalog::single::Holder;
 use catalog::timestamp::format_millis;
 

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use catalog::diagnosis::report::ClaimFailure;
 use catalog::overrides::Overrides;
+use catalog::report::ClaimFailure;
 use catalog::route::lock::Owners;
 
 use crate::decide::plan::StoredKey;

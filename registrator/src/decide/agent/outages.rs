@@ -39,7 +39,7 @@ impl Outages {
         };
         let reason = match (inspected.run, tracked.halted) {
             (Run::Restarting, _) => "has exited and waits for its restart",
-            (Run::Paused, _) | (_, Some(Halted::Paused)) => catalog::diagnosis::report::PAUSED,
+            (Run::Paused, _) | (_, Some(Halted::Paused)) => catalog::report::PAUSED,
             (Run::Stopped, _) | (_, Some(_)) => "has stopped",
             _ if tracked.exit_deadline_ms().is_some() => "is stopping",
             _ => return drop(at.and_then(|at| self.0.remove(at))),

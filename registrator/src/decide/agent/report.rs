@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use catalog::agent::{Unrouted, Withheld, line};
-use catalog::diagnosis::Finding;
 use catalog::record::{Record, State};
+use verdict::Finding;
 
 use super::compact_evaluation::CompactOutcome;
 use super::damping::Damping;

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use catalog::diagnosis::report::{ClaimFailure, ENTRIES_MAX, Holderless};
 use catalog::record::Record;
+use catalog::report::{ClaimFailure, ENTRIES_MAX, Holderless};
 
 use super::Agent;
 use super::compact_evaluation::CompactOutcome;

@@ -52,7 +52,7 @@ impl LockTable {
     }
 
     async fn follow(client: &Client, layout: &Layout) -> Result<(Self, Follow), RegistryError> {
-        let prefix = lock::prefix(layout);
+        let prefix = layout.lock_prefix();
         let (listed, changes) = follow(client, &prefix).await?;
         let mut table = Self {
             prefix,

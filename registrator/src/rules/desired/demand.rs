@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use catalog::agent::{Agent, CONFD_PREFIX, Confd};
-use catalog::grant::usage::Usage;
 use catalog::grant::{Grant, RECORDS, RIGHTS_PREFIX, USAGE_PREFIX};
 use catalog::record::Record;
+use catalog::usage::Usage;
 use serde::{Deserialize, Serialize};
 
 use crate::rules::container::Container;

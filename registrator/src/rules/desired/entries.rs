@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use catalog::layout::{Kind, Layout, LayoutEntry, LayoutError, TraefikRouters};
-use catalog::record::{Record, State};
+use catalog::record::Record;
 use catalog::route::Route;
 use catalog::route::lock::{self, Owners};
 
@@ -197,7 +197,7 @@ pub(super) fn write(
         );
         return Err(SkipReason::Invalid(faults.join("; ")));
     }
-    if entries.is_empty() && record.state == State::Up && record.weight > 0 {
+    if entries.is_empty() && record.takes_traffic() {
         faults.push(format!("no layout supports {}", record.proto));
         return Err(SkipReason::Excluded(faults.join("; ")));
     }

@@ -1,7 +1,7 @@
 //! Selects the instances of a service that are eligible for load balancing.
 //! `strategy.rs` picks one of them.
 
-use catalog::record::{Record, State};
+use catalog::record::Record;
 
 /// Of the instances that are up with a weight above 0, returns those with the lowest priority number. Sorts them by
 /// name, so that all clients get the same table.
@@ -9,7 +9,7 @@ use catalog::record::{Record, State};
 pub(crate) fn eligible(records: impl IntoIterator<Item = Record>) -> Vec<Record> {
     let mut eligible: Vec<Record> = records
         .into_iter()
-        .filter(|record| record.state == State::Up && record.weight > 0)
+        .filter(|record| record.takes_traffic())
         .collect();
     let preferred = eligible.iter().map(|record| record.priority).min();
     eligible.retain(|record| Some(record.priority) == preferred);
@@ -19,6 +19,8 @@ pub(crate) fn eligible(records: impl IntoIterator<Item = Record>) -> Vec<Record>
 
 #[cfg(test)]
 mod tests {
+    use catalog::record::State;
+
     use std::collections::BTreeMap;
     use std::net::IpAddr;
 

@@ -180,7 +180,7 @@ fn rule(route: &Route) -> String {
     }
 }
 
-/// Encodes the order of `route::Table` as a priority. It is negative, so the user's own routers win.
+/// Encodes the order of `table::Table` as a priority. It is negative, so the user's own routers win.
 fn priority(route: &Route) -> i64 {
     let host = match route.host.as_str() {
         ANY_HOST => 0,

@@ -97,7 +97,7 @@ impl Services {
 fn is_serving(record: &Record, started_by_nanos: i64) -> bool {
     let container = record.container.as_ref();
     let started = container.and_then(|one| parse_nanos(&one.started_at));
-    record.state == State::Up && record.weight > 0 && started <= Some(started_by_nanos)
+    record.takes_traffic() && started <= Some(started_by_nanos)
 }
 
 /// The routes that are neither closed nor owned by another service.

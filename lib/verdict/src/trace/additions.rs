@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Trace;
-use crate::agent::{Addition, FrontEnd, RESOURCES_MAX};
-use crate::route::{Route, covers};
+use catalog::agent::{Addition, FrontEnd, RESOURCES_MAX};
+use catalog::route::{Route, covers};
 
 /// What to do about [`differences`].
 pub const DIFFERENCE_HINT: &str =

@@ -1,10 +1,10 @@
-//! Reads the keys from which [`catalog::diagnosis`] finds the cause of a failure.
+//! Reads the keys from which [`verdict`] finds the cause of a failure.
 
 use std::time::Duration;
 
-use catalog::diagnosis::Keys;
 use etcd_client::{GetOptions, KvClient};
 use tokio::time::timeout;
+use verdict::Keys;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -33,7 +33,7 @@ pub async fn read_all(kv: &KvClient, registry: &str) -> Keys {
     let mut keys = Keys::default();
     read(kv, &[registry], &mut keys).await;
     if keys.unread.is_empty() {
-        read(kv, &catalog::diagnosis::PREFIXES, &mut keys).await;
+        read(kv, &verdict::PREFIXES, &mut keys).await;
     }
     keys
 }

@@ -7,9 +7,9 @@
 mod chain;
 mod findings;
 mod graph;
-pub mod report;
 #[cfg(test)]
 mod tests;
+pub mod trace;
 
 use std::collections::BTreeMap;
 
@@ -18,13 +18,13 @@ use serde::Serialize;
 pub use self::chain::{Call, Chain, Node};
 pub use self::findings::Finding;
 pub use self::graph::Graph;
-use crate::agent::{Agent, REGISTRATOR_PREFIX, Registrator};
-use crate::fleet::{self, Host, HostStatus};
-use crate::grant::service::Places;
-use crate::grant::usage::Usage;
-use crate::grant::{self, Grant, RIGHTS_PREFIX, USAGE_PREFIX};
-use crate::record::Record;
-use crate::single;
+use catalog::agent::{Agent, REGISTRATOR_PREFIX, Registrator};
+use catalog::fleet::{self, Host, HostStatus};
+use catalog::grant::service::Places;
+use catalog::grant::{self, Grant, RIGHTS_PREFIX, USAGE_PREFIX};
+use catalog::record::Record;
+use catalog::single;
+use catalog::usage::Usage;
 
 /// What [`Keys`] needs besides the records. A worker may read each of them.
 pub const PREFIXES: [&str; 5] = [
@@ -114,7 +114,7 @@ pub fn listed<T: AsRef<str>>(names: impl IntoIterator<Item = T>) -> String {
         names
             .by_ref()
             .take(SHOWN_MAX)
-            .map(|name| crate::agent::line(name.as_ref())),
+            .map(|name| catalog::agent::line(name.as_ref())),
     );
     match names.count() {
         0 => first.join(", "),
@@ -125,5 +125,5 @@ pub fn listed<T: AsRef<str>>(names: impl IntoIterator<Item = T>) -> String {
 /// A reported name for a command that the operator may paste. No engine accepts the characters that are replaced.
 fn word(name: &str) -> String {
     let is_plain = |one: char| one.is_ascii_alphanumeric() || "_.-/".contains(one);
-    crate::agent::line(name).replace(|one| !is_plain(one), "_")
+    catalog::agent::line(name).replace(|one| !is_plain(one), "_")
 }

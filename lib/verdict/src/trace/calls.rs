@@ -2,8 +2,8 @@
 //! A cause stands first, because the steps after it only show its effect on the route's own containers.
 
 use super::{Trace, Verdict};
-use crate::diagnosis::{Chain, Evidence, Node, listed};
-use crate::timestamp::parse_nanos;
+use crate::{Chain, Evidence, Node, listed};
+use catalog::timestamp::parse_nanos;
 
 /// The steps that fail when a service behind the route does.
 const EFFECTS: [&str; 4] = ["response", "traffic", "instances", "container"];

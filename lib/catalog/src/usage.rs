@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::service::Service;
 use crate::agent::{self, Drains};
+use crate::grant::service::Service;
 use crate::record::Record;
 
 /// The file with the [`Notice`] in a grant's folder.

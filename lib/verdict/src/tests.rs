@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Evidence, Graph, Keys};
-use crate::route::trace::Trace;
+use crate::trace::Trace;
 
 fn record(name: &str, node: &str, image: &str) -> (String, Value) {
     let container = json!({"id": name, "name": format!("{name}-1"), "image": image, "port": 80, "project": "shop", "service": name,
@@ -149,7 +149,7 @@ fn a_cause_fails_a_trace_only_if_the_route_fails() {
         let calls = usage("h2", "api", "cache", &json!({"refusing": refusing}));
         let keys = shop([gone("/services/cache/h3"), calls]);
         let mut trace = Trace::default();
-        trace.response(status, "a status", &crate::route::Options::default());
+        trace.response(status, "a status", &catalog::route::Options::default());
         trace.calls(&Graph::new(&keys).chain("web"), 0);
         assert!(
             trace.text.starts_with(&format!(
@@ -208,7 +208,7 @@ fn among_200_services_the_failing_one_is_found_and_shown() {
 fn grants_that_cannot_be_read_refuse_nothing() {
     let mut keys = shop([gone("/muster/grants/rights/web")]);
     assert_eq!(Graph::new(&keys).refusals().len(), 1);
-    keys.unread.push(crate::grant::PREFIX.to_owned());
+    keys.unread.push(catalog::grant::PREFIX.to_owned());
     assert_eq!(Graph::new(&keys).refusals().len(), 0);
 }
 
@@ -241,7 +241,7 @@ fn a_second_copy_is_a_note_without_a_holder_and_a_problem_with_one() {
             copies
                 .iter()
                 .cloned()
-                .chain([(crate::single::key("db"), holder)]),
+                .chain([(catalog::single::key("db"), holder)]),
         );
         let graph = Graph::new(&keys);
         assert_eq!(graph.chain("api").nodes[1].up, usable);
@@ -264,7 +264,7 @@ fn a_stopped_link_is_a_problem_only_in_a_project_that_runs() {
 #[test]
 fn a_copy_that_may_get_connections_is_not_said_to_get_none() {
     let holder = (
-        crate::single::key("db"),
+        catalog::single::key("db"),
         json!({"host": "h3", "project": "shop", "service": "db"}),
     );
     let (_, mut twin) = record("db", "h3", "postgres");

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-use super::report::Caller;
 use super::{Cause, Evidence, Finding, Graph, listed, word};
-use crate::agent::line;
-use crate::grant::service::Service;
-use crate::record::{Record, State};
+use catalog::agent::line;
+use catalog::grant::service::Service;
+use catalog::record::Record;
+use catalog::report::Caller;
 
 /// Services that are followed. More would fit no report of the page.
 const NODES_MAX: usize = 256;
@@ -134,7 +134,7 @@ impl<'a> Graph<'a> {
     pub fn chain(&self, service: &str) -> Chain {
         let own = self.records.get(service).into_iter().flatten().copied();
         let is_up =
-            |one: &&Record| one.state == State::Up && !self.keys.places.silent.contains(&one.node);
+            |one: &&Record| one.takes_traffic() && !self.keys.places.silent.contains(&one.node);
         let mut chain = Chain {
             nodes: vec![Node::new(
                 service,

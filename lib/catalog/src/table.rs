@@ -1,10 +1,10 @@
 //! Assigns each route to one service. The result depends only on the records, so all front ends agree. Registrators
-//! mark claims that lost against a lock (`lock.rs`). Among the remaining claims for a route, the oldest key wins.
+//! mark claims that lost against a lock (`route/lock.rs`). Among the remaining claims for a route, the oldest key wins.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{ANY_HOST, Route, Tls};
 use crate::record::Record;
+use crate::route::{ANY_HOST, ForwardAuth, Route, Tls, conflict_reason};
 
 /// A record, and when its key was created.
 #[derive(Clone, Copy, Debug)]
@@ -69,6 +69,15 @@ pub struct RejectedClaim<'a> {
     pub route: &'a Route,
     pub record: &'a Record,
     pub reason: String,
+}
+
+/// The registered instances of a login service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LoginInstances<'a> {
+    /// In any state.
+    pub records: Vec<&'a Record>,
+    /// Whether they speak HTTPS.
+    pub https: bool,
 }
 
 impl<'a> Table<'a> {
@@ -201,15 +210,68 @@ impl<'a> Table<'a> {
             }));
         self.routes.sort_by_cached_key(|served| order(served.route));
     }
-}
 
-pub(super) fn conflict_reason(service: &str) -> String {
-    format!("service {service} had it before")
+    /// Finds the login service for a route that `asker` claims; `None` if the registry does not know the address.
+    ///
+    /// A name with a dot is a route's host. Any other name is, in this order: a Compose service of the asker's project
+    /// or a container on its node, a service, or a Compose service of the only other project on the node that has it.
+    #[must_use]
+    pub fn login_instances(
+        &self,
+        login: &ForwardAuth,
+        asker: &Record,
+        records: &[&'a Record],
+    ) -> Option<LoginInstances<'a>> {
+        if login.host.contains('.') {
+            let path = login.uri.split('?').next().unwrap_or_default();
+            let is_default_port = login.port == if login.https { 443 } else { 80 };
+            // A wildcard route must not receive the passwords that are meant for a service elsewhere.
+            let served = self.routes.iter().find(|served| {
+                served.route.host == login.host && served.route.matches(&login.host, path)
+            });
+            let served = served.filter(|served| {
+                is_default_port && !served.route.strip && served.route.options.prefix.is_empty()
+            })?;
+            return Some(LoginInstances {
+                records: served.instances.clone(),
+                https: served.route.options.https,
+            });
+        }
+        let project = |record: &Record| record.container.as_ref()?.project.clone();
+        let is_name = |name: &str| name.eq_ignore_ascii_case(&login.host);
+        let rank = |record: &Record| {
+            let container = record.container.as_ref();
+            if container.map_or(record.port, |one| one.port) != login.port {
+                return None;
+            }
+            let local = container.filter(|_| record.node == asker.node);
+            let is_compose = local.is_some_and(|one| one.service.as_deref().is_some_and(is_name));
+            let ranks = [
+                is_compose && project(record) == project(asker),
+                local.is_some_and(|one| is_name(&one.name)),
+                is_name(&record.name),
+                is_compose,
+            ];
+            ranks.iter().position(|fits| *fits)
+        };
+        let best = records.iter().filter_map(|record| rank(record)).min()?;
+        let mut found = records.to_vec();
+        found.retain(|record| rank(record) == Some(best));
+        // Two services that answer to the name are not replicas, so neither may decide.
+        if found.iter().any(|record| record.name != found[0].name) {
+            found.clear();
+        }
+        Some(LoginInstances {
+            records: found,
+            https: login.https,
+        })
+    }
 }
 
 /// Sort key: exact hosts, then wildcards (longest first), then the catch-all. Within a host: exact paths, then the
 /// longest prefix.
-fn order(route: &Route) -> impl Ord + use<> {
+#[must_use]
+pub fn order(route: &Route) -> impl Ord + use<> {
     let kind = match route.host.as_str() {
         ANY_HOST => (2, 0),
         host if host.starts_with('*') => (1, usize::MAX - host.len()),

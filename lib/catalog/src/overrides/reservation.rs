@@ -3,8 +3,8 @@
 //!
 //! A reservation binds only copies with the label, so it takes no service from a host that has not asked for a holder.
 
-use super::Holder;
-use crate::overrides::{Override, Target};
+use super::{Override, Target};
+use crate::single::Holder;
 
 /// Has all reservations, among other overrides.
 pub const PREFIX: &str = "/muster/overrides/container/";

@@ -2,24 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use super::report::{self, Caller, ENTRIES_MAX, Outage, Report, USERS_MAX};
 use super::{Cause, Evidence, Keys, word};
-use crate::agent::line;
-use crate::fleet::Role;
-use crate::grant::service::{Exclusion, Service, Verdict};
-use crate::grant::usage::Calls;
-use crate::grant::{self, Grant};
-use crate::record::Record;
+use catalog::agent::line;
+use catalog::fleet::Role;
+use catalog::grant::service::{Exclusion, Service, Verdict};
+use catalog::grant::{self, Grant};
+use catalog::record::Record;
+use catalog::report::{self, Caller, ENTRIES_MAX, Outage, Report, USERS_MAX};
+use catalog::usage::Calls;
 
 /// The keys, indexed. Each `&str` beside a caller or an outage is its host.
 #[derive(Debug)]
 pub struct Graph<'a> {
-    pub(super) keys: &'a Keys,
+    pub(crate) keys: &'a Keys,
     /// By service.
-    pub(super) records: BTreeMap<&'a str, Vec<&'a Record>>,
+    pub(crate) records: BTreeMap<&'a str, Vec<&'a Record>>,
     /// By the services that use them.
-    pub(super) callers: BTreeMap<&'a str, Vec<(&'a str, &'a Caller)>>,
-    pub(super) outages: BTreeMap<&'a str, Vec<(&'a str, &'a Outage)>>,
+    pub(crate) callers: BTreeMap<&'a str, Vec<(&'a str, &'a Caller)>>,
+    pub(crate) outages: BTreeMap<&'a str, Vec<(&'a str, &'a Outage)>>,
 }
 
 impl<'a> Graph<'a> {
@@ -50,7 +50,7 @@ impl<'a> Graph<'a> {
     }
 
     /// The reports by host. That of a silent host is out of date.
-    pub(super) fn reports(&self) -> impl Iterator<Item = (&'a str, &'a Report)> + use<'a> {
+    pub(crate) fn reports(&self) -> impl Iterator<Item = (&'a str, &'a Report)> + use<'a> {
         let (all, silent) = (self.keys.registrators.iter(), &self.keys.places.silent);
         let heard = all.filter(move |one| !silent.contains(&one.node));
         heard.filter_map(|one| Some((one.node.as_str(), one.report.as_deref()?)))
@@ -74,7 +74,7 @@ impl<'a> Graph<'a> {
         }
     }
 
-    pub(super) fn verdicts(&self, service: &Service) -> Vec<Verdict<'a>> {
+    pub(crate) fn verdicts(&self, service: &Service) -> Vec<Verdict<'a>> {
         let later = self.records.range(service.name.as_str()..);
         let alike = later.take_while(|(name, _)| name.starts_with(&service.name));
         let records = alike.flat_map(|(_, records)| records.iter().copied());
@@ -82,7 +82,7 @@ impl<'a> Graph<'a> {
     }
 
     /// What a host reports on the socket that a caller uses.
-    pub(super) fn socket(
+    pub(crate) fn socket(
         &self,
         host: &str,
         caller: &Caller,
@@ -93,7 +93,7 @@ impl<'a> Graph<'a> {
     }
 
     /// Why a caller on `host` does not reach a service.
-    pub(super) fn cause(&self, host: &str, caller: &Caller, service: &Service) -> Option<Cause> {
+    pub(crate) fn cause(&self, host: &str, caller: &Caller, service: &Service) -> Option<Cause> {
         let container = line(&caller.container);
         let cause = |text: String, hint: String, evidence| Cause {
             service: service.name.clone(),

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use super::{Trace, Verdict};
-use crate::agent::FrontEnd;
-use crate::fleet::{Host, HostStatus, Role};
-use crate::record::Record;
-use crate::route::ServedRoute;
+use catalog::agent::FrontEnd;
+use catalog::fleet::{Host, HostStatus, Role};
+use catalog::record::Record;
+use catalog::table::ServedRoute;
 
 /// How many instances a note lists.
 const PLACES_MAX: usize = 3;

@@ -2,7 +2,7 @@
 //! One test request would miss a failing instance among good ones.
 
 use super::Trace;
-use crate::traffic::Summary;
+use catalog::traffic::Summary;
 
 const STEP: &str = "traffic";
 

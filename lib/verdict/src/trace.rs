@@ -12,9 +12,10 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use crate::agent::{FrontEnd, Withheld};
-use crate::record::{Record, State};
-use crate::route::{HASH_KINDS, Options, Route, RouteError, ServedRoute, Table, lock};
+use catalog::agent::{FrontEnd, Withheld};
+use catalog::record::{Record, State};
+use catalog::route::{HASH_KINDS, Options, Route, RouteError, lock};
+use catalog::table::{ServedRoute, Table};
 
 /// The ways in which a held route passes on.
 const RELEASE: &str = "create the new container on the same engine, wait for --route-hold, or run";
@@ -212,11 +213,7 @@ impl Trace {
             .map(describe)
             .collect::<Vec<_>>()
             .join(", ");
-        if !served
-            .instances
-            .iter()
-            .any(|one| one.state == State::Up && one.weight > 0)
-        {
+        if !served.instances.iter().any(|one| one.takes_traffic()) {
             return self.fail("instances", instances, idle_hint(served.instances.first()?));
         }
         self.pass("instances", instances);
@@ -286,7 +283,7 @@ impl Trace {
             return Some(());
         };
         let (host, port) = (&login.host, login.port);
-        let Some(found) = login.instances(asker, records, table) else {
+        let Some(found) = table.login_instances(login, asker, records) else {
             if host.contains(['.', ':']) || host == "localhost" {
                 self.note("login", format!("{host}:{port} is not in the registry, so the front end connects to that address"));
                 return Some(());
@@ -506,7 +503,7 @@ fn idle_hint(record: &Record) -> String {
 
 #[cfg(test)]
 mod tests {
-    use crate::agent::Failure;
+    use catalog::agent::Failure;
 
     use super::*;
 

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Serialize;
 
-use super::report::{ClaimFailure, ENTRIES_MAX, Holderless};
 use super::{Cause, Evidence, Graph, listed, word};
-use crate::agent::line;
-use crate::grant::service::{Exclusion, Service};
-use crate::merged;
-use crate::record::{Record, State};
-use crate::single::Holder;
+use catalog::agent::line;
+use catalog::grant::service::{Exclusion, Service};
+use catalog::merged;
+use catalog::record::{Record, State};
+use catalog::report::{ClaimFailure, ENTRIES_MAX, Holderless};
+use catalog::single::Holder;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Finding {
@@ -240,7 +240,7 @@ impl Graph<'_> {
                     ),
                     format!(
                         "let that registrator's user read {}, and keep this copy's data, which may hold writes",
-                        crate::overrides::PREFIX
+                        catalog::overrides::PREFIX
                     ),
                 )
             } else if has_old_host && serves(service, container, place) {
@@ -431,7 +431,7 @@ impl Graph<'_> {
 }
 
 impl Finding {
-    /// For an entry of [`super::report::Report::unfinished`].
+    /// For an entry of [`catalog::report::Report::unfinished`].
     #[must_use]
     pub fn unfinished_update(host: &str, container: &str, scope: &str) -> Self {
         let (project, service) = scope.split_once(':').unwrap_or_default();

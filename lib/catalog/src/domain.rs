@@ -1,0 +1,29 @@
+//! Compares host names with domains and with the names of certificates.
+//! Routes and certificates both need this.
+
+/// The value of a route's `certificate` option that orders nothing.
+pub const NONE: &str = "none";
+
+/// Whether a certificate's name is valid for a host. Unlike a route's wildcard, a certificate's covers one label.
+#[must_use]
+pub fn covers(name: &str, host: &str) -> bool {
+    let parent = host.split_once('.').map(|(_, parent)| parent);
+    name == host || (parent.is_some() && name.strip_prefix("*.") == parent)
+}
+
+/// The names of a certificate that may serve `host`: the host, and the wildcard one level up.
+#[must_use]
+pub fn names_for(host: &str) -> Vec<String> {
+    let wildcard = host
+        .split_once('.')
+        .map(|(_, parent)| format!("*.{parent}"));
+    let wildcard = wildcard.filter(|wildcard| wildcard != host);
+    std::iter::once(host.to_owned()).chain(wildcard).collect()
+}
+
+/// Whether a host is `domain` or lies below it.
+#[must_use]
+pub fn is_within(host: &str, domain: &str) -> bool {
+    let rest = host.strip_suffix(domain);
+    rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+}
