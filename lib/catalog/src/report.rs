@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::grant::service::Service;
+use crate::route::Route;
 use crate::single::Holder;
 
 /// Entries of each list, which keeps a status below about 100 KiB.
@@ -18,6 +19,9 @@ pub const PAUSED: &str = "is paused";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Report {
+    /// Why the container engine does not answer. The rest of the report is out of date then.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub engine_fault: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub callers: Vec<Caller>,
     /// The newest first.
@@ -60,7 +64,7 @@ pub struct Caller {
     pub is_missed: bool,
 }
 
-/// A container that has had instances, and serves none now.
+/// A container that has had instances and serves none now, or a worker that has failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Outage {
@@ -76,6 +80,27 @@ pub struct Outage {
     /// The other services of its Compose project. Empty if it was removed, has done its job, or another container does its work.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub users: BTreeSet<String>,
+    /// The routes that it has claimed, without their options.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<Route>,
+    pub ending: Ending,
+}
+
+/// How a container has ceased to work, the worst first.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Ending {
+    /// It has crashed, was killed, keeps restarting or fails its check.
+    Failed,
+    /// It has exited by itself with status 0.
+    Finished,
+    /// An operator has stopped or paused it.
+    Stopped,
+    Removed,
+    /// Earlier versions do not say.
+    #[default]
+    #[serde(other)]
+    Unknown,
 }
 
 /// A container of a single service that another place holds, or a further replica in the holder's place.

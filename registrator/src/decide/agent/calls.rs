@@ -145,7 +145,7 @@ impl Agent {
                     services: one.services.clone(),
                     reason: one.reason.to_owned(),
                     since: one.since_ms.map(format_millis),
-                    users: BTreeSet::new(),
+                    ..Outage::default()
                 };
                 add_outage(&mut report, &neighbours, outage, profile);
             } else if !neighbours.is_replaced(&one.profile) {
