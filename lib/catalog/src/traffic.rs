@@ -136,6 +136,14 @@ pub struct Tally {
 }
 
 impl Tally {
+    /// Whether the share of errors is above 5 % by more than chance explains: four standard deviations, because the counts are
+    /// judged at every look.
+    #[must_use]
+    pub fn is_above_tolerance(self) -> bool {
+        let tolerated = self.requests as f64 * 0.05;
+        self.errors as f64 > tolerated + 4.0 * (tolerated * 0.95).sqrt()
+    }
+
     /// `classes` has the requests with 1xx to 5xx.
     #[must_use]
     pub fn of(classes: &[u64; 5]) -> Self {
@@ -158,6 +166,8 @@ pub struct Counts {
     pub per_second: f64,
     /// The requests with 1xx to 5xx.
     pub classes: [u64; 5],
+    /// Those with 4xx whose clients have given up waiting.
+    pub abandoned: u64,
     /// By the upper bound of a bucket in milliseconds: its requests, and the sum of their milliseconds.
     pub durations: BTreeMap<u32, (u64, u64)>,
 }
@@ -170,6 +180,7 @@ impl Counts {
 
     fn add(&mut self, other: &Self) {
         self.per_second += other.per_second;
+        self.abandoned += other.abandoned;
         for (own, other) in self.classes.iter_mut().zip(other.classes) {
             *own += other;
         }

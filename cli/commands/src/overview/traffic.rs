@@ -220,6 +220,7 @@ mod tests {
             per_second: 100.0,
             status_4xx: 90,
             status_5xx: 1,
+            abandoned: 0,
             median_ms: Some(0),
             p99_ms: Some(1520),
         };

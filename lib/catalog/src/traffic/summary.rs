@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Change, Counts, Instance, InstanceSample, Query, RouteSample, Sample, Tally};
 
-/// An instance fails if this share of its recent requests got 5xx. The shipped alert has the same threshold.
+/// An instance fails if this share of its recent requests got 5xx, and chance does not explain that. The shipped alert has
+/// the same rule.
 const FAILING_PERCENT: u64 = 5;
 /// One or two errors of a quiet route are no pattern.
 const FAILING_ERRORS_MIN: u64 = 3;
@@ -72,6 +73,8 @@ pub struct Figures {
     pub per_second: f64,
     pub status_4xx: u64,
     pub status_5xx: u64,
+    /// See [`Counts::abandoned`].
+    pub abandoned: u64,
     pub median_ms: Option<u64>,
     pub p99_ms: Option<u64>,
 }
@@ -197,7 +200,7 @@ impl RouteSummary {
         let instances = instances
             .into_iter()
             .map(|(instance, sum)| InstanceSummary {
-                problem: problem(instance.as_ref(), sum.recent)
+                problem: problem(instance.as_ref(), &sum)
                     .or_else(|| hang(instance.as_ref()?, &sum)),
                 instance,
                 serves: sum.serves,
@@ -224,8 +227,10 @@ impl InstanceSummary {
     #[must_use]
     pub fn hint(&self) -> String {
         match &self.instance {
-            None => "check that the route and its login service have an instance that accepts connections".to_owned(),
-            Some(one) if one.container_id.is_empty() => format!("read that service's log on {}", one.host),
+            None => "`muster explain ROUTE` says why no instance takes them".to_owned(),
+            Some(one) if one.container_id.is_empty() => {
+                format!("read that service's log on {}", one.host)
+            }
             Some(one) => format!("run `docker logs {}` on {}", one.container, one.host),
         }
     }
@@ -238,6 +243,7 @@ impl Figures {
             per_second: (counts.per_second * 1000.0).round() / 1000.0,
             status_4xx: counts.classes[3],
             status_5xx: counts.classes[4],
+            abandoned: counts.abandoned,
             median_ms: counts.percentile_ms(50),
             p99_ms: counts.percentile_ms(99),
         }
@@ -250,8 +256,13 @@ fn hang(instance: &Instance, sample: &InstanceSample) -> Option<String> {
     hangs.then(|| format!("{abandoned} of the last {requests} requests to {instance} got no response before their clients gave up"))
 }
 
-fn problem(instance: Option<&Instance>, Tally { requests, errors }: Tally) -> Option<String> {
-    let fails = errors >= FAILING_ERRORS_MIN && errors * 100 >= requests * FAILING_PERCENT;
+fn problem(instance: Option<&Instance>, sample: &InstanceSample) -> Option<String> {
+    let Tally { requests, errors } = sample.recent;
+    // The window shows a share that a quiet route's recent requests are too few for. That of the proxy lacks the other requests.
+    let is_clear = sample.recent.is_above_tolerance()
+        || (instance.is_some() && Tally::of(&sample.window.classes).is_above_tolerance());
+    let fails =
+        is_clear && errors >= FAILING_ERRORS_MIN && errors * 100 >= requests * FAILING_PERCENT;
     fails.then(|| match instance {
         Some(instance) => {
             format!("{errors} of the last {requests} requests to {instance} failed with 5xx")

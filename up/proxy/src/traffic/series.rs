@@ -139,6 +139,9 @@ impl Cell {
         }
         counts.per_second += f64::from(self.requests) / seconds;
         counts.classes[usize::from(self.class)] += u64::from(self.requests);
+        if self.is_abandoned {
+            counts.abandoned += u64::from(self.requests);
+        }
         if let Some(bucket) = self.bucket {
             counts.add_durations(
                 BOUNDS_MS[usize::from(bucket)],

@@ -155,6 +155,34 @@ fn a_quiet_instance_fails_with_its_third_error_until_it_is_out() {
 }
 
 #[test]
+fn chance_does_not_make_an_instance_fail() {
+    // An hour at two requests a second, spread over three front ends.
+    for (percent, expected) in [(2, 0..=0), (30, 350..=360)] {
+        let (mut counters, mut seed, mut warnings) = ([counter(), counter(), counter()], 1_u64, 0);
+        for request in 0..7200_u64 {
+            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+            let status = if (seed >> 33) % 100 < percent {
+                500
+            } else {
+                200
+            };
+            count(
+                &mut counters[request as usize % 3],
+                request / 2,
+                1,
+                &format!("r {status} 1 - 1"),
+            );
+            if request % 20 == 19 {
+                warnings += summary(&mut counters.each_mut(), request / 2).routes[0]
+                    .problems()
+                    .count();
+            }
+        }
+        assert!(expected.contains(&warnings), "{percent} %: {warnings}");
+    }
+}
+
+#[test]
 fn an_instance_hangs_if_nearly_all_its_clients_give_up_after_waiting() {
     let mut counter = counter();
     count(&mut counter, 1, 5, "r 499 0.020 - 1");
@@ -164,6 +192,10 @@ fn an_instance_hangs_if_nearly_all_its_clients_give_up_after_waiting() {
         "9 of the last 9 requests to b on h got no response before their clients gave up"
     );
     assert_eq!(counter.sample(2000, &Query::of_errors()).routes.len(), 1);
+    assert_eq!(
+        summary(&mut [&mut counter], 2).routes[0].figures.abandoned,
+        9
+    );
     count(&mut counter, 2, 2, "r 200 0.020 - 2");
     assert_eq!(problems(&mut counter, 3), "");
     count(&mut counter, 9, 3, "r 499 3.000 - 2");
