@@ -6,7 +6,6 @@ mod addresses;
 mod agents;
 mod alarm;
 mod browsers;
-mod calls;
 pub(crate) mod certificates;
 mod clock;
 mod disk;
@@ -20,13 +19,12 @@ pub(crate) mod page;
 mod prefixes;
 mod proxies;
 pub(crate) mod relays;
-mod traffic;
+mod services;
 mod watch;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use catalog::record::Record;
 use store_client::connect::certificate_hint;
 use store_client::failure::HANG_UP_HINT;
 use store_ctl::connect::{connect, with_timeout};
@@ -36,13 +34,12 @@ use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::{Member, RangeRequest};
 use store_proto::mvccpb::KeyValue;
 use tokio::task::JoinSet;
-use verdict::Graph;
+use verdict::Kind;
 
 pub(crate) use self::finding::bytes;
 use self::finding::{Finding, Severity};
 use self::members::MemberProbe;
 use self::prefixes::Prefixes;
-use crate::certificates::PREFIX_DEFAULT;
 use crate::overview;
 use crate::overview::fleet::{Store, range};
 use crate::overview::hosts::Fleet;
@@ -127,7 +124,7 @@ pub struct Args {
     /// when space is short
     #[arg(long, value_name = "KEYS", default_value_t = KEYS_MAX_DEFAULT)]
     keys_max: u64,
-    /// Also warn of a host that is drained or in maintenance, and of each agent's problems
+    /// Also warn of a host or route that is drained or in maintenance, and of each agent's problems
     #[arg(long)]
     strict: bool,
     /// Print JSON: a list of objects with the fields what, kind, subject, ok, state, detail and advice
@@ -156,7 +153,7 @@ pub(crate) fn print_findings(found: &[Finding], as_json: bool) -> ExitCode {
         let list: Vec<_> = found.iter().map(Finding::to_json).collect();
         println!("{}", serde_json::Value::from(list));
     } else {
-        for finding in found {
+        for finding in services::shorten(found) {
             print!("{finding}");
         }
     }
@@ -183,7 +180,12 @@ async fn check(args: &Args) -> Vec<Finding> {
             return found;
         }
     };
-    let mut routed = records(globals).await;
+    let mut keys = Box::pin(crate::traffic::survey(globals)).await;
+    let mut routed = keys.records.clone();
+    if matches!(&store, Store::Fleet(hosts, _) if !hosts.is_current) {
+        // Without a majority, only the requests are up to date.
+        keys.traffic = std::mem::take(&mut keys).traffic;
+    }
     // No warning, because unrelated databases on one host do no harm until something calls their service.
     let merged = catalog::merged::of_records(routed.iter()).into_iter();
     let note = |text: String| {
@@ -193,20 +195,14 @@ async fn check(args: &Args) -> Vec<Finding> {
         )
     };
     let merged = Vec::from_iter(merged.map(note));
-    // Without a majority, the records cannot be read, and no service must look missing for that.
-    let keys = match &store {
-        Store::Fleet(hosts, _) if !hosts.is_current => Default::default(),
-        _ => Box::pin(calls::read(globals, &routed)).await,
-    };
-    let (calls, named) = calls::check(&Graph::new(&keys));
+    let verdict = verdict::judge(&keys);
+    let calls = verdict.findings.iter().filter(|one| one.kind == Kind::Call);
+    let named = Vec::from_iter(calls.map(|one| one.service.clone()));
+    let judged = services::check(&verdict, args.strict).into_iter();
+    let (notes, warnings): (Vec<_>, Vec<_>) = judged.partition(|one| one.state == Severity::Ok);
     // The cause of a failing route belongs on the first screen.
-    found.splice(
-        ..0,
-        calls
-            .iter()
-            .filter(|one| one.state != Severity::Ok)
-            .cloned(),
-    );
+    found.splice(..0, warnings);
+    found.extend(Box::pin(engine::awaited(&args.docker_host, &keys, globals)).await);
     routed.retain(|one| !one.routes.is_empty());
     let (Store::Cluster(list) | Store::Fleet(_, list)) = &store;
     let bridges = exposure::bridges(list, globals).await;
@@ -223,18 +219,16 @@ async fn check(args: &Args) -> Vec<Finding> {
     found.extend(notes_unless(args.strict, drains(globals).await));
     if has_majority {
         found.extend(https::check(globals).await);
-        let grants = Box::pin(crate::grants::problems(globals, &named))
-            .await
-            .into_iter();
-        found.extend(grants.map(|one| Finding::warning("grants", one, "")));
+        for (grant, text) in Box::pin(crate::grants::problems(globals, &named)).await {
+            found.push(Finding::warning("grants", text, "").about("grant", grant));
+        }
     }
     found.extend(agents::check(globals, args.strict).await);
     found.extend(proxies::check(globals).await);
-    found.extend(Box::pin(traffic::check(globals)).await);
     found.extend(exposure::published_ports(&routed, &args.docker_host).await);
     found.extend(bridges);
     found.extend(merged);
-    found.extend(calls.into_iter().filter(|one| one.state == Severity::Ok));
+    found.extend(notes);
     let lacks_space = |one: &Finding| {
         ["quota", "alarm", "disk"]
             .iter()
@@ -254,14 +248,6 @@ async fn readable(prefix: &str, globals: &Globals) -> Vec<KeyValue> {
     };
     let listed = range(prefix, true, &connection, globals).await;
     listed.map(|listed| listed.kvs).unwrap_or_default()
-}
-
-async fn records(globals: &Globals) -> Vec<Record> {
-    let pairs = readable(&format!("{PREFIX_DEFAULT}/"), globals).await;
-    let records = pairs
-        .iter()
-        .filter_map(|pair| Record::from_json(&pair.value).ok());
-    records.collect()
 }
 
 /// A drain is deliberate, and a sidecar may be another team's. So these are no warnings unless `is_strict`.

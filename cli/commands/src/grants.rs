@@ -63,13 +63,18 @@ async fn read_with(link: &Link, records: impl Iterator<Item = String>) -> Result
     Ok(Survey::new(&pairs))
 }
 
-/// The problems that `grant list` prints, for `doctor`. Leaves out those of the `named` services. Its other checks report a
-/// store that does not answer.
-pub(crate) async fn problems(globals: &Globals, named: &[String]) -> Vec<String> {
+/// The problems that `grant list` prints, each after its grant, for `doctor`. Leaves out those of the `named` services. Its
+/// other checks report a store or a host that does not answer.
+pub(crate) async fn problems(globals: &Globals, named: &[String]) -> Vec<(String, String)> {
     let survey = async { read(&connect::link(globals).await?, &[]).await };
-    let survey = survey.await.unwrap_or_default();
+    let mut survey = survey.await.unwrap_or_default();
+    let places = &mut survey.keys.places;
+    places
+        .hosts
+        .retain(|host| !places.silent.contains(&host.name));
     let all = survey.all_problems(|service| !named.contains(&service.name));
-    all.map(|one| printable(&one)).collect()
+    all.map(|(grant, text)| (printable(grant), printable(&text)))
+        .collect()
 }
 
 /// Explains the way from the host `own` to a service. `None` if the store has no grants, or knows nothing of the service.

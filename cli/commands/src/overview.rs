@@ -7,6 +7,7 @@ pub(crate) mod connections;
 pub(crate) mod fleet;
 mod follow;
 pub(crate) mod hosts;
+mod hosts_page;
 pub(crate) mod poll;
 pub(crate) mod routes;
 pub(crate) mod screen;

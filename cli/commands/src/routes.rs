@@ -35,7 +35,10 @@ pub(crate) async fn run(args: Args) -> Result<ExitCode, Failure> {
     };
     let globals = shown(&view, args.output).await?;
     if view.lists_unrouted {
-        for (problem, _) in crate::traffic::problems(&globals).await {
+        let keys = Box::pin(crate::traffic::survey(&globals)).await;
+        let findings = verdict::judge(&keys).findings.into_iter();
+        for one in findings.filter(|one| one.kind == verdict::Kind::Traffic) {
+            let problem = crate::printable(&one.text);
             if view.texts.is_empty() || view.texts.iter().any(|text| problem.contains(text)) {
                 eprintln!("warning: {problem}");
             }

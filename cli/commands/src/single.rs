@@ -11,7 +11,6 @@ use catalog::overrides::reservation;
 use catalog::record::Record;
 use catalog::route::lock;
 use catalog::single;
-use catalog::table::Claim;
 use store_client::link::{Link, Retry};
 use store_client::mirror::KeyRange;
 use store_client::ops;
@@ -123,10 +122,6 @@ async fn lagging_front_ends(
     let pairs = below(registry).await?.kvs.into_iter();
     let records = pairs.filter_map(|pair| Some((Record::from_json(&pair.value).ok()?, pair)));
     let routed = Vec::from_iter(records.filter(|(record, _)| !record.routes.is_empty()));
-    let claims = Vec::from_iter(routed.iter().map(|(record, pair)| Claim {
-        since: pair.create_revision,
-        record,
-    }));
     let is_front_end =
         |one: &Resource| (one.proxy.as_ref()).is_some_and(|proxy| proxy.registry == registry);
     let mut front_ends = Vec::new();
@@ -136,8 +131,8 @@ async fn lagging_front_ends(
             front_ends.extend(resources.map(|one| (confd.node.clone(), one)));
         }
     }
-    let proxies = front_ends.iter().filter_map(|(_, one)| one.proxy.as_ref());
-    plan.check_routes(&claims, &Vec::from_iter(proxies))?;
+    let keys = read_keys(link, registry).await?;
+    plan.check_routes(&keys)?;
     let locks = lock::registry_prefix(registry);
     for pair in below(&locks).await?.kvs {
         let key = String::from_utf8_lossy(&pair.key);
@@ -145,7 +140,7 @@ async fn lagging_front_ends(
             .strip_prefix(&locks)
             .and_then(|name| lock::parse(name, &pair.value))
         {
-            plan.check_lock(&claims, &key, &route, &lock.service)?;
+            plan.check_lock(&keys.records, &key, &route, &lock.service)?;
         }
     }
 

@@ -14,7 +14,7 @@ use verdict::{Graph, Keys};
 
 use crate::overview::connections::Figures;
 use crate::overview::screen::{Screen, write};
-use crate::overview::traffic::{find, first_cause};
+use crate::overview::traffic::find;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 const WATCH_WINDOW_SECONDS: u32 = 10;
@@ -158,26 +158,12 @@ async fn read(link: &Link, query: &Query) -> Result<Summary, Failure> {
     Err(Failure::error(crate::printable(&text)).hint("`muster up --proxy` runs one that does"))
 }
 
-/// A line and a hint for each instance whose requests fail; none if the figures are missing.
-pub(crate) async fn problems(globals: &Globals) -> Vec<(String, String)> {
+/// All that a verdict is made from. What cannot be read is left out.
+pub(crate) async fn survey(globals: &Globals) -> Keys {
     let Ok(link) = store_ctl::connect::link(globals).await else {
-        return Vec::new();
+        return Keys::default();
     };
-    let summary = read(&link, &Query::of_errors()).await.unwrap_or_default();
-    let keys = match summary.routes.is_empty() {
-        true => Keys::default(),
-        false => diagnose(&link).await,
-    };
-    let graph = Graph::new(&keys);
-    let all = summary.routes.iter().flat_map(|route| {
-        let cause = first_cause(&graph, route).map(|cause| cause.sentence());
-        route.problems().map(move |(one, problem)| {
-            (
-                format!("{}: {problem}", route.route),
-                cause.clone().unwrap_or_else(|| one.hint()),
-            )
-        })
-    });
-    all.map(|(problem, hint)| (crate::printable(&problem), crate::printable(&hint)))
-        .collect()
+    let mut keys = diagnose(&link).await;
+    keys.traffic = read(&link, &Query::of_errors()).await.unwrap_or_default();
+    keys
 }

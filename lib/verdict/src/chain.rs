@@ -161,15 +161,11 @@ impl<'a> Graph<'a> {
                 .holderless()
                 .filter(|one| from.up == 0 && !one.serves && one.service == from.service)
             {
-                let Finding {
-                    service,
-                    text,
-                    hint,
-                } = copy.into();
+                let found = Finding::from(copy);
                 add(Cause {
-                    service,
-                    text,
-                    hint,
+                    service: found.service,
+                    text: found.text,
+                    hint: found.hint,
                     evidence: Evidence::Broken,
                 });
             }

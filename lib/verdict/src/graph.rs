@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::outages::engine_hint;
 use super::{Cause, Evidence, Keys, word};
 use catalog::agent::line;
 use catalog::fleet::Role;
@@ -54,6 +55,11 @@ impl<'a> Graph<'a> {
         let (all, silent) = (self.keys.registrators.iter(), &self.keys.places.silent);
         let heard = all.filter(move |one| !silent.contains(&one.node));
         heard.filter_map(|one| Some((one.node.as_str(), one.report.as_deref()?)))
+    }
+
+    pub(crate) fn engine_fault(&self, host: &str) -> Option<&'a str> {
+        let mut own = self.reports().filter(|(at, _)| *at == host);
+        own.find_map(|(_, report)| report.engine_fault.as_deref())
     }
 
     /// All callers, each with its host.
@@ -157,7 +163,7 @@ impl<'a> Graph<'a> {
     #[must_use]
     pub fn refusal(&self, host: &str, caller: &Caller) -> Option<Cause> {
         let name = &caller.grant;
-        let is_known = !self.keys.unread.iter().any(|one| one == grant::PREFIX);
+        let is_known = self.keys.may_read(grant::PREFIX) && self.keys.registry() == grant::RECORDS;
         (is_known && caller.outage.is_none() && grant::check_name(name).is_ok()).then_some(())?;
         let entry = self.keys.places.hosts.iter().find(|one| one.name == host);
         let role = entry.map_or(Role::Member, |one| one.role);
@@ -267,6 +273,10 @@ impl<'a> Graph<'a> {
                 format!(
                     "check that {host} and its `muster up` run; `muster hosts` has the last contact"
                 ),
+            ),
+            _ if self.engine_fault(&host).is_some() => (
+                format!("{text}, whose container engine does not answer"),
+                engine_hint(&host),
             ),
             Some((_, outage)) => {
                 let container = line(&outage.container);

@@ -1,51 +1,85 @@
-//! Follows a failure along the calls between services, down to its cause. `muster explain`, `doctor`, `traffic` and `services`,
-//! the board and the page all read the same [`Keys`], and ask the same [`Graph`].
+//! Says whether each route and service serves, and why not. Every view reads the same [`Keys`], and shows what [`judge`] finds.
 //!
-//! Each registrator writes a `report` on its containers. `graph.rs` judges one call, `chain.rs` follows the calls of one service,
-//! and `findings.rs` lists what is wrong anywhere.
+//! `routes.rs` judges a route by the steps of its `trace`, and `outages.rs` the containers and engines that do not work.
+//! `graph.rs` judges one call between services, `chain.rs` follows the calls of one service, and `services.rs` lists their faults.
 
 mod chain;
-mod findings;
+mod finding;
 mod graph;
+mod keys;
+mod outages;
+mod routes;
+mod services;
 #[cfg(test)]
 mod tests;
 pub mod trace;
 
 use std::collections::BTreeMap;
 
+use catalog::agent::{FrontEnd, Withheld};
+use catalog::record::Record;
+use catalog::table::Table;
 use serde::Serialize;
 
 pub use self::chain::{Call, Chain, Node};
-pub use self::findings::Finding;
+pub use self::finding::{Finding, Kind, Severity};
 pub use self::graph::Graph;
-use catalog::agent::{Agent, REGISTRATOR_PREFIX, Registrator};
-use catalog::fleet::{self, Host, HostStatus};
-use catalog::grant::service::Places;
-use catalog::grant::{self, Grant, RIGHTS_PREFIX, USAGE_PREFIX};
-use catalog::record::Record;
-use catalog::single;
-use catalog::usage::Usage;
+pub use self::keys::{Keys, PREFIXES};
+pub use self::routes::{Condition, RouteVerdict};
+use self::trace::relays::Fleet;
 
-/// What [`Keys`] needs besides the records. A worker may read each of them.
-pub const PREFIXES: [&str; 5] = [
-    REGISTRATOR_PREFIX,
-    grant::PREFIX,
-    fleet::HOSTS_PREFIX,
-    fleet::STATUS_PREFIX,
-    single::PREFIX,
-];
+#[derive(Debug)]
+pub struct Verdict<'a> {
+    /// The warnings first, and among them causes before their effects.
+    pub findings: Vec<Finding>,
+    /// By the name of the route's lock.
+    pub routes: BTreeMap<String, RouteVerdict<'a>>,
+    pub graph: Graph<'a>,
+    pub table: Table<'a>,
+    pub records: Vec<&'a Record>,
+    /// Each with its host.
+    pub withheld: Vec<(&'a str, &'a Withheld)>,
+    pub front_ends: Vec<FrontEnd>,
+    pub fleet: Fleet,
+    keys: &'a Keys,
+}
 
-#[derive(Clone, Debug, Default)]
-pub struct Keys {
-    pub records: Vec<Record>,
-    pub places: Places,
-    pub registrators: Vec<Registrator>,
-    /// By host.
-    pub usages: BTreeMap<String, Usage>,
-    /// By name; `None` if the value is damaged.
-    pub grants: BTreeMap<String, Option<Grant>>,
-    /// Those of [`PREFIXES`] that could not be read.
-    pub unread: Vec<String>,
+#[must_use]
+pub fn judge(keys: &Keys) -> Verdict<'_> {
+    let mut verdict = Verdict {
+        findings: Vec::new(),
+        routes: BTreeMap::new(),
+        graph: Graph::new(keys),
+        table: keys.table(),
+        records: keys.records.iter().collect(),
+        withheld: keys.withheld(),
+        front_ends: FrontEnd::in_fleet(&keys.places.hosts, keys.proxies.clone()),
+        fleet: Fleet {
+            hosts: keys.places.hosts.clone(),
+            statuses: keys.statuses.clone(),
+        },
+        keys,
+    };
+    verdict.routes = verdict.judge_routes();
+    let mut all = Vec::from_iter(verdict.engine_faults());
+    let calls = verdict.graph.broken_calls();
+    let containers = verdict.failed_containers(&calls);
+    all.extend(calls);
+    all.extend(verdict.graph.single_problems());
+    all.extend(verdict.graph.unfinished_updates());
+    all.extend(
+        verdict
+            .routes
+            .values()
+            .filter_map(|one| one.finding.clone()),
+    );
+    all.extend(containers);
+    all.extend(verdict.missing_routes());
+    all.extend(verdict.failing_requests());
+    all.extend(verdict.graph.notes());
+    all.sort_by_key(|one| !one.is_warning());
+    verdict.findings = all;
+    verdict
 }
 
 /// Why calls fail, or may fail. Its texts hold names that containers and workers have chosen.
@@ -77,30 +111,6 @@ impl Cause {
         match self.evidence {
             Evidence::Possible => format!("a possible cause: {}", self.text),
             _ => format!("the cause: {}", self.text),
-        }
-    }
-}
-
-impl Keys {
-    /// Takes a record, or a key below one of [`PREFIXES`]. Ignores any other.
-    pub fn add(&mut self, key: &str, value: &[u8]) {
-        if let Some(name) = key.strip_prefix(RIGHTS_PREFIX) {
-            (self.grants).insert(name.to_owned(), Grant::from_json(name, value).ok());
-        } else if let Some(host) = key.strip_prefix(USAGE_PREFIX) {
-            let usage = serde_json::from_slice(value);
-            self.usages
-                .extend(usage.map(|usage| (host.to_owned(), usage)));
-        } else if key.starts_with(fleet::HOSTS_PREFIX) {
-            self.places.hosts.extend(Host::from_json(value));
-        } else if let Some(host) = key.strip_prefix(fleet::STATUS_PREFIX) {
-            let status = serde_json::from_slice::<HostStatus>(value).unwrap_or_default();
-            (self.places.silent).extend(status.silent_since.map(|_| host.to_owned()));
-        } else if let Some((service, holder)) = single::entry(key, value) {
-            self.places.holders.insert(service, holder);
-        } else if !key.starts_with(REGISTRATOR_PREFIX) {
-            self.records.extend(Record::from_json(value));
-        } else if let Some(Agent::Registrator(status)) = Agent::from_json(value) {
-            self.registrators.push(status);
         }
     }
 }

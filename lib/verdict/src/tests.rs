@@ -59,7 +59,7 @@ fn shop(changes: impl IntoIterator<Item = (String, Value)>) -> Keys {
     all.extend(changes);
     let mut keys = Keys::default();
     for (key, value) in all.iter().filter(|(_, value)| !value.is_null()) {
-        keys.add(key, value.to_string().as_bytes());
+        keys.add(key, value.to_string().as_bytes(), 1);
     }
     keys
 }

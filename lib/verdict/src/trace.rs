@@ -1,20 +1,20 @@
-//! Why an address answers or does not: the steps from a label to the response, up to the first that fails. `muster explain` and the
-//! web page collect the facts.
+//! Why an address answers or does not: the steps from a label to the response, up to the first that fails. `routes.rs` takes those
+//! that need no connection, and `muster explain` adds the others.
 
 pub mod additions;
 mod calls;
+mod front_ends;
 pub mod relays;
 mod traffic;
 
 use std::fmt::{Display, Write as _};
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use serde::Serialize;
 
-use catalog::agent::{FrontEnd, Withheld};
+use catalog::agent::Withheld;
 use catalog::record::{Record, State};
-use catalog::route::{HASH_KINDS, Options, Route, RouteError, lock};
+use catalog::route::{HASH_KINDS, Route, RouteError, lock};
 use catalog::table::{ServedRoute, Table};
 
 /// The ways in which a held route passes on.
@@ -34,9 +34,12 @@ pub fn request(text: &str) -> Result<Route, RouteError> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Verdict {
+pub enum Mark {
     Ok,
     Note,
+    /// A note on something that is not as it should be.
+    #[serde(rename = "note")]
+    Warning,
     Failed,
     /// What to do about the step before.
     Hint,
@@ -44,13 +47,13 @@ pub enum Verdict {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Step {
-    pub verdict: Verdict,
+    pub verdict: Mark,
     pub name: String,
     pub text: String,
 }
 
 /// The steps so far. A method returns `None` if its step failed.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Trace {
     /// The steps as lines for a terminal.
     pub text: String,
@@ -63,14 +66,14 @@ pub struct Trace {
 }
 
 impl Trace {
-    fn line(&mut self, verdict: Verdict, step: &str, text: impl Display) {
+    fn line(&mut self, verdict: Mark, step: &str, text: impl Display) {
         // Names come from records, which must not control the terminal.
         let text = text.to_string().replace(char::is_control, "?");
         let word = match verdict {
-            Verdict::Ok => "ok",
-            Verdict::Note => "note",
-            Verdict::Failed => "FAILED",
-            Verdict::Hint => "hint",
+            Mark::Ok => "ok",
+            Mark::Note | Mark::Warning => "note",
+            Mark::Failed => "FAILED",
+            Mark::Hint => "hint",
         };
         // Writing to a string does not fail.
         let _ = writeln!(self.text, "  {word:<6} {step:<11} {text}");
@@ -83,16 +86,32 @@ impl Trace {
     }
 
     pub fn pass(&mut self, step: &str, text: impl Display) {
-        self.line(Verdict::Ok, step, text);
+        self.line(Mark::Ok, step, text);
     }
 
     pub fn note(&mut self, step: &str, text: impl Display) {
-        self.line(Verdict::Note, step, text);
+        self.line(Mark::Note, step, text);
+    }
+
+    pub(crate) fn warn(&mut self, step: &str, text: impl Display) {
+        self.line(Mark::Warning, step, text);
+    }
+
+    /// The text and the hint of the first failure, or else of the first warning.
+    #[must_use]
+    pub fn worst(&self) -> Option<(&str, &str)> {
+        let first = |mark| self.steps.iter().position(|step| step.verdict == mark);
+        let at = first(Mark::Failed).or_else(|| first(Mark::Warning))?;
+        let hint = self
+            .steps
+            .get(at + 1)
+            .filter(|step| step.verdict == Mark::Hint);
+        Some((&self.steps[at].text, hint.map_or("", |step| &step.text)))
     }
 
     pub fn fail<T>(&mut self, step: &str, text: impl Display, hint: impl Display) -> Option<T> {
-        self.line(Verdict::Failed, step, text);
-        self.line(Verdict::Hint, "", hint);
+        self.line(Mark::Failed, step, text);
+        self.line(Mark::Hint, "", hint);
         self.has_failed = true;
         None
     }
@@ -100,7 +119,7 @@ impl Trace {
     /// Reports a container that claims the address and has no record. While others serve the address, it is only a note.
     pub fn absent(&mut self, text: impl Display, hint: impl Display, is_served: bool) {
         match is_served {
-            true => self.note("container", text),
+            true => self.warn("container", text),
             false => self.fail("container", text, hint).unwrap_or(()),
         }
     }
@@ -178,7 +197,7 @@ impl Trace {
         );
         self.pass("owner", format!("service {}", served.service));
         for one in refused {
-            self.note(
+            self.warn(
                 "owner",
                 format!(
                     "the claim of service {} does not count: {}",
@@ -188,7 +207,7 @@ impl Trace {
         }
         if let Some(text) = served.shared_by_projects() {
             let hint = "give each its own route, or the same muster.name if that is intended";
-            self.note("owner", format!("{text}; {hint}"));
+            self.warn("owner", format!("{text}; {hint}"));
         }
         self.options(
             served,
@@ -305,7 +324,7 @@ impl Trace {
                 hint,
             );
         }
-        let up = found.records.iter().filter(|one| one.state == State::Up);
+        let up = found.records.iter().filter(|one| one.takes_traffic());
         match up.count() {
             0 => {
                 let hint =
@@ -316,160 +335,6 @@ impl Trace {
                 "login",
                 format!("{count} instance(s) of {host}:{port} decide on each request"),
             ),
-        }
-        Some(())
-    }
-
-    /// Whether a front end can enforce the protection of a route.
-    pub fn enforces(&mut self, front_end: &FrontEnd, route: &Route) -> Option<()> {
-        self.internal_name(front_end, route);
-        let asks = route.options.forward_auth.is_some() && route.options.redirect.is_none();
-        if asks
-            && front_end
-                .dest
-                .rsplit('/')
-                .next()
-                .is_some_and(|file| file.contains("haproxy"))
-        {
-            let text = format!(
-                "{} is haproxy, which cannot ask a login service and closes the route",
-                front_end.name
-            );
-            return self.fail("login", text, "use nginx: --proxy nginx");
-        }
-        Some(())
-    }
-
-    /// Reports which clients a front end admits to an internal name.
-    fn internal_name(&mut self, front_end: &FrontEnd, route: &Route) {
-        let (name, networks) = (&front_end.name, &front_end.proxy.private_networks);
-        let has_list = route.is_internal() && !networks.is_empty();
-        // The default list admits the hosts that run `explain`, so it is not the cause of a 403.
-        self.is_limited = has_list && !networks.iter().any(|one| one == "127.0.0.0/8");
-        if has_list {
-            let text = format!(
-                "{name} serves this internal name only to {}; muster.route.allow or --private-networks admits others",
-                networks.join(", ")
-            );
-            self.pass("allow", text);
-        } else if route.is_internal() {
-            let text = format!("{name} serves this internal name to every client that sends it");
-            self.note("allow", text);
-        }
-    }
-
-    /// Compares the status of a request without credentials with the one that the options demand.
-    pub fn response(&mut self, status: u16, text: &str, options: &Options) -> Option<()> {
-        self.status = Some(status);
-        let asks_login = options.forward_auth.is_some();
-        match status {
-            403 if !options.allow.is_empty() || self.is_limited => {
-                self.note(
-                    "response",
-                    format!("{text}; this host is probably not on the address list"),
-                );
-            }
-            301 | 302 if options.redirect.is_some() => self.pass("response", text),
-            _ if options.redirect.is_some() => {
-                let hint = "the template of this front end must apply the field `redirect`";
-                return self.fail("response", format!("{text}, instead of the redirect"), hint);
-            }
-            429 if options.rate_limit.is_some() => self.note(
-                "response",
-                format!("{text}; this host has reached the rate limit"),
-            ),
-            500.. => {
-                let hint = match status {
-                    _ if asks_login => {
-                        "the login service or the service failed, or the front end cannot reach it; see their logs"
-                    }
-                    500 => "the service returned this error; see its log",
-                    _ if self.has_failed_hop() => relays::HINT_ABOVE,
-                    _ => {
-                        "the service must listen on the registered port, not only on loopback, and the front end must reach its address"
-                    }
-                };
-                return self.fail("response", text, hint);
-            }
-            _ if options.auth.is_some() && status != 401 => {
-                let hint = "use a hash that this proxy checks, such as `htpasswd -nB USER`; the log of its confd names the users";
-                return self.fail(
-                    "response",
-                    format!("{text}, instead of a request for the password"),
-                    hint,
-                );
-            }
-            200..=299 if asks_login => self.note(
-                "response",
-                format!("{text}; the login service lets it pass without a login"),
-            ),
-            _ => self.pass("response", text),
-        }
-        Some(())
-    }
-
-    /// Reports a front end that gave no response in time. That counts as a gateway timeout.
-    pub fn timed_out(&mut self, limit: Duration) {
-        self.status = Some(504);
-        let hint = match self.has_failed_hop() {
-            true => relays::HINT_ABOVE,
-            false => {
-                "the service may hang, or wait for a service that it calls; see its log. If the request never arrived there, check the front end's firewall"
-            }
-        };
-        self.fail::<()>("response", format!("timed out after {limit:?}"), hint);
-    }
-
-    /// Whether a front end runs on a current configuration that contains the route.
-    pub fn configuration(&mut self, front_end: &FrontEnd, route: &Route) -> Option<()> {
-        let FrontEnd { name, dest, .. } = front_end;
-        if let Some(reason) = front_end.proxy.left_out.get(&lock::name(route)) {
-            let hint = "the proxy rejects this route and serves the others; correct its labels or the template";
-            return self.fail(
-                "front end",
-                format!("{name} leaves out {route}: {reason}"),
-                hint,
-            );
-        }
-        if let Some(failure) = &front_end.failure {
-            let hint =
-                "the proxy runs on its last good file; the log of that confd has the whole message";
-            return self.fail(&failure.step, format!("{name}: {}", failure.message), hint);
-        }
-        self.pass(
-            "front end",
-            format!("{name} has rendered, checked and reloaded {dest}"),
-        );
-        self.additions(front_end, route)
-    }
-
-    /// Reports the instances that a front end leaves out because their addresses are local to its own host.
-    pub fn reach(&mut self, front_end: &FrontEnd, served: &ServedRoute<'_>) -> Option<()> {
-        let reason = |one: &&Record| {
-            let contains = |network: &&String| {
-                let network = network.parse::<ipnet::IpNet>();
-                network.is_ok_and(|network| network.contains(&one.address.to_canonical()))
-            };
-            let networks = front_end.proxy.unreachable.get(&one.node)?;
-            let name = (one.name.clone(), one.instance.clone());
-            (!front_end.proxy.reached.contains(&name)).then_some(())?;
-            Some(format!(
-                "{} leaves out {} on {}: {} is a local network, whose addresses mean other containers on other hosts",
-                front_end.name,
-                SocketAddr::new(one.address, one.port),
-                one.node,
-                networks.iter().find(contains)?
-            ))
-        };
-        let reasons: Vec<String> = served.instances.iter().filter_map(reason).collect();
-        let is_used = |one: &&Record| one.state == State::Up && reason(one).is_none();
-        let needs_none = served.route.options.redirect.is_some();
-        if !reasons.is_empty() && !needs_none && !served.instances.iter().any(is_used) {
-            let hint = "publish the port with -p and register it with --ip ADDRESS on that host, or use a network that spans the hosts; in a fleet, give a sidecar's registrator --node HOST and its own --node-id";
-            return self.fail("reach", reasons.join("; "), hint);
-        }
-        for reason in reasons {
-            self.note("reach", reason);
         }
         Some(())
     }
@@ -503,7 +368,7 @@ fn idle_hint(record: &Record) -> String {
 
 #[cfg(test)]
 mod tests {
-    use catalog::agent::Failure;
+    use catalog::agent::{Failure, FrontEnd};
 
     use super::*;
 

@@ -169,7 +169,7 @@ async fn read_fleet(kv: &mut KvClient) -> Result<Keys, Error> {
             read => read?.0,
         };
         for pair in pairs {
-            keys.add(&String::from_utf8_lossy(pair.key()), pair.value());
+            keys.add(&String::from_utf8_lossy(pair.key()), pair.value(), 0);
         }
     }
     Ok(keys)

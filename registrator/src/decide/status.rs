@@ -57,6 +57,9 @@ pub struct Status {
     /// For this engine's lock keeper; not merged.
     #[serde(skip)]
     pub tenure: Tenure,
+    /// Whether an instance has a route that is closed, or takes no traffic for its routes.
+    #[serde(skip)]
+    pub has_idle_route: bool,
     /// How many of these belong to another service.
     pub routes_refused: usize,
     /// Containers and ports that run but are not registered, with the reason.
@@ -98,6 +101,7 @@ impl Status {
             merged.engine = merged.engine.merge(part.engine);
             merged.store = merged.store.merge(part.store);
             merged.synced &= part.synced;
+            merged.has_idle_route |= part.has_idle_route;
             merged.containers += part.containers;
             merged.pending += part.pending;
             for (name, instances) in part.services {

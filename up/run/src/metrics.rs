@@ -1,6 +1,7 @@
 //! `--metrics-listen`: the metrics of a host, its relay and its grants. They are read from the store at each scrape, without a
 //! majority, so a host that nothing scrapes pays nothing.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use agent::Failure;
@@ -15,7 +16,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
-use verdict::{Graph, Keys};
+use verdict::{Keys, Verdict};
 
 /// For the read that needs a majority. An election takes less.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -109,11 +110,9 @@ impl Sample {
     }
 
     fn page(&self) -> String {
-        let (mut page, graph, places) = (
-            Exposition::default(),
-            Graph::new(&self.keys),
-            &self.keys.places,
-        );
+        let (mut page, verdict) = (Exposition::default(), verdict::judge(&self.keys));
+        let (graph, places) = (&verdict.graph, &self.keys.places);
+        add_verdict(&mut page, &verdict);
         let help = "Whether this host reaches a store with a majority.";
         page.single(
             "muster_host_has_majority",
@@ -207,4 +206,26 @@ impl Sample {
         );
         page.text()
     }
+}
+
+fn add_verdict(page: &mut Exposition, verdict: &Verdict<'_>) {
+    let routes = verdict.routes.values().filter(|one| one.is_listed());
+    let routes =
+        BTreeMap::from_iter(routes.map(|one| (one.route.to_string(), u64::from(one.serves))));
+    let routes = routes
+        .iter()
+        .map(|(route, serves)| ([("route", &**route)], *serves));
+    let help = "Whether the requests for a route can reach an instance.";
+    page.labelled("muster_route_serving", Kind::Gauge, help, routes);
+    let warnings = verdict.findings.iter().filter(|one| one.is_warning());
+    let labels = BTreeSet::from_iter(
+        warnings.map(|one| [("kind", <&str>::from(one.kind)), ("subject", &*one.subject)]),
+    );
+    let help = "The routes, containers, engines and calls that `muster doctor` warns of.";
+    page.labelled(
+        "muster_problem",
+        Kind::Gauge,
+        help,
+        labels.into_iter().map(|one| (one, 1)),
+    );
 }

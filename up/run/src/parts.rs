@@ -396,7 +396,7 @@ impl Parts {
             let report = self.relay.as_ref().map(Relay::report);
             let unreached = report.and_then(|report| report.borrow().clone().ok());
             board.problems.extend(super::traffic::problems(
-                &causes.of_services,
+                &causes,
                 &unreached.unwrap_or_default(),
             ));
         }
@@ -424,6 +424,7 @@ impl Parts {
             });
         }
         board.notes.extend_from_slice(&self.notes);
+        board.notes.extend(causes.notes);
         board.problems.sort();
         board.problems.splice(..0, causes.problems);
         board

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use catalog::traffic::{Query, Summary};
 
 use crate::board::Problem;
+use crate::causes::Causes;
 
 /// Empty on a host without a proxy.
 fn summary() -> Summary {
@@ -25,16 +26,17 @@ pub(super) fn failing_services() -> Vec<String> {
 
 /// The messages have no figures, because each new text is printed as a new problem. `causes` replace the hints, by service.
 /// Without a cause, the instances on `unreached` hosts are left out: they are not at fault, and the board names those hosts.
-pub(super) fn problems(
-    causes: &BTreeMap<String, String>,
-    unreached: &BTreeMap<String, String>,
-) -> Vec<Problem> {
+pub(super) fn problems(causes: &Causes, unreached: &BTreeMap<String, String>) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for route in &summary().routes {
+    for route in summary()
+        .routes
+        .iter()
+        .filter(|one| !causes.intended.contains(&one.route))
+    {
         for (one, _) in route.problems() {
             let is_unreached =
                 (one.instance.as_ref()).is_some_and(|one| unreached.contains_key(&one.host));
-            if is_unreached && !causes.contains_key(&route.service) {
+            if is_unreached && !causes.of_services.contains_key(&route.service) {
                 continue;
             }
             let place = one.instance.as_ref().map_or_else(
@@ -45,7 +47,7 @@ pub(super) fn problems(
                 0 => "get no response",
                 _ => "fail with 5xx",
             };
-            let hint = causes.get(&route.service).cloned();
+            let hint = causes.of_services.get(&route.service).cloned();
             let hint =
                 hint.unwrap_or_else(|| format!("{}; `muster traffic` has the figures", one.hint()));
             problems.push(Problem {

@@ -101,6 +101,10 @@ impl Registry {
         store_client::traffic::read(&self.link.client().kv_client(), &query).await
     }
 
+    pub(crate) async fn survey(&self, records: &str) -> verdict::Keys {
+        registrator::survey::read_all(&self.link.client().kv_client(), records).await
+    }
+
     async fn value(&self, key: &str) -> Result<Option<Vec<u8>>, Failure> {
         Ok(self.read(&KeyRange::key(key.as_bytes())).await?.remove(key))
     }

@@ -2,6 +2,7 @@
 //! A step that fails stops only those that depend on it or share its new image. `summary.rs` then says which version of each
 //! service runs.
 
+mod routes;
 mod summary;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -83,6 +84,9 @@ impl<'a, 'c> Run<'a, 'c> {
         }
         if done.is_ok() && !self.has_failed {
             done = Box::pin(self.check_clients()).await;
+        }
+        if done.is_ok() && !self.has_failed {
+            done = Box::pin(self.check_routes()).await;
         }
         if self.context.is_interrupted() {
             Box::pin(self.undo_provisional("the command was interrupted")).await?;

@@ -24,6 +24,7 @@ pub(super) async fn check(globals: &Globals, is_strict: bool) -> Vec<Finding> {
         found.extend(problems.iter().map(|text| {
             let detail = format!("{name} on {node}: {text}");
             Finding::warning("agents", printable(&detail), "")
+                .about("agent", printable(&format!("{node}/{name}")))
         }));
     }
     stuck.extend(super::notes_unless(is_strict, found));
@@ -43,7 +44,7 @@ fn stuck_files(confd: &Confd) -> impl Iterator<Item = Finding> {
         );
         let advice = "correct the error that `muster agents` shows; an nginx upstream without instances needs \
                       `server 127.0.0.1:1 down;`";
-        Finding::warning("agents", printable(&detail), advice)
+        Finding::warning("agents", printable(&detail), advice).about("file", printable(&format!("{}/{name}", confd.node)))
     })
 }
 

@@ -8,11 +8,15 @@ use std::time::Duration;
 
 use http_client::{Client, RequestError};
 use serde_json::Value;
+use store_ctl::flags::Globals;
 use transport::dial::{Destination, Target};
+use verdict::Keys;
 
 use super::finding::Finding;
 
 const CHECK: &str = "engine";
+/// Exists where Docker has run.
+const DATA_FOLDER: &str = "/var/lib/docker";
 
 /// 1.41: Docker 20.10, the oldest engine that is tested.
 const API_MIN: (u32, u32) = (1, 41);
@@ -39,6 +43,28 @@ pub(super) async fn check(host: &str, named: bool) -> Finding {
             "restart the engine, or select another one with --docker-host",
         ),
     }
+}
+
+/// Reports an installed engine whose socket is gone, if `muster up` waits for it. Such a registrator has no status that says so.
+pub(super) async fn awaited(host: &str, keys: &Keys, globals: &Globals) -> Option<Finding> {
+    let socket = host.strip_prefix("unix://")?;
+    let mut expected = keys.statuses.iter().filter(|(_, one)| {
+        one.silent_since.is_none() && one.parts.iter().any(|part| part == "registrator")
+    });
+    let waiting = expected.find(|(name, _)| keys.registrators.iter().all(|one| one.node != **name));
+    let is_alone = keys.statuses.is_empty() && keys.registrators.is_empty();
+    let is_stopped =
+        host == super::ENGINE && !Path::new(socket).exists() && Path::new(DATA_FOLDER).exists();
+    (is_stopped && (is_alone || waiting.is_some())).then_some(())?;
+    let link = store_ctl::connect::link(globals).await.ok()?;
+    crate::grants::serves_grants(&link)
+        .await
+        .ok()?
+        .then_some(())?;
+    let name = waiting.map_or_else(store_ctl::process::host, |(name, _)| name.clone());
+    let detail = format!("the container engine does not run: there is no {socket}");
+    let advice = "start it; `systemctl status docker` says why it has stopped";
+    Some(Finding::warning(CHECK, detail, advice).about(CHECK, name))
 }
 
 /// The running containers as the engine lists them. Empty if it cannot be asked.

@@ -9,7 +9,7 @@ use store_client::majority::Port;
 use super::clock::evaluate_skew;
 use super::finding::{Finding, Severity};
 use super::members::release;
-use crate::overview::hosts::{Fleet, Row};
+use crate::overview::hosts::{Fleet, Row, names};
 use crate::overview::table::{age, format_seconds};
 
 /// The election after a leader's death renews all leases, also its own.
@@ -103,16 +103,6 @@ pub(super) fn clocks(fleet: &Fleet) -> impl Iterator<Item = Finding> {
         )
     });
     found.filter(|finding| finding.state != Severity::Ok)
-}
-
-/// Such as `h1, h2 and h3`.
-pub(crate) fn names(fleet: &Fleet, is_wanted: impl Fn(&Row) -> bool) -> String {
-    let wanted = fleet.rows.iter().filter(|row| is_wanted(row));
-    let names: Vec<&str> = wanted.map(|row| row.host.name.as_str()).collect();
-    match names.split_last() {
-        Some((last, others @ [_, ..])) => format!("{} and {last}", others.join(", ")),
-        _ => names.concat(),
-    }
 }
 
 /// A host that answers and has the store's data, if possible a voter.

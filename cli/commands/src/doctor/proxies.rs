@@ -13,8 +13,6 @@ use crate::certificates::PREFIX_DEFAULT;
 use crate::overview::table::printable;
 
 const CHECK: &str = "proxy";
-/// The first nginx that does not take the status 103 for the response.
-const EARLY_HINTS: [u32; 2] = [1, 29];
 
 /// Reports nothing without permission to read the status of front ends.
 pub(super) async fn check(globals: &Globals) -> Vec<Finding> {
@@ -29,22 +27,16 @@ pub(super) async fn check(globals: &Globals) -> Vec<Finding> {
     versions
         .chain(all.iter().filter_map(old_workers))
         .chain(all.iter().flat_map(additions))
-        .chain(different.map(|text| Finding::warning(CHECK, printable(&text), DIFFERENCE_HINT)))
+        .chain(different.map(|text| {
+            Finding::warning(CHECK, printable(&text), DIFFERENCE_HINT).about("additions", "")
+        }))
         .chain(files.into_iter().filter_map(libraries))
         .collect()
 }
 
 fn version(front_end: &FrontEnd) -> Option<Finding> {
     let program = front_end.proxy.program.as_ref()?;
-    let is_old = program.strip_prefix("nginx ").is_some_and(|version| {
-        let numbers = version.split('.').map_while(|one| one.parse::<u32>().ok());
-        numbers.lt(EARLY_HINTS)
-    });
-    let limit = match is_old {
-        true => "; pages of a service that sends 103 Early Hints need nginx 1.29 or haproxy",
-        false => "",
-    };
-    let detail = format!("{} runs {program}{limit}", front_end.name);
+    let detail = format!("{} runs {program}", front_end.name);
     Some(Finding::ok(CHECK, detail.replace(char::is_control, "?")))
 }
 
@@ -60,7 +52,8 @@ fn old_workers(front_end: &FrontEnd) -> Option<Finding> {
             CHECK,
             format!("{detail}; it has ended {ended} early, with their connections"),
             "look for a container that keeps restarting, or raise --proxy-reload-memory",
-        ),
+        )
+        .about("old-workers", name),
     })
 }
 
@@ -76,7 +69,8 @@ fn additions(front_end: &FrontEnd) -> Vec<Finding> {
         let refused = one.refused.iter();
         found.extend(refused.map(|text| Finding::warning(CHECK, detail(text), advice)));
     }
-    found
+    let about = |one: Finding| one.about("additions", printable(&front_end.name));
+    found.into_iter().map(about).collect()
 }
 
 /// Warns if the built-in proxy with this configuration file runs here, and its master maps code that was deleted.
@@ -93,6 +87,7 @@ fn libraries(file: &str) -> Option<Finding> {
             format!("the proxy on this machine (pid {pid}) still uses the replaced {replaced}"),
             "a restart with --proxy-keep adopts it: stop muster, run its command with --proxy-stop, and start it again",
         )
+        .about("libraries", "")
     })
 }
 
@@ -108,22 +103,6 @@ fn replaced_code(maps: &str) -> BTreeSet<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_an_old_nginx_is_said_to_lack_early_hints() {
-        for (program, expected) in [
-            ("nginx 1.22.1", true),
-            ("nginx 1.28.3", true),
-            ("nginx 1.29.0", false),
-            ("nginx 2.0.0", false),
-            ("haproxy", false),
-        ] {
-            let mut front_end = FrontEnd::default();
-            front_end.proxy.program = Some(program.to_owned());
-            let detail = version(&front_end).unwrap().detail;
-            assert_eq!(detail.contains("103"), expected, "{detail}");
-        }
-    }
 
     #[test]
     fn shared_memory_is_no_replaced_library() {

@@ -1,8 +1,7 @@
 //! Pure: the findings on the way between a fleet's hosts. `hosts` shows them too.
 
 use super::finding::Finding;
-use super::fleet::names;
-use crate::overview::hosts::Fleet;
+use crate::overview::hosts::{Fleet, names};
 
 /// One finding for each relay that does not run, and for each host that a relay needs and does not reach. A silent host has
 /// a finding of its own.

@@ -38,7 +38,7 @@ impl Survey {
                     (pair.mod_revision, Grant::from_json(name, value)),
                 );
             }
-            survey.keys.add(&key, value);
+            survey.keys.add(&key, value, pair.create_revision);
         }
         survey
     }
@@ -202,11 +202,11 @@ impl Survey {
     pub(crate) fn all_problems(
         &self,
         is_wanted: impl Fn(&Service) -> bool + Copy,
-    ) -> impl Iterator<Item = String> {
+    ) -> impl Iterator<Item = (&String, String)> {
         self.grants.keys().flat_map(move |name| {
             self.problems(name, is_wanted)
                 .into_iter()
-                .map(move |one| format!("{name} {one}"))
+                .map(move |one| (name, format!("{name} {one}")))
         })
     }
 
@@ -261,7 +261,7 @@ impl Survey {
             &Vec::from_iter(self.grants.keys().map(row)),
             Style { colours: false },
         );
-        table + &text(self.all_problems(|_| true)) + &refusals
+        table + &text(self.all_problems(|_| true).map(|(_, text)| text)) + &refusals
     }
 
     /// The lines for Compose are left out for the rights that it had `before`.

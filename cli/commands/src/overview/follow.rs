@@ -4,7 +4,6 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use catalog::fleet::HOSTS_PREFIX;
 use store_client::error::DEADLINE_EXCEEDED;
 use store_client::link::{Link, Retry};
 use store_client::mirror::{Follow, KeyRange};
@@ -35,10 +34,7 @@ pub(super) async fn once<V: View>(
     let mut rows = Rows::new();
     replace(view, &mut rows, &listed);
     for (key, (value, _)) in listed.iter().filter(|(key, _)| !rows.contains_key(*key)) {
-        // A host has an address too, and is no record.
-        if !key.starts_with(HOSTS_PREFIX.as_bytes()) {
-            warn_if_invalid(key, value);
-        }
+        warn_if_invalid(key, value);
     }
     screen.print_all(view, &rows)
 }
@@ -140,8 +136,7 @@ async fn readable_ranges<V: View>(view: &V, link: &Link) -> Result<Vec<KeyRange>
             Err(failure) if failure.one_line().starts_with(DEADLINE_EXCEEDED) => {
                 return Err(failure);
             }
-            // A store with users is no fleet's, so nothing is missing.
-            Err(_) if prefix == HOSTS_PREFIX || context.contains(&prefix) => {}
+            Err(_) if context.contains(&prefix) => {}
             Err(failure) => eprintln!("note: shown without {prefix}: {}", failure.one_line()),
         }
     }

@@ -2,7 +2,6 @@
 //! `fleet.rs` collects the data. `now` is in nanoseconds since 1970.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 
 use catalog::fleet::{HOSTS_PREFIX, Host, HostStatus, PORT_DEFAULT, STATUS_PREFIX, Vote};
 use catalog::overrides::{Override, Overrides, Target};
@@ -10,11 +9,9 @@ use catalog::record::State;
 use serde_json::{Value, json};
 use store_client::majority::Port;
 
-use super::table::{Cell, Style, Tone, age, format_seconds, printable, render_table};
-use crate::doctor::fleet::{drain, names, quorum, versions};
-use crate::doctor::relays;
+use super::table::{Cell, Tone, age, format_seconds, printable};
 
-const NO_FLEET: &str =
+pub(super) const NO_FLEET: &str =
     "no fleet: this host is on its own. `muster invite` prints the command that adds another\n";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -134,7 +131,7 @@ impl Row {
         self.status.as_ref().map_or(&[], |one| &one.parts)
     }
 
-    fn role(&self) -> String {
+    pub(super) fn role(&self) -> String {
         match (self.host.leaving, self.drained) {
             (true, _) => format!("{}, leaving", self.host.role),
             (false, Some(state)) => format!("{}, {state}", self.host.role),
@@ -160,7 +157,7 @@ impl Fleet {
     }
 
     /// The host's own problem, or else why requests do not get there. The notes below the table have the details.
-    fn problem(&self, row: &Row) -> Option<String> {
+    pub(super) fn problem(&self, row: &Row) -> Option<String> {
         let misses_it = |from: &Row| {
             let mut status = from.status.iter().filter(|_| self.answers(from));
             status.any(|one| one.unreached.contains_key(&row.host.name))
@@ -199,7 +196,7 @@ impl Fleet {
         }
     }
 
-    fn vote(&self, row: &Row) -> &'static str {
+    pub(super) fn vote(&self, row: &Row) -> &'static str {
         match row.vote() {
             Vote::Leader if self.is_current => "leader",
             Vote::Leader | Vote::Voter => "voter",
@@ -220,7 +217,7 @@ impl Fleet {
         }
     }
 
-    fn cells(&self, row: &Row, now: i64) -> Vec<Cell> {
+    pub(super) fn cells(&self, row: &Row, now: i64) -> Vec<Cell> {
         let address = match row.host.port {
             PORT_DEFAULT => row.host.address.to_string(),
             _ => row.host.socket().to_string(),
@@ -235,59 +232,6 @@ impl Fleet {
             self.contact(row, now),
             Cell::new(&self.problem(row).unwrap_or_default(), Tone::Bad),
         ]
-    }
-
-    pub(crate) fn page(&self, now: i64, style: Style) -> String {
-        match self.rows.is_empty() {
-            true => NO_FLEET.to_owned(),
-            false => self.table(|_| true, now, style),
-        }
-    }
-
-    /// Only the hosts that keep the store's data, are drained or have a problem.
-    pub(crate) fn short_page(&self, now: i64, style: Style) -> String {
-        let matters = |row: &Row| {
-            row.vote() != Vote::None
-                || !self.answers(row)
-                || self.problem(row).is_some()
-                || row.drained.is_some()
-        };
-        self.table(matters, now, style)
-    }
-
-    fn table(&self, is_shown: impl Fn(&Row) -> bool, now: i64, style: Style) -> String {
-        let shown = self.rows.iter().filter(|row| is_shown(row));
-        let rows: Vec<Vec<Cell>> = shown.map(|row| self.cells(row, now)).collect();
-        let mut head = vec![
-            "HOST",
-            "ADDRESS",
-            "ROLE",
-            "VOTE",
-            "VERSION",
-            "PARTS",
-            "LAST CONTACT",
-        ];
-        if self.rows.iter().any(|row| self.problem(row).is_some()) {
-            head.push("PROBLEM");
-        }
-        let mut text = render_table(&head, &rows, style);
-        if !self.is_current {
-            text.push_str("\nnote: this list may be out of date");
-        }
-        let rows = self.rows.iter();
-        let drains = rows.filter_map(|row| Some(drain(&row.host.name, row.drained?)));
-        let notes = drains.chain([quorum(self), versions(self)]);
-        let notes = notes
-            .chain(relays::faults(self))
-            .chain(relays::missing(self));
-        for note in notes.filter(|note| !note.advice.is_empty()) {
-            // Writing to a string cannot fail.
-            let _ = write!(text, "\nnote: {}\nhint: {}", note.detail, note.advice);
-        }
-        if !text.ends_with('\n') {
-            text.push('\n');
-        }
-        text
     }
 
     pub(crate) fn json(&self, now: i64) -> Value {
@@ -323,23 +267,15 @@ impl Fleet {
         };
         self.rows.iter().map(row).collect()
     }
+}
 
-    /// The values that `--watch` compares between polls, by name.
-    pub(crate) fn facts(&self) -> BTreeMap<String, String> {
-        let fact = |row: &Row| {
-            let (role, vote, program) = (row.role(), self.vote(row), row.program());
-            let mut text = format!("{} {role} {vote} {program}", row.host.address);
-            if !self.answers(row) {
-                text.push_str(", silent");
-            }
-            text.extend(row.problem().map(|problem| format!(": {problem}")));
-            (format!("host {}", row.host.name), text)
-        };
-        let mut facts: BTreeMap<String, String> = self.rows.iter().map(fact).collect();
-        if !self.is_current {
-            facts.insert("majority".to_owned(), quorum(self).detail);
-        }
-        facts
+/// Such as `h1, h2 and h3`.
+pub(crate) fn names(fleet: &Fleet, is_wanted: impl Fn(&Row) -> bool) -> String {
+    let wanted = fleet.rows.iter().filter(|row| is_wanted(row));
+    let names: Vec<&str> = wanted.map(|row| row.host.name.as_str()).collect();
+    match names.split_last() {
+        Some((last, others @ [_, ..])) => format!("{} and {last}", others.join(", ")),
+        _ => names.concat(),
     }
 }
 

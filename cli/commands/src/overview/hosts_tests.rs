@@ -1,6 +1,7 @@
 //! Golden pages of `muster hosts`.
 
 use super::*;
+use crate::overview::table::Style;
 
 /// 2026-11-20T04:50:00Z.
 pub(crate) const NOW: i64 = 1_795_150_200_000_000_000;

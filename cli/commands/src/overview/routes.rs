@@ -1,15 +1,15 @@
 //! Pure: renders `muster routes`, the service behind each host name and path, the held routes and the rejected claims.
-//! The front ends that serve the routes come from the status records of confd, and the claims that a check withholds
-//! and the containers with a missing route from those of the registrators.
+//! The states and colours are those of the verdict.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use catalog::agent::{Agent, CONFD_PREFIX, FrontEnd, Unrouted, Withheld, registrator_key};
-use catalog::fleet::{HOSTS_PREFIX, Host, Role};
+use catalog::agent::{CONFD_PREFIX, FrontEnd, REGISTRATOR_PREFIX, Unrouted, Withheld};
+use catalog::fleet::Role;
 use catalog::record::{Record, State};
 use catalog::route::{Route, internal, lock};
-use catalog::table::{Claim, ServedRoute, Table};
+use catalog::table::{ServedRoute, Table};
 use serde_json::{Value, json};
+use verdict::{Condition, Keys, RouteVerdict, Verdict, judge};
 
 use super::table::{Cell, Style, Tone, printable, render_table};
 use super::view::{Rows, View};
@@ -23,8 +23,23 @@ pub(crate) struct Routes {
     pub(crate) lists_unrouted: bool,
 }
 
+/// A key with its value and create revision. Rows are equal if `--watch` shows the same for them.
+#[derive(Clone, Debug)]
+pub(crate) struct Row {
+    stored: (String, Vec<u8>, i64),
+    shown: Shown,
+}
+
+impl PartialEq for Row {
+    fn eq(&self, other: &Self) -> bool {
+        self.shown == other.shown
+    }
+}
+
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Row {
+enum Shown {
+    /// Only the verdict needs the key.
+    Nothing,
     /// A record that claims routes, and the revision at which its key was created.
     Claim(Box<Record>, i64),
     /// A route's lock, with the owner.
@@ -32,39 +47,61 @@ pub(crate) enum Row {
     /// The front ends of one confd.
     FrontEnds(Vec<FrontEnd>),
     /// The instances with routes that one registrator keeps out of the registry, and its containers with a missing
-    /// route, each with the host's name.
-    Withheld(Vec<Withheld>, Vec<(String, Unrouted)>),
+    /// route.
+    Withheld(Vec<Withheld>, Vec<Unrouted>),
     /// The name of a worker, whose built-in proxy is no front end.
     Worker(String),
 }
 
 impl Routes {
-    fn lock_prefix(&self) -> String {
-        lock::registry_prefix(&self.prefixes().concat())
+    fn keys<'a>(&self, rows: impl IntoIterator<Item = &'a Row>) -> Keys {
+        let mut keys = Keys::new(&self.prefixes().concat());
+        for (key, value, created) in rows.into_iter().map(|row| &row.stored) {
+            keys.add(key, value, *created);
+        }
+        keys
     }
 
-    fn read_withheld(&self, status: &[u8]) -> Option<Row> {
-        let Agent::Registrator(mut agent) = Agent::from_json(status)? else {
-            return None;
-        };
-        let prefix = agent
-            .settings
-            .get("prefix")
-            .map_or("services", |own| own.trim_matches('/'));
-        agent.withheld.retain(|one| !one.routes.is_empty());
-        let unrouted = agent.unrouted.into_iter().filter(|_| self.lists_unrouted);
-        let unrouted = Vec::from_iter(unrouted.map(|one| (agent.node.clone(), one)));
-        let is_empty = agent.withheld.is_empty() && unrouted.is_empty();
-        let is_shown = prefix == self.prefix.trim_matches('/') && !is_empty;
-        is_shown.then_some(Row::Withheld(agent.withheld, unrouted))
+    /// `keys` has one key.
+    fn shown(&self, mut keys: Keys, created: i64) -> Option<Shown> {
+        if let Some(agent) = keys.writers().next() {
+            let withheld = Vec::from_iter(
+                agent
+                    .withheld
+                    .iter()
+                    .filter(|one| !one.routes.is_empty())
+                    .cloned(),
+            );
+            let unrouted = Vec::from_iter(
+                agent
+                    .unrouted
+                    .iter()
+                    .filter(|_| self.lists_unrouted)
+                    .cloned(),
+            );
+            return (withheld.len() + unrouted.len() > 0)
+                .then_some(Shown::Withheld(withheld, unrouted));
+        }
+        if let Some(record) = keys.records.pop() {
+            (!record.routes.is_empty()).then(|| Shown::Claim(Box::new(record), created))
+        } else if let Some(host) = keys.places.hosts.pop() {
+            (host.role == Role::Worker).then_some(Shown::Worker(host.name))
+        } else if keys.proxies.is_empty() {
+            keys.locks.pop().map(|lock| Shown::Lock(Box::new(lock)))
+        } else {
+            // Drain state is not displayed, so it must not count as a change.
+            keys.proxies
+                .iter_mut()
+                .for_each(|one| one.proxy.drained.clear());
+            Some(Shown::FrontEnds(keys.proxies))
+        }
     }
 
     /// The table below the routes; empty if no selected container lacks a route.
-    fn unrouted_table(&self, rows: &Rows<Row>, style: Style) -> String {
-        let all = rows.values().flat_map(|row| match row {
-            Row::Withheld(_, all) => all.as_slice(),
-            Row::Claim(..) | Row::Lock(_) | Row::FrontEnds(_) | Row::Worker(_) => &[],
-        });
+    fn unrouted_table(&self, keys: &Keys, style: Style) -> String {
+        let all = keys
+            .writers()
+            .flat_map(|agent| agent.unrouted.iter().map(|one| (&agent.node, one)));
         let cells: Vec<Vec<Cell>> = all
             .filter(|(_, one)| self.is_selected(&one.reason, &one.container))
             .map(|(node, one)| {
@@ -110,37 +147,34 @@ impl Routes {
     }
 }
 
-fn locks(rows: &Rows<Row>) -> Vec<(Route, String)> {
-    let locks = rows.values().filter_map(|row| match row {
-        Row::Lock(lock) => Some((**lock).clone()),
-        Row::Claim(..) | Row::FrontEnds(_) | Row::Withheld(..) | Row::Worker(_) => None,
-    });
-    locks.collect()
+pub(crate) const fn tone(condition: Condition) -> Tone {
+    match condition {
+        Condition::Routed => Tone::Good,
+        Condition::Failing => Tone::Bad,
+        _ => Tone::Warn,
+    }
 }
 
-fn table<'a>(rows: &'a Rows<Row>, locks: &'a [(Route, String)]) -> Table<'a> {
-    let mut table = Table::new(rows.values().filter_map(|row| match row {
-        Row::Claim(record, since) => Some(Claim {
-            since: *since,
-            record,
-        }),
-        Row::Lock(_) | Row::FrontEnds(_) | Row::Withheld(..) | Row::Worker(_) => None,
-    }));
-    table.hold(locks);
-    table
+/// The routes in matching order, and then those that only a dead container claims.
+fn listed<'a>(verdict: &'a Verdict<'a>) -> impl Iterator<Item = &'a RouteVerdict<'a>> {
+    let served = verdict.table.routes.iter();
+    let served = served.filter_map(|one| verdict.routes.get(&lock::name(one.route)));
+    let dead = verdict
+        .routes
+        .values()
+        .filter(|one| one.served.is_none() && one.rejected.is_empty() && one.withheld.is_empty());
+    served.chain(dead.filter(|one| one.is_listed()))
 }
 
 /// The withheld claims for which the service has no registered instance.
-fn withheld<'a>(rows: &'a Rows<Row>, table: &Table<'_>) -> Vec<(&'a Route, &'a Withheld)> {
-    let served = table.routes.iter().filter(|one| !one.instances.is_empty());
-    let served = BTreeSet::from_iter(served.map(|one| (lock::name(one.route), one.service)));
-    let all = rows.values().flat_map(|row| match row {
-        Row::Withheld(all, _) => all.as_slice(),
-        Row::Claim(..) | Row::Lock(_) | Row::FrontEnds(_) | Row::Worker(_) => &[],
-    });
-    all.flat_map(|one| one.routes.iter().map(move |route| (route, one)))
-        .filter(|(route, one)| !served.contains(&(lock::name(route), &*one.service)))
-        .collect()
+fn withheld<'a>(
+    verdict: &'a Verdict<'a>,
+) -> impl Iterator<Item = (&'a RouteVerdict<'a>, &'a Withheld)> {
+    let all = verdict
+        .routes
+        .values()
+        .flat_map(|route| route.withheld.iter().map(move |(_, one)| (route, *one)));
+    all.filter(|(route, one)| route.instances().is_empty() || route.service != one.service)
 }
 
 /// The front ends that reject the route, each with the reason.
@@ -151,20 +185,25 @@ fn left_out_by<'a>(front_ends: &[&'a FrontEnd], route: &Route) -> BTreeMap<&'a s
         .collect()
 }
 
-fn instances_cell(served: &ServedRoute<'_>) -> Cell {
-    let counts = state_counts(&served.instances);
-    let is_up = served.instances.iter().any(|one| one.state == State::Up);
-    match served.shared_by_projects() {
-        _ if served.instances.is_empty() => Cell::new("none (held)", Tone::Bad),
-        Some(text) => Cell::new(&format!("{counts}; {text}"), Tone::Warn),
-        None => Cell::new(&counts, if is_up { Tone::Good } else { Tone::Bad }),
-    }
-}
-
-/// Whether an instance takes the route's requests.
-fn is_ready(served: &ServedRoute<'_>) -> bool {
-    let mut instances = served.instances.iter();
-    !served.route.options.is_closed() && instances.any(|one| one.takes_traffic())
+/// The columns for instances and front ends. The second has the reason, if neither shows it otherwise.
+fn cells(one: &RouteVerdict<'_>, keys: &Keys, front_ends: &[&FrontEnd]) -> [Cell; 2] {
+    let counts = state_counts(one.instances(), keys);
+    let instances = match one.served.as_ref().map(ServedRoute::shared_by_projects) {
+        None => "none".to_owned(),
+        _ if counts.is_empty() => "none (held)".to_owned(),
+        Some(Some(text)) => format!("{counts}; {text}"),
+        Some(None) => counts,
+    };
+    let (tone, serving) = (tone(one.condition), front_ends_cell(front_ends, one.route));
+    let is_failing = one.condition == Condition::Failing && serving.tone != Tone::Bad;
+    let serving = match &one.reason {
+        Some(reason) if !one.serves && !one.outages.is_empty() => {
+            Cell::new(&format!("not served: {reason}"), tone)
+        }
+        Some(reason) if is_failing => Cell::new(&format!("{}; {reason}", serving.text), tone),
+        _ => serving,
+    };
+    [Cell::new(&instances, tone), serving]
 }
 
 fn front_ends_cell(front_ends: &[&FrontEnd], route: &Route) -> Cell {
@@ -192,13 +231,15 @@ fn front_ends_cell(front_ends: &[&FrontEnd], route: &Route) -> Cell {
     }
 }
 
-fn front_ends(rows: &Rows<Row>) -> impl Iterator<Item = &FrontEnd> {
-    let all = rows.values().flat_map(|row| match row {
-        Row::FrontEnds(all) => all.as_slice(),
-        Row::Claim(..) | Row::Lock(_) | Row::Withheld(..) | Row::Worker(_) => &[],
-    });
-    let is_worker = |node: &str| rows.contains_key(format!("{HOSTS_PREFIX}{node}").as_bytes());
-    all.filter(move |one| !one.name.strip_suffix("/proxy").is_some_and(is_worker))
+/// With the addresses at which they listen.
+fn front_ends<'a>(keys: &'a Keys, verdict: &Verdict<'_>) -> Vec<&'a FrontEnd> {
+    let takes_clients = |one: &&FrontEnd| {
+        verdict
+            .front_ends
+            .iter()
+            .any(|other| other.name == one.name)
+    };
+    keys.proxies.iter().filter(takes_clients).collect()
 }
 
 /// `n1/proxy, n2/proxy (stale: check fails)`.
@@ -220,14 +261,19 @@ fn front_ends_json<'a>(front_ends: impl Iterator<Item = &'a FrontEnd>) -> Value 
 }
 
 /// `2 up, 1 draining`.
-fn state_counts(instances: &[&Record]) -> String {
-    let mut counts: BTreeMap<State, usize> = BTreeMap::new();
+fn state_counts(instances: &[&Record], keys: &Keys) -> String {
+    let mut counts = BTreeMap::<_, usize>::new();
     for record in instances {
-        *counts.entry(record.state).or_default() += 1;
+        let state = match record.state {
+            _ if keys.places.silent.contains(&record.node) => (State::Down, "silent".to_owned()),
+            State::Up if !record.takes_traffic() => (State::Up, "with weight 0".to_owned()),
+            state => (state, state.to_string()),
+        };
+        *counts.entry(state).or_default() += 1;
     }
     let counts = counts
         .iter()
-        .map(|(state, count)| format!("{count} {state}"));
+        .map(|((_, state), count)| format!("{count} {state}"));
     counts.collect::<Vec<_>>().join(", ")
 }
 
@@ -239,58 +285,52 @@ impl View for Routes {
     }
 
     fn optional_prefixes(&self) -> Vec<String> {
-        vec![
-            CONFD_PREFIX.to_owned(),
-            registrator_key(""),
-            self.lock_prefix(),
-            HOSTS_PREFIX.to_owned(),
-        ]
+        let locks = self.keys([]).lock_prefix();
+        vec![CONFD_PREFIX.into(), REGISTRATOR_PREFIX.into(), locks]
+    }
+
+    fn context_prefixes(&self) -> Vec<String> {
+        let (mut all, optional) = (self.keys([]).prefixes(), self.optional_prefixes());
+        all.retain(|prefix| !optional.contains(prefix));
+        all
+    }
+
+    fn is_context(&self, row: &Row) -> bool {
+        row.shown == Shown::Nothing
     }
 
     fn read(&self, key: &str, value: &[u8], created: i64) -> Option<Row> {
-        if key.starts_with(HOSTS_PREFIX) {
-            let host = Host::from_json(value)?;
-            return (host.role == Role::Worker).then_some(Row::Worker(host.name));
-        }
-        if key.starts_with(CONFD_PREFIX) {
-            let mut all = FrontEnd::from_status(value, &self.prefixes().concat());
-            // Drain state is not displayed, so it must not count as a change.
-            all.iter_mut().for_each(|one| one.proxy.drained.clear());
-            return (!all.is_empty()).then_some(Row::FrontEnds(all));
-        }
-        if key.starts_with(&registrator_key("")) {
-            return self.read_withheld(value);
-        }
-        if let Some(name) = key.strip_prefix(&self.lock_prefix()) {
-            return lock::held(name, value).map(|lock| Row::Lock(Box::new(lock)));
-        }
-        let record = Record::from_json(value).ok()?;
-        (!record.routes.is_empty()).then(|| Row::Claim(Box::new(record), created))
+        let mut keys = self.keys([]);
+        keys.add(key, value, created);
+        let is_known = !keys.records.is_empty()
+            || keys.prefixes().iter().any(|prefix| key.starts_with(prefix));
+        is_known.then(|| Row {
+            stored: (key.to_owned(), value.to_vec(), created),
+            shown: self.shown(keys, created).unwrap_or(Shown::Nothing),
+        })
     }
 
     fn page(&self, rows: &Rows<Row>, _: i64, style: Style) -> String {
-        let (locks, all) = (locks(rows), Vec::from_iter(front_ends(rows)));
-        let table = table(rows, &locks);
-        let served = table.routes.iter().map(|served| {
-            (
-                format!("{}{}", served.route, served.route.notes()),
-                served.service,
-                [instances_cell(served), front_ends_cell(&all, served.route)],
-            )
+        let keys = self.keys(rows.values());
+        let verdict = judge(&keys);
+        let (table, all) = (&verdict.table, front_ends(&keys, &verdict));
+        let served = listed(&verdict).map(|one| {
+            let name = format!("{}{}", one.route, one.route.notes());
+            (name, one.service, cells(one, &keys, &all))
         });
         let refused = table.rejected.iter().map(|refused| {
             let reason = Cell::new(&format!("does not count: {}", refused.reason), Tone::Warn);
             (
                 refused.route.to_string(),
                 refused.record.name.as_str(),
-                [state_counts(&[refused.record]).into(), reason],
+                [state_counts(&[refused.record], &keys).into(), reason],
             )
         });
-        let withheld = withheld(rows, &table).into_iter().map(|(route, one)| {
-            let tone = if one.state == State::Down {
-                Tone::Bad
-            } else {
-                Tone::Warn
+        let withheld = withheld(&verdict).map(|(judged, one)| {
+            let route = judged.route;
+            let tone = match one.state {
+                State::Down => Tone::Bad,
+                _ => Tone::Warn,
             };
             let reason = format!("not served: {}: {}", one.container, one.reason);
             let cells = [
@@ -325,27 +365,27 @@ impl View for Routes {
         };
         [
             routes,
-            self.internal_lines(&table, &all),
-            self.unrouted_table(rows, style),
+            self.internal_lines(table, &all),
+            self.unrouted_table(&keys, style),
         ]
         .concat()
     }
 
     fn line(&self, row: &Row, _: i64) -> String {
-        let record = match row {
-            Row::Claim(record, _) => record,
-            Row::Withheld(all, unrouted) => {
+        let record = match &row.shown {
+            Shown::Nothing => return Default::default(),
+            Shown::Claim(record, _) => record,
+            Shown::Withheld(all, unrouted) => {
                 let all = all
                     .iter()
                     .map(|one| format!("{} ({})", one.container, one.state));
                 let unrouted = unrouted.iter();
-                let all =
-                    all.chain(unrouted.map(|(_, one)| format!("{} (no route)", one.container)));
+                let all = all.chain(unrouted.map(|one| format!("{} (no route)", one.container)));
                 return printable(&format!("withheld {}", Vec::from_iter(all).join(", ")));
             }
-            Row::Lock(lock) => return format!("{} owned by {}", lock.0, lock.1),
-            Row::Worker(name) => return format!("worker {name}, which is no front end"),
-            Row::FrontEnds(all) => return format!("front end {}", front_ends_text(all.iter())),
+            Shown::Lock(lock) => return format!("{} owned by {}", lock.0, lock.1),
+            Shown::Worker(name) => return format!("worker {name}, which is no front end"),
+            Shown::FrontEnds(all) => return format!("front end {}", front_ends_text(all.iter())),
         };
         let routes = record.routes.iter().map(ToString::to_string);
         let routes = routes.collect::<Vec<_>>().join(", ");
@@ -356,26 +396,28 @@ impl View for Routes {
     }
 
     fn json(&self, row: &Row, _: i64) -> Value {
-        let record = match row {
-            Row::Claim(record, _) => record,
-            Row::Withheld(all, _) => return json!({"withheld": all}),
-            Row::Lock(lock) => return json!({"lock": lock::name(&lock.0), "owner": lock.1}),
-            Row::Worker(name) => return json!({"worker": name}),
-            Row::FrontEnds(all) => return json!({"front_ends": front_ends_json(all.iter())}),
+        let record = match &row.shown {
+            Shown::Nothing => return Default::default(),
+            Shown::Claim(record, _) => record,
+            Shown::Withheld(all, _) => return json!({"withheld": all}),
+            Shown::Lock(lock) => return json!({"lock": lock::name(&lock.0), "owner": lock.1}),
+            Shown::Worker(name) => return json!({"worker": name}),
+            Shown::FrontEnds(all) => return json!({"front_ends": front_ends_json(all.iter())}),
         };
         json!({"routes": record.routes, "service": record.name, "instance": record.instance, "state": record.state})
     }
 
     fn list(&self, rows: &Rows<Row>, _: i64) -> Value {
-        let (locks, all) = (locks(rows), Vec::from_iter(front_ends(rows)));
-        let table = table(rows, &locks);
-        let served = table.routes.iter().map(|served| {
-            let instances = served.instances.iter();
+        let keys = self.keys(rows.values());
+        let verdict = judge(&keys);
+        let (table, all) = (&verdict.table, front_ends(&keys, &verdict));
+        let served = listed(&verdict).map(|served| {
+            let instances = served.instances().iter();
             let instances = instances.map(|one| json!({"instance": one.instance, "state": one.state,
                 "address": std::net::SocketAddr::new(one.address, one.port)}));
             let mut value = json!({"host": served.route.host, "path": served.route.path, "exact": served.route.exact,
-                "service": served.service, "counts": !served.instances.is_empty(), "auth": served.route.options.auth.is_some(),
-                "closed": served.route.closed_reason(), "priority": served.route.options.priority, "front_ends": front_ends_json(front_ends(rows))});
+                "service": served.service, "counts": !served.instances().is_empty(), "auth": served.route.options.auth.is_some(),
+                "closed": served.route.closed_reason(), "priority": served.route.options.priority, "front_ends": front_ends_json(all.iter().copied())});
             value["instances"] = instances.collect();
             let options = &served.route.options;
             value["protected"] = json!(options.is_protected());
@@ -383,13 +425,15 @@ impl View for Routes {
             value["forward_auth"] = json!(options.forward_auth);
             value["redirect"] = json!(options.redirect);
             value["rate_limit"] = json!(options.rate_limit);
-            value["held"] = served.instances.is_empty().into();
-            if served.instances.is_empty() {
+            value["held"] = (served.served.is_some() && served.instances().is_empty()).into();
+            if served.instances().is_empty() {
                 value["why"] = "the owner has no instance".into();
             }
-            value["ready"] = is_ready(served).into();
+            value["ready"] = served.serves.into();
+            value["state"] = json!(served.condition);
+            value["problem"] = json!(served.reason);
             value["internal"] = served.route.is_internal().into();
-            value["warning"] = served.shared_by_projects().into();
+            value["warning"] = served.served.as_ref().and_then(ServedRoute::shared_by_projects).into();
             value["left_out"] = json!(left_out_by(&all, served.route));
             (served.route.to_string(), served.service, value)
         });
@@ -399,9 +443,11 @@ impl View for Routes {
                 "instances": [{"instance": refused.record.instance, "state": refused.record.state}]});
             (refused.route.to_string(), refused.record.name.as_str(), value)
         });
-        let withheld = withheld(rows, &table).into_iter().map(|(route, one)| {
+        let withheld = withheld(&verdict).map(|(judged, one)| {
+            let route = judged.route;
             let value = json!({"host": route.host, "path": route.path, "exact": route.exact, "service": one.service,
-                "counts": false, "why": one.reason, "withheld": true, "container": one.container, "instances": []});
+                "counts": false, "why": one.reason, "withheld": true, "container": one.container, "instances": [],
+                "state": judged.condition});
             (route.to_string(), one.service.as_str(), value)
         });
         let selected = served
@@ -414,6 +460,8 @@ impl View for Routes {
 
 #[cfg(test)]
 mod tests {
+    use catalog::agent::registrator_key;
+
     use super::*;
     use crate::overview::view::{Listed, replace};
 
@@ -514,7 +562,7 @@ shop.test      thief    1 up              does not count: service web had it bef
             lists_unrouted: false,
             ..view(&[])
         };
-        assert_eq!(json.read(&key, status.as_bytes(), 1), None);
+        assert!(json.is_context(&json.read(&key, status.as_bytes(), 1).unwrap()));
     }
 
     #[test]
@@ -550,7 +598,7 @@ shop.test      thief    1 up              does not count: service web had it bef
             prefix: "/other".to_owned(),
             ..view(&[])
         };
-        assert_eq!(other.read(&key, status.as_bytes(), 1), None);
+        assert!(other.is_context(&other.read(&key, status.as_bytes(), 1).unwrap()));
     }
 
     #[test]

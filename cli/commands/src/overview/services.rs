@@ -6,7 +6,7 @@ use catalog::layout::Layout;
 use catalog::merged;
 use catalog::record::{Container, Record, State};
 use serde_json::{Value, json};
-use verdict::{Finding, Graph, Keys};
+use verdict::{Finding, Keys, judge};
 
 use super::table::{Cell, Style, Tone, age, format_seconds, printable, render_table};
 use super::view::{Rows, View};
@@ -22,6 +22,8 @@ const HEAD: [&str; 9] = [
     "INSTANCE",
     "IMAGE",
 ];
+/// Lines below the table. `muster doctor --json` has all.
+const FINDINGS_MAX: usize = 20;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Services {
@@ -32,9 +34,10 @@ pub(crate) struct Services {
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Entry {
-    Instance(Row),
-    /// A key and its value, for the diagnosis.
-    Context(String, Vec<u8>),
+    /// With its create revision.
+    Instance(Row, i64),
+    /// A key with its value and create revision, for the verdict.
+    Context(String, Vec<u8>, i64),
 }
 
 /// An instance.
@@ -130,8 +133,12 @@ fn keys_of(entries: &Rows<Entry>) -> Keys {
     let mut keys = Keys::default();
     for entry in entries.values() {
         match entry {
-            Entry::Instance(row) => keys.records.extend(row.record.as_deref().cloned()),
-            Entry::Context(key, value) => keys.add(key, value),
+            Entry::Instance(row, created) => {
+                if let Some(record) = row.record.as_deref() {
+                    keys.add_record(record.clone(), *created);
+                }
+            }
+            Entry::Context(key, value, created) => keys.add(key, value, *created),
         }
     }
     keys
@@ -144,28 +151,32 @@ impl Services {
 
     /// The missing services among the selected ones, and the lines below the table.
     fn diagnose(&self, keys: &Keys, instances: &[&Row]) -> (Vec<Finding>, String) {
-        let graph = Graph::new(keys);
+        let verdict = judge(keys);
         let is_listed = |one: &Finding| instances.iter().any(|row| row.service == one.service);
-        let missing = graph
+        let missing = verdict
+            .graph
             .missing()
             .into_iter()
             .filter(|one| self.is_selected(&one.service) && !is_listed(one));
         let missing = Vec::from_iter(missing);
-        let problems = missing
+        // A call that fails for a missing service has the same text.
+        let others = verdict
+            .findings
             .iter()
-            .cloned()
-            .chain(graph.single_problems())
-            .map(|one| ("problem", one));
-        let all = problems.chain(graph.notes().into_iter().map(|one| ("note", one)));
-        let lines = all.filter(|(_, one)| self.is_selected(&one.service));
-        let lines = lines.map(|(word, one)| {
+            .filter(|one| self.is_selected(&one.service) && !missing.contains(one));
+        let mut all = missing.iter().chain(others);
+        let lines = all.by_ref().take(FINDINGS_MAX).map(|one| {
+            let word = if one.is_warning() { "problem" } else { "note" };
             format!(
                 "{word}: {}\n  hint: {}\n",
                 printable(&one.text),
                 printable(&one.hint)
             )
         });
-        let lines = lines.collect();
+        let mut lines: String = lines.collect();
+        if let more @ 1.. = all.count() {
+            lines += &format!("and {more} more; `muster doctor --json` lists all\n");
+        }
         (missing, lines)
     }
 }
@@ -175,11 +186,8 @@ impl View for Services {
 
     fn context_prefixes(&self) -> Vec<String> {
         let is_default = self.prefixes().iter().any(|root| root == RECORDS);
-        verdict::PREFIXES
-            .into_iter()
-            .filter(|_| is_default)
-            .map(str::to_owned)
-            .collect()
+        let all = Keys::default().prefixes().into_iter();
+        all.filter(|_| is_default).collect()
     }
 
     fn is_context(&self, entry: &Entry) -> bool {
@@ -194,9 +202,10 @@ impl View for Services {
         roots
     }
 
-    fn read(&self, key: &str, value: &[u8], _: i64) -> Option<Entry> {
-        let context = || Entry::Context(key.to_owned(), value.to_vec());
-        if verdict::PREFIXES
+    fn read(&self, key: &str, value: &[u8], created: i64) -> Option<Entry> {
+        let context = || Entry::Context(key.to_owned(), value.to_vec(), created);
+        if Keys::default()
+            .prefixes()
             .iter()
             .any(|prefix| key.starts_with(prefix))
         {
@@ -209,18 +218,21 @@ impl View for Services {
         if !self.is_selected(&found.name) {
             return Some(context());
         }
-        Some(Entry::Instance(Row {
-            key: key.to_owned(),
-            service: found.name,
-            id: found.id,
-            address: std::net::SocketAddr::new(found.address, found.port).to_string(),
-            record: found.record,
-        }))
+        Some(Entry::Instance(
+            Row {
+                key: key.to_owned(),
+                service: found.name,
+                id: found.id,
+                address: std::net::SocketAddr::new(found.address, found.port).to_string(),
+                record: found.record,
+            },
+            created,
+        ))
     }
 
     fn page(&self, entries: &Rows<Entry>, now: i64, style: Style) -> String {
         let mut sorted = Vec::from_iter(entries.values().filter_map(|entry| match entry {
-            Entry::Instance(row) => Some(row),
+            Entry::Instance(row, _) => Some(row),
             Entry::Context(..) => None,
         }));
         let keys = keys_of(entries);
@@ -288,7 +300,7 @@ impl View for Services {
     }
 
     fn line(&self, entry: &Entry, _: i64) -> String {
-        let Entry::Instance(row) = entry else {
+        let Entry::Instance(row, _) = entry else {
             return String::new();
         };
         let cell = Cell::from(format!(
@@ -302,7 +314,7 @@ impl View for Services {
     }
 
     fn json(&self, entry: &Entry, now: i64) -> Value {
-        let Entry::Instance(row) = entry else {
+        let Entry::Instance(row, _) = entry else {
             return Value::Null;
         };
         let mut value = json!({

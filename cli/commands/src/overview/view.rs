@@ -95,6 +95,8 @@ pub(crate) fn apply<V: View>(
         Some(row) => match rows.insert(key.to_vec(), row.clone()) {
             None => Some(Change::Added(row)),
             Some(old) if old == row => None,
+            Some(old) if view.is_context(&old) => Some(Change::Added(row)),
+            Some(old) if view.is_context(&row) => Some(Change::Removed(old)),
             Some(_) => Some(Change::Changed(row)),
         },
         None => rows.remove(key).map(Change::Removed),

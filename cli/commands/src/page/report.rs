@@ -4,22 +4,21 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use catalog::agent::{self, Agent, FrontEnd, Unrouted, Withheld};
+use catalog::agent::{self, Agent, Registrator, Withheld};
 use catalog::certificate;
 use catalog::instance::{LABEL_BYTES_MAX, label};
-use catalog::layout::{Kind, Layout};
+use catalog::layout::{self, Layout};
 use catalog::record::Record;
-use catalog::route::{Route, lock};
-use catalog::table::{Claim, Table};
+use catalog::report::Outage;
+use catalog::route::Route;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use store_proto::mvccpb::KeyValue;
-use verdict::Graph;
+use verdict::Kind;
 
 use super::routes::Routes;
 use crate::certificates::rows::Row;
 use crate::certificates::survey::Survey;
-use crate::overview::hosts;
 use crate::overview::table::Tone;
 
 /// 10,000 claims: two for each of the 5,000 instances that the page loads.
@@ -62,53 +61,32 @@ impl Question {
 
 /// The parsed keys of a [`Question`].
 #[derive(Debug, Default)]
-pub(super) struct Keys {
-    pub(super) registry: String,
-    pub(super) records: Vec<(i64, Record)>,
-    locks: Vec<(Route, String)>,
-    /// Includes those of workers, which serve only other hosts.
-    pub(super) proxies: Vec<FrontEnd>,
-    pub(super) front_ends: Vec<FrontEnd>,
-    /// The fleet's hosts by name.
-    pub(super) hosts: BTreeMap<String, hosts::Row>,
-    /// The same for a trace.
-    pub(super) fleet: verdict::trace::relays::Fleet,
-    /// With the name of the host.
-    pub(super) withheld: Vec<(String, Withheld)>,
-    /// With the name of the host.
-    unrouted: Vec<(String, Unrouted)>,
+struct Keys {
+    judged: verdict::Keys,
     /// The names of the services, in any layout.
     services: BTreeSet<String>,
     /// The domains of the DNS servers.
     domains: BTreeSet<String>,
     certificates: Vec<KeyValue>,
-    denied: Vec<String>,
-    pub(super) diagnosis: verdict::Keys,
 }
 
 impl Keys {
     fn parse(question: &Question) -> Self {
-        let registry = &question.registry;
         let mut keys = Self {
-            registry: registry.clone(),
-            denied: question.denied.clone(),
+            judged: verdict::Keys::new(&question.registry),
             ..Self::default()
         };
-        let locks = lock::registry_prefix(registry);
-        let plain = Layout::new(Kind::Registrator, registry);
+        keys.judged.unread.clone_from(&question.denied);
+        let prefixes = keys.judged.prefixes();
+        let plain = Layout::new(layout::Kind::Registrator, &question.registry);
         for (key, text, created) in &question.keys {
             let value = text.as_bytes();
-            if verdict::PREFIXES
-                .iter()
-                .any(|prefix| key.starts_with(prefix))
-                && registry == catalog::grant::RECORDS
-            {
-                keys.diagnosis.add(key, value);
-            }
-            if let Some(name) = key.strip_prefix(&locks) {
-                keys.locks.extend(lock::held(name, value));
+            if prefixes.iter().any(|prefix| key.starts_with(prefix)) {
+                keys.judged.add(key, value, *created);
             } else if key.starts_with(agent::PREFIX) {
-                keys.add_agent(value);
+                if let Some(Agent::Dns(agent)) = Agent::from_json(value) {
+                    keys.domains.extend(agent.domains);
+                }
             } else if key.starts_with(certificate::PREFIX) && value.len() <= CERTIFICATE_BYTES_MAX {
                 keys.certificates.push(KeyValue {
                     key: key.clone().into(),
@@ -120,89 +98,48 @@ impl Keys {
                 && are_short([&record.name, &record.node], &record.routes)
             {
                 keys.services.insert(record.name.clone());
-                keys.records.push((*created, record));
+                keys.judged.add_record(record, *created);
             } else if let Ok(found) = plain.read(key, value) {
                 keys.services.insert(found.name);
             }
         }
-        keys.diagnosis.records = keys
-            .records
-            .iter()
-            .map(|(_, record)| record.clone())
-            .collect();
-        let is_denied = |prefix: &&str| {
-            question
-                .denied
-                .iter()
-                .any(|denied| prefix.starts_with(denied))
-        };
-        keys.diagnosis.unread = verdict::PREFIXES
-            .into_iter()
-            .filter(is_denied)
-            .map(str::to_owned)
-            .collect();
-        let hosts = hosts::rows(question.pairs());
-        let table = Vec::from_iter(hosts.iter().map(|row| row.host.clone()));
-        keys.front_ends = FrontEnd::in_fleet(&table, keys.proxies.clone());
-        let status = |row: &hosts::Row| Some((row.host.name.clone(), row.status.clone()?));
-        keys.fleet.statuses = hosts.iter().filter_map(status).collect();
-        keys.fleet.hosts = table;
-        keys.hosts = hosts
-            .into_iter()
-            .map(|row| (row.host.name.clone(), row))
-            .collect();
+        keys.drop_oversized();
         keys
     }
 
-    fn add_agent(&mut self, status: &[u8]) {
-        match Agent::from_json(status) {
-            Some(Agent::Registrator(agent)) => {
-                let all = agent.withheld.into_iter().take(agent::WITHHELD_MAX);
-                let all = all.filter(|one| are_short([&agent.node, &one.service], &one.routes));
-                self.withheld
-                    .extend(all.map(|one| (agent.node.clone(), one)));
-                let all = agent.unrouted.into_iter().take(agent::WITHHELD_MAX);
-                let all = all.filter(|one| are_short([&agent.node, &one.container], &[]));
-                self.unrouted
-                    .extend(all.map(|one| (agent.node.clone(), one)));
+    fn drop_oversized(&mut self) {
+        self.domains.retain(|domain| are_short([domain], &[]));
+        self.judged.proxies.retain(|one| {
+            let mut pems = one.proxy.files.iter().chain(&one.proxy.authority);
+            are_short([&one.name], &[]) && pems.all(|pem| pem.len() <= CERTIFICATE_BYTES_MAX)
+        });
+        self.judged.registrators.retain_mut(|agent| {
+            agent.withheld.truncate(agent::WITHHELD_MAX);
+            agent
+                .withheld
+                .retain(|one| are_short([&one.service], &one.routes));
+            agent.unrouted.truncate(agent::WITHHELD_MAX);
+            agent
+                .unrouted
+                .retain(|one| are_short([&one.container], &[]));
+            if let Some(report) = &mut agent.report {
+                report
+                    .outages
+                    .retain(|one| are_short(&one.services, &one.routes));
             }
-            Some(Agent::Dns(agent)) => {
-                let domains = agent.domains.into_iter();
-                self.domains
-                    .extend(domains.filter(|domain| are_short([domain], &[])));
-            }
-            Some(Agent::Confd(agent)) if are_short([&agent.node], &[]) => {
-                let is_small = |one: &FrontEnd| {
-                    let mut pems = one.proxy.files.iter().chain(&one.proxy.authority);
-                    pems.all(|pem| pem.len() <= CERTIFICATE_BYTES_MAX)
-                };
-                let proxies = FrontEnd::from_status(status, &self.registry);
-                self.proxies.extend(proxies.into_iter().filter(is_small));
-            }
-            Some(Agent::Confd(_)) | None => {}
-        }
-    }
-
-    /// Drops the withheld instances that have a record by now: a status is up to 3 s older than the records.
-    fn drop_registered(&mut self) {
-        let records = self.records.iter().map(|(_, record)| record);
-        let registered: BTreeSet<_> = records
-            .map(|one| (&one.node, &one.name, one.address, one.port))
-            .collect();
-        self.withheld.retain(|(node, one)| {
-            !registered.contains(&(node, &one.service, one.address.ip(), one.address.port()))
+            are_short([&agent.node], &[])
         });
     }
 
-    pub(super) fn may_read(&self, prefix: &str) -> bool {
-        !self.denied.iter().any(|denied| denied == prefix)
-    }
-
     fn check_size(&self) -> Result<(), ReportError> {
-        let routes = self.records.iter().flat_map(|(_, record)| &record.routes);
-        let routes = routes.chain(self.withheld.iter().flat_map(|(_, one)| &one.routes));
+        let keys = &self.judged;
+        let withheld = keys.writers().flat_map(|one| &one.withheld);
+        let routes = keys.records.iter().flat_map(|one| &one.routes);
+        let routes = routes
+            .chain(withheld.flat_map(|one| &one.routes))
+            .chain(outages(keys).flat_map(|one| &one.routes));
         let claims: usize = routes.map(|one| 1 + one.options.closed_parts.len()).sum();
-        let (claims, front_ends) = (claims.max(self.locks.len()), self.proxies.len());
+        let (claims, front_ends) = (claims.max(keys.locks.len()), keys.proxies.len());
         match claims <= CLAIMS_MAX && claims.saturating_mul(front_ends) <= CHECKS_MAX {
             true => Ok(()),
             false => Err(ReportError::TooLarge(claims, front_ends)),
@@ -224,7 +161,7 @@ impl Keys {
     }
 }
 
-fn are_short<const N: usize>(names: [&String; N], routes: &[Route]) -> bool {
+fn are_short<'a>(names: impl IntoIterator<Item = &'a String>, routes: &'a [Route]) -> bool {
     let routes = routes.iter().flat_map(|route| [&route.host, &route.path]);
     let mut all = names.into_iter().chain(routes);
     all.all(|name| name.len() <= NAME_BYTES_MAX)
@@ -233,58 +170,63 @@ fn are_short<const N: usize>(names: [&String; N], routes: &[Route]) -> bool {
 /// `now` is in Unix seconds.
 pub(super) fn report(body: &[u8], now: i64) -> Result<Value, ReportError> {
     let question: Question = serde_json::from_slice(body)?;
-    let mut keys = Keys::parse(&question);
-    keys.drop_registered();
+    let keys = Keys::parse(&question);
     keys.check_size()?;
-    let mut table = Table::new(keys.records.iter().map(|(since, record)| Claim {
-        since: *since,
-        record,
-    }));
-    table.hold(&keys.locks);
-    let mut survey = Survey::new(keys.front_ends.clone(), &keys.certificates, &table);
-    let certificates = survey.reported_rows(keys.may_read(certificate::PREFIX), now);
-    let graph = Graph::new(&keys.diagnosis);
-    let routes = Routes::new((&keys, &graph), &table, &certificates, now);
+    let verdict = verdict::judge(&keys.judged);
+    let has_certificates = keys.judged.may_read(certificate::PREFIX);
+    let mut survey = Survey::new(
+        verdict.front_ends.clone(),
+        &keys.certificates,
+        &verdict.table,
+    );
+    let certificates = survey.reported_rows(has_certificates, now);
+    let routes = Routes::new(&verdict, &certificates, has_certificates, now);
+    let graph = &verdict.graph;
+    let of_kinds = |kinds: &[Kind]| {
+        Vec::from_iter(
+            verdict
+                .findings
+                .iter()
+                .filter(|one| kinds.contains(&one.kind)),
+        )
+    };
+    // The store keeps no time for a deletion.
+    let ended = outages(&keys.judged).filter_map(|one| Some((&one.id, one.since.as_ref()?)));
     let (hosts, notes) = super::hosts::hosts(question.pairs(), now);
     let mut listed = Vec::from_iter(&certificates);
     listed.sort_by_cached_key(|row| Reverse(row.state(now).tone));
     Ok(json!({
         "routes": routes.rows(),
         "route": question.route.as_ref().and_then(|name| routes.describe(name)),
-        "withheld": Vec::from_iter(keys.withheld.iter().map(withheld)),
-        "unrouted": Vec::from_iter(keys.unrouted.iter().map(unrouted)),
+        "withheld": Vec::from_iter(verdict.withheld.iter().map(withheld)),
+        "unrouted": Vec::from_iter(keys.judged.writers().flat_map(unrouted)),
         "dns": keys.dns_names(),
         "missing": graph.missing(),
-        "calls": graph.broken_calls(),
+        "calls": of_kinds(&[Kind::Call]),
         "refusals": graph.refusals(),
-        "problems": Vec::from_iter(graph.single_problems().into_iter().chain(graph.unfinished_updates())),
-        "doubts": graph.notes(),
-        "ended": ended(&keys.diagnosis),
+        "problems": of_kinds(&[Kind::Engine, Kind::Container, Kind::Single, Kind::Update]),
+        "doubts": of_kinds(&[Kind::Doubt]),
+        "ended": BTreeMap::from_iter(ended),
         "hosts": hosts,
         "notes": notes,
         "certificates": Vec::from_iter(listed.iter().map(|row| certificate(row, now))),
     }))
 }
 
-/// When each container stopped serving, by the first digits of its id. The store keeps no time for a deletion.
-fn ended(keys: &verdict::Keys) -> BTreeMap<&str, &str> {
-    let reports = keys
-        .registrators
-        .iter()
-        .filter_map(|one| one.report.as_ref());
-    let outages = reports.flat_map(|report| &report.outages);
-    outages
-        .filter_map(|one| Some((&*one.id, one.since.as_deref()?)))
-        .collect()
+fn outages(keys: &verdict::Keys) -> impl Iterator<Item = &Outage> {
+    let reports = keys.writers().filter_map(|one| one.report.as_ref());
+    reports.flat_map(|report| &report.outages)
 }
 
-pub(super) fn withheld((node, one): &(String, Withheld)) -> Value {
+pub(super) fn withheld((node, one): &(&str, &Withheld)) -> Value {
     json!({"service": one.service, "container": one.container, "node": node, "address": one.address,
         "state": one.state, "reason": one.reason})
 }
 
-fn unrouted((node, one): &(String, Unrouted)) -> Value {
-    json!({"container": one.container, "node": node, "tone": Tone::Bad, "state": "no route", "problem": agent::line(&one.reason)})
+fn unrouted(agent: &Registrator) -> impl Iterator<Item = Value> {
+    agent.unrouted.iter().map(|one| {
+        json!({"container": one.container, "node": agent.node, "tone": Tone::Bad, "state": "no route", "problem": agent::line(&one.reason)})
+    })
 }
 
 /// A row of `muster certs --json`, with the verdict of its table.

@@ -2,12 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use catalog::agent::Proxy;
 use catalog::record::{Record, State};
 use catalog::report::ClaimFailure;
-use catalog::route::{Route, lock};
+use catalog::route::Route;
 use catalog::single::Holder;
-use catalog::table::{Claim, Table};
 use store_ctl::failure::Failure;
 use verdict::{Graph, Keys, listed};
 
@@ -203,36 +201,11 @@ impl Move {
     }
 
     /// Fails if a route of the new copy belongs to another service, is closed, or is rejected by a proxy.
-    pub(super) fn check_routes(
-        &self,
-        claims: &[Claim<'_>],
-        proxies: &[&Proxy],
-    ) -> Result<(), Failure> {
-        let table = Table::new(claims.iter().copied());
-        let lost = table
-            .rejected
-            .iter()
-            .filter(|one| self.includes(one.record));
-        let own = claims.iter().filter(|one| self.includes(one.record));
-        let broken = own.flat_map(|one| &one.record.routes).filter_map(|route| {
-            let left_out = proxies
-                .iter()
-                .find_map(|one| one.left_out.get(&lock::name(route)));
-            Some((
-                route,
-                route.closed_reason().or(left_out.map(String::as_str))?,
-            ))
-        });
-        let first = lost
-            .map(|one| (one.route, &*one.reason))
-            .chain(broken)
-            .next();
-        first.map_or(Ok(()), |(route, reason)| {
+    pub(super) fn check_routes(&self, keys: &Keys) -> Result<(), Failure> {
+        let unserved = verdict::judge(keys).unserved(|one| self.includes(one));
+        unserved.first().map_or(Ok(()), |(_, text)| {
             Err(failure(
-                &format!(
-                    "the copy in {} does not serve {route}: {reason}",
-                    self.place
-                ),
+                &format!("the copy in {} does not serve {text}", self.place),
                 "the service has moved; `muster routes` shows the state of its routes",
             ))
         })
@@ -241,13 +214,13 @@ impl Move {
     /// Fails if the service owns the route that is locked at `key`, and the new copy does not claim it.
     pub(super) fn check_lock(
         &self,
-        claims: &[Claim<'_>],
+        records: &[Record],
         key: &str,
         route: &Route,
         owner: &str,
     ) -> Result<(), Failure> {
-        let own = claims.iter().filter(|one| self.includes(one.record));
-        let mut claimed = own.flat_map(|one| &one.record.routes);
+        let own = records.iter().filter(|one| self.includes(one));
+        let mut claimed = own.flat_map(|one| &one.routes);
         if !self.names.contains(owner) || claimed.any(|one| one.match_key() == route.match_key()) {
             return Ok(());
         }

@@ -1,7 +1,7 @@
 //! The steps "cause" and "calls" of a trace: the services behind a route.
 //! A cause stands first, because the steps after it only show its effect on the route's own containers.
 
-use super::{Trace, Verdict};
+use super::{Mark, Trace};
 use crate::{Chain, Evidence, Node, listed};
 use catalog::timestamp::parse_nanos;
 
@@ -15,7 +15,7 @@ impl Trace {
     pub fn calls(&mut self, chain: &Chain, now: i64) {
         let steps = std::mem::take(&mut self.steps);
         self.text.clear();
-        let mut failed = steps.iter().filter(|step| step.verdict == Verdict::Failed);
+        let mut failed = steps.iter().filter(|step| step.verdict == Mark::Failed);
         let has_effect = failed.any(|step| EFFECTS.contains(&&*step.name));
         let mut has_cause = false;
         for cause in &chain.causes {
@@ -23,14 +23,14 @@ impl Trace {
             let is_first = self.steps.is_empty();
             match cause.evidence {
                 Evidence::Possible if !has_effect => continue,
-                Evidence::Possible => self.note("cause", format!("perhaps: {}", cause.text)),
+                Evidence::Possible => self.warn("cause", format!("perhaps: {}", cause.text)),
                 _ if has_effect => {
-                    self.line(Verdict::Failed, "cause", &cause.text);
+                    self.line(Mark::Failed, "cause", &cause.text);
                     (self.has_failed, has_cause) = (true, true);
                 }
-                _ => self.note("cause", &cause.text),
+                _ => self.warn("cause", &cause.text),
             }
-            self.line(Verdict::Hint, "", &cause.hint);
+            self.line(Mark::Hint, "", &cause.hint);
             if is_first && path.len() > 1 {
                 self.note("calls", path.join(" → "));
             }
@@ -44,7 +44,7 @@ impl Trace {
         let explained = &EFFECTS[..if is_own { 3 } else { 2 }];
         let mut follows_effect = false;
         for step in steps {
-            let is_effect = step.verdict == Verdict::Failed && explained.contains(&&*step.name);
+            let is_effect = step.verdict == Mark::Failed && explained.contains(&&*step.name);
             // Its hint would blame the route's own container.
             if !(std::mem::replace(&mut follows_effect, is_effect) && has_cause) {
                 self.line(step.verdict, &step.name, step.text);

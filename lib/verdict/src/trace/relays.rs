@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use super::{Trace, Verdict};
+use super::{Mark, Trace};
 use catalog::agent::FrontEnd;
 use catalog::fleet::{Host, HostStatus, Role};
 use catalog::record::Record;
@@ -43,7 +43,7 @@ impl Fleet {
 impl Trace {
     pub(super) fn has_failed_hop(&self) -> bool {
         let mut steps = self.steps.iter();
-        steps.any(|step| step.verdict == Verdict::Failed && step.name == "hop")
+        steps.any(|step| step.verdict == Mark::Failed && step.name == "hop")
     }
 
     /// Follows the way from each front end's relay to that of `host`. `fault` says why its port took no connection.

@@ -1,12 +1,13 @@
 //! For `muster explain`: finds the containers that claim an address and have no record, and the reason for each.
-//! The registrators' statuses name those that a check withholds or that lack a route. Others are known only to this
-//! host's engine.
+//! The registrators' statuses name those that a check withholds, that have ended or that lack a route. This host's engine
+//! may know more.
 
-use catalog::agent::{Agent, Unrouted, Withheld, registrator_key};
+use catalog::agent::{Unrouted, Withheld};
+use catalog::report::Ending;
 use catalog::route::Route;
 use catalog::table::Table;
-use etcd_client::{GetOptions, KvClient};
 use verdict::trace::Trace;
+use verdict::{Condition, Keys, Verdict};
 
 use super::inspector::Inspector;
 use crate::rules::container::{Container, Run};
@@ -19,6 +20,9 @@ const STOPPED_MAX: usize = 50;
 /// Most of them concern other addresses. `muster routes` lists all.
 const UNROUTED_MAX: usize = 5;
 
+/// The worst come first.
+const ENDED_MAX: usize = 3;
+
 #[derive(Default)]
 pub(super) struct Absent {
     /// With the name of the host.
@@ -29,29 +33,43 @@ pub(super) struct Absent {
     unable: Vec<(String, String, String)>,
     /// Containers of this host that should have a record.
     able: Vec<String>,
+    /// What has happened to the route's containers on any host, each with a hint.
+    ended: Vec<(String, String)>,
+    /// Whether the narrowest route is dead, even if a wider one takes its requests.
+    is_failing: bool,
     inspector: Option<Inspector>,
 }
 
 impl Absent {
     /// Finds none without the permission to read statuses.
-    pub(super) async fn read(kv: &mut KvClient, requested: &Route) -> Self {
-        let all = GetOptions::new().with_prefix();
-        let statuses = kv.get(registrator_key(""), Some(all)).await;
+    pub(super) fn new(keys: &Keys, verdict: &Verdict<'_>, requested: &Route) -> Self {
         let mut absent = Self::default();
-        for pair in statuses.iter().flat_map(|found| found.kvs()) {
-            let Some(Agent::Registrator(agent)) = Agent::from_json(pair.value()) else {
-                continue;
-            };
-            let is_match = |route: &Route| route.matches(&requested.host, &requested.path);
-            let withheld = agent.withheld.into_iter();
-            let withheld = withheld.filter(|one| one.routes.iter().any(is_match));
-            absent
-                .withheld
-                .extend(withheld.map(|one| (agent.node.clone(), one)));
-            let unrouted = agent.unrouted.into_iter();
-            absent
+        let is_match = |route: &Route| route.matches(&requested.host, &requested.path);
+        for &(node, one) in verdict
+            .withheld
+            .iter()
+            .filter(|(_, one)| one.routes.iter().any(is_match))
+        {
+            absent.withheld.push((node.to_owned(), one.clone()));
+        }
+        for agent in keys.writers() {
+            let own = agent
                 .unrouted
-                .extend(unrouted.map(|one| (agent.node.clone(), one)));
+                .iter()
+                .map(|one| (agent.node.clone(), one.clone()));
+            absent.unrouted.extend(own);
+        }
+        if let Some(route) = verdict.route_for(requested) {
+            let is_named =
+                |name: &str| absent.withheld.iter().any(|(_, one)| one.container == name);
+            let outages = route.outages.iter().filter(|(_, one)| {
+                !is_named(&one.container) && (!route.serves || one.ending == Ending::Failed)
+            });
+            absent.ended = outages
+                .take(ENDED_MAX)
+                .map(|(host, one)| verdict.describe(host, one))
+                .collect();
+            absent.is_failing = route.condition == Condition::Failing && !route.serves;
         }
         absent
             .unrouted
@@ -128,6 +146,9 @@ impl Absent {
             self.add_newest_stopped(requested).await;
             self.note_unrouted(trace);
         }
+        for (text, hint) in &self.ended {
+            trace.absent(text, hint, has_records && !self.is_failing);
+        }
         for (node, one) in &self.withheld {
             trace.withheld(node, one, has_records);
         }
@@ -149,7 +170,7 @@ impl Absent {
             trace.absent(format!("{name} runs, but has no record"), hint, false);
         }
         // The holder of a route without instances is worth naming only if nothing runs.
-        let is_complete = is_running || (route.is_none() && !self.is_empty());
+        let is_complete = is_running || (route.is_none() && trace.has_failed);
         (has_records || !is_complete).then_some(())
     }
 

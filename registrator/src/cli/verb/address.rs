@@ -4,30 +4,31 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
-use catalog::agent::{FrontEnd, Proxy};
+use catalog::agent::{CONFD_PREFIX, FrontEnd, Proxy};
 use catalog::certificate::order::{ORDER_PREFIX, Order};
 use catalog::certificate::{CHALLENGE_KEY, NO_CERTIFICATE_HINT, covers, names_for};
 use catalog::record::Record;
 use catalog::route::{ANY_HOST, Options, Route, Tls, lock};
-use catalog::table::{Claim, Table};
+use catalog::table::Table;
 use catalog::timestamp::format_millis;
 use catalog::traffic::Query;
 use etcd_client::{GetOptions, KvClient};
+use futures::future::{join, join_all};
 use store_client::dial::reachable;
 use store_client::failure::describe;
 use tokio::time::timeout;
 use transport::tls::certificate::Certificate;
-use verdict::trace::relays::Fleet;
 use verdict::trace::{Trace, request};
-use verdict::{Graph, Keys};
+use verdict::{Cause, Keys, Verdict};
 
 use super::absent::Absent;
-use super::inspector::{Inspector, override_store, store};
+use super::inspector::{Inspector, store};
 use super::{
     EXIT_SUCCESS, FAILED, VerbResult, exit_code, fail, front_ends, listeners, networks, relays,
     running_agent, show,
 };
 use crate::observe::probe;
+use crate::registry::survey;
 use crate::rules::container::Container;
 use crate::rules::desired::{Evaluation, Outcome, unrouted};
 use crate::rules::routes::{Claims, Context};
@@ -36,6 +37,8 @@ use crate::system::clock::wall_nanos;
 
 /// 10 s for the response of a front end: it tries three instances for a second each before it gives up.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// After this time without all responses, the command says what it knows.
+const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Explains an address, or a container of this host. `None` for a single word that is neither.
 pub async fn explain(args: &Args, name: &str) -> Option<ExitCode> {
@@ -111,50 +114,36 @@ async fn explain_address(config: &Config, requested: &Route, service: Option<&st
         .get(registry.as_str(), Some(GetOptions::new().with_prefix()))
         .await;
     let pairs = pairs.map_err(|error| format!("read {registry}: {}", describe(&error)))?;
-    let stored = pairs.kvs().iter().filter_map(|pair| {
-        Some((
+    let mut keys = Keys::new(&registry);
+    for pair in pairs.kvs() {
+        keys.add(
+            &String::from_utf8_lossy(pair.key()),
+            pair.value(),
             pair.create_revision(),
-            Record::from_json(pair.value()).ok()?,
-        ))
-    });
-    let stored: Vec<_> = stored.collect();
-    let mut table = Table::new(stored.iter().map(|(since, record)| Claim {
-        since: *since,
-        record,
-    }));
-    let prefix = lock::registry_prefix(&registry);
-    // Without the permission to read locks, routes are explained from the records alone.
-    let locks = kv
-        .get(prefix.as_str(), Some(GetOptions::new().with_prefix()))
-        .await;
-    let locks = locks.iter().flat_map(|found| found.kvs());
-    let locks: Vec<_> = locks
-        .filter_map(|pair| lock::held(pair.key_str().ok()?.strip_prefix(&prefix)?, pair.value()))
-        .collect();
-    table.hold(&locks);
-    let front_ends = front_ends::read(&*override_store(config).await?, &registry).await;
+        );
+    }
+    // Without the permission to read these, routes are explained from the records alone.
+    survey::read(&kv, &keys.prefixes(), &mut keys).await;
+    let verdict = verdict::judge(&keys);
     let mut trace = Trace::default();
-    let records: Vec<&Record> = stored.iter().map(|(_, record)| record).collect();
-    let absent = Absent::read(&mut kv, requested).await;
-    let containers = trace_containers(&mut trace, config, requested, &table, absent);
+    let absent = Absent::new(&keys, &verdict, requested);
+    let containers = trace_containers(&mut trace, config, requested, &verdict.table, absent);
     if Box::pin(containers).await.is_some() {
-        trace_route(
+        Box::pin(trace_route(
             &mut trace,
             config,
             (requested, service),
-            (&table, &records),
-            front_ends,
-            &relays::fleet(&mut kv).await,
+            (&keys, &verdict),
             &kv,
-        )
+        ))
         .await;
     }
     trace_order(&mut trace, &mut kv, &requested.host).await;
-    let mut keys = Keys::default();
-    crate::registry::survey::read(&kv, &verdict::PREFIXES, &mut keys).await;
-    if let Some(owner) = owner(&table, &keys, requested) {
-        keys.records = records.into_iter().cloned().collect();
-        trace.calls(&Graph::new(&keys).chain(&owner), wall_nanos());
+    let mut served = verdict.table.routes.iter();
+    let served = served.find(|one| one.route.matches(&requested.host, &requested.path));
+    let awaited = verdict.route_for(requested).map(|one| one.service);
+    if let Some(owner) = served.map(|one| one.service).or(awaited) {
+        trace.calls(&verdict.graph.chain(owner), wall_nanos());
     }
     print!("{requested}\n{}", trace.text);
     Ok(if trace.has_failed {
@@ -162,24 +151,6 @@ async fn explain_address(config: &Config, requested: &Route, service: Option<&st
     } else {
         EXIT_SUCCESS
     })
-}
-
-/// The service that has the address, or that a check keeps from it.
-fn owner(table: &Table<'_>, keys: &Keys, requested: &Route) -> Option<String> {
-    let is_match = |route: &Route| route.matches(&requested.host, &requested.path);
-    let served = table.routes.iter().find(|served| is_match(served.route));
-    let mut withheld = keys.registrators.iter().flat_map(|one| &one.withheld);
-    let withheld = || {
-        Some(
-            &*withheld
-                .find(|one| one.routes.iter().any(is_match))?
-                .service,
-        )
-    };
-    served
-        .map(|one| one.service)
-        .or_else(withheld)
-        .map(str::to_owned)
 }
 
 /// Reports a failing order for the host, also while its earlier certificate still works.
@@ -228,40 +199,33 @@ async fn trace_route(
     trace: &mut Trace,
     config: &Config,
     (requested, service): (&Route, Option<&str>),
-    (table, records): (&Table<'_>, &[&Record]),
-    front_ends: Result<Vec<FrontEnd>, String>,
-    fleet: &Fleet,
+    (keys, verdict): (&Keys, &Verdict<'_>),
     kv: &KvClient,
 ) -> Option<()> {
-    let locks = catalog::layout::with_locks(&config.rules.layouts)
-        .map(catalog::layout::Layout::lock_prefix)
-        .unwrap_or_default();
-    let served = trace.route(table, requested, service, &locks)?;
-    trace.login(served, table, records)?;
-    let front_ends = match front_ends {
-        Ok(all) if all.is_empty() => trace.fail(
+    let Verdict {
+        table,
+        fleet,
+        front_ends,
+        ..
+    } = verdict;
+    let served = trace.route(table, requested, service, &keys.lock_prefix())?;
+    trace.login(served, table, &verdict.records)?;
+    if keys.unread.iter().any(|prefix| prefix == CONFD_PREFIX) {
+        let hint = "grant the user read access to /muster/status/";
+        return trace.fail("front end", format!("cannot read {CONFD_PREFIX}"), hint);
+    } else if keys.proxies.is_empty() {
+        let hint = "start `muster confd --proxy` or `muster up --proxy`";
+        return trace.fail(
             "front end",
             "no confd announces that it serves routes",
-            "start `muster confd --proxy` or `muster up --proxy`",
-        )?,
-        Ok(all) => all,
-        Err(reason) => trace.fail(
-            "front end",
-            reason,
-            "grant the user read access to /muster/status/",
-        )?,
-    };
+            hint,
+        );
+    }
     relays::trace(trace, fleet, served).await;
-    let front_ends = FrontEnd::in_fleet(&fleet.hosts, front_ends);
-    let mut statuses = Vec::new();
-    for front_end in &front_ends {
-        trace.status = None;
-        if trace.configuration(front_end, served.route).is_some()
-            && trace.reach(front_end, served).is_some()
-            && trace.enforces(front_end, served.route).is_some()
-        {
+    let ask = async |front_end: &FrontEnd, mut trace: Trace| {
+        if trace.front_end(front_end, served).is_some() {
             let response = response(
-                trace,
+                &mut trace,
                 config,
                 &front_end.proxy,
                 requested,
@@ -271,9 +235,23 @@ async fn trace_route(
                 trace.timed_out(RESPONSE_TIMEOUT);
             }
         }
-        statuses.extend(trace.status.map(|status| (front_end, status)));
+        trace
+    };
+    let mut asked = join_all(front_ends.iter().map(|one| ask(one, trace.clone())));
+    let branches = match timeout(PATIENCE, &mut asked).await {
+        Ok(branches) => branches,
+        Err(_) => {
+            join(asked, tell_known_cause(verdict, served.route, kv))
+                .await
+                .0
+        }
+    };
+    let (shared, mut statuses) = (trace.steps.len(), Vec::new());
+    for (front_end, branch) in front_ends.iter().zip(&branches) {
+        trace.join(branch, shared);
+        statuses.extend(branch.status.map(|status| (front_end, status)));
     }
-    trace.different_additions(&front_ends, served.route);
+    trace.different_additions(front_ends, served.route);
     trace.failing_hop(fleet, served, &statuses);
     let has_error = statuses
         .iter()
@@ -288,6 +266,29 @@ async fn trace_route(
         trace.note("name", format!("not looked up; if clients cannot find {host}, point it to a front end in DNS or /etc/hosts"));
     }
     Some(())
+}
+
+/// Says what the store and the clients' requests show already, while the front ends keep the command waiting.
+async fn tell_known_cause(verdict: &Verdict<'_>, route: &Route, kv: &KvClient) {
+    let summary = store_client::traffic::read(kv, &Query::of_route(route))
+        .await
+        .unwrap_or_default();
+    let own = verdict.routes.get(&lock::name(route));
+    let cause = own.and_then(|one| {
+        one.cause
+            .as_ref()
+            .map(Cause::sentence)
+            .or_else(|| one.reason.clone())
+    });
+    let problems = summary.routes.iter().flat_map(|one| one.problems());
+    for text in cause
+        .as_deref()
+        .into_iter()
+        .chain(problems.map(|(_, text)| text).take(1))
+    {
+        eprintln!("known so far: {}", show::printable(text));
+    }
+    eprintln!("waiting up to {RESPONSE_TIMEOUT:?} for the front ends");
 }
 
 /// Browsers and curl resolve the names below `localhost` themselves.

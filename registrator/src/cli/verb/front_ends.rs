@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use catalog::agent::{CONFD_PREFIX, FrontEnd};
+use catalog::agent::CONFD_PREFIX;
 use catalog::drain::{Caveat, Reports, Wait};
 use catalog::fleet::{HOSTS_PREFIX, Host, STATUS_PREFIX};
 use catalog::grant::USAGE_PREFIX;
@@ -33,17 +33,6 @@ pub(super) fn registry(config: &Config) -> Option<String> {
     native
         .filter(|_| config.registry == Registry::Etcd)
         .map(Layout::root)
-}
-
-pub(super) async fn read(
-    store: &dyn OverrideStore,
-    registry: &str,
-) -> Result<Vec<FrontEnd>, String> {
-    let values = store.read_prefix(CONFD_PREFIX).await?;
-    Ok(values
-        .into_values()
-        .flat_map(|value| FrontEnd::from_status(&value, registry))
-        .collect())
 }
 
 /// Reads what the front ends and the links report. `below` returns the values below a prefix, by key.

@@ -63,6 +63,7 @@ pub(super) struct CompactRecord {
     pub(super) address: IpAddr,
     pub(super) port: u16,
     pub(super) state: State,
+    pub(super) has_idle_route: bool,
     /// The Compose project, if the service has its default name.
     unnamed_in: Option<Box<str>>,
     /// Names of the locks of its routes, each with whether the route strips its path and whether it is protected.
@@ -152,6 +153,10 @@ impl CompactRecord {
             address: record.address,
             port: record.port,
             state: record.state,
+            has_idle_route: record
+                .routes
+                .iter()
+                .any(|one| one.options.is_closed() || !record.takes_traffic()),
             unnamed_in,
             locks: record
                 .routes

@@ -120,6 +120,7 @@ impl Agent {
                 service,
                 text,
                 hint,
+                ..
             } = Finding::from(one);
             status.faults.push(Fault {
                 subject: service,
@@ -289,6 +290,7 @@ impl Agent {
                         .push(skipped(Some(verdict.port.to_string()), reason));
                 }
                 CompactOutcome::Registered(registered) => {
+                    status.has_idle_route |= registered.has_idle_route;
                     status.records.push(Arc::clone(&registered.record));
                     let own_key = self.has_key(tracked, &registered.instance);
                     if !own_key.unwrap_or(has_any_key)

@@ -1,41 +1,14 @@
-//! What is wrong anywhere, whether or not a route leads to it: problems, missing services, and notes on what is only doubtful.
+//! What is wrong with services, whether or not a route leads to them: problems, missing services, and notes on what is only doubtful.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
-
-use super::{Cause, Evidence, Graph, listed, word};
+use super::{Cause, Evidence, Finding, Graph, Kind, listed, word};
 use catalog::agent::line;
 use catalog::grant::service::{Exclusion, Service};
 use catalog::merged;
 use catalog::record::{Record, State};
 use catalog::report::{ClaimFailure, ENTRIES_MAX, Holderless};
 use catalog::single::Holder;
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Finding {
-    /// Empty if it is not known.
-    pub service: String,
-    pub text: String,
-    pub hint: String,
-}
-
-impl From<Cause> for Finding {
-    fn from(
-        Cause {
-            service,
-            text,
-            hint,
-            ..
-        }: Cause,
-    ) -> Self {
-        Self {
-            service,
-            text,
-            hint,
-        }
-    }
-}
 
 impl From<&Holderless> for Finding {
     fn from(one: &Holderless) -> Self {
@@ -89,7 +62,7 @@ impl From<&Holderless> for Finding {
         Self {
             text: format!("{service} in {place} {effect}"),
             hint,
-            service,
+            ..Self::of_service(Kind::Single, &service)
         }
     }
 }
@@ -194,7 +167,7 @@ impl Graph<'_> {
                 listed(&places)
             ),
             hint: "stop all but one, and compare their data".to_owned(),
-            service,
+            ..Finding::of_service(Kind::Single, &service)
         })
     }
 
@@ -283,9 +256,9 @@ impl Graph<'_> {
                 place.host
             );
             Some(Finding {
-                service,
                 text,
                 hint,
+                ..Finding::of_service(Kind::Single, &service)
             })
         };
         all.iter()
@@ -304,12 +277,12 @@ impl Graph<'_> {
         let verdicts = singles.flat_map(|one| self.verdicts(one));
         verdicts.filter_map(|(record, exclusion)| match exclusion? {
             Exclusion::SimilarName(name, holder) if record.state == State::Up && !holders.contains_key(&record.name) => Some(Finding {
-                service: line(&record.name),
                 text: line(&format!(
                     "{} on {} is a second copy beside {holder}; links keep it out, but it is registered as {}",
                     name_of(record), record.node, record.name
                 )),
                 hint: line(&format!("give it the label muster.single=true; if it is another service, rename it, or grant and link it as {name}")),
+                ..Finding::of_service(Kind::Single, &record.name)
             }),
             _ => None,
         })
@@ -400,13 +373,13 @@ impl Graph<'_> {
                 .collect();
         }
         (versions.len() > 1).then(|| Finding {
-            service: service.to_owned(),
             text: format!(
                 "{service} runs {} versions: {}",
                 versions.len(),
                 line(&versions.join("; "))
             ),
             hint: "deploy on the hosts that are behind, unless an update is under way or each host builds its own image".to_owned(),
+            ..Finding::of_service(Kind::Doubt, service)
         })
     }
 
@@ -423,9 +396,9 @@ impl Graph<'_> {
                 .map(|one| Holder::of(one).to_string()),
         );
         (places.len() > 1 && !self.keys.places.holders.contains_key(service)).then(|| Finding {
-            service: service.to_owned(),
             text: format!("{service} has copies with writable volumes in {}, and all of them get connections", listed(&places)),
             hint: "if it is a database, give it the label muster.single=true; muster.single=false ends this note".to_owned(),
+            ..Finding::of_service(Kind::Doubt, service)
         })
     }
 }
@@ -436,13 +409,13 @@ impl Finding {
     pub fn unfinished_update(host: &str, container: &str, scope: &str) -> Self {
         let (project, service) = scope.split_once(':').unwrap_or_default();
         Self {
-            service: String::new(),
             text: line(&format!(
                 "the update of {service} in {project} on {host} is unfinished: {container} runs unproven"
             )),
             hint: format!(
                 "run `muster deploy` in that project on {host}, which finishes or undoes it"
             ),
+            ..Self::of(Kind::Update, &format!("{host}/{scope}"))
         }
     }
 }

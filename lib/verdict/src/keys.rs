@@ -1,0 +1,152 @@
+//! The stored keys that a verdict is made from.
+//! A view adds those that its user may read. Without a key, its facts count as unknown.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use catalog::agent::{
+    Agent, CONFD_PREFIX, FrontEnd, REGISTRATOR_PREFIX, Registrator, WITHHELD_MAX, Withheld,
+};
+use catalog::fleet::{self, Host, HostStatus};
+use catalog::grant::service::Places;
+use catalog::grant::{self, Grant, RECORDS, RIGHTS_PREFIX, USAGE_PREFIX};
+use catalog::record::Record;
+use catalog::route::{Route, lock};
+use catalog::single;
+use catalog::table::{Claim, Table};
+use catalog::traffic::Summary;
+use catalog::usage::Usage;
+
+/// What the calls between services are judged by, besides the records. A worker may read each of them.
+pub const PREFIXES: [&str; 5] = [
+    REGISTRATOR_PREFIX,
+    grant::PREFIX,
+    fleet::HOSTS_PREFIX,
+    fleet::STATUS_PREFIX,
+    single::PREFIX,
+];
+
+#[derive(Clone, Debug, Default)]
+pub struct Keys {
+    pub records: Vec<Record>,
+    /// The create revision of each record.
+    created: Vec<i64>,
+    /// The prefix of the records; `None` for the default.
+    registry: Option<String>,
+    /// The held routes, each with its owner.
+    pub locks: Vec<(Route, String)>,
+    /// Includes those of workers, which take no clients.
+    pub proxies: Vec<FrontEnd>,
+    /// By host.
+    pub statuses: BTreeMap<String, HostStatus>,
+    /// The clients' requests, if the view has asked for them.
+    pub traffic: Summary,
+    pub places: Places,
+    pub registrators: Vec<Registrator>,
+    /// By host.
+    pub usages: BTreeMap<String, Usage>,
+    /// By name; `None` if the value is damaged.
+    pub grants: BTreeMap<String, Option<Grant>>,
+    /// The prefixes that could not be read.
+    pub unread: Vec<String>,
+}
+
+impl Keys {
+    /// `registry` is the prefix of the records, with a slash at the end.
+    #[must_use]
+    pub fn new(registry: &str) -> Self {
+        Self {
+            registry: Some(registry.to_owned()),
+            ..Self::default()
+        }
+    }
+
+    #[must_use]
+    pub fn registry(&self) -> &str {
+        self.registry.as_deref().unwrap_or(RECORDS)
+    }
+
+    #[must_use]
+    pub fn lock_prefix(&self) -> String {
+        lock::registry_prefix(self.registry())
+    }
+
+    /// What a verdict needs besides the records. Grants lead only to the default registry.
+    #[must_use]
+    pub fn prefixes(&self) -> Vec<String> {
+        let all = PREFIXES.into_iter().chain([CONFD_PREFIX]);
+        let all = all.filter(|one| *one != grant::PREFIX || self.registry() == RECORDS);
+        all.map(str::to_owned).chain([self.lock_prefix()]).collect()
+    }
+
+    /// Takes a record, or a key below one of [`Self::prefixes`], with its create revision. Ignores any other.
+    pub fn add(&mut self, key: &str, value: &[u8], created: i64) {
+        if let Some(name) = key.strip_prefix(RIGHTS_PREFIX) {
+            (self.grants).insert(name.to_owned(), Grant::from_json(name, value).ok());
+        } else if let Some(host) = key.strip_prefix(USAGE_PREFIX) {
+            let usage = serde_json::from_slice(value);
+            self.usages
+                .extend(usage.map(|usage| (host.to_owned(), usage)));
+        } else if key.starts_with(fleet::HOSTS_PREFIX) {
+            self.places.hosts.extend(Host::from_json(value));
+        } else if let Some(host) = key.strip_prefix(fleet::STATUS_PREFIX) {
+            let status = serde_json::from_slice::<HostStatus>(value).unwrap_or_default();
+            (self.places.silent).extend(status.silent_since.as_ref().map(|_| host.to_owned()));
+            self.statuses.insert(host.to_owned(), status);
+        } else if let Some((service, holder)) = single::entry(key, value) {
+            self.places.holders.insert(service, holder);
+        } else if key.starts_with(CONFD_PREFIX) {
+            self.proxies
+                .extend(FrontEnd::from_status(value, self.registry()));
+        } else if key.starts_with(lock::PREFIX) {
+            let name = key.strip_prefix(&self.lock_prefix());
+            self.locks
+                .extend(name.and_then(|name| lock::held(name, value)));
+        } else if key.starts_with(REGISTRATOR_PREFIX) {
+            if let Some(Agent::Registrator(status)) = Agent::from_json(value) {
+                self.registrators.push(status);
+            }
+        } else if let Ok(record) = Record::from_json(value) {
+            self.add_record(record, created);
+        }
+    }
+
+    pub fn add_record(&mut self, record: Record, created: i64) {
+        self.records.push(record);
+        self.created.push(created);
+    }
+
+    /// The registrators that write to this registry.
+    pub fn writers(&self) -> impl Iterator<Item = &Registrator> {
+        self.registrators.iter().filter(|one| {
+            let prefix = one.settings.get("prefix").map_or(RECORDS, String::as_str);
+            prefix.trim_matches('/') == self.registry().trim_matches('/')
+        })
+    }
+
+    #[must_use]
+    pub fn may_read(&self, prefix: &str) -> bool {
+        !self.unread.iter().any(|one| prefix.starts_with(one))
+    }
+
+    pub(crate) fn table(&self) -> Table<'_> {
+        let all = self.records.iter().zip(self.created.iter().copied());
+        let mut table = Table::new(all.map(|(record, since)| Claim { since, record }));
+        table.hold(&self.locks);
+        table
+    }
+
+    /// Leaves out the instances that have a record by now: a status is up to 3 s older than the records.
+    pub(crate) fn withheld(&self) -> Vec<(&str, &Withheld)> {
+        let records = self.records.iter();
+        let registered =
+            BTreeSet::from_iter(records.map(|one| (&*one.node, &one.name, one.address, one.port)));
+        let all = self.writers().flat_map(|agent| {
+            let own = agent.withheld.iter().take(WITHHELD_MAX);
+            own.map(|one| (&*agent.node, one))
+        });
+        all.filter(|(node, one)| {
+            !registered.contains(&(*node, &one.service, one.address.ip(), one.address.port()))
+        })
+        .collect()
+    }
+}

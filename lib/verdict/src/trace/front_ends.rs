@@ -1,0 +1,182 @@
+//! The steps of a trace at one front end: its configuration, the instances that it reaches, and its response.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use catalog::agent::FrontEnd;
+use catalog::record::Record;
+use catalog::route::{Options, Route, lock};
+use catalog::table::ServedRoute;
+
+use super::{Trace, relays};
+
+impl Trace {
+    /// The steps before the request.
+    pub fn front_end(&mut self, front_end: &FrontEnd, served: &ServedRoute<'_>) -> Option<()> {
+        self.configuration(front_end, served.route)?;
+        self.reach(front_end, served)?;
+        self.enforces(front_end, served.route)
+    }
+
+    /// Adds the steps that a clone of this trace has taken after its first `shared` ones.
+    pub fn join(&mut self, branch: &Self, shared: usize) {
+        for step in &branch.steps[shared..] {
+            self.line(step.verdict, &step.name, &step.text);
+        }
+        self.has_failed |= branch.has_failed;
+    }
+
+    /// Whether a front end can enforce the protection of a route.
+    fn enforces(&mut self, front_end: &FrontEnd, route: &Route) -> Option<()> {
+        self.internal_name(front_end, route);
+        let asks = route.options.forward_auth.is_some() && route.options.redirect.is_none();
+        if asks
+            && front_end
+                .dest
+                .rsplit('/')
+                .next()
+                .is_some_and(|file| file.contains("haproxy"))
+        {
+            let text = format!(
+                "{} is haproxy, which cannot ask a login service and closes the route",
+                front_end.name
+            );
+            return self.fail("login", text, "use nginx: --proxy nginx");
+        }
+        Some(())
+    }
+
+    /// Reports which clients a front end admits to an internal name.
+    fn internal_name(&mut self, front_end: &FrontEnd, route: &Route) {
+        let (name, networks) = (&front_end.name, &front_end.proxy.private_networks);
+        let has_list = route.is_internal() && !networks.is_empty();
+        // The default list admits the hosts that run `explain`, so it is not the cause of a 403.
+        self.is_limited = has_list && !networks.iter().any(|one| one == "127.0.0.0/8");
+        if has_list {
+            let text = format!(
+                "{name} serves this internal name only to {}; muster.route.allow or --private-networks admits others",
+                networks.join(", ")
+            );
+            self.pass("allow", text);
+        } else if route.is_internal() {
+            let text = format!("{name} serves this internal name to every client that sends it");
+            self.note("allow", text);
+        }
+    }
+
+    /// Compares the status of a request without credentials with the one that the options demand.
+    pub fn response(&mut self, status: u16, text: &str, options: &Options) -> Option<()> {
+        self.status = Some(status);
+        let asks_login = options.forward_auth.is_some();
+        match status {
+            403 if !options.allow.is_empty() || self.is_limited => {
+                self.note(
+                    "response",
+                    format!("{text}; this host is probably not on the address list"),
+                );
+            }
+            301 | 302 if options.redirect.is_some() => self.pass("response", text),
+            _ if options.redirect.is_some() => {
+                let hint = "the template of this front end must apply the field `redirect`";
+                return self.fail("response", format!("{text}, instead of the redirect"), hint);
+            }
+            429 if options.rate_limit.is_some() => self.note(
+                "response",
+                format!("{text}; this host has reached the rate limit"),
+            ),
+            500.. => {
+                let hint = match status {
+                    _ if asks_login => {
+                        "the login service or the service failed, or the front end cannot reach it; see their logs"
+                    }
+                    500 => "the service returned this error; see its log",
+                    _ if self.has_failed_hop() => relays::HINT_ABOVE,
+                    _ => {
+                        "the service must listen on the registered port, not only on loopback, and the front end must reach its address"
+                    }
+                };
+                return self.fail("response", text, hint);
+            }
+            _ if options.auth.is_some() && status != 401 => {
+                let hint = "use a hash that this proxy checks, such as `htpasswd -nB USER`; the log of its confd names the users";
+                return self.fail(
+                    "response",
+                    format!("{text}, instead of a request for the password"),
+                    hint,
+                );
+            }
+            200..=299 if asks_login => self.note(
+                "response",
+                format!("{text}; the login service lets it pass without a login"),
+            ),
+            _ => self.pass("response", text),
+        }
+        Some(())
+    }
+
+    /// Reports a front end that gave no response in time. That counts as a gateway timeout.
+    pub fn timed_out(&mut self, limit: Duration) {
+        self.status = Some(504);
+        let hint = match self.has_failed_hop() {
+            true => relays::HINT_ABOVE,
+            false => {
+                "the service may hang, or wait for a service that it calls; see its log. If the request never arrived there, check the front end's firewall"
+            }
+        };
+        self.fail::<()>("response", format!("timed out after {limit:?}"), hint);
+    }
+
+    /// Whether a front end runs on a current configuration that contains the route.
+    pub fn configuration(&mut self, front_end: &FrontEnd, route: &Route) -> Option<()> {
+        let FrontEnd { name, dest, .. } = front_end;
+        if let Some(reason) = front_end.proxy.left_out.get(&lock::name(route)) {
+            let hint = "the proxy rejects this route and serves the others; correct its labels or the template";
+            return self.fail(
+                "front end",
+                format!("{name} leaves out {route}: {reason}"),
+                hint,
+            );
+        }
+        if let Some(failure) = &front_end.failure {
+            let hint =
+                "the proxy runs on its last good file; the log of that confd has the whole message";
+            return self.fail(&failure.step, format!("{name}: {}", failure.message), hint);
+        }
+        self.pass(
+            "front end",
+            format!("{name} has rendered, checked and reloaded {dest}"),
+        );
+        self.additions(front_end, route)
+    }
+
+    /// Reports the instances that a front end leaves out because their addresses are local to its own host.
+    fn reach(&mut self, front_end: &FrontEnd, served: &ServedRoute<'_>) -> Option<()> {
+        let reason = |one: &&Record| {
+            let contains = |network: &&String| {
+                let network = network.parse::<ipnet::IpNet>();
+                network.is_ok_and(|network| network.contains(&one.address.to_canonical()))
+            };
+            let networks = front_end.proxy.unreachable.get(&one.node)?;
+            let name = (one.name.clone(), one.instance.clone());
+            (!front_end.proxy.reached.contains(&name)).then_some(())?;
+            Some(format!(
+                "{} leaves out {} on {}: {} is a local network, whose addresses mean other containers on other hosts",
+                front_end.name,
+                SocketAddr::new(one.address, one.port),
+                one.node,
+                networks.iter().find(contains)?
+            ))
+        };
+        let reasons: Vec<String> = served.instances.iter().filter_map(reason).collect();
+        let is_used = |one: &&Record| one.takes_traffic() && reason(one).is_none();
+        let needs_none = served.route.options.redirect.is_some();
+        if !reasons.is_empty() && !needs_none && !served.instances.iter().any(is_used) {
+            let hint = "publish the port with -p and register it with --ip ADDRESS on that host, or use a network that spans the hosts; in a fleet, give a sidecar's registrator --node HOST and its own --node-id";
+            return self.fail("reach", reasons.join("; "), hint);
+        }
+        for reason in reasons {
+            self.warn("reach", reason);
+        }
+        Some(())
+    }
+}
