@@ -10,5 +10,5 @@ pub(crate) mod metrics;
 pub(crate) mod program;
 pub(crate) mod run;
 mod single;
-mod stopped_links;
+mod stopped;
 pub(crate) mod systemd;

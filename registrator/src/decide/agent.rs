@@ -21,6 +21,7 @@ mod profile;
 mod registry;
 mod report;
 mod restarting;
+mod runs;
 mod single;
 mod stored;
 mod timers;
@@ -30,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
-use catalog::report::ClaimFailure;
+use catalog::report::{ClaimFailure, Ending};
 use store_client::backoff::Backoff;
 
 pub use effect::{Effect, Level, Note, RegistryRequest};
@@ -226,8 +227,8 @@ impl Agent {
                 self.rules.unpublished = found;
                 self.evaluate_all(now, effects);
             }
-            Input::StoppedLink(link) if self.containers.contains_key(link.id.as_str()) => {}
-            Input::StoppedLink(link) => self.outages.add_stopped(&link),
+            Input::Stopped(one) if self.containers.contains_key(one.id.as_str()) => {}
+            Input::Stopped(one) => self.outages.add_stopped(now, &one, &self.rules),
             Input::LocalProxy => {
                 self.rules.has_proxy = true;
                 self.evaluate_all(now, effects);
@@ -309,6 +310,7 @@ impl Agent {
         }
         if self.engine_down.is_none() {
             self.gap_since_ms = Some(now.mono_ms);
+            self.outages.engine_ended(now);
         }
         self.engine_down = Some(reason);
     }
@@ -353,6 +355,16 @@ impl Agent {
             .filter(|id| !id.is_empty() && !listed.contains(&***id))
             .cloned()
             .collect();
+        // The removal of a dead container may have been missed, and its alarm would never end.
+        let dead = self
+            .outages
+            .0
+            .iter()
+            .filter(|one| full && one.ending == Ending::Failed);
+        for id in Vec::from_iter(dead.map(|one| Arc::clone(&one.id))) {
+            self.track(&id);
+            self.queue_inspection(&id, Change::Content);
+        }
         for id in absent {
             self.queue_inspection(&id, Change::Content);
         }
@@ -384,7 +396,9 @@ impl Agent {
         let id = event.id.as_str();
         if event.action == Action::Destroy {
             self.ledger.removed(now.mono_ms, id, &self.rules.owners);
-            self.outages.removed(id);
+            self.outages.removed(now, id);
+        } else if event.time_nanos >= self.stream_nanos {
+            self.outages.notice(event);
         }
         let known = self.containers.contains_key(id);
         if !known && !matches!(event.action, Action::Start | Action::Unpause) {
@@ -396,6 +410,9 @@ impl Agent {
         // The events of one container are ordered, so one that is not newer is a replay after a reconnect. A replay
         // only triggers an inspection.
         let replay = event.time_nanos <= tracked.changed_nanos;
+        if !replay {
+            tracked.runs.follow(event);
+        }
         let content = matches!(
             event.action,
             Action::Stop | Action::Rename | Action::Update | Action::Health

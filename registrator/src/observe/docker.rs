@@ -318,7 +318,10 @@ impl Engine {
         let response = self.call(async |client| client.json::<Vec<ListEntry>>(&path).await);
         let entries = response.await.unwrap_or_default().into_iter();
         let summaries = entries.filter_map(inspect::summary);
-        summaries.map(|summary| summary.id).collect()
+        summaries
+            .filter(|one| !one.running)
+            .map(|summary| summary.id)
+            .collect()
     }
 
     /// Inspects one container; `None` if it does not exist.
@@ -443,7 +446,7 @@ impl Engine {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(error)) => Err(EngineError {
                 not_found: errors::is_not_found(&error),
-                reason: one_line(&error),
+                reason: errors::reason(&error),
             }),
             Err(_) => Err(EngineError::new(format!(
                 "no answer within {CALL_TIMEOUT:?}"

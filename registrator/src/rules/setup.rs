@@ -17,8 +17,28 @@ pub struct Setup {
     pub link: Option<Service>,
     /// Whether it can write to a volume or to a folder of the host.
     pub has_volume: bool,
-    /// Whether it has exited with status 0.
-    pub has_succeeded: bool,
+    pub restart: Restart,
+    /// `None` while its process runs, and before its first start.
+    pub exit: Option<Exit>,
+}
+
+/// A restart policy.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Restart {
+    #[default]
+    Never,
+    OnFailure,
+    /// Also `unless-stopped`.
+    Always,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Exit {
+    pub status: i64,
+    /// Why the engine could not start it, or the kernel has killed it.
+    pub fault: Option<String>,
+    /// Since 1970.
+    pub at_nanos: Option<i64>,
 }
 
 /// A volume, or a path of the host.
@@ -61,7 +81,8 @@ impl Setup {
             image_id: String::new(),
             grants: mounts.iter().filter_map(grant_of).collect(),
             has_volume: mounts.iter().any(keeps_data),
-            has_succeeded: false,
+            restart: Restart::Never,
+            exit: None,
             link,
         }
     }

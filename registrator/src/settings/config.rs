@@ -89,8 +89,6 @@ pub struct Config {
     pub file_sd: Option<PathBuf>,
     /// Whether to take the lease from a running agent with the same node id.
     pub takeover: bool,
-    /// Whether this host has had a grant, and so may have links.
-    pub has_grants: bool,
     /// For a worker, the hosts of its fleet; otherwise empty. See [`catalog::reach::is_origin_accepted`].
     pub worker_of: watch::Receiver<std::sync::Arc<Vec<catalog::fleet::Host>>>,
     /// Whether to adopt the entries that gliderlabs registrator left for this node.
@@ -158,7 +156,6 @@ impl Config {
             services: None,
             file_sd: None,
             takeover: false,
-            has_grants: false,
             worker_of: watch::channel(std::sync::Arc::default()).1,
             cleanup: false,
             publish_status: true,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::record::State;
-use catalog::report::{Caller, ENTRIES_MAX, Outage, Report, SecondCopy, USERS_MAX};
+use catalog::report::{Caller, ENTRIES_MAX, Ending, Outage, Report, SecondCopy, USERS_MAX};
 use catalog::single::Holder;
 use catalog::timestamp::format_millis;
 
@@ -87,7 +87,7 @@ impl Agent {
             .outages
             .0
             .iter()
-            .any(|one| !one.is_over || one.profile.link().is_some())
+            .any(|one| !one.is_over() || one.profile.link().is_some())
             || self
                 .running()
                 .any(|(tracked, profile)| profile.calls.is_some() || has_trouble(tracked));
@@ -107,7 +107,7 @@ impl Agent {
             }
         }
         // A service may have stopped because one of its calls fails.
-        for outage in self.outages.0.iter().filter(|one| !one.is_over) {
+        for outage in self.outages.0.iter().filter(|one| !one.is_over()) {
             outage
                 .services
                 .iter()
@@ -131,19 +131,30 @@ impl Agent {
                     id: tracked.id.chars().take(ID_CHARS).collect(),
                     services: tracked.services().map(str::to_owned).collect(),
                     reason: format!("is held back: {}", first.reason),
+                    routes: first.routes.clone(),
+                    // A worker often inherits the port and the check of its image, and never passes that check.
+                    ending: match first.routes.is_empty() {
+                        true => Ending::Unknown,
+                        false => Ending::Failed,
+                    },
                     ..Outage::default()
                 };
                 add_outage(&mut report, &neighbours, outage, Some(profile));
             }
         }
         for one in &self.outages.0 {
-            let profile = Some(&one.profile).filter(|_| !one.is_over);
+            let profile = Some(&one.profile).filter(|_| !one.is_over());
             if one.profile.link().is_none() {
+                if one.services.is_empty() && one.ending != Ending::Failed {
+                    continue;
+                }
                 let outage = Outage {
                     container: one.name.clone(),
                     id: one.id.chars().take(ID_CHARS).collect(),
                     services: one.services.clone(),
-                    reason: one.reason.to_owned(),
+                    reason: one.reason.clone(),
+                    routes: one.routes().to_vec(),
+                    ending: one.ending,
                     since: one.since_ms.map(format_millis),
                     ..Outage::default()
                 };
@@ -153,7 +164,7 @@ impl Agent {
                     &mut report,
                     &neighbours,
                     (&one.name, &one.profile),
-                    Some((one.reason, one.is_over)),
+                    Some((&one.reason, one.is_over())),
                 );
             }
         }

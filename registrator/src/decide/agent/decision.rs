@@ -189,7 +189,11 @@ impl Agent {
             }
         };
         let compact = restarting::note(compact, tracked, inspected.as_ref(), &self.rules);
-        match again_ms {
+        let loop_ms = tracked
+            .runs
+            .loop_ms(now.wall_nanos)
+            .filter(|_| tracked.is_running());
+        match again_ms.into_iter().chain(loop_ms).min() {
             Some(wait_ms) => self
                 .timers
                 .set(reevaluate, now.mono_ms.saturating_add(wait_ms)),
@@ -215,7 +219,8 @@ impl Agent {
         if tracked.is_running() {
             log_changes(&tracked.name, &tracked.evaluation, &compact, effects);
         }
-        self.outages.follow(now, tracked);
+        self.outages
+            .follow(now, tracked, inspected.as_ref(), &self.rules);
         let was_invalid = tracked.evaluation.is_invalid();
         let is_invalid = compact.is_invalid();
         tracked.evaluation = compact;

@@ -85,6 +85,10 @@ impl Agent {
                     self.retry_in(now, id, wait);
                     return;
                 }
+                // An event does not tell death by a signal, such as for lack of memory, from success.
+                if let Some(exit) = container.setup.exit.as_ref().filter(|one| one.status != 0) {
+                    tracked.runs.fail(exit.at_nanos.unwrap_or(now.wall_nanos));
+                }
                 tracked.contradictions = 0;
                 tracked.backoff.reset();
                 tracked.fault = None;

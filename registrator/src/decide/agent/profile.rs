@@ -23,7 +23,6 @@ pub(super) struct Profile {
     /// Whether it was disconnected from all its networks.
     pub(super) is_detached: bool,
     pub(super) has_volume: bool,
-    pub(super) has_succeeded: bool,
 }
 
 impl Profile {
@@ -63,7 +62,6 @@ impl Profile {
             is_detached: container.network_mode == NetworkMode::Own
                 && container.networks.is_empty(),
             has_volume: setup.has_volume,
-            has_succeeded: setup.has_succeeded,
         }
     }
 

@@ -9,7 +9,7 @@ use verdict::Finding;
 
 use super::compact_evaluation::CompactOutcome;
 use super::damping::Damping;
-use super::tracked::Tracked;
+use super::tracked::{Inspection, Tracked};
 use super::{Agent, Restricted};
 use crate::decide::status::{Fault, Instance, Link, Skipped, Status};
 use crate::rules::container::Port;
@@ -115,6 +115,10 @@ impl Agent {
             .flat_map(|one| one.evaluation.unnamed());
         status.notes = projects::merged(unnamed).into_values().collect();
         (status.report, status.unclaimed) = (self.report_calls(), self.unclaimed().collect());
+        status.report.engine_fault = status
+            .engine
+            .has_failed()
+            .then(|| line(&status.engine.detail));
         for one in &status.report.holderless {
             let Finding {
                 service,
@@ -215,7 +219,9 @@ impl Agent {
             text,
             hint: hint.map(str::to_owned),
         };
-        if let Some(text) = &tracked.fault {
+        // Without the engine, every inspection fails for the same reason.
+        let lacks_engine = self.engine_down.is_some() && tracked.inspection != Inspection::Idle;
+        if let Some(text) = tracked.fault.as_ref().filter(|_| !lacks_engine) {
             status.faults.push(fault(text.clone(), None));
         }
         if tracked.damping.is_suppressed() {

@@ -31,13 +31,7 @@ pub(super) fn note(
 
 /// The instances of its last evaluation, or else those that its labels ask for.
 fn withheld(tracked: &Tracked, container: &Container, rules: &Rules) -> Box<[Withheld]> {
-    let last = &tracked.evaluation;
-    let records = last.verdicts.iter().filter_map(|one| match &one.outcome {
-        CompactOutcome::Registered(registered) => Record::from_json(&registered.record).ok(),
-        CompactOutcome::Skipped(_) => None,
-    });
-    let mut all = Vec::from_iter(records.map(|record| Withheld::new(&record, State::Down, "")));
-    all.extend_from_slice(&last.withheld);
+    let mut all = instances(&tracked.evaluation);
     if all.is_empty() && container.run == Run::Restarting {
         all = never_seen_running(container, rules);
     }
@@ -52,8 +46,19 @@ fn withheld(tracked: &Tracked, container: &Container, rules: &Rules) -> Box<[Wit
     all.into()
 }
 
+/// Those of an evaluation, registered or withheld.
+pub(super) fn instances(last: &CompactEvaluation) -> Vec<Withheld> {
+    let records = last.verdicts.iter().filter_map(|one| match &one.outcome {
+        CompactOutcome::Registered(registered) => Record::from_json(&registered.record).ok(),
+        CompactOutcome::Skipped(_) => None,
+    });
+    let mut all = Vec::from_iter(records.map(|record| Withheld::new(&record, State::Down, "")));
+    all.extend_from_slice(&last.withheld);
+    all
+}
+
 /// A run can be shorter than an inspection. Ports that are registered only where they are published stay unknown.
-fn never_seen_running(container: &Container, rules: &Rules) -> Vec<Withheld> {
+pub(super) fn never_seen_running(container: &Container, rules: &Rules) -> Vec<Withheld> {
     let mut running = container.clone();
     running.run = Run::Running;
     for network in &mut running.networks {

@@ -12,6 +12,7 @@ use super::compact_container::CompactContainer;
 use super::compact_evaluation::{CompactEvaluation, CompactOutcome};
 use super::damping::Damping;
 use super::input::Token;
+use super::runs::Runs;
 use crate::rules::container::{self, Container, Run};
 use crate::rules::signal;
 
@@ -36,6 +37,7 @@ pub(super) struct Tracked {
     pub(super) changed_nanos: i64,
     /// Its latest deaths, and whether they hold it back.
     pub(super) damping: Damping,
+    pub(super) runs: Runs,
     /// Time of the last `die` event.
     pub(super) died_nanos: Option<i64>,
     /// Set by an event that stopped or paused the container; cleared by the next accepted inspection.
@@ -129,6 +131,7 @@ impl Tracked {
             fingerprint: 0,
             changed_nanos: i64::MIN,
             damping: Damping::default(),
+            runs: Runs::default(),
             died_nanos: None,
             halted: None,
             last_signal: None,

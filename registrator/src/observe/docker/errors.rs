@@ -17,13 +17,7 @@ pub(super) fn with_hint(host: &str, error: &Error) -> String {
         Error::IOError { err } => Some(err.kind()),
         _ => agent::causes(error).find_map(|cause| cause.downcast_ref().map(io::Error::kind)),
     };
-    let reason = match error {
-        // Drop the client library's wrapping.
-        Error::HyperLegacyError { err } if err.is_connect() => {
-            one_line(agent::causes(err).next().unwrap_or(err))
-        }
-        _ => one_line(error),
-    };
+    let reason = reason(error);
     let Some(path) = host.strip_prefix("unix://") else {
         return format!("{host}: {reason}");
     };
@@ -45,7 +39,15 @@ pub(super) fn with_hint(host: &str, error: &Error) -> String {
              --docker-host unix:///host/run/docker.sock)"
         )
     } else {
-        one_line(error)
+        reason
+    }
+}
+
+/// The error without the client library's wrapping.
+pub(super) fn reason(error: &Error) -> String {
+    match error {
+        Error::HyperLegacyError { err } => one_line(agent::causes(err).next().unwrap_or(err)),
+        _ => one_line(error),
     }
 }
 

@@ -12,7 +12,7 @@ use crate::rules::container::{
     Binding, Container, Health, Network, NetworkMode, Port, Run, STOP_TIMEOUT_SECONDS_DEFAULT,
 };
 use crate::rules::routes::static_config;
-use crate::rules::setup::{Mount, Setup};
+use crate::rules::setup::{Exit, Mount, Restart, Setup};
 use crate::rules::signal;
 
 /// Treats an empty id as missing.
@@ -133,9 +133,34 @@ fn setup(response: &Inspection) -> Option<Setup> {
     setup.host_names.extend(config.hostname.clone());
     let id = response.image.as_deref().unwrap_or_default();
     setup.image_id = id.trim_start_matches("sha256:").chars().take(12).collect();
-    setup.has_succeeded = (response.state.as_ref())
-        .is_some_and(|state| run(state) == Run::Stopped && state.exit_code == Some(0));
+    let policy = response
+        .host_config
+        .as_ref()
+        .and_then(|one| one.restart_policy.as_ref());
+    setup.restart = match policy.and_then(|one| one.name.as_deref()) {
+        Some("always" | "unless-stopped") => Restart::Always,
+        Some("on-failure") => Restart::OnFailure,
+        _ => Restart::Never,
+    };
+    setup.exit = response.state.as_ref().and_then(exit);
     Some(setup)
+}
+
+fn exit(state: &State) -> Option<Exit> {
+    let has_ended = matches!(run(state), Run::Stopped | Run::Restarting)
+        && state.status.as_deref() != Some("created");
+    let status = state.exit_code.filter(|_| has_ended)?;
+    // The flag is also set if only a child process was killed.
+    let lacked_memory = state.oom_killed == Some(true) && status == 137;
+    Some(Exit {
+        status,
+        fault: non_empty(state.error.clone())
+            .or_else(|| lacked_memory.then(|| "out of memory".to_owned())),
+        at_nanos: state
+            .finished_at
+            .as_deref()
+            .and_then(timestamp::parse_nanos),
+    })
 }
 
 /// "Running" is true while a restart is awaited, so the status decides (engine docs, ContainerState).

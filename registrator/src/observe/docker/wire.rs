@@ -40,6 +40,10 @@ pub(super) struct State {
     pub(super) restarting: Option<bool>,
     pub(super) pid: Option<i64>,
     pub(super) exit_code: Option<i64>,
+    #[serde(rename = "OOMKilled")]
+    pub(super) oom_killed: Option<bool>,
+    pub(super) error: Option<String>,
+    pub(super) finished_at: Option<String>,
     pub(super) started_at: Option<String>,
     pub(super) health: Option<Health>,
 }
@@ -69,6 +73,13 @@ pub(super) struct Config {
 #[serde(rename_all = "PascalCase")]
 pub(super) struct HostConfig {
     pub(super) network_mode: Option<String>,
+    pub(super) restart_policy: Option<RestartPolicy>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct RestartPolicy {
+    pub(super) name: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -20,6 +20,16 @@ pub struct Admission {
     pub address_label: Option<String>,
 }
 
+impl Admission {
+    pub(crate) fn admits(&self, container: &Container, node: &str) -> bool {
+        let (scheme, subject) = (
+            Scheme::new(&container.labels),
+            TemplateContext::new(container, node),
+        );
+        exclusion_reason(self, &scheme, &subject).is_none()
+    }
+}
+
 /// Returns the reason if the container is excluded.
 pub(super) fn exclusion_reason(
     admission: &Admission,
