@@ -20,7 +20,15 @@ use crate::routes::echo;
 /// The parts, each with a file of rules, tests of them, and a dashboard.
 pub(crate) const PARTS: [&str; 4] = ["store", "registrator", "confd", "traffic"];
 /// The DNS server and the hosts have rules, and no dashboard.
-const ALERTED: [&str; 6] = ["store", "registrator", "confd", "traffic", "dns", "host"];
+const ALERTED: [&str; 7] = [
+    "store",
+    "registrator",
+    "confd",
+    "traffic",
+    "dns",
+    "host",
+    "verdict",
+];
 
 /// The series that the alerts of etcd's mixin use, with the labels that they read.
 const MIXIN: &[(&str, &[&str])] = &[

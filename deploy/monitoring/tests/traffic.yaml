@@ -1,4 +1,4 @@
-# The alert of rules/traffic.yaml: when it fires, and that it is silent for rare errors.
+# The alert of rules/traffic.yaml: when it fires, and that it is silent for rare errors, for chance and for a stopped site.
 rule_files: [../rules/traffic.yaml]
 evaluation_interval: 1m
 tests:
@@ -15,6 +15,14 @@ tests:
         values: '0+600x10'
       - series: 'muster_route_requests_total{job="muster-confd", instance="a", route="quiet", class="5xx"}'
         values: '0 0 0 1x7'
+      - series: 'muster_route_requests_total{job="muster-confd", instance="a", route="unlucky", class="5xx"}'
+        values: '0+1x10'
+      - series: 'muster_route_requests_total{job="muster-confd", instance="a", route="unlucky", class="2xx"}'
+        values: '0+15x10'
+      - series: 'muster_route_requests_total{job="muster-confd", instance="a", route="stopped", class="5xx"}'
+        values: '0+60x10'
+      - series: 'muster_route_serving{job="muster-host", instance="a", route="stopped"}'
+        values: '0x10'
     alert_rule_test:
       - eval_time: 6m
         alertname: MusterRouteFailing
