@@ -112,6 +112,7 @@ fn look_at_the_missing_cache(host: &Host, browser: &Browser) {
     assert_eq!(browser.text("main .finding.warn"), "");
     assert_eq!(browser.text(".chain .box.fails"), "shop-cache no instance");
     browser.wait(".chain", "shop-db 1 up on h3 postgres");
+    browser.wait("aside .journal", "shop-cache");
     for tab in ["routes", "services", "grants"] {
         browser.wait("header nav a.marked", &tab[1..]);
     }

@@ -32,8 +32,8 @@ export class Journal {
     this.entries.length = Math.min(this.entries.length, CHANGES_MAX);
   }
 
-  /** Draws the changes of one service, or of all if `service` is null. `ended` has the times at which containers stopped. */
-  draw(query, service = null, ended = {}) {
+  /** Draws the changes of some services, or of all if `services` is null. `ended` has the times at which containers stopped. */
+  draw(query, services = null, ended = {}) {
     for (const entry of this.entries.filter(({ isLatest, labels }) => isLatest && labels[0] === "gone")) {
       const at = new Date(ended[String(entry.instance.record?.container?.id).slice(0, 12)]);
       // A container may have stopped once more since.
@@ -42,7 +42,7 @@ export class Journal {
       }
     }
     const found = this.entries.filter(
-      ({ instance }) => matches(instance, query) && (service === null || instance.service === service),
+      ({ instance }) => matches(instance, query) && (services === null || services.some((name) => isOf(instance, name))),
     );
     if (found.length === 0) return h("p.empty", "No recent events.");
     return h(
@@ -64,6 +64,9 @@ export class Journal {
     );
   }
 }
+
+/** The registrator adds the port to the name if a container has several. */
+const isOf = ({ service, record }, name) => service === name || service === `${name}-${record?.container?.port}`;
 
 /** Tells apart the instances of several hosts, which have the same addresses. */
 const originOf = ({ node, container }) => (container ? `${container.name} on ${node}, ${container.image}` : `on ${node}`);

@@ -79,7 +79,8 @@ export class Overview {
     const { report, section, name } = this;
     if (!report.listed) return;
     show(this.content, report.drawLimits(), this.drawSection(query));
-    const only = section === "route" ? (report.result?.route?.service ?? "") : name;
+    const called = report.result?.route?.chain?.nodes.map((node) => node.service) ?? [];
+    const only = name === null ? null : section === "route" ? called : [name];
     show(this.aside, h("h2", "Recent events"), this.journal.draw(query, only, report.result?.ended));
     if (!this.restored) return;
     scrollTo(0, this.restored.scroll);

@@ -36,11 +36,12 @@ export const draw = ({ history = [], changes = [] }) => {
   return [
     frame(
       "Requests per second",
-      { other: "1xx to 3xx", "4xx": "4xx", "5xx": "5xx", change: "change of instances", ...unknown },
+      { other: "1xx to 3xx", "4xx": "4xx", hang: "no response", "5xx": "5xx", change: "change of instances", ...unknown },
       [rateMax, rateMax / 2].map(number),
       [
         h("path.area.is-other", { d: area(all, rateMax) }),
         h("path.area.is-4xx", { d: area(rates((step) => step.status_4xx + step.status_5xx), rateMax) }),
+        h("path.area.is-hang", { d: area(rates((step) => (step.abandoned ?? 0) + step.status_5xx), rateMax) }),
         h("path.area.is-5xx", { d: area(rates((step) => step.status_5xx), rateMax) }),
       ],
     ),
@@ -72,7 +73,8 @@ const curve = (values, max) =>
 
 const stepText = (step, at) =>
   `${duration((at + 1) * STEP_SECONDS)} ago: ${rounded(step.per_second)} per second; ` +
-  `${step.status_4xx} of ${step.requests} with 4xx, ${step.status_5xx} with 5xx; ` +
+  `${step.status_4xx - (step.abandoned ?? 0)} of ${step.requests} with 4xx, ${step.status_5xx} with 5xx; ` +
+  (step.abandoned ? `${step.abandoned} without a response; ` : "") +
   `median ${milliseconds(step.median_ms)}, p99 ${milliseconds(step.p99_ms)}`;
 
 const changeText = ({ seconds_ago, instance: { container, host, image }, serves }) =>

@@ -14,7 +14,7 @@ const KEYS_MAX = 5_000;
 const ERRORS_KEY = `/muster/traffic/${JSON.stringify({ only_errors: true })}`;
 
 /** `result` is the last report, or null. */
-export const survey = { result: null, hasErrors: false };
+export const survey = { result: null, failing: [] };
 
 /** The prefixes that the store has refused to the current user. */
 const denied = new Set();
@@ -42,17 +42,19 @@ const report = async () => {
   return judge({ registry: REGISTRY, keys: keys.filter(([key, value]) => key && value), denied: refused });
 };
 
-const hasErrors = async () => {
+/** The routes whose requests fail. */
+const failing = async () => {
   const summary = json((await read(ERRORS_KEY, ""))?.[0]?.value ?? "");
-  return summary?.routes?.some(({ instances }) => instances.some(({ problem }) => problem)) ?? false;
+  return summary?.routes?.filter(({ instances }) => instances.some(({ problem }) => problem)).map(({ route }) => route) ?? [];
 };
 
 const isBad = ({ tone }) => tone === "bad";
 
 const drawMarks = () => {
   const { routes = [], unrouted = [], hosts = [], certificates = [], missing = [], problems = [], calls = [] } = survey.result ?? {};
+  const hasErrors = survey.failing.some((name) => !routes.some(({ text, intended }) => intended && text === name));
   const marks = {
-    routes: survey.hasErrors || unrouted.length > 0 || routes.some((one) => isBad(one) || (one.tone === "warn" && one.cause)),
+    routes: hasErrors || unrouted.length > 0 || routes.some((one) => isBad(one) || (one.tone === "warn" && one.cause)),
     services: missing.length + problems.length > 0,
     hosts: hosts.some(isBad),
     certificates: certificates.some(isBad),
@@ -69,7 +71,7 @@ const drawMarks = () => {
 /** Forgets what another user may see. */
 export const resetSurvey = () => {
   denied.clear();
-  Object.assign(survey, { result: null, hasErrors: false });
+  Object.assign(survey, { result: null, failing: [] });
   drawMarks();
 };
 
@@ -83,7 +85,7 @@ export const follow = async ({ isLive, lent, changed }) => {
       survey.result = lent() ?? (await report());
       took = performance.now() - started;
       // A silent front end delays this answer, which costs nothing.
-      survey.hasErrors = await hasErrors();
+      survey.failing = await failing();
       drawMarks();
       changed();
     } catch {

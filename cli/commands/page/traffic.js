@@ -50,7 +50,7 @@ export class Traffic {
   judge(routes) {
     const problemsOf = ({ instances }) => instances.map(({ problem }) => problem).filter(Boolean);
     const problems = new Map(this.poll?.summary?.routes.map((one) => [one.route, problemsOf(one)]));
-    const fails = ({ text }) => problems.get(text)?.length > 0;
+    const fails = ({ text, intended }) => !intended && problems.get(text)?.length > 0;
     const marked = (route) => {
       const all = problems.get(route.text);
       const problem = [route.tone === "bad" ? route.problem : route.cause, all[0], all.length > 1 && `and ${all.length - 1} more`];
