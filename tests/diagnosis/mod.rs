@@ -1,5 +1,5 @@
 //! What muster says while something is broken: `incidents` in the tutorial's shop, the counts and metrics of `links`, a `single`
-//! database, a `holderless` one, one with several ports (`single_ports`), and the package's `timers`.
+//! database, a `holderless` one, one with several ports (`single_ports`), the package's `timers`, and whether all `views` agree.
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
@@ -9,6 +9,7 @@ mod links;
 mod single;
 mod single_ports;
 mod timers;
+mod views;
 
 use end_to_end::host::Host;
 use end_to_end::wait;

@@ -342,7 +342,13 @@ impl State {
             }
             "/containers/json" => {
                 now.counts.lists += 1;
-                let all: Vec<Value> = now.containers.values().map(summary).collect();
+                let wants_exited = request
+                    .uri()
+                    .query()
+                    .is_some_and(|one| one.contains("exited"));
+                let all = now.containers.values().map(summary);
+                let all =
+                    Vec::from_iter(all.filter(|one| (one["State"] == "exited") == wants_exited));
                 whole(&Value::from(all))
             }
             _ => {
@@ -397,7 +403,7 @@ fn nanos(text: &str) -> Option<i64> {
 fn summary(found: &Value) -> Value {
     json!({
         "Id": found["Id"], "Names": [found["Name"]], "Image": found["Config"]["Image"], "ImageID": "sha256:00",
-        "State": "running", "Status": "Up 2 seconds", "Created": 1_577_836_800,
+        "State": found["State"]["Status"], "Status": "Up 2 seconds", "Created": 1_577_836_800,
         "Labels": found["Config"]["Labels"], "Ports": [],
         "NetworkSettings": {"Networks": found["NetworkSettings"]["Networks"]}
     })
