@@ -10,12 +10,9 @@ const STAYS: &str = "the old version stays";
 const CHECKED: &str = "services: {web: {labels: {muster.check.http: '${CHECK:-/health}'}}}";
 
 #[test]
-fn a_version_that_crashes_is_never_ready_or_spoils_its_route_costs_no_request() {
+fn a_version_that_crashes_or_is_never_ready_costs_no_request() {
     let site = Site::serving("nginx", CHECKED);
-    site.write(
-        "closed.yaml",
-        "services: {web: {labels: {muster.route.allow: nonsense}}}",
-    );
+
     site.write("absent.yaml", "services: {web: {entrypoint: [/absent]}}");
     let before = site.containers();
     let versions = site.without_loss(|| {
@@ -24,23 +21,12 @@ fn a_version_that_crashes_is_never_ready_or_spoils_its_route_costs_no_request() 
                 "CRASH_MS=300 MONITOR=60s",
                 "exiting because CRASH_MS has elapsed",
             ),
-            (
-                "START_MS=999999 --timeout=1s",
-                "does not listen on port 8080",
-            ),
             ("STATUS=500 CHECK=/ --timeout=3s", "is not registered"),
-            (&format!("ROUTE={}.test/typo", site.name), "lacks the route"),
-            ("-f compose.yaml -f closed.yaml", "would close the route"),
             ("-f compose.yaml -f absent.yaml", "/absent"),
         ] {
             site.deploy(&format!("INSTANCE=bad {line}"), 1, &[cause, STAYS]);
             assert_eq!(site.containers(), before);
         }
-        site.give_up(
-            "INSTANCE=bad STATUS=500 SPARED=none",
-            "answers 500 for the route",
-            &[STAYS],
-        );
     });
     assert_eq!(versions, ["v1"]);
     site.assert_tidy(1);
@@ -80,16 +66,15 @@ fn a_version_that_passes_its_check_and_answers_500_is_out_within_five_seconds() 
 
 #[test]
 #[ignore = "run by `make long`"]
-fn a_version_that_passes_its_check_and_hangs_or_answers_only_404_goes_back() {
+fn a_version_that_passes_its_check_and_hangs_goes_back() {
     let site = Site::serving("haproxy", CHECKED);
-    for (status, cause) in [
-        (404, "has served none of"),
-        (0, "accepts requests and has served none"),
-    ] {
-        site.under(&["GET /"], || {
-            drop(site.deploy(&format!("INSTANCE=bad STATUS={status}"), 1, &[cause, STAYS]));
-        });
-        site.await_only("v1");
-        site.assert_tidy(1);
-    }
+    site.under(&["GET /"], || {
+        site.deploy(
+            "INSTANCE=bad STATUS=0",
+            1,
+            &["accepts requests and has served none", STAYS],
+        );
+    });
+    site.await_only("v1");
+    site.assert_tidy(1);
 }

@@ -63,13 +63,13 @@ fn interrupt_stop_first(release: &str, site: &Site, variables: &str) {
 
 #[test]
 fn the_unproven_version_of_a_release_gets_no_request_and_is_removed() {
-    RELEASES
-        .into_iter()
-        .for_each(assert_unproven_version_is_removed);
+    let site = Site::serving("nginx", "services: {}");
+    for release in RELEASES {
+        assert_unproven_version_is_removed(release, &site);
+    }
 }
 
-fn assert_unproven_version_is_removed(release: &str) {
-    let site = Site::serving("nginx", "services: {}");
+fn assert_unproven_version_is_removed(release: &str, site: &Site) {
     let old = site.containers();
     site.compose("INSTANCE=new up -d --no-recreate --scale=web=2");
     wait::until("the new version to get requests", wait::LONG, || {
@@ -78,8 +78,8 @@ fn assert_unproven_version_is_removed(release: &str) {
     });
     let state = kept(
         release,
-        &site,
-        &[("UNPROVEN_ID", &inspect(&site, 2, "{{.Id}}"))],
+        site,
+        &[("UNPROVEN_ID", &inspect(site, 2, "{{.Id}}"))],
     );
     for (key, value) in state["overrides"].as_object().expect("keys") {
         site.host().put(key, text(value));

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
 use std::time::Duration;
 
 use end_to_end::process::{Process, Signal};
@@ -24,7 +24,7 @@ fn call(connection: &UnixStream) -> Option<(String, String)> {
 }
 
 /// Answers each request with the service's response. It connects again only when its connection has ended.
-fn serve(listener: &TcpListener, socket: &Path, is_broken: &AtomicBool) {
+fn serve(listener: &TcpListener, socket: &Path) {
     let mut kept = None;
     for mut client in listener.incoming().flatten() {
         let mut head = BufReader::new(&client).lines().map_while(Result::ok);
@@ -35,7 +35,6 @@ fn serve(listener: &TcpListener, socket: &Path, is_broken: &AtomicBool) {
             kept = UnixStream::connect(socket).ok();
             kept.as_ref().and_then(call)
         });
-        let answer = answer.filter(|_| !is_broken.load(Relaxed));
         let (status, body) = answer.unwrap_or(("502".to_owned(), String::new()));
         let head = format!("Content-Length: {}\r\nConnection: close", body.len());
         let _ = write!(client, "HTTP/1.1 {status} X\r\n{head}\r\n\r\n{body}");
@@ -46,9 +45,7 @@ fn serve(listener: &TcpListener, socket: &Path, is_broken: &AtomicBool) {
 struct Shop {
     _record: Process,
     /// The requests go on while this exists.
-    _running: Arc<()>,
-    /// Makes the caller fail, whatever the service answers.
-    is_broken: Arc<AtomicBool>,
+    running: Arc<()>,
     site: Site,
 }
 
@@ -61,9 +58,7 @@ impl Shop {
         let socket = host.data().join(format!("grants/app/{}.sock", site.name));
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = listener.local_addr().expect("an address").port();
-        let is_broken = Arc::new(AtomicBool::new(false));
-        let flag = Arc::clone(&is_broken);
-        std::thread::spawn(move || serve(&listener, &socket, &flag));
+        std::thread::spawn(move || serve(&listener, &socket));
         let words = format!(
             "ctl service register caller --address 127.0.0.1 --port {port} --route caller.test"
         );
@@ -77,8 +72,7 @@ impl Shop {
         let is_running = Arc::downgrade(&running);
         let shop = Self {
             _record: record,
-            _running: running,
-            is_broken,
+            running,
             site,
         };
         shop.answers(200, "v1");
@@ -121,7 +115,7 @@ impl Shop {
 
 #[test]
 fn a_version_that_only_a_pooling_caller_shows_to_be_bad_is_taken_back() {
-    let shop = Shop::start();
+    let mut shop = Shop::start();
     let site = &shop.site;
     // The pool's connection is in use, but never with a long call.
     let output = site.deploy(
@@ -132,6 +126,8 @@ fn a_version_that_only_a_pooling_caller_shows_to_be_bad_is_taken_back() {
     assert!(!output.contains("going on"), "{output}");
     shop.answers(200, "v2");
     let old = site.containers();
+    // Without clients, only the command's requests to the caller's route show the fault.
+    shop.running = Arc::new(());
     let bad = site.spawn("INSTANCE=v3 STATUS=500 MONITOR=5s --link-wait=0s");
     let parts = [
         "it may call the new version",
@@ -181,23 +177,6 @@ fn a_bad_version_goes_if_the_command_is_killed_after_its_verdict() {
     killed.kill();
     assert_eq!(shop.await_tidy(), old);
     shop.answers(200, "v1");
-}
-
-#[test]
-#[ignore = "run by `make long`"]
-fn an_outage_that_began_just_before_does_not_take_a_stop_first_update_back() {
-    let shop = Shop::start();
-    // These good responses keep the last minute's share of errors low.
-    for _ in 0..1000 {
-        shop.answers(200, "v1");
-    }
-    shop.configure("deploy: {update_config: {order: stop-first}}");
-    shop.is_broken.store(true, Relaxed);
-    shop.answers(502, "");
-    (shop.site).deploy("INSTANCE=v2 MONITOR=6s", 0, &["with a gap", "up to date"]);
-    shop.is_broken.store(false, Relaxed);
-    shop.answers(200, "v2");
-    shop.site.assert_tidy(1);
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod kept;
 mod links;
 mod plan;
 mod project;
+mod readiness;
 mod recipes;
 mod series;
 mod site;

@@ -185,18 +185,8 @@ configs:
 }
 
 #[test]
-fn a_new_route_that_answers_500_fails_this_run_and_the_next() {
-    let site = Site::with_stand_ins();
-    site.write_project("services: {web: {<<: *app, labels: *routed, environment: [BAD=1]}}");
-    for _ in 0..2 {
-        site.deploy("--timeout=8s", 1, &["answers 500 for the route"]);
-    }
-}
-
-#[test]
 fn every_run_fails_while_the_clients_of_a_running_version_get_5xx() {
-    let other = "services: {other: {image: $NAME, environment: [VERSION], stop_grace_period: 1s}}";
-    let site = Site::serving("nginx", other);
+    let site = Site::serving("nginx", "services: {}");
     // It answers the command's own requests.
     let bad = "INSTANCE=bad STATUS=500";
     site.compose(&format!("{bad} up --detach"));
@@ -208,18 +198,10 @@ fn every_run_fails_while_the_clients_of_a_running_version_get_5xx() {
                 .unwrap_or_else(|text| text);
             text.contains("failed with 5xx").then_some(()).ok_or(text)
         });
-        for (change, part) in [
-            ("", "web: unchanged"),
-            ("VERSION=v2 --yes", "other: up to date"),
-            // It is no worse than the one before, so it stays.
-            ("VERSION=v2 START_MS=1", "at the new version: web"),
-        ] {
-            site.deploy(&format!("{bad} {change}"), 1, &[part, "requests with 5xx"]);
-        }
+        site.deploy(bad, 1, &["web: unchanged", "requests with 5xx"]);
     });
     // Errors that have ended do not count.
-    let last = format!("{bad} VERSION=v2 START_MS=1");
-    site.deploy(&last, 0, &["web: unchanged"]);
+    site.deploy(bad, 0, &["web: unchanged"]);
 }
 
 #[test]

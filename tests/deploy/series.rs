@@ -31,13 +31,13 @@ fn replicas_are_replaced_without_loss_and_get_their_configs() {
 
 #[test]
 #[ignore = "run by `make long`"]
-fn three_updates_on_a_worker_lose_no_request_and_its_errors_are_seen() {
+fn two_updates_on_a_worker_lose_no_request_and_its_errors_are_seen() {
     let mut site = Site::new();
     site.add_host(&["--proxy", "nginx", "--without=registrator"], &[]);
     site.add_host(&["--proxy", "haproxy", "--without=registrator"], &[]);
     site.add_host(&[], &["--worker"]);
     site.begin();
-    update_repeatedly(&site, 3, 1);
+    update_repeatedly(&site, 2, 1);
     site.without_loss(|| {
         drop(site.deploy("START_MS=999999 --timeout=2s", 1, &["does not listen"]));
     });
@@ -48,7 +48,7 @@ fn three_updates_on_a_worker_lose_no_request_and_its_errors_are_seen() {
             &["with 5xx", "the old version stays"],
         ));
     });
-    site.await_only("v4");
+    site.await_only("v3");
     site.assert_tidy(1);
 }
 

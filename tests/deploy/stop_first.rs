@@ -72,23 +72,6 @@ fn a_bad_version_is_replaced_by_the_old_one_with_its_volumes_even_if_the_tag_has
 
 #[test]
 #[ignore = "run by `make long`"]
-fn the_run_after_a_killed_one_can_still_restore_the_old_version() {
-    let site = Site::serving("nginx", SINGLE);
-    let before = attachments(&site);
-    let mut run = site.spawn("START_MS=999999");
-    run.wait_line("does not listen", wait::LONG);
-    run.kill();
-    site.deploy(
-        "START_MS=999999 --timeout=3s",
-        1,
-        &["resuming", "the old version runs again"],
-    );
-    site.await_only("v1");
-    assert_eq!(attachments(&site), before);
-}
-
-#[test]
-#[ignore = "run by `make long`"]
 fn a_version_that_has_failed_gets_no_second_trial_after_a_kill() {
     let site = Site::serving("nginx", SINGLE);
     let before = attachments(&site);

@@ -12,6 +12,7 @@ mod compose;
 mod context;
 mod decide;
 mod docker_context;
+mod early_check;
 mod engine;
 mod files;
 mod gap;

@@ -2,9 +2,11 @@
 //! latter judges a change whose own responses no proxy sees, such as a setting or a service behind a link.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::time::Duration;
 
-use catalog::traffic::{Summary, Tally};
+use catalog::traffic::{InstanceSummary, Summary, Tally};
+use serde::{Deserialize, Serialize};
 
 /// 2 s: enough for a change to reach the front ends, and for their counts to come back.
 pub(crate) const SETTLE: Duration = Duration::from_secs(2);
@@ -17,13 +19,23 @@ const DEVIATIONS: f64 = 4.0;
 /// This many requests show a share of errors to within about 10 points.
 const SAMPLE: u64 = 100;
 
+/// Below this, the requests may be those of one visitor who reloads one broken page.
+const FEW: u64 = 30;
+
+/// A container or a static service, with all its ports. A restore point stores it as text.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub(crate) struct InstanceKey {
+    container: String,
+    host: String,
+}
+
 /// One observation of the requests of the routed instances.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Routed {
     /// The front ends that have answered. The counts are their sum.
     pub(crate) front_ends: Vec<String>,
-    /// By name.
-    pub(crate) instances: BTreeMap<String, Requests>,
+    pub(crate) instances: BTreeMap<InstanceKey, Requests>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,6 +44,58 @@ pub(crate) struct Requests {
     pub(crate) total: Tally,
     /// Within the last minute, or while the baseline was measured.
     pub(crate) recent: Tally,
+}
+
+impl InstanceKey {
+    pub(crate) fn new(container: &str, host: &str) -> Self {
+        Self {
+            container: container.to_owned(),
+            host: host.to_owned(),
+        }
+    }
+}
+
+impl fmt::Display for InstanceKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} on {}", self.container, self.host)
+    }
+}
+
+impl From<String> for InstanceKey {
+    fn from(text: String) -> Self {
+        let (container, host) = text.rsplit_once(" on ").unwrap_or((&text, ""));
+        Self::new(container, host)
+    }
+}
+
+impl From<InstanceKey> for String {
+    fn from(key: InstanceKey) -> Self {
+        key.to_string()
+    }
+}
+
+impl Requests {
+    /// Those of the instances on other hosts that serve a route of these.
+    pub(crate) fn of_siblings(summary: &Summary, own: &[InstanceKey]) -> Self {
+        let mut sum = Self::default();
+        for route in &summary.routes {
+            let all = route.instances.iter().filter_map(|one| {
+                let instance = one.instance.as_ref()?;
+                Some((InstanceKey::new(&instance.container, &instance.host), one))
+            });
+            if let Some((found, _)) = all.clone().find(|(key, _)| own.contains(key)) {
+                all.filter(|(key, one)| one.serves && key.host != found.host)
+                    .for_each(|(_, one)| sum.add(one));
+            }
+        }
+        sum
+    }
+
+    fn add(&mut self, one: &InstanceSummary) {
+        self.total.add(one.total);
+        self.recent.requests += one.figures.requests;
+        self.recent.errors += one.figures.status_5xx;
+    }
 }
 
 impl Routed {
@@ -45,11 +109,8 @@ impl Routed {
                     .container_id
                     .starts_with(catalog::stand_in::ID_PREFIX)
             {
-                let name = format!("{} on {}", instance.container, instance.host);
-                let sum = instances.entry(name).or_default();
-                sum.total.add(one.total);
-                sum.recent.requests += one.figures.requests;
-                sum.recent.errors += one.figures.status_5xx;
+                let key = InstanceKey::new(&instance.container, &instance.host);
+                instances.entry(key).or_default().add(one);
             }
         }
         Self {
@@ -69,13 +130,13 @@ impl Routed {
     pub(crate) fn since<'a>(
         &'a self,
         earlier: &'a Self,
-    ) -> impl Iterator<Item = (&'a String, Tally)> {
+    ) -> impl Iterator<Item = (&'a InstanceKey, Tally)> {
         let all = self.instances.iter();
         all.map(|(name, one)| (name, difference(one.total, earlier.of_instance(name).total)))
     }
 
     /// An instance that an observation lacks has no requests there, so nothing excuses its errors.
-    fn of_instance(&self, name: &str) -> Requests {
+    pub(crate) fn of_instance(&self, name: &InstanceKey) -> Requests {
         self.instances.get(name).copied().unwrap_or_default()
     }
 
@@ -103,9 +164,22 @@ impl Routed {
         }
     }
 
+    /// Takes the requests of the `last_seconds` as the usual ones if they show that all errors have ended, and says so.
+    pub(crate) fn adopt_recovery(&mut self, last_seconds: &Self) -> bool {
+        let has_recovered =
+            !last_seconds.has_errors() && self.front_ends == last_seconds.front_ends;
+        for (key, one) in self.instances.iter_mut().filter(|_| has_recovered) {
+            let now = last_seconds.of_instance(key).recent;
+            if now.requests > 0 {
+                one.recent = now;
+            }
+        }
+        has_recovered
+    }
+
     /// Describes an instance whose share of 5xx since an `earlier` observation is clearly above its share `before` the change.
     pub(crate) fn failing(&self, earlier: &Self, before: &Self) -> Option<String> {
-        let usual = |name: &str| before.of_instance(name).recent;
+        let usual = |name: &InstanceKey| before.of_instance(name).recent;
         self.all_failing(earlier, usual)
             .next()
             .map(|(_, text)| text)
@@ -115,8 +189,8 @@ impl Routed {
     pub(crate) fn all_failing<'a>(
         &'a self,
         earlier: &'a Self,
-        usual: impl Fn(&str) -> Tally,
-    ) -> impl Iterator<Item = (&'a String, String)> {
+        usual: impl Fn(&InstanceKey) -> Tally,
+    ) -> impl Iterator<Item = (&'a InstanceKey, String)> {
         self.since(earlier).filter_map(move |(name, now)| {
             let usual = usual(name);
             is_worse(&now, &usual, false).then(|| {
@@ -148,6 +222,12 @@ pub(crate) fn is_failing(now: Tally) -> bool {
     is_worse(&now, &Tally::default(), true) && number(now.errors) > tolerated + chance
 }
 
+/// Whether a few requests have failed no more often than those of the route's other instances. Many errors are never excused:
+/// the others may run the same bad version, or suffer from it.
+pub(crate) fn is_shared(own: Tally, siblings: Tally) -> bool {
+    own.requests < FEW && siblings.errors > 0 && !is_worse(&own, &siblings, true)
+}
+
 pub(crate) fn is_worse(new: &Tally, old: &Tally, is_last: bool) -> bool {
     let (requests, earlier) = (number(new.requests), number(old.requests.max(1)));
     let share = number(old.errors) / earlier;
@@ -161,6 +241,21 @@ pub(crate) fn is_worse(new: &Tally, old: &Tally, is_last: bool) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn siblings_serve_the_same_route_on_another_host() {
+        let one = |container, host, serves, requests| serde_json::json!({"instance": {"container": container, "host": host}, "serves": serves, "requests": requests});
+        let own = [
+            one("new", "a", true, 1),
+            one("old", "a", true, 2),
+            one("new", "b", true, 4),
+            one("gone", "b", false, 8),
+        ];
+        let routes = serde_json::json!({"routes": [{"instances": own}, {"instances": [one("other", "b", true, 16)]}]});
+        let key = serde_json::from_str(r#""new on a""#).unwrap();
+        let found = Requests::of_siblings(&serde_json::from_value(routes).unwrap(), &[key]);
+        assert_eq!(found.recent.requests, 4);
+    }
 
     #[test]
     fn a_few_errors_are_no_failure() {

@@ -55,7 +55,7 @@ pub struct Args {
     /// Which images to pull [default: by pull_policy, or else all but local ones and those that would need --yes]
     #[arg(long, value_name = "WHEN")]
     pub(crate) pull: Option<Pull>,
-    /// How long a new container may take to become ready, and a job to end; 0 for no limit [default: 60s or what its health check needs; no limit for a job]
+    /// How long a new container may take to become ready, and a job to end; 0 for no limit [default: 60s, or what its health check or an upgrade of its data needs; no limit for a job]
     #[arg(long, value_name = "DURATION", value_parser = syntax::duration::limit)]
     pub(crate) timeout: Option<Duration>,
     /// How long requests in flight may delay the stop of the old version

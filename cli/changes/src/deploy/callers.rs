@@ -5,22 +5,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use agent::Failure;
-use catalog::traffic::Tally;
+use catalog::agent::Agent;
+use catalog::fleet::{HOSTS_PREFIX, Host};
+use catalog::record::Record;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
-use crate::baseline;
 use crate::deploy::context::Deployer;
-use crate::deploy::decide::baseline::Answers;
+use crate::deploy::decide::baseline::{Answers, Baseline};
+use crate::deploy::decide::callers::{Callee, Fleet, failing, restart_chain};
 use crate::deploy::decide::container::Container;
 use crate::deploy::decide::options::Peer;
 use crate::deploy::decide::probe::Target;
 use crate::deploy::decide::trial::STEADY;
 use crate::deploy::observer::Callers;
-use crate::deploy::prober::{Prober, measure};
+use crate::deploy::prober::Prober;
 use crate::deploy::terminal::say;
 use crate::deploy::watchdog::Watchdog;
-use crate::errors::is_failing;
+use crate::errors::{InstanceKey, Routed};
 use crate::store::POLL_INTERVAL;
 
 /// The running, routed containers of some services.
@@ -63,7 +65,7 @@ impl Deployer<'_> {
                 .targets
                 .extend(Target::all_of(&one, forecast.records.values()));
             for record in forecast.records.into_values() {
-                let instance = format!("{} on {}", one.name(), record.node);
+                let instance = InstanceKey::new(one.name(), &record.node);
                 instances
                     .entry(one.service().to_owned())
                     .or_default()
@@ -81,56 +83,41 @@ impl Deployer<'_> {
         Ok(routes)
     }
 
-    /// Which routes of these services answer now.
-    pub(crate) async fn answers(
-        self,
-        is_wanted: impl Fn(&str) -> bool,
-    ) -> Result<Answers, Failure> {
-        let mut answers = Answers::default();
-        for (target, result) in measure(self.routes_of(is_wanted).await?.targets).await {
-            answers.add(&target, target.fault(&result).is_none());
-        }
-        Ok(answers)
-    }
-
-    /// Those of these services whose clients keep getting 5xx from a container, each with a description. The command's own
-    /// requests try only one path.
-    pub(crate) async fn failing_clients(
-        self,
-        is_wanted: impl Fn(&str) -> bool,
-    ) -> Result<Vec<(String, String)>, Failure> {
-        let routes = self.routes_of(is_wanted).await?;
-        if routes.peers.is_empty() {
-            return Ok(Vec::new());
-        }
-        let mut first = self.observe_with(&[], &[], &routes.callers).await?.routed();
-        let mut last = first.clone();
-        let observe = async || {
-            let observation = self.observe_with(&[], &[], &routes.callers).await;
-            last = observation.unwrap_or_default().routed();
-            last.clone()
+    /// The routes outside the project, which may call a service through a link.
+    pub(crate) async fn distant_targets(self) -> Result<Vec<Target>, Failure> {
+        let (node, registry) = (&self.context.node, &self.claim.registry);
+        let records = registry.below(&node.registry).await?.into_values();
+        // A store that refuses these has no fleet.
+        let hosts = registry
+            .below(HOSTS_PREFIX)
+            .await
+            .unwrap_or_default()
+            .into_values();
+        let agents = registry
+            .below(catalog::agent::PREFIX)
+            .await
+            .unwrap_or_default();
+        let reports = agents
+            .values()
+            .filter_map(|json| match Agent::from_json(json)? {
+                Agent::Registrator(status) => status.report,
+                _ => None,
+            });
+        let fleet = Fleet {
+            records: records
+                .filter_map(|json| Record::from_json(&json).ok())
+                .collect(),
+            front_ends: registry.front_ends(node).await?,
+            addresses: hosts
+                .filter_map(|json| Host::from_json(&json))
+                .map(|one| (one.name, one.address))
+                .collect(),
+            link_users: reports
+                .flat_map(|one| one.callers)
+                .flat_map(|one| one.users)
+                .collect(),
         };
-        baseline::complete(&mut first, observe).await;
-        let mut failing = Vec::new();
-        for (name, now) in last.since(&first) {
-            let Some(peer) = routes.peers.iter().find(|one| one.instances.contains(name)) else {
-                continue;
-            };
-            let Tally { requests, errors } = now;
-            let text = format!("answered {errors} of {requests} requests with 5xx");
-            if is_failing(now) {
-                failing.push((
-                    peer.service.clone(),
-                    format!("{name} keeps failing: it {text}"),
-                ));
-            } else if errors > 0 {
-                say(
-                    &peer.service,
-                    &format!("note: {name} {text}, too few to fail this run"),
-                );
-            }
-        }
-        Ok(failing)
+        Ok(fleet.targets(node.name(), &self.context.project.name))
     }
 
     /// Restarts the services whose routes have answered `before` and fail now, since the services in `moved` got other
@@ -155,21 +142,20 @@ impl Deployer<'_> {
     /// Restarts a service, and first the services through which it reaches those in `moved`.
     pub(crate) async fn restart(self, name: &str, moved: &[&str]) -> Result<(), Failure> {
         let (project, engine) = (self.context.project, self.context.engine());
-        let mut chain = Vec::from_iter(project.needs(name).into_iter().filter(|need| {
-            let needs = project.needs(need);
-            !moved.contains(need)
-                && !project.is_job(need)
-                && moved.iter().any(|other| needs.contains(other))
-        }));
-        chain.push(name);
+
         let mut restarted = Vec::new();
-        for service in project.in_order(chain, |_| 0) {
+        for service in restart_chain(project, name, moved) {
             // A container that shares another's network loses it at that one's restart.
             let mut containers = self.context.of_group(service).await?;
             containers.retain(|one| {
                 (one.is_running() || one.is_restarting()) && !one.is_among(&restarted)
             });
             for one in containers.chunks(1) {
+                let before = Baseline::new(
+                    &self.observe(one, &[]).await?,
+                    Routed::default(),
+                    Answers::default(),
+                );
                 let watchdog = Watchdog::for_restart(one);
                 // A failure shows when its route is requested.
                 let runs = engine.stop(one).await.is_ok() && engine.start(one).await.is_ok();
@@ -177,9 +163,7 @@ impl Deployer<'_> {
                     watchdog.dismiss();
                 }
                 if runs && project.group(service).len() == 1 {
-                    let _ = self
-                        .await_ready(one, &BTreeSet::new(), Duration::ZERO)
-                        .await?;
+                    let _ = self.await_ready(one, &before, Duration::ZERO).await?;
                 }
             }
             restarted.extend(containers);
@@ -191,19 +175,18 @@ impl Deployer<'_> {
     /// A reload has no gap, and also reaches the paths that the command does not request.
     pub(crate) async fn reload_nginx(self, name: &str) -> Result<(), Failure> {
         let (context, containers) = (self.context, self.context.containers().await?);
-        let (group, has_route) = (
-            context.project.group(name),
-            context.has_route(name, &containers),
-        );
+        let callee = Callee {
+            project: context.project,
+            name,
+            has_route: context.has_route(name, &containers),
+        };
         let own = containers.iter().filter(|one| one.service() == name);
         let networks = BTreeSet::from_iter(
             own.flat_map(Container::networks)
                 .map(|(network, _)| network),
         );
         for one in &containers {
-            let may_call = !group.contains(&one.service())
-                && (context.project.needs(one.service()).contains(name)
-                    || (!has_route && !context.project.needs(name).contains(one.service())))
+            let may_call = callee.may_be_behind(one.service())
                 && one
                     .networks()
                     .any(|(network, _)| networks.contains(network));
@@ -247,10 +230,7 @@ impl Deployer<'_> {
                     .filter(|target| before.expects(target)),
             );
             let span = started.elapsed().saturating_sub(grace);
-            let open = probes.iter().filter(|probe| probe.passed.is_none());
-            let failing =
-                open.map(|probe| Some((probe.target.service.clone(), probe.failure_within(span)?)));
-            if let Some(failing) = failing.collect::<Option<Vec<_>>>() {
+            if let Some(failing) = failing(&probes, span) {
                 return Ok(down.into_iter().chain(failing).collect());
             }
             sleep(POLL_INTERVAL).await;

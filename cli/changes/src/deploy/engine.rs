@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use syntax::percent::component;
 use tokio::time::timeout;
 
+use crate::deploy::decide::activity::Activity;
 use crate::deploy::decide::container::Container;
 use crate::deploy::decide::image::split_tag;
 
@@ -190,18 +191,49 @@ impl Engine<'_> {
         })
     }
 
-    /// Starts a command in a container, and does not wait for it.
-    pub(crate) async fn exec(self, container: &Container, words: &Value) -> Result<(), Failure> {
-        let created = self
-            .post(
-                &format!("/containers/{}/exec", container.id()),
-                Some(&json!({"Cmd": words})),
-            )
+    /// Starts a command in a container, and returns an id for [`Self::exec_status`].
+    pub(crate) async fn exec(
+        self,
+        container: &Container,
+        words: &Value,
+    ) -> Result<String, Failure> {
+        let path = format!("/containers/{}/exec", container.id());
+        let created = self.post(&path, Some(&json!({"Cmd": words}))).await?;
+        let id = Container(created).id().to_owned();
+        self.post(&format!("/exec/{id}/start"), Some(&json!({"Detach": true})))
             .await?;
-        let path = format!("/exec/{}/start", Container(created).id());
-        self.post(&path, Some(&json!({"Detach": true})))
-            .await
-            .map(drop)
+        Ok(id)
+    }
+
+    /// `None` while it runs, and if the engine does not tell.
+    pub(crate) async fn exec_status(self, id: &str) -> Option<i64> {
+        let found = self.get(&format!("/exec/{id}/json")).await.ok()??;
+        found["ExitCode"]
+            .as_i64()
+            .filter(|_| found["Running"] == false)
+    }
+
+    /// Figures that the engine lacks are zero.
+    pub(crate) async fn activity(self, container: &Container) -> Activity {
+        let path = format!(
+            "/containers/{}/stats?stream=false&one-shot=true",
+            container.id()
+        );
+        let stats = self.get(&path).await.ok().flatten().unwrap_or_default();
+        let transfers = stats["blkio_stats"]["io_service_bytes_recursive"].as_array();
+        let writes = transfers
+            .into_iter()
+            .flatten()
+            .filter(|one| one["op"] == "write" || one["op"] == "Write");
+        Activity {
+            log: self.read_log(container, true).await,
+            cpu: Duration::from_nanos(
+                stats["cpu_stats"]["cpu_usage"]["total_usage"]
+                    .as_u64()
+                    .unwrap_or(0),
+            ),
+            written_bytes: writes.filter_map(|one| one["value"].as_u64()).sum(),
+        }
     }
 
     /// Stops each container with its own signal and timeout.
@@ -249,8 +281,12 @@ impl Engine<'_> {
 
     /// The last lines of a container's log; empty if its log driver keeps none.
     pub(crate) async fn log(self, container: &Container) -> String {
+        self.read_log(container, false).await
+    }
+
+    async fn read_log(self, container: &Container, has_times: bool) -> String {
         let path = format!(
-            "/containers/{}/logs?stdout=true&stderr=true&tail={LOG_LINES}",
+            "/containers/{}/logs?stdout=true&stderr=true&tail={LOG_LINES}&timestamps={has_times}",
             container.id()
         );
         let body = self

@@ -11,10 +11,14 @@ use crate::baseline;
 use crate::deploy::callers::Routes;
 use crate::deploy::context::Deployer;
 use crate::deploy::decide::baseline::{Answers, Baseline};
+use crate::deploy::decide::callers::Callee;
 use crate::deploy::decide::container::Container;
-use crate::deploy::decide::options::Options;
+use crate::deploy::decide::observation::Observation;
+use crate::deploy::decide::options::{Options, Peer};
+use crate::deploy::decide::probe::Target;
 use crate::deploy::decide::trial::{Decision, Trial};
-use crate::deploy::prober::Prober;
+use crate::deploy::early_check::EarlyChecks;
+use crate::deploy::prober::{Prober, measure};
 use crate::deploy::terminal::say;
 use crate::deploy::update::{Change, Others};
 use crate::errors::SETTLE;
@@ -31,29 +35,18 @@ impl Deployer<'_> {
         let (context, name) = (self.context, change.name.as_str());
         let mut routes = self.peers(name, others).await?;
         let new = [&change.created[..], &change.kept].concat();
-        let is_called = !context.has_route(name, &new)
-            || context.project.has_dependents(name)
-            || change.point.is_some();
         options.peers = std::mem::take(&mut routes.peers);
-        for peer in &mut options.peers {
-            // A link finds the new containers by itself, so a restart would only keep a bad version longer.
-            peer.is_direct_caller = context.project.needs(&peer.service).contains(name)
-                || (is_called && !change.is_linked);
-            peer.is_pending = others.pending.contains(peer.service.as_str())
-                && (peer.is_direct_caller || !change.is_linked);
-        }
-        options.restarts = change.kept.iter().map(Container::restarts).sum();
+        let distant = self.complete(&mut options, change, &new, others).await?;
         // A container that serves already, as after a killed run, goes on doing so.
         let staged = &self.claim.held(name, &change.created)[..];
+        let mut checks = EarlyChecks::new(name, if change.old.is_empty() { staged } else { &[] });
+        let (mut sample_at, mut restarts_seen) = (SETTLE / 2, 0);
         let mut trial = Trial::new(options, change.baseline.clone());
         let (mut prober, mut now) = (Prober::default(), Duration::ZERO);
         let (mut has_admitted, mut has_shifted, mut has_stopped) = (false, false, false);
         loop {
             if context.is_interrupted() {
-                return Ok(Decision::Failed(
-                    Failure::new("the command was interrupted")
-                        .hint("run it again to update the service"),
-                ));
+                return Ok(trial.interrupt(now));
             }
             let (old, new_stage) = trial.stages();
             if new_stage != Stage::Held && !std::mem::replace(&mut has_admitted, true) {
@@ -73,37 +66,106 @@ impl Deployer<'_> {
                 && trial.stops_old()
                 && !std::mem::replace(&mut has_stopped, true)
             {
-                patiently(async || context.engine().stop(&change.old).await).await?;
-                self.reload_nginx(name).await?;
-                say(name, "watching the new version alone");
+                self.stop_old(change).await?;
             }
             let started = Instant::now();
             sleep(POLL_INTERVAL).await;
             let mut observation = self
                 .observe_with(&change.old, &new, &routes.callers)
                 .await?;
+            checks
+                .follow(self, &change.baseline, &mut observation)
+                .await;
+            if !trial.has_started && now >= sample_at {
+                sample_at = now + SETTLE;
+                self.sample_activity(&new, &mut observation).await;
+            }
+            let mut restarts = others.restarts.lock().await;
+            if std::mem::replace(&mut restarts_seen, *restarts) != *restarts {
+                trial.excuse_callers(now);
+                routes.targets = self.peers(name, others).await?.targets;
+            }
             let own = observation.new.iter().flat_map(|one| &one.targets);
             let targets = own
                 .chain(&routes.targets)
-                .filter(|target| change.baseline.answers.expects(target));
+                .chain(&distant)
+                .filter(|target| trial.wants(target, &observation));
             observation.probes = prober.follow(targets);
             // Only the time with a view of the service counts as watched.
             now += started.elapsed().min(SETTLE);
             let decision = trial.step(now, &observation);
-            match decision {
-                None if trial.is_reached(&observation) => self.admitted(name).await?,
-                Some(Decision::Provisional(_)) => self.admitted(name).await?,
-                _ => {}
+            // A line about a new phase follows the change of the stages.
+            if decision.is_some() {
+                trial.lines.drain(..).for_each(|line| say(name, &line));
             }
-            let Some(decision) = decision else {
+            if let Some(Decision::Restart(peer)) = &decision {
+                Box::pin(self.restart(peer, &context.project.group(name))).await?;
+                *restarts += 1;
                 continue;
-            };
-            trial.lines.drain(..).for_each(|line| say(name, &line));
-            let Decision::Restart(peer) = decision else {
+            }
+            drop(restarts);
+            if decision
+                .as_ref()
+                .map_or(trial.is_reached(&observation), |one| {
+                    matches!(one, Decision::Provisional(_))
+                })
+            {
+                self.admitted(name).await?;
+            }
+            if let Some(decision) = decision {
                 return Ok(decision);
-            };
-            Box::pin(self.restart(&peer, &context.project.group(name))).await?;
-            routes.targets = self.peers(name, others).await?.targets;
+            }
+        }
+    }
+
+    /// Adds what a trial must know about the `new` containers and their callers. Returns the targets outside the project.
+    async fn complete(
+        self,
+        options: &mut Options,
+        change: &Change,
+        new: &[Container],
+        others: &Others<'_>,
+    ) -> Result<Vec<Target>, Failure> {
+        let (context, name) = (self.context, change.name.as_str());
+        let callee = Callee {
+            project: context.project,
+            name,
+            has_route: context.has_route(name, new),
+        };
+        for peer in &mut options.peers {
+            callee.classify(
+                peer,
+                change.point.is_some(),
+                change.is_linked,
+                &others.pending,
+            );
+        }
+        let distant = match change.is_linked {
+            true => patiently(async || self.distant_targets().await).await?,
+            false => Vec::new(),
+        };
+        options.peers.extend(distant.iter().map(|one| Peer {
+            service: one.service.clone(),
+            ..Peer::default()
+        }));
+        options.has_data = new.iter().any(|one| one.has_data(context.project));
+        options.has_new_neighbour = others.has_first_start;
+        options.restarts = change.kept.iter().map(Container::restarts).sum();
+        Ok(distant)
+    }
+
+    async fn stop_old(self, change: &Change) -> Result<(), Failure> {
+        patiently(async || self.context.engine().stop(&change.old).await).await?;
+        self.reload_nginx(&change.name).await?;
+        say(&change.name, "watching the new version alone");
+        Ok(())
+    }
+
+    async fn sample_activity(self, new: &[Container], observation: &mut Observation) {
+        for (one, state) in new.iter().zip(&mut observation.new) {
+            if one.has_data(self.context.project) {
+                state.activity = Some(self.context.engine().activity(one).await);
+            }
         }
     }
 
@@ -124,13 +186,18 @@ impl Deployer<'_> {
                     .unwrap_or_default()
                     .routed()
             };
-            if routed.has_errors() {
+            if !self.has_recovered(&mut routed, old, &callers).await? {
                 say(name, baseline::WAITING);
+                baseline::complete(&mut routed, observe).await;
             }
-            baseline::complete(&mut routed, observe).await;
-            answers = self
-                .answers(|other| !others.starting.contains(other))
-                .await?;
+            let group = self.context.project.group(name);
+            let is_wanted =
+                |other: &str| group.contains(&other) || !others.starting.contains(other);
+            let mut targets = self.routes_of(is_wanted).await?.targets;
+            if observation.is_linked() {
+                targets.extend(patiently(async || self.distant_targets().await).await?);
+            }
+            answers = Answers::of(&measure(targets).await);
         }
         Ok(Baseline::new(&observation, routed, answers))
     }

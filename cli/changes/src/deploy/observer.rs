@@ -7,26 +7,33 @@ use agent::Failure;
 use catalog::drain::Reports;
 use catalog::overrides::Stage;
 use catalog::record::{Record, State};
+use catalog::traffic::STEP_SECONDS;
 use catalog::usage;
 use registrator::node::{drain_waits, reports};
 use tokio::time::{Instant, sleep};
 
 use crate::deploy::context::Deployer;
+use crate::deploy::decide::baseline::Baseline;
 use crate::deploy::decide::container::Container;
 use crate::deploy::decide::drain::{Drain, Limits};
 use crate::deploy::decide::observation::{ContainerState, Observation};
+use crate::deploy::decide::options::Options;
 use crate::deploy::decide::probe::Target;
+use crate::deploy::decide::readiness::Startup;
+use crate::deploy::early_check::EarlyChecks;
+use crate::deploy::prober::Prober;
 use crate::deploy::terminal::say;
-use crate::errors::{Routed, SETTLE};
+use crate::errors::{InstanceKey, Requests, Routed, SETTLE};
 use crate::store::{POLL_INTERVAL, patiently};
 
 /// The routed containers whose requests an observation counts beside the service's own.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Callers {
     /// The names under which they are registered.
     pub(crate) services: BTreeSet<String>,
-    /// Their names in [`Routed`].
-    pub(crate) instances: BTreeSet<String>,
+    pub(crate) instances: BTreeSet<InstanceKey>,
+    /// The window of the recent requests, if it is not a minute.
+    pub(crate) seconds: Option<u32>,
 }
 
 /// What one observation has read from the store.
@@ -55,40 +62,61 @@ impl Deployer<'_> {
         patiently(async || self.observe_once(old, new, callers).await).await
     }
 
-    /// Waits until containers are healthy and listen, also on the ports that were `open` before. `elapsed` is the part of their
-    /// time that has passed already. The inner error says why one does not.
+    /// Waits until containers are as ready as they were `before`. `elapsed` is the part of their time that has passed already.
+    /// The inner error says why one is not.
     pub(crate) async fn await_ready(
         self,
         containers: &[Container],
-        open: &BTreeSet<u16>,
+        before: &Baseline,
         elapsed: Duration,
     ) -> Result<Result<(), Failure>, Failure> {
+        self.await_ready_with(containers, before, elapsed, EarlyChecks::default())
+            .await
+    }
+
+    pub(crate) async fn await_ready_with(
+        self,
+        containers: &[Container],
+        before: &Baseline,
+        elapsed: Duration,
+        mut checks: EarlyChecks<'_>,
+    ) -> Result<Result<(), Failure>, Failure> {
         let (started, mut has_told) = (Instant::now(), false);
+        let (mut startup, mut prober) = (Startup::default(), Prober::default());
+        let options = Options {
+            timeout: self.context.args.timeout,
+            ..Options::default()
+        };
         loop {
-            let observation = self.observe(&[], containers).await?;
-            let mut all = observation.new.iter();
-            let Some((one, reason)) = all.find_map(|one| {
-                Some((
-                    one,
-                    one.crash()
-                        .or_else(|| one.unready(open))
-                        .or_else(|| one.held_route(&[]))?,
-                ))
-            }) else {
-                return Ok(Ok(()));
+            let mut observation = self.observe(&[], containers).await?;
+            checks.follow(self, before, &mut observation).await;
+            let targets = observation.new.iter().flat_map(|one| &one.targets);
+            let probes = prober.follow(targets.filter(|target| before.answers.expects(target)));
+            let now = elapsed.saturating_add(started.elapsed());
+            let reason = match startup.judge_known(now, &observation, before, &probes, &options) {
+                Ok(Some(reason)) => reason,
+                end => return Ok(end.map(drop)),
             };
-            let is_overdue = elapsed.saturating_add(started.elapsed())
-                >= observation.ready_limit(self.context.args.timeout);
-            if is_overdue || (one.end.is_some() && !one.is_restarting) {
-                return Ok(Err(
-                    Failure::new(reason).hint(format!("see `docker logs {}`", one.name))
-                ));
-            }
             if started.elapsed() >= 2 * SETTLE && !std::mem::replace(&mut has_told, true) {
                 say(containers[0].service(), &format!("waiting: {reason}"));
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// See [`Routed::adopt_recovery`]. `routed` has the last minute of these containers and callers.
+    pub(crate) async fn has_recovered(
+        self,
+        routed: &mut Routed,
+        old: &[Container],
+        callers: &Callers,
+    ) -> Result<bool, Failure> {
+        let last = Callers {
+            seconds: Some(STEP_SECONDS),
+            ..callers.clone()
+        };
+        Ok(!routed.has_errors()
+            || routed.adopt_recovery(&self.observe_with(old, &[], &last).await?.routed()))
     }
 
     /// Takes containers out of traffic, and waits for their requests.
@@ -199,6 +227,7 @@ impl Deployer<'_> {
         let mut state = ContainerState {
             name: container.name().to_owned(),
             check_time: container.check_time(),
+            is_on_host_network: container.text("/HostConfig/NetworkMode") == "host",
             ..ContainerState::default()
         };
         let forecast = self
@@ -239,6 +268,7 @@ impl Deployer<'_> {
                 state.check_time.max(forecast.check_time),
             );
             (state.health, state.unrouted) = (Some(forecast.health), forecast.unrouted);
+            state.listening = forecast.listening;
             (state.open_ports, state.drain_delay) = (forecast.open_ports, forecast.drain_delay);
         }
         // Read last, so that a crash does not pass for a missing record.
@@ -274,7 +304,7 @@ impl Deployer<'_> {
         let is_linked = observation.is_linked();
         // An empty list stands for all services.
         let services = Vec::from_iter(services.into_iter().filter(|_| !is_linked));
-        let summary = match self.claim.registry.traffic(services).await {
+        let summary = match self.claim.registry.traffic(services, callers.seconds).await {
             Ok(summary) => summary,
             Err(reason) => {
                 observation.uncounted = Some(reason);
@@ -302,6 +332,11 @@ impl Deployer<'_> {
                 }
             }
         }
+        let keys = old
+            .iter()
+            .chain(new)
+            .map(|one| InstanceKey::new(one.name(), self.context.node.name()));
+        observation.siblings = Requests::of_siblings(&summary, &Vec::from_iter(keys));
         observation.callers = Routed::of(
             &summary,
             &Vec::from_iter(old.iter().chain(new).map(Container::id)),

@@ -8,7 +8,7 @@ use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::deploy::decide::probe::{Probe, Target};
+use crate::deploy::decide::probe::{Probe, Response, Target};
 
 /// For a first measurement. A slower route is not judged by these requests.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -24,6 +24,7 @@ struct Results {
     passed: Option<Instant>,
     failures: Vec<(Instant, Instant)>,
     reason: String,
+    status: Option<u16>,
 }
 
 /// Dropping it ends the requests.
@@ -54,6 +55,7 @@ impl Prober {
                     .map(|(start, end)| (start.elapsed(), end.elapsed()))
                     .collect(),
                 reason: results.reason.clone(),
+                status: results.status,
             }
         };
         self.0.iter().map(probe).collect()
@@ -61,7 +63,7 @@ impl Prober {
 }
 
 /// Requests each target, and a second time if it has not passed.
-pub(crate) async fn measure(targets: Vec<Target>) -> Vec<(Target, Result<u16, String>)> {
+pub(crate) async fn measure(targets: Vec<Target>) -> Vec<Response> {
     let all = targets.into_iter().map(|target| async move {
         let mut result = request(&target, FIRST_TIMEOUT).await;
         if target.fault(&result).is_some() {
@@ -75,20 +77,24 @@ pub(crate) async fn measure(targets: Vec<Target>) -> Vec<(Target, Result<u16, St
 async fn repeat(target: Target, results: watch::Sender<Results>) {
     while !results.is_closed() {
         let started = Instant::now();
-        let fault = target.fault(&request(&target, TIMEOUT).await);
+        let result = request(&target, TIMEOUT).await;
+        let fault = target.fault(&result);
         let pause = if fault.is_some() {
             PAUSE_AFTER_FAILURE
         } else {
             PAUSE
         };
-        results.send_modify(|results| match fault {
-            None => (results.passed, results.failures) = (Some(started), Vec::new()),
-            Some(reason) => {
-                if results.failures.len() == FAILURES_MAX {
-                    results.failures.remove(0);
+        results.send_modify(|results| {
+            results.status = result.ok();
+            match fault {
+                None => (results.passed, results.failures) = (Some(started), Vec::new()),
+                Some(reason) => {
+                    if results.failures.len() == FAILURES_MAX {
+                        results.failures.remove(0);
+                    }
+                    results.failures.push((started, Instant::now()));
+                    results.reason = reason;
                 }
-                results.failures.push((started, Instant::now()));
-                results.reason = reason;
             }
         });
         sleep(pause).await;

@@ -19,7 +19,7 @@ use store_client::link::{Link, Retry};
 use store_client::mirror::KeyRange;
 use store_client::ops::{self, Operation};
 use store_client::session::Session;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, RwLock};
 use tokio::time::{Instant, sleep};
 
 use crate::deploy::decide::container::Container;
@@ -43,8 +43,12 @@ pub(crate) struct Claim {
     session: Session,
     /// The create revision of the project's key. Every write depends on it.
     revision: i64,
-    /// The stages in the store; `None` after a write with an unknown outcome. The lock keeps the writes in order.
-    written: Mutex<Option<Stages>>,
+    /// The value in the store; `None` after a write with an unknown outcome. The lock keeps the writes in order.
+    written: Mutex<Option<String>>,
+    /// The ids for [`Override::checked`], each with its service.
+    checked: RefCell<BTreeMap<String, String>>,
+    /// The way back moves an image's tag for a moment. No other update may create a container then.
+    pub(crate) tags: RwLock<()>,
     /// The stages that the run wants, by service.
     wanted: RefCell<BTreeMap<String, Stages>>,
     /// By service.
@@ -93,9 +97,14 @@ impl Registry {
         Ok(reports.front_ends().collect())
     }
 
-    pub(crate) async fn traffic(&self, services: Vec<String>) -> Result<Summary, String> {
+    pub(crate) async fn traffic(
+        &self,
+        services: Vec<String>,
+        seconds: Option<u32>,
+    ) -> Result<Summary, String> {
         let query = Query {
             services,
+            seconds: seconds.unwrap_or(Query::default().seconds),
             ..Query::default()
         };
         store_client::traffic::read(&self.link.client().kv_client(), &query).await
@@ -171,7 +180,8 @@ impl Registry {
             .await
             .map_err(unreachable)?;
         let key = self.project_key(project);
-        let put = ops::put(&key, running(Stages::new()), session.lease());
+        let empty = running(Stages::new(), BTreeSet::new());
+        let put = ops::put(&key, empty.clone(), session.lease());
         let request = ops::txn([ops::absent(&key)], [put], []);
         let mut waits_since = None;
         loop {
@@ -191,7 +201,9 @@ impl Registry {
                     project,
                     session,
                     revision,
-                    written: Mutex::new(Some(Stages::new())),
+                    written: Mutex::new(Some(empty)),
+                    checked: RefCell::default(),
+                    tags: RwLock::default(),
                     wanted: RefCell::default(),
                     gaps: RefCell::default(),
                 });
@@ -267,12 +279,23 @@ impl Claim {
             .is_some_and(|stages| stages.values().any(|stage| *stage == Stage::Held))
     }
 
+    /// Notes that a container's health check has passed. That is written with the next stages, and ends with the last.
+    pub(crate) fn note_checked(&self, service: &str, container: &Container) {
+        self.checked
+            .borrow_mut()
+            .insert(container.id().to_owned(), service.to_owned());
+    }
+
     async fn set_stages(&self, service: &str, stages: Stages) -> Result<(), Failure> {
+        self.checked
+            .borrow_mut()
+            .retain(|_, own| own != service || !stages.is_empty());
         self.wanted.borrow_mut().insert(service.to_owned(), stages);
         let mut written = self.written.lock().await;
         let all = Stages::from_iter(self.wanted.borrow().values().flat_map(Stages::clone));
+        let all = running(all, self.checked.borrow().keys().cloned().collect());
         if written.take().as_ref() != Some(&all) {
-            let put = ops::put(self.key(), running(all.clone()), self.session.lease());
+            let put = ops::put(self.key(), all.clone(), self.session.lease());
             patiently(async || self.write(put.clone()).await).await?;
         }
         *written = Some(all);
@@ -344,11 +367,15 @@ fn stages(groups: &[(&[Container], Stage)]) -> Stages {
         .collect()
 }
 
-fn running(stages: Stages) -> String {
-    value(
-        format!("muster deploy, process {}", std::process::id()),
+fn running(stages: Stages, checked: BTreeSet<String>) -> String {
+    let reason = Some(format!("muster deploy, process {}", std::process::id()));
+    Override {
+        reason,
         stages,
-    )
+        checked,
+        ..Override::default()
+    }
+    .to_json()
 }
 
 fn value(reason: String, stages: Stages) -> String {

@@ -2,49 +2,33 @@
 //! A step that fails stops only those that depend on it or share its new image. `summary.rs` then says which version of each
 //! service runs.
 
+mod review;
 mod routes;
 mod summary;
+mod updates;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use agent::Failure;
-use tokio::time::{Instant, sleep};
+use futures::future::join_all;
 
+use self::updates::Update;
 use crate::deploy::context::{Context, Deployer};
-use crate::deploy::decide::baseline::Answers;
+use crate::deploy::decide::baseline::{Answers, Baseline};
 use crate::deploy::decide::container::Container;
-use crate::deploy::decide::observation::Observation;
 use crate::deploy::decide::order::Order;
 use crate::deploy::decide::plan::{Action, Step};
-use crate::deploy::decide::probe::{Target, is_outage};
+use crate::deploy::decide::probe::Response;
+use crate::deploy::decide::progress::{Candidate, Progress, is_crashing, together};
 use crate::deploy::images::new_image;
 use crate::deploy::planner::{Plan, facts, not_updated, subject};
 use crate::deploy::prober::measure;
 use crate::deploy::registry::Claim;
-use crate::deploy::restore_point::{RestorePoint, age};
+use crate::deploy::restore_point::age;
 use crate::deploy::terminal::{report, say};
-use crate::deploy::update::{Change, Others, Outcome, with_outcome};
+use crate::deploy::update::{Change, with_outcome};
 use crate::deploy::watchdog::Watchdog;
-use crate::errors::{Routed, SETTLE};
-
-/// A container that its restart policy has started this recently must show that it stays up.
-const CRASH_LOOP_UPTIME: Duration = Duration::from_secs(10);
-
-/// How far a service has come.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Progress {
-    /// It had no change, and has not been checked.
-    Unchanged,
-    /// It had no change, and is ready.
-    Checked,
-    /// It is judged when another service needs it, or at the end. It may need a service that starts later.
-    Starting,
-    Done,
-    Failed,
-    /// It depends on a service that has failed, or would get the new image of one.
-    Skipped,
-}
 
 pub(crate) struct Run<'a, 'c> {
     context: &'a mut Context<'c>,
@@ -56,8 +40,12 @@ pub(crate) struct Run<'a, 'c> {
     provisional: Vec<Change>,
     /// The new images whose updates have failed, by id, each with that service.
     rejected: BTreeMap<String, String>,
+    /// The layers of the images with which an update has passed.
+    proven: BTreeSet<String>,
     /// The routes of the project before the first step.
-    answers: Answers,
+    responses: Vec<Response>,
+    /// Whether a container was left to its upgrade. No caller is restarted then, since that might stop it.
+    has_left: bool,
     has_failed: bool,
 }
 
@@ -71,7 +59,9 @@ impl<'a, 'c> Run<'a, 'c> {
             moved: Vec::new(),
             provisional: Vec::new(),
             rejected: BTreeMap::new(),
-            answers: Answers::default(),
+            proven: BTreeSet::new(),
+            responses: Vec::new(),
+            has_left: false,
             has_failed: false,
         }
     }
@@ -109,11 +99,15 @@ impl<'a, 'c> Run<'a, 'c> {
         }
     }
 
-    /// Does the `work` for one service, while the others that have started get traffic once they are ready.
-    fn admitting<T>(&self, name: &str, work: impl Future<Output = T>) -> impl Future<Output = T> {
+    /// Does the `work` for some services, while the others that have started get traffic once they are ready.
+    fn admitting<T>(
+        &self,
+        names: &[&str],
+        work: impl Future<Output = T>,
+    ) -> impl Future<Output = T> {
         let all = self.progress.iter();
-        let started =
-            all.filter(|(other, progress)| **progress == Progress::Starting && **other != name);
+        let started = all
+            .filter(|(other, progress)| **progress == Progress::Starting && !names.contains(other));
         self.deployer()
             .admitting(started.map(|(other, _)| *other).collect(), Box::pin(work))
     }
@@ -121,7 +115,7 @@ impl<'a, 'c> Run<'a, 'c> {
     async fn perform_steps(&mut self) -> Result<(), Failure> {
         let (plan, project) = (self.plan, self.context.project);
         let is_watched = |name: &str| project.services[name].is_watched();
-        self.answers = self.deployer().answers(is_watched).await?;
+        self.responses = measure(self.deployer().routes_of(is_watched).await?.targets).await;
         // A routed orphan keeps serving until its successor does, unless that needs its port or its data.
         let is_late = |one: &Container| self.context.wants_route(one) && !one.holds_resources();
         let (late, early): (Vec<_>, Vec<_>) = plan.orphans.iter().cloned().partition(is_late);
@@ -132,13 +126,28 @@ impl<'a, 'c> Run<'a, 'c> {
             .filter(|step| !step.changed_networks.is_empty());
         self.moved.extend(stopped.map(|step| step.name.as_str()));
         Box::pin(self.context.recreate_networks(&plan.steps)).await?;
-        for step in &plan.steps {
-            self.context.check_interrupt()?;
-            let done = Box::pin(self.perform_step(step)).await;
-            done.map_err(|failure| unfinished(&step.name, failure))?;
+        let mut left = Vec::from_iter(&plan.steps);
+        while !left.is_empty() {
+            let (next, mut updates) = (Box::pin(self.next_steps(&left)).await?, Vec::new());
+            for step in
+                Vec::from_iter(left.extract_if(.., |step| next.contains(&step.name.as_str())))
+            {
+                self.context.check_interrupt()?;
+                let begun = Box::pin(self.perform_step(step)).await;
+                updates.extend(begun.map_err(|failure| unfinished(&step.name, failure))?);
+            }
+            Box::pin(self.update_all(updates)).await?;
         }
-        for step in &plan.steps {
-            Box::pin(self.settle(step)).await?;
+        left.extend(&plan.steps);
+        while !left.is_empty() {
+            let all = left.iter().map(|step| Candidate {
+                name: &step.name,
+                ..Candidate::default()
+            });
+            let next = together(project, &Vec::from_iter(all));
+            let steps =
+                Vec::from_iter(left.extract_if(.., |step| next.contains(&step.name.as_str())));
+            Box::pin(self.settle(&steps)).await?;
         }
         if !self.has_failed {
             self.retire(&project.name, &late).await?;
@@ -146,7 +155,8 @@ impl<'a, 'c> Run<'a, 'c> {
         Ok(())
     }
 
-    async fn perform_step(&mut self, planned: &'a Step) -> Result<(), Failure> {
+    /// An update is only prepared, and returned.
+    async fn perform_step(&mut self, planned: &'a Step) -> Result<Option<Update<'a>>, Failure> {
         let name = planned.name.as_str();
         let mut point = self.context.restore_point(name).await?;
         let resumes = point.is_needed(&self.context.of_group(name).await?)
@@ -155,17 +165,17 @@ impl<'a, 'c> Run<'a, 'c> {
                 Action::Update(Order::StartFirst) | Action::Run | Action::Await | Action::Remove
             );
         if planned.action != Action::Keep && !Box::pin(self.await_dependencies(planned)).await? {
-            return Ok(());
+            return Ok(None);
         }
         let step = match Box::pin(self.revise(planned)).await {
             Ok(step) => step,
             Err(refusal) => {
                 self.fail(name, &not_updated(refusal));
-                return Ok(());
+                return Ok(None);
             }
         };
         if !resumes && self.skip_rejected(name, &step).await? {
-            return Ok(());
+            return Ok(None);
         }
         if !resumes {
             std::mem::take(&mut point)
@@ -179,21 +189,22 @@ impl<'a, 'c> Run<'a, 'c> {
                 Progress::Unchanged
             };
             self.progress.insert(name, progress);
-            return Ok(());
+            return Ok(None);
         }
         self.context.node.refresh().await.map_err(Failure::new)?;
         self.moved.push(name);
+        if resumes || matches!(step.action, Action::Update(_)) {
+            return Ok(Some(Update { name, step, point }));
+        }
         let result = match step.action {
-            _ if resumes => self.update(&step, point).await?,
-            Action::Update(_) => self.update(&step, point).await?,
             Action::Remove => self
                 .retire(name, &[step.old, step.stopped].concat())
                 .await
                 .map(|()| Ok(Progress::Done))?,
-            _ => self.admitting(name, self.start(&step)).await,
+            _ => self.admitting(&[name], self.start(&step)).await,
         };
         self.note(name, result);
-        Ok(())
+        Ok(None)
     }
 
     /// Fails an update to an image that another service has just given up. Nothing counts the errors of a worker.
@@ -213,7 +224,17 @@ impl<'a, 'c> Run<'a, 'c> {
         Ok(true)
     }
 
+    /// Asks Compose again, if an earlier step may have changed its answer.
     async fn revise(&self, planned: &Step) -> Result<Step, Failure> {
+        let is_untouched = planned.action == Action::Keep
+            && planned.changed_networks.is_empty()
+            && self.context.project.services[&planned.name]
+                .parents()
+                .next()
+                .is_none();
+        if self.moved.is_empty() || is_untouched {
+            return Ok(planned.clone());
+        }
         let containers = self.context.containers().await?;
         let subject = subject(self.context, &planned.name, &containers);
         let step = facts(self.context, subject, &[]).await?.revise(planned)?;
@@ -225,39 +246,6 @@ impl<'a, 'c> Run<'a, 'c> {
             Some(gap) => Err(gap.hint("that was not in the plan; deploy again")),
             None => Ok(step),
         }
-    }
-
-    async fn update(
-        &mut self,
-        step: &Step,
-        point: RestorePoint,
-    ) -> Result<Result<Progress, Failure>, Failure> {
-        let mut others = Others::default();
-        for other in &self.plan.steps {
-            match self.progress.get(other.name.as_str()) {
-                None if matches!(other.action, Action::Update(_)) => {
-                    others.pending.insert(other.name.as_str())
-                }
-                Some(Progress::Starting) => others.starting.insert(other.name.as_str()),
-                _ => false,
-            };
-        }
-        // The name may mean the old image again after a failure.
-        let image = new_image(self.context, step).await?;
-        let outcome = self
-            .admitting(&step.name, self.deployer().update(step, point, &others))
-            .await?;
-        match outcome {
-            Outcome::Done => {}
-            Outcome::Provisional(change) => self.provisional.push(*change),
-            Outcome::Failed(fault) => {
-                self.rejected.extend(image.zip(Some(step.name.clone())));
-                // Its callers may have kept the address of the version that went. The last check reports what stays broken.
-                Box::pin(self.deployer().mend_routes(&self.answers, &[&step.name])).await?;
-                return Ok(Err(fault));
-            }
-        }
-        Ok(Ok(Progress::Done))
     }
 
     /// Lets Compose start a service or a job, and waits for the job.
@@ -303,22 +291,25 @@ impl<'a, 'c> Run<'a, 'c> {
         Ok(Progress::Starting)
     }
 
-    /// Returns whether the step may go on. A first start waits only for the conditions of `depends_on`, as in Compose.
+    /// Returns whether the step may go on.
     async fn await_dependencies(&mut self, step: &'a Step) -> Result<bool, Failure> {
         let (name, plan) = (step.name.as_str(), self.plan);
         for (other, need) in &self.context.project.services[name].depends_on {
             let Some(needed) = plan.steps.iter().find(|one| one.name == *other) else {
                 continue;
             };
-            let is_starting = self.progress.get(other.as_str()) == Some(&Progress::Starting);
-            if need.awaits_health() || (is_starting && step.action != Action::Start) {
-                Box::pin(self.settle(needed)).await?;
+            if self
+                .progress
+                .get(other.as_str())
+                .is_some_and(|one| one.is_awaited(need, step.action))
+            {
+                Box::pin(self.settle(&[needed])).await?;
             }
-            let has_failed = matches!(
-                self.progress.get(other.as_str()),
-                Some(Progress::Failed | Progress::Skipped)
-            );
-            if has_failed && need.is_required() {
+            if self
+                .progress
+                .get(other.as_str())
+                .is_some_and(|one| one.blocks(need))
+            {
                 let hint = format!(
                     "mend {other} first; if {name} does not need it, `muster deploy {name}` updates it alone"
                 );
@@ -333,108 +324,66 @@ impl<'a, 'c> Run<'a, 'c> {
         Ok(true)
     }
 
-    /// Judges a service that this run has started, or checks one that it has left as it was.
-    async fn settle(&mut self, step: &'a Step) -> Result<(), Failure> {
+    /// Judges the services that this run has started, and checks those that it has left as they were.
+    async fn settle(&mut self, steps: &[&'a Step]) -> Result<(), Failure> {
+        let names = Vec::from_iter(steps.iter().map(|step| step.name.as_str()));
+        if names
+            .iter()
+            .any(|name| self.progress.get(name) == Some(&Progress::Starting))
+        {
+            self.context.node.refresh().await.map_err(Failure::new)?;
+        }
+        let all = join_all(steps.iter().map(|step| self.settle_one(step)));
+        let results = self.admitting(&names, all).await;
+        for (name, result) in names.into_iter().zip(results) {
+            if let Some(result) = result? {
+                self.note(name, result);
+            }
+        }
+        Ok(())
+    }
+
+    /// `None` if it has been judged already.
+    async fn settle_one(&self, step: &Step) -> Result<Option<Result<Progress, Failure>>, Failure> {
         let name = step.name.as_str();
-        let containers = self.context.of_service(name).await?;
-        let is_crashing = |one: &Container| one.restarts() > 0 && uptime(one) < CRASH_LOOP_UPTIME;
-        if self.progress.get(name) == Some(&Progress::Unchanged)
-            && containers.iter().any(is_crashing)
-        {
-            self.progress.insert(name, Progress::Starting);
-        }
-        let result = match self.progress.get(name) {
-            Some(Progress::Starting) => {
-                self.context.node.refresh().await.map_err(Failure::new)?;
-                self.admitting(name, self.deployer().judge_start(name, step.has_route))
-                    .await?
-                    .map(|()| Progress::Done)
-            }
-            Some(Progress::Unchanged) => {
-                // After a change, it may need time to recover. Otherwise its time began with its start.
-                let age = containers
-                    .iter()
-                    .map(uptime)
-                    .min()
-                    .filter(|_| self.moved.is_empty());
-                let ready = self
-                    .deployer()
-                    .await_ready(&containers, &BTreeSet::new(), age.unwrap_or_default())
-                    .await?;
-                ready.map(|()| Progress::Checked).map_err(|fault| Failure {
-                    message: format!("unchanged, but {}", fault.message),
-                    ..fault
-                })
-            }
-            _ => return Ok(()),
+        let Some(progress @ (Progress::Starting | Progress::Unchanged)) = self.progress.get(name)
+        else {
+            return Ok(None);
         };
-        self.note(name, result);
-        Ok(())
-    }
-
-    /// Every route that answered before must answer now, and no other may be broken.
-    async fn check_project(&mut self) -> Result<(), Failure> {
-        let mut failing = BTreeMap::new();
-        if !self.moved.is_empty() {
-            failing = Box::pin(self.deployer().mend_routes(&self.answers, &self.moved)).await?;
-        }
-        if let Some(text) = failing
-            .values()
-            .next()
-            .filter(|_| !self.provisional.is_empty())
+        let containers = self.context.of_service(name).await?;
+        if *progress == Progress::Starting
+            || containers
+                .iter()
+                .any(|one| is_crashing(one.restarts(), uptime(one)))
         {
-            let moved = Vec::from_iter(self.provisional.iter().map(|one| one.name.clone()));
-            Box::pin(self.undo_provisional(text)).await?;
-            let moved = Vec::from_iter(moved.iter().map(String::as_str));
-            failing = Box::pin(self.deployer().mend_routes(&self.answers, &moved)).await?;
+            let judged = self.deployer().judge_start(name, step.has_route).await?;
+            return Ok(Some(judged.map(|()| Progress::Done)));
         }
-        for change in std::mem::take(&mut self.provisional) {
-            let name = change.name.clone();
-            self.deployer().commit(change).await?;
-            say(&name, "up to date");
-        }
-        for (name, text) in &failing {
-            self.fail_route(
-                name,
-                &format!("{text}, although it answered before this run"),
-            );
-        }
-        let started = Instant::now();
-        let limit = Observation::default().ready_limit(self.context.args.timeout);
-        loop {
-            let is_judged = |name: &str| self.is_judged(name) && !failing.contains_key(name);
-            let mut results = measure(self.deployer().routes_of(is_judged).await?.targets).await;
-            results.retain(|(target, result)| !target.is_check && matches!(result, Ok(500..)));
-            let mut broken = Vec::new();
-            for (target, result) in &results {
-                broken.push(self.is_broken(target, result).await?);
+        // After a change, it may need time to recover. Otherwise its time began with its start.
+        let age = containers
+            .iter()
+            .map(uptime)
+            .min()
+            .filter(|_| self.moved.is_empty());
+        let ready = self
+            .deployer()
+            .await_ready(&containers, &Baseline::default(), age.unwrap_or_default())
+            .await?;
+        Ok(Some(ready.map(|()| Progress::Checked).map_err(|fault| {
+            Failure {
+                message: format!("unchanged, but {}", fault.message),
+                ..fault
             }
-            let may_wait = !self.moved.is_empty()
-                && !self.has_failed
-                && started.elapsed() < limit
-                && !self.context.is_interrupted();
-            if may_wait && broken.contains(&true) {
-                sleep(SETTLE).await;
-                continue;
-            }
-            for ((target, result), is_broken) in results.into_iter().zip(broken) {
-                let text = target.describe(&target.fault(&result).unwrap_or_default());
-                match is_broken {
-                    true => self.fail_route(&target.service, &text),
-                    false => say(&target.service, &format!("note: {text}")),
-                }
-            }
-            return Ok(());
-        }
+        })))
     }
 
-    /// A trial only asks whether a version is worse than the one before, and an earlier run may have left a bad one running.
-    async fn check_clients(&mut self) -> Result<(), Failure> {
-        let is_judged = |name: &str| self.is_judged(name);
-        for (name, text) in self.deployer().failing_clients(is_judged).await? {
-            self.fail_route(&name, &text);
-        }
-        Ok(())
+    /// Restarts the callers that have lost one of the `moved` services. Returns those that still fail.
+    async fn mend_routes(&self, moved: &[&str]) -> Result<BTreeMap<String, String>, Failure> {
+        let (before, moved) = (
+            Answers::of(&self.responses),
+            if self.has_left { &[] } else { moved },
+        );
+        Box::pin(self.deployer().mend_routes(&before, moved)).await
     }
 
     /// Whether the last checks apply to a service.
@@ -442,34 +391,6 @@ impl<'a, 'c> Run<'a, 'c> {
         let progress = self.progress.get(name);
         matches!(progress, Some(Progress::Done | Progress::Checked))
             && self.context.project.services[name].is_watched()
-    }
-
-    /// Whether a 5xx for the command's request means that clients are not served.
-    async fn is_broken(
-        &self,
-        target: &Target,
-        result: &Result<u16, String>,
-    ) -> Result<bool, Failure> {
-        let containers = self.context.of_service(&target.service).await?;
-        let Some(container) = containers.iter().find(|one| one.name() == target.container) else {
-            return Ok(true);
-        };
-        let counts = self
-            .claim
-            .registry
-            .traffic(Vec::new())
-            .await
-            .unwrap_or_default();
-        let name = format!("{} on {}", target.container, self.context.node.name());
-        let recent = Routed::of(&counts, &[])
-            .instances
-            .remove(&name)
-            .unwrap_or_default()
-            .recent;
-        let is_healthy = container.text("/State/Health/Status") == "healthy";
-        Ok(result
-            .as_ref()
-            .is_ok_and(|status| is_outage(*status, recent, is_healthy)))
     }
 
     async fn undo_provisional(&mut self, cause: &str) -> Result<(), Failure> {

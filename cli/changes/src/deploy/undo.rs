@@ -1,7 +1,6 @@
 //! The way back, after a verdict and after a killed run alike.
 //! No container that may have requests is removed before another one can take them, and nothing of the rejected file runs.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use agent::Failure;
@@ -15,6 +14,7 @@ use crate::deploy::decide::container::Container;
 use crate::deploy::decide::drain::Limits;
 use crate::deploy::decide::observation::{ContainerState, Observation};
 use crate::deploy::decide::trial::STEADY;
+use crate::deploy::early_check::EarlyChecks;
 use crate::deploy::restore_point::RestorePoint;
 use crate::deploy::terminal::say;
 use crate::deploy::update::{Change, with_outcome};
@@ -56,6 +56,19 @@ impl Deployer<'_> {
         }
         self.finish(&name).await?;
         Ok(with_outcome(fault, &outcome))
+    }
+
+    /// Ends an update without a verdict. The next run finds it as a killed one would have left it.
+    pub(crate) async fn leave(self, change: Change, fault: Failure) -> Result<Failure, Failure> {
+        let name = &change.name;
+        if let Some(watchdog) = change.watchdog {
+            watchdog.dismiss();
+        }
+        self.context.show_logs(name, &change.created).await;
+        self.finish(name).await?;
+        Ok(with_outcome(fault, "it is left running, because it may be upgrading its data").hint(format!(
+        "once `docker compose logs --follow {name}` shows the end of that, run `muster deploy` again; to go back, run `docker compose stop {name}`, restore the data, and deploy the earlier version"
+    )))
     }
 
     /// Cleans up after a killed run.
@@ -128,9 +141,7 @@ impl Deployer<'_> {
                 .await?;
             // What follows shows whether it has returned.
             if context.engine().start(&ended).await.is_ok() {
-                let _ = self
-                    .await_ready(&ended, &baseline.open_ports, Duration::ZERO)
-                    .await?;
+                let _ = self.await_ready(&ended, baseline, Duration::ZERO).await?;
             }
         }
         self.claim.stage(name, &[(new, standby)]).await?;
@@ -233,9 +244,11 @@ impl Deployer<'_> {
         let (context, engine) = (self.context, self.context.engine());
         point.mark_restoring(engine).await?;
         say(name, "restoring the old version");
+        let tags = self.claim.tags.write().await;
         let copies = point
             .create_copies(engine, &context.of_group(name).await?)
             .await;
+        drop(tags);
         let present = context.of_group(name).await?;
         let copies = match copies {
             Ok(copies) => copies,
@@ -264,23 +277,40 @@ impl Deployer<'_> {
             }
             restored.extend(engine.inspect(id).await?);
         }
-        let (started, open_ports): (_, BTreeSet<_>) =
-            (engine.start(&restored).await, point.baseline().open_ports);
+        let (started, before) = (engine.start(&restored).await, point.baseline());
         point.discard(engine).await?;
         self.reload_nginx(name).await?;
         let ready = match started {
-            Ok(()) => {
-                self.await_ready(&restored, &open_ports, Duration::ZERO)
-                    .await?
-            }
+            Ok(()) => self.admit_restored(name, &restored, &before).await?,
             Err(failure) => Err(failure),
         };
-        self.admit(name, &restored).await?;
-        self.await_traffic(&restored, &[], ready.is_ok()).await?;
-        self.admitted(name).await?;
         Ok(match ready {
             Ok(()) => "the old version runs again".to_owned(),
             Err(second) => format!("the old version is back, but {}", second.message),
         })
+    }
+
+    /// They get the traffic even if they do not become ready, since nothing else would answer. The inner error then says why.
+    async fn admit_restored(
+        self,
+        name: &str,
+        restored: &[Container],
+        before: &Baseline,
+    ) -> Result<Result<(), Failure>, Failure> {
+        let checks = EarlyChecks::new(name, restored);
+        let ready = self
+            .await_ready_with(restored, before, Duration::ZERO, checks)
+            .await?;
+        self.admit(name, restored).await?;
+        self.await_traffic(restored, &[], ready.is_ok()).await?;
+        self.admitted(name).await?;
+        match ready {
+            // The registrator trusts an early check only while the update lasts.
+            Ok(()) => {
+                self.await_ready(restored, &Baseline::default(), Duration::ZERO)
+                    .await
+            }
+            failed => Ok(failed),
+        }
     }
 }

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use agent::Failure;
 use catalog::overrides::Stage;
 use serde_json::Value;
+use tokio::sync::Mutex;
 
 use crate::deploy::context::{Context, Deployer};
 use crate::deploy::decide::baseline::Baseline;
@@ -25,8 +26,11 @@ use crate::errors::SETTLE;
 pub(crate) struct Others<'a> {
     /// Those that it has yet to update.
     pub(crate) pending: BTreeSet<&'a str>,
-    /// Those that it has started and that may not be ready. Their routes are not judged.
+    /// Those that it has started and that may not be ready, and those that it is updating. Their routes are not judged.
     pub(crate) starting: BTreeSet<&'a str>,
+    pub(crate) has_first_start: bool,
+    /// How often the trials that run together have restarted a caller. It is locked meanwhile, so that none blames its version.
+    pub(crate) restarts: Mutex<u32>,
 }
 
 /// An update that has begun. Dropping it leaves it to its watchdog.
@@ -52,6 +56,8 @@ pub(crate) enum Outcome {
     /// A route fails until a later step, perhaps. The run commits the change at its end, or undoes it.
     Provisional(Box<Change>),
     Failed(Failure),
+    /// See [`Decision::Left`].
+    Left(Failure),
 }
 
 impl Deployer<'_> {
@@ -153,7 +159,7 @@ impl Deployer<'_> {
         let decision = Box::pin(self.judge(&change, options, &others)).await?;
         self.finish(name).await?;
         match decision {
-            Decision::Failed(fault) => {
+            Decision::Failed(fault) | Decision::Left(fault) => {
                 self.context.show_logs(name, &change.created).await;
                 Ok(Err(with_outcome(fault, "no earlier version was running")))
             }
@@ -190,6 +196,7 @@ impl Deployer<'_> {
                 Ok(Outcome::Provisional(Box::new(change)))
             }
             Decision::Failed(fault) => Ok(Outcome::Failed(self.undo(change, fault).await?)),
+            Decision::Left(fault) => Ok(Outcome::Left(self.leave(change, fault).await?)),
             Decision::Passed | Decision::Restart(_) => {
                 self.commit(change).await.map(|()| Outcome::Done)
             }
@@ -212,6 +219,7 @@ impl Deployer<'_> {
         let running = [&change.old[..], &change.kept].concat();
         let scale = format!("--scale={name}={}", running.len() + step.missing);
         let up = async |flag| {
+            let _tags = self.claim.tags.read().await;
             context
                 .compose
                 .up(context.project, &[name], &[flag, "--no-recreate", &scale])
@@ -348,10 +356,12 @@ impl Deployer<'_> {
             Some(_) => &["--detach", "--force-recreate"],
             None => &["--detach"],
         };
+        let tags = self.claim.tags.read().await;
         let replaced = context
             .compose
             .up(context.project, &context.project.group(name), flags)
             .await;
+        drop(tags);
         change.created = context.of_group(name).await?;
         change.kept.retain(|one| one.is_among(&change.created));
         change.created.retain(|one| !one.is_among(&change.kept));

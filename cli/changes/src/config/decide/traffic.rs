@@ -50,7 +50,7 @@ mod tests {
     use catalog::traffic::Tally;
 
     use super::*;
-    use crate::errors::Requests;
+    use crate::errors::{InstanceKey, Requests};
 
     #[test]
     fn only_errors_after_the_restart_and_above_the_usual_share_fail_a_change() {
@@ -58,7 +58,7 @@ mod tests {
             let total = Tally { requests, errors };
             let recent = total;
             Routed {
-                instances: [("web on h1".to_owned(), Requests { total, recent })].into(),
+                instances: [(InstanceKey::new("web", "h1"), Requests { total, recent })].into(),
                 ..Routed::default()
             }
         };

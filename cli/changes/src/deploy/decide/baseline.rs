@@ -1,5 +1,5 @@
 //! [pure] How a service and its callers did before an update. The trial compares the new version with this.
-//! A restore point stores it, so a change of its fields needs a new version of that format.
+//! A restore point stores it, so a new field needs a default.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::observation::{ContainerState, Observation, sum};
-use super::probe::Target;
-use crate::errors::Routed;
+use super::probe::{Response, Target};
+use crate::errors::{InstanceKey, Routed};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Baseline {
@@ -18,12 +18,15 @@ pub(crate) struct Baseline {
     pub(crate) routes: Vec<Route>,
     /// The registered ports on which they listened.
     pub(crate) open_ports: BTreeSet<u16>,
+    /// The same for all their fixed ports.
+    #[serde(default)]
+    pub(crate) listening: BTreeSet<u16>,
     /// Their requests since the front ends started.
     pub(crate) requests: u64,
     /// Their requests within the last minute, or while the baseline was measured.
     pub(crate) recent: Tally,
-    /// The same for each routed instance that may call the service, by name.
-    pub(crate) callers: BTreeMap<String, Tally>,
+    /// The same for each routed instance that may call the service.
+    pub(crate) callers: BTreeMap<InstanceKey, Tally>,
     /// The routes that a front end rejected, by the name of their lock.
     pub(crate) rejected: BTreeSet<String>,
     pub(crate) answers: Answers,
@@ -46,8 +49,9 @@ impl Baseline {
                 .cloned()
                 .collect(),
             open_ports: old.iter().flat_map(|one| one.open_ports.clone()).collect(),
+            listening: old.iter().flat_map(|one| one.listening.clone()).collect(),
             requests: sum(old).requests,
-            recent: callers.remove(Observation::OWN).unwrap_or_default(),
+            recent: callers.remove(&InstanceKey::default()).unwrap_or_default(),
             callers,
             rejected: observation.rejected.keys().cloned().collect(),
             answers,
@@ -75,7 +79,7 @@ impl Baseline {
             baseline.requests += read::<Tally>(&old["tally"]).requests;
         }
         for (name, one) in read::<BTreeMap<String, Value>>(&label["callers"]["instances"]) {
-            baseline.callers.insert(name, read(&one["recent"]));
+            baseline.callers.insert(name.into(), read(&one["recent"]));
         }
         baseline
     }
@@ -83,9 +87,14 @@ impl Baseline {
 
 impl Answers {
     /// A target counts as answering only if it does so in all containers.
-    pub(crate) fn add(&mut self, target: &Target, has_passed: bool) {
-        let of_service = self.0.entry(target.service.clone()).or_default();
-        *of_service.entry(target.name.clone()).or_insert(true) &= has_passed;
+    pub(crate) fn of(responses: &[Response]) -> Self {
+        let mut all = Self::default();
+        for (target, result) in responses {
+            let of_service = all.0.entry(target.service.clone()).or_default();
+            *of_service.entry(target.name.clone()).or_insert(true) &=
+                target.fault(result).is_none();
+        }
+        all
     }
 
     /// Whether it must pass now. A new health check must, if the command could reach the service at all.

@@ -105,6 +105,24 @@ impl Container {
         rounds.saturating_add(span("StartPeriod").unwrap_or_default())
     }
 
+    /// The command of the engine's health check.
+    pub(crate) fn check_command(&self) -> Option<Vec<Value>> {
+        let (kind, words) = self.list("/Config/Healthcheck/Test").split_first()?;
+        match (kind.as_str()?, self.list("/Config/Shell")) {
+            ("CMD", _) => Some(words.to_vec()),
+            ("CMD-SHELL", []) => Some([&["/bin/sh".into(), "-c".into()][..], words].concat()),
+            ("CMD-SHELL", shell) => Some([shell, words].concat()),
+            _ => None,
+        }
+    }
+
+    /// Whether it has a writable volume, in the file or from its image.
+    pub(crate) fn has_data(&self, project: &Project) -> bool {
+        let service = project.services.get(self.service());
+        service.is_some_and(|one| !one.writable_volumes().is_empty())
+            || self.anonymous_volumes().next().is_some()
+    }
+
     /// The path and name of each volume.
     pub(crate) fn volumes(&self) -> impl Iterator<Item = (&str, &str)> {
         let mounts = self.list("/Mounts").iter();

@@ -10,9 +10,10 @@ use catalog::record::State;
 use catalog::route::{Route, lock};
 use catalog::traffic::Tally;
 
+use super::activity::Activity;
 use super::baseline::Baseline;
 use super::probe::{Probe, Target};
-use crate::errors::{ERRORS_MIN, Requests, Routed, is_worse};
+use crate::errors::{ERRORS_MIN, InstanceKey, Requests, Routed, is_worse};
 
 /// The time to become ready, unless a health check needs more.
 const READY_DEFAULT: Duration = Duration::from_secs(60);
@@ -33,6 +34,14 @@ pub(crate) struct ContainerState {
     /// Each registered port with its routes.
     pub(crate) ports: BTreeMap<u16, Vec<Route>>,
     pub(crate) open_ports: BTreeSet<u16>,
+    /// All fixed ports on which it listens, registered or not.
+    pub(crate) listening: BTreeSet<u16>,
+    /// It then gets its routes only once it listens.
+    pub(crate) is_on_host_network: bool,
+    /// Whether its health check has passed for the command.
+    pub(crate) is_checked: bool,
+    /// Present now and then while it starts on a writable volume.
+    pub(crate) activity: Option<Activity>,
     pub(crate) targets: Vec<Target>,
     /// Why it lacks a route that it asks for.
     pub(crate) unrouted: Option<String>,
@@ -70,6 +79,8 @@ pub(crate) struct Observation {
     pub(crate) has_others: bool,
     /// The routed instances that may call the service: those of its project, and of the whole fleet if it is behind a link.
     pub(crate) callers: Routed,
+    /// The requests of the instances that serve its routes on other hosts.
+    pub(crate) siblings: Requests,
     /// The command's own requests, to the new containers and to the project's other routed ones.
     pub(crate) probes: Vec<Probe>,
 }
@@ -81,9 +92,14 @@ impl ContainerState {
 
     /// Why it cannot take requests yet. It must listen on its routed ports, and on those that were `open` before.
     pub(crate) fn unready(&self, open: &BTreeSet<u16>) -> Option<String> {
-        if self.health != Some(State::Up) {
-            return Some(format!("{} has not passed its health check", self.name));
-        }
+        let is_healthy = self.health == Some(State::Up)
+            || (self.is_checked && self.health == Some(State::Starting));
+        self.closed_port(open).or_else(|| {
+            (!is_healthy).then(|| format!("{} has not passed its health check", self.name))
+        })
+    }
+
+    pub(crate) fn closed_port(&self, open: &BTreeSet<u16>) -> Option<String> {
         let (port, _) = self.ports.iter().find(|(port, routes)| {
             let is_served =
                 |route: &Route| route.options.redirect.is_none() && !route.options.is_closed();
@@ -139,9 +155,6 @@ impl ContainerState {
 }
 
 impl Observation {
-    /// Stands for the service itself among the routed instances, whose names are never empty.
-    pub(crate) const OWN: &str = "";
-
     pub(crate) fn is_linked(&self) -> bool {
         self.old.iter().chain(&self.new).any(|one| one.is_linked)
     }
@@ -150,11 +163,11 @@ impl Observation {
         self.new.iter().flat_map(ContainerState::routes)
     }
 
-    /// What a baseline measures: the callers, and the old containers as one more instance.
+    /// What a baseline measures: the callers, and the old containers as one more instance with the empty key.
     pub(crate) fn routed(&self) -> Routed {
         let (mut all, total, recent) = (self.callers.clone(), sum(&self.old), self.recent);
         all.instances
-            .insert(Self::OWN.to_owned(), Requests { total, recent });
+            .insert(InstanceKey::default(), Requests { total, recent });
         all
     }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::drain::Limits;
+use crate::errors::InstanceKey;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Options {
@@ -16,6 +17,10 @@ pub(crate) struct Options {
     pub(crate) may_drop_routes: bool,
     /// No earlier version ran. Restarts are then allowed until the timeout.
     pub(crate) is_first: bool,
+    /// Whether the run starts a service for the first time, whose slow start may explain this one's errors.
+    pub(crate) has_new_neighbour: bool,
+    /// Whether it has a writable volume.
+    pub(crate) has_data: bool,
     /// Whether an exit with status 0 passes.
     pub(crate) may_complete: bool,
     /// The restarts of the new containers before the trial.
@@ -23,12 +28,13 @@ pub(crate) struct Options {
     pub(crate) peers: Vec<Peer>,
 }
 
-/// Another routed service of the project.
+/// Another routed service: of the project, or one that may call through a link.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Peer {
     pub(crate) service: String,
-    /// Its containers, by their names in [`crate::errors::Routed`].
-    pub(crate) instances: Vec<String>,
+    pub(crate) instances: Vec<InstanceKey>,
+    /// Whether `depends_on` leads from it to the service.
+    pub(crate) is_dependent: bool,
     /// Whether it may keep the old version's address, or connections to it, until it is restarted.
     pub(crate) is_direct_caller: bool,
     /// Whether this run has yet to update it. Only its new version may suit the new version of the service.

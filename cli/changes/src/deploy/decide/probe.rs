@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use catalog::record::Record;
 use catalog::route::{ANY_HOST, Route};
-use catalog::traffic::Tally;
 
 use super::container::Container;
 
@@ -30,6 +29,9 @@ pub(crate) struct Target {
     pub(crate) path: String,
 }
 
+/// The status of one request, or why it got none.
+pub(crate) type Response = (Target, Result<u16, String>);
+
 /// The results for one target. All times are ages at the moment of the observation.
 #[derive(Clone, Debug)]
 pub(crate) struct Probe {
@@ -40,6 +42,8 @@ pub(crate) struct Probe {
     pub(crate) failures: Vec<(Duration, Duration)>,
     /// The last failure, as in "answers 502".
     pub(crate) reason: String,
+    /// That of the last request.
+    pub(crate) status: Option<u16>,
 }
 
 impl Target {
@@ -61,10 +65,7 @@ impl Target {
                 is_check: false,
                 address: (record.address, record.port).into(),
                 is_tls: route.options.https,
-                host: match route.host.as_str() {
-                    ANY_HOST => "localhost".to_owned(),
-                    host => host.replace('*', "any"),
-                },
+                host: host_of(route),
                 path: format!(
                     "{}{}",
                     route.options.prefix,
@@ -129,14 +130,11 @@ impl Probe {
     }
 }
 
-/// Whether a route that has no earlier answer to compare with is broken, given this 5xx for the command's request. `clients` are
-/// the container's requests of the last minute. Some services fail only for the path that the command knows.
-pub(crate) fn is_outage(status: u16, clients: Tally, is_healthy: bool) -> bool {
-    match status {
-        502 | 504 => true,
-        500 | 503 if clients.requests > 0 => clients.errors * 2 > clients.requests,
-        500 | 503 => !is_healthy,
-        _ => false,
+/// A `Host` that matches a route.
+pub(crate) fn host_of(route: &Route) -> String {
+    match route.host.as_str() {
+        ANY_HOST => "localhost".to_owned(),
+        host => host.replace('*', "any"),
     }
 }
 
@@ -170,25 +168,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-
-    #[test]
-    fn an_error_for_the_root_is_excused_by_served_clients_or_a_health_check() {
-        for (status, (requests, errors), is_healthy, expected) in [
-            (500, (0, 0), false, true),
-            (503, (0, 0), true, false),
-            (500, (9, 9), true, true),
-            (500, (9, 1), false, false),
-            (502, (9, 0), true, true),
-            (501, (0, 0), false, false),
-        ] {
-            let clients = Tally { requests, errors };
-            assert_eq!(
-                is_outage(status, clients, is_healthy),
-                expected,
-                "{status} {clients:?}"
-            );
-        }
-    }
 
     #[test]
     fn traefiks_health_check_applies_to_the_port_of_its_service() {

@@ -10,6 +10,8 @@
 //! not reach the new version before the old one stops, so the verdict comes after that. Without old containers, as with
 //! `stop-first`, `WatchingAlone` follows `Joining`. One judge runs in all phases, and `undo.rs` follows its first fault.
 
+mod peers;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -24,8 +26,9 @@ use super::baseline::Baseline;
 use super::drain::Drain;
 use super::observation::{ContainerState, Observation, regression, sum};
 use super::options::{Options, Peer};
-use super::probe::Probe;
-use crate::errors::{Routed, SETTLE, difference};
+use super::probe::{Probe, Target};
+use super::readiness::{Kind, Obstacle, Patience, Startup, is_own_answer};
+use crate::errors::{Routed, SETTLE, difference, is_shared};
 
 /// 5 s without requests, as for `drain --unless-last`: many programs listen first and then fail to reach their database.
 pub(crate) const STEADY: Duration = Duration::from_secs(5);
@@ -36,7 +39,6 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 const STALL_HINT: &str =
     "if its requests take that long, raise deploy.update_config.monitor; 1ms accepts it unwatched";
-const CALLER_HINT: &str = "if that has another cause, deploy again; deploy.update_config.monitor: 1ms accepts a version unwatched";
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Decision {
@@ -46,6 +48,8 @@ pub(crate) enum Decision {
     /// The trial goes on after the restart of this service.
     Restart(String),
     Failed(Failure),
+    /// It is not ready, and must not be stopped: it may be upgrading its data.
+    Left(Failure),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +73,11 @@ pub(crate) struct Trial {
     grace: Duration,
     /// The new version's counts when it became ready. Earlier errors are the proxy's own.
     unready: Tally,
+    /// Those of the instances on other hosts before its first request.
+    siblings: Tally,
+    startup: Startup,
+    /// Whether it serves, and no route still lacks its backend. Until then it may be upgrading its data.
+    pub(crate) has_started: bool,
     /// The new version's counts when the phase began.
     earlier: Tally,
     /// The callers' counts at the end of the grace, and a few seconds ago. The latter keeps a long phase from diluting errors.
@@ -95,6 +104,9 @@ impl Trial {
             span: Duration::ZERO,
             grace: Duration::ZERO,
             unready: Tally::default(),
+            siblings: Tally::default(),
+            startup: Startup::default(),
+            has_started: false,
             earlier: Tally::default(),
             callers: Default::default(),
             callers_at: Duration::ZERO,
@@ -116,10 +128,19 @@ impl Trial {
         }
     }
 
-    /// Whether the new containers have their records, and they and their callers answer.
-    pub(crate) fn is_reached(&self, observation: &Observation) -> bool {
+    /// Whether the new containers are ready and have their records.
+    fn is_serving(&self) -> bool {
         !matches!(self.phase, Phase::Starting | Phase::Joining)
-            && observation.probes.iter().all(|one| one.unready().is_none())
+    }
+
+    /// The decision after Ctrl-C.
+    pub(crate) fn interrupt(&self, now: Duration) -> Decision {
+        let failure =
+            Failure::new("the command was interrupted").hint("run it again to update the service");
+        match !self.has_started && self.startup.is_working(now) {
+            true => Decision::Left(failure),
+            false => Decision::Failed(failure),
+        }
     }
 
     pub(crate) fn stops_old(&self) -> bool {
@@ -139,6 +160,13 @@ impl Trial {
         if self.options.may_complete && observation.new.iter().all(|one| one.has_completed) {
             return Ok(Some(Decision::Passed));
         }
+        let probes = Vec::from_iter(self.own_probes(observation));
+        self.startup.follow(now, observation, &probes);
+        self.has_started |= self.is_serving()
+            && observation
+                .probes
+                .iter()
+                .all(|one| one.status.is_some_and(is_own_answer));
         if let Some(reason) = self.allowed_restart(observation) {
             (self.phase, self.since) = (Phase::Starting, Duration::ZERO);
             return self.await_ready(now, observation, reason);
@@ -147,9 +175,19 @@ impl Trial {
             self.unready = sum(&observation.new);
             self.earlier = self.unready;
         }
+        if sum(&observation.new) == self.unready {
+            self.siblings = observation.siblings.total;
+        }
         self.judge(now, observation, false)?;
-        if let Some(decision) = self.judge_callers(now, observation)? {
-            return Ok(Some(decision));
+        // The registrator trusts the command's early check only while the update lasts.
+        let unconfirmed = observation
+            .new
+            .iter()
+            .find(|one| one.is_checked && one.health == Some(State::Starting));
+        match self.judge_callers(now, observation)? {
+            Some(Decision::Provisional(_)) if unconfirmed.is_some() => {}
+            Some(decision) => return Ok(Some(decision)),
+            None => {}
         }
         match self.phase {
             Phase::Starting => self.start(now, observation),
@@ -157,7 +195,17 @@ impl Trial {
             _ if now - self.since < self.span => Ok(None),
             Phase::Watching => self.end_watch(now, observation),
             Phase::DrainingOld => self.end_drain(now, observation),
-            Phase::WatchingAlone => self.conclude(now, observation),
+            Phase::WatchingAlone => match unconfirmed {
+                Some(one) => self.await_ready(
+                    now,
+                    observation,
+                    format!(
+                        "the engine has not run the health check of {} yet",
+                        one.name
+                    ),
+                ),
+                None => self.conclude(now, observation),
+            },
         }
     }
 
@@ -188,18 +236,27 @@ impl Trial {
         is_last: bool,
     ) -> Result<(), Failure> {
         let new = &observation.new;
+        let may_be_unhealthy =
+            self.options.has_data && !self.is_serving() && self.startup.may_be_working(now);
         let mut running = new
             .iter()
-            .filter(|one| !self.options.may_complete || !one.has_completed);
+            .filter(|one| !(self.options.may_complete && one.has_completed))
+            .filter(|one| one.end.is_some() || !may_be_unhealthy);
         let has_restarted = new.iter().map(|one| one.restarts).sum::<u64>() > self.options.restarts;
         let restarted = new.iter().find(|one| has_restarted && one.restarts > 0);
         let latest = difference(sum(new), self.earlier);
         let all = difference(sum(new), self.unready);
+        let siblings = [
+            observation.siblings.recent,
+            difference(observation.siblings.total, self.siblings),
+        ];
+        let is_usual = siblings.into_iter().any(|theirs| is_shared(all, theirs));
         // A first version may fail until a later one of the run has started. The run's last checks judge it.
         let worse = |tally, is_last| {
-            regression(tally, &self.before.recent, is_last).filter(|_| !self.options.is_first)
+            regression(tally, &self.before.recent, is_last)
+                .filter(|_| !self.options.is_first && !is_usual)
         };
-        let is_serving = !matches!(self.phase, Phase::Starting | Phase::Joining);
+        let is_serving = self.is_serving();
         let failure = |probe: &Probe| probe.failure_within(now - self.since);
         let fault = running
             .find_map(ContainerState::crash)
@@ -220,99 +277,25 @@ impl Trial {
         fault.map_or(Ok(()), |text| Err(Failure::new(text)))
     }
 
-    /// Looks for a fault of the routed instances that may call the service, from the moment when it gets their calls.
-    fn judge_callers(
-        &mut self,
-        now: Duration,
-        observation: &Observation,
-    ) -> Result<Option<Decision>, Failure> {
-        let (elapsed, callers) = (now - self.since, &observation.callers);
-        let is_judged = !matches!(self.phase, Phase::Starting | Phase::Joining)
-            && !self.options.monitor.is_zero();
-        if !is_judged || elapsed < self.grace {
-            self.callers = [callers.clone(), callers.clone()];
-            return Ok(None);
-        }
-        let usual = |name: &str| self.before.callers.get(name).copied().unwrap_or_default();
-        let (peers, mut faults) = (&self.options.peers, Vec::new());
-        for earlier in &mut self.callers {
-            earlier.skip_gap(callers);
-            self.was_called |= callers.since(earlier).any(|(_, calls)| calls.requests > 0);
-            for (name, text) in callers.all_failing(earlier, usual) {
-                faults.push((
-                    peers.iter().find(|peer| peer.instances.contains(name)),
-                    text,
-                ));
-            }
-        }
-        if now >= self.callers_at + 2 * SETTLE {
-            (self.callers[1], self.callers_at) = (callers.clone(), now);
-        }
-        for probe in &observation.probes {
-            if let Some(peer) = peers
-                .iter()
-                .find(|peer| peer.service == probe.target.service)
-            {
-                faults.extend(
-                    probe
-                        .failure_within(elapsed - self.grace)
-                        .map(|text| (Some(peer), text)),
-                );
-            }
-        }
-        let (is_alone, mut pending) = (self.phase == Phase::WatchingAlone, None);
-        for (peer, text) in faults {
-            match peer {
-                Some(peer)
-                    if is_alone
-                        && peer.is_direct_caller
-                        && self.restarted.insert(peer.service.clone()) =>
-                {
-                    let service = peer.service.clone();
-                    self.lines
-                        .push(format!("restarting {service}, because {text}"));
-                    self.enter(
-                        Phase::WatchingAlone,
-                        self.options.monitor_alone,
-                        now,
-                        observation,
-                    );
-                    self.allow_recovery();
-                    self.span += self.grace;
-                    return Ok(Some(Decision::Restart(service)));
-                }
-                Some(peer) if peer.is_pending => pending = Some(text),
-                _ => {
-                    return Err(Failure::new(format!("{text}; it may call the new version"))
-                        .hint(CALLER_HINT));
-                }
-            }
-        }
-        Ok(pending.filter(|_| is_alone).map(Decision::Provisional))
-    }
-
     fn start(
         &mut self,
         now: Duration,
         observation: &Observation,
     ) -> Result<Option<Decision>, Failure> {
-        let unready = |one: &ContainerState| {
-            one.unready(&self.before.open_ports)
-                .or_else(|| one.missing_route())
-        };
-        let mut running = observation.new.iter().filter(|one| !one.has_completed);
-        if let Some(reason) = running.find_map(unready) {
-            return self.await_ready(now, observation, reason);
-        }
-        if let Some(fault) = observation.lost_route(&self.before, self.options.may_drop_routes) {
+        if Obstacle::of_containers(observation, &self.before).is_none()
+            && let Some(fault) = observation.lost_route(&self.before, self.options.may_drop_routes)
+        {
             return Err(fault);
         }
-        let mut held =
-            (observation.new.iter()).filter_map(|one| one.held_route(&self.before.routes));
-        let unanswered =
-            (held.next()).or_else(|| self.own_probes(observation).find_map(Probe::unready));
-        if let Some(reason) = unanswered {
-            return self.await_ready(now, observation, reason);
+        // No earlier answer says what a first version should answer, so only a missing backend counts.
+        let counts = |probe: &&Probe| {
+            !self.options.is_first
+                || probe.failures.is_empty()
+                || matches!(probe.status, Some(502 | 504))
+        };
+        let probes = Vec::from_iter(self.own_probes(observation).filter(counts));
+        if let Some(obstacle) = Obstacle::of(observation, &self.before, &probes) {
+            return self.await_end_of(now, observation, obstacle);
         }
         if observation.old.is_empty() || now >= STEADY.min(self.options.monitor) {
             self.enter(Phase::Joining, Duration::ZERO, now, observation);
@@ -337,16 +320,26 @@ impl Trial {
         } else {
             self.options.monitor
         };
-        if monitor.is_zero() && observation.old.is_empty() {
+        if monitor.is_zero()
+            && observation.old.is_empty()
+            && observation.new.iter().all(|one| !one.is_checked)
+        {
             return Ok(Some(Decision::Passed));
         }
         self.lines
             .push(format!("watching the new version for {}", format(monitor)));
         if observation.old.is_empty() {
             self.enter(Phase::WatchingAlone, monitor, now, observation);
-            self.allow_recovery();
+            self.grace = self.recovery();
         } else {
-            self.enter(Phase::Watching, monitor, now, observation);
+            // By default, the watch after the old version's stop is the second half.
+            let has_callers = self.options.peers.iter().any(|peer| peer.is_direct_caller);
+            let span = if has_callers {
+                self.options.monitor_alone
+            } else {
+                monitor
+            };
+            self.enter(Phase::Watching, span, now, observation);
         }
         Ok(None)
     }
@@ -434,7 +427,7 @@ impl Trial {
     ) -> Result<Option<Decision>, Failure> {
         self.judge(now, observation, true)?;
         let (elapsed, mut probes) = (now - self.since, observation.probes.iter());
-        let is_unclear = probes.any(|probe| match self.peer_of(probe) {
+        let is_unclear = probes.any(|probe| match self.peer_of(&probe.target) {
             None => !probe.has_passed_within(elapsed),
             // Before the stop, a pending peer may fail without a verdict.
             Some(peer) if peer.is_pending && !self.stops_old() => false,
@@ -447,7 +440,7 @@ impl Trial {
             .map(|reason| format!("5xx responses may have gone unseen: {reason}"));
         let checked = match observation.probes.is_empty() {
             true => "exits and health",
-            false => "its own requests to the project's routes, exits and health",
+            false => "its own requests to the routes, exits and health",
         };
         let Tally { requests, errors } = difference(sum(&observation.new), self.unready);
         let has_route = observation.new_routes().next().is_some();
@@ -465,19 +458,19 @@ impl Trial {
         Ok(Some(Decision::Passed))
     }
 
-    fn peer_of(&self, probe: &Probe) -> Option<&Peer> {
+    fn peer_of(&self, target: &Target) -> Option<&Peer> {
         let mut peers = self.options.peers.iter();
-        peers.find(|peer| peer.service == probe.target.service)
+        peers.find(|peer| peer.service == target.service)
     }
 
     fn own_probes<'a>(&self, observation: &'a Observation) -> impl Iterator<Item = &'a Probe> {
         let probes = observation.probes.iter();
-        probes.filter(|probe| self.peer_of(probe).is_none())
+        probes.filter(|probe| self.peer_of(&probe.target).is_none())
     }
 
     /// After a gap, the callers get half of the watch to connect again.
-    fn allow_recovery(&mut self) {
-        self.grace = SETTLE.max(self.options.monitor / 2);
+    fn recovery(&self) -> Duration {
+        SETTLE.max(self.options.monitor / 2)
     }
 
     fn await_ready(
@@ -486,12 +479,27 @@ impl Trial {
         observation: &Observation,
         reason: String,
     ) -> Result<Option<Decision>, Failure> {
-        let limit = observation.ready_limit(self.options.timeout);
-        if now - self.since >= limit {
-            return Err(Failure::new(format!("after {}, {reason}", format(limit)))
-                .hint("--timeout gives a slow start more time"));
+        self.await_end_of(now, observation, Obstacle(Kind::Slow, reason))
+    }
+
+    fn await_end_of(
+        &mut self,
+        now: Duration,
+        observation: &Observation,
+        obstacle: Obstacle,
+    ) -> Result<Option<Decision>, Failure> {
+        match self
+            .startup
+            .judge((self.since, now), obstacle, observation, &self.options)
+        {
+            Patience::Wait(reason) => self.wait(now, reason),
+            Patience::GoOn(reason) => {
+                self.lines.push(format!("going on, although {reason}"));
+                self.enter(Phase::Joining, Duration::ZERO, now, observation);
+            }
+            Patience::GiveUp(failure) => return Err(failure),
+            Patience::Leave(failure) => return Ok(Some(Decision::Left(failure))),
         }
-        self.wait(now, reason);
         Ok(None)
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use catalog::drain::Wait;
 use catalog::overrides::Stage;
 use catalog::record::State;
-use catalog::route::Route;
+use catalog::route::{Auth, Route};
 use catalog::traffic::Tally;
 
 use super::baseline::{Answers, Baseline};
@@ -15,7 +15,7 @@ use super::observation::{ContainerState, Observation, regression};
 use super::options::{Options, Peer};
 use super::probe::{Probe, Target};
 use super::trial::{Decision, Trial};
-use crate::errors::{Requests, Routed};
+use crate::errors::{InstanceKey, Requests, Routed};
 
 fn state(name: &str, stage: Stage) -> ContainerState {
     let record = match stage {
@@ -33,7 +33,7 @@ fn state(name: &str, stage: Stage) -> ContainerState {
     }
 }
 
-fn options() -> Options {
+pub(super) fn options() -> Options {
     Options {
         monitor: Duration::from_secs(10),
         monitor_alone: Duration::from_secs(5),
@@ -64,7 +64,7 @@ fn transcript(options: Options, spoil: impl Fn(u64, &mut Observation)) -> String
         ..Baseline::new(&first, routed, Answers::default())
     };
     let (mut trial, mut changes) = (Trial::new(options, before), Vec::new());
-    for second in 0..300 {
+    for second in 0..2000 {
         let stages = trial.stages();
         assert!(stages.0 == Stage::Serving || stages.1 == Stage::Serving);
         let end = match trial.step(
@@ -73,7 +73,8 @@ fn transcript(options: Options, spoil: impl Fn(u64, &mut Observation)) -> String
         ) {
             Some(Decision::Passed) => "passed".to_owned(),
             Some(Decision::Provisional(_)) => "provisional".to_owned(),
-            Some(Decision::Failed(fault)) => format!("failed: {}", fault.message),
+            Some(Decision::Failed(fault)) => format!("failed: {} {:?}", fault.message, fault.hint),
+            Some(Decision::Left(fault)) => format!("left: {}", fault.message),
             Some(Decision::Restart(name)) => {
                 changes.push(format!("{second} restart {name}"));
                 continue;
@@ -91,18 +92,18 @@ fn transcript(options: Options, spoil: impl Fn(u64, &mut Observation)) -> String
 }
 
 #[track_caller]
-fn check_with(options: Options, spoil: impl Fn(u64, &mut Observation), parts: &[&str]) {
+pub(super) fn check_with(options: Options, spoil: impl Fn(u64, &mut Observation), parts: &[&str]) {
     let text = format!("^{}", transcript(options, spoil));
     assert!(parts.iter().all(|part| text.contains(part)), "{text}");
 }
 
 #[track_caller]
-fn check(spoil: impl Fn(u64, &mut Observation), parts: &[&str]) {
+pub(super) fn check(spoil: impl Fn(u64, &mut Observation), parts: &[&str]) {
     check_with(options(), spoil, parts);
 }
 
 /// Requests to a service, which fail in the seconds of `failing`.
-fn probe(service: &str, second: u64, failing: &std::ops::Range<u64>) -> Probe {
+pub(super) fn probe(service: &str, second: u64, failing: &std::ops::Range<u64>) -> Probe {
     let age = |then: u64| Duration::from_secs(second - then);
     let has_failed = failing.contains(&second);
     Probe {
@@ -126,6 +127,7 @@ fn probe(service: &str, second: u64, failing: &std::ops::Range<u64>) -> Probe {
             .map(|then| (age(then), age(then)))
             .collect(),
         reason: "answers 500".to_owned(),
+        status: Some(if has_failed { 500 } else { 200 }),
     }
 }
 
@@ -188,6 +190,10 @@ fn a_version_that_is_not_ready_or_loses_a_route_is_never_released() {
         |_, seen| seen.new[0].ports.clear(),
         &["^0 failed", "lacks the route a.test"],
     );
+    let closed = |_, seen: &mut Observation| {
+        seen.new[0].ports.get_mut(&80).unwrap()[0].options.auth = Some(Auth::closed("no user"));
+    };
+    check(closed, &["^0 failed", "would close the route"]);
     let renamed = |_, seen: &mut Observation| {
         seen.new[0].ports.get_mut(&80).unwrap()[0].owned_by = Some("shop".into());
     };
@@ -201,7 +207,7 @@ fn a_version_gets_traffic_only_once_its_routes_answer_and_must_keep_answering() 
             0..15,
             "^15 Serving/Serving, 16 Standby/Serving, 26 Draining/Serving, 28 passed",
         ),
-        (0..999, "^60 failed: after 1m"),
+        (0..999, "^15 failed: after 15s"),
         (9..11, "18 passed"),
         (9..99, "11 failed: own answers 500"),
     ] {
@@ -215,10 +221,10 @@ fn a_version_gets_traffic_only_once_its_routes_answer_and_must_keep_answering() 
 #[test]
 fn a_caller_that_fails_after_the_stop_is_restarted_once() {
     for (failing, is_pending, expected) in [
-        (0..0, false, "16 Draining/Serving, 24 passed"),
-        (19..24, false, "21 restart web, 31 passed"),
-        (19..99, false, "21 restart web, 28 failed: web answers 500"),
-        (19..99, true, "21 restart web, 28 provisional"),
+        (0..0, false, "11 Draining/Serving, 19 passed"),
+        (14..19, false, "16 restart web, 26 passed"),
+        (14..99, false, "16 restart web, 23 failed: web answers 500"),
+        (14..99, true, "16 restart web, 23 provisional"),
         // The old version still runs, so no lost address explains this.
         (8..99, false, "10 failed: web answers 500"),
     ] {
@@ -275,10 +281,14 @@ fn a_long_request_only_delays_the_end_and_a_stuck_front_end_keeps_the_old_versio
     );
 }
 
+fn web() -> InstanceKey {
+    InstanceKey::new("web", "h")
+}
+
 fn caller(total: Tally, recent: Tally) -> Routed {
     Routed {
         front_ends: vec!["h".to_owned()],
-        instances: [("web".to_owned(), Requests { total, recent })].into(),
+        instances: [(web(), Requests { total, recent })].into(),
     }
 }
 
@@ -306,7 +316,10 @@ fn linked(is_pooled: bool, failing: std::ops::Range<u64>) -> impl Fn(u64, &mut O
 #[test]
 fn a_service_behind_a_link_is_judged_by_its_callers() {
     check(linked(false, 0..0), &["18 passed", "did not rise"]);
-    check(linked(false, 7..99), &["8 failed", "web answered 10 of 20"]);
+    check(
+        linked(false, 7..99),
+        &["8 failed", "web on h answered 10 of 20"],
+    );
     let unseen = |second, seen: &mut Observation| {
         linked(false, 0..0)(second, seen);
         seen.callers = Routed::default();
@@ -363,7 +376,7 @@ fn an_ended_outage_of_the_old_version_does_not_excuse_the_new_one() {
     routed.adopt_present(&observe(tally(300, 700)).routed());
     let before = Baseline::new(&first, routed, Answers::default());
     assert_eq!(before.recent, tally(0, 100));
-    assert_eq!(Vec::from_iter(before.callers.keys()), ["web"]);
+    assert_eq!(Vec::from_iter(before.callers.keys()), [&web()]);
 }
 
 #[test]
@@ -399,7 +412,7 @@ fn the_usual_share_of_errors_follows_an_outage_that_has_begun_or_ended() {
     ] {
         let mut first = caller(Tally::default(), tally(minute));
         first.adopt_present(&caller(tally(present), Tally::default()));
-        assert_eq!(first.instances["web"].recent, tally(expected));
+        assert_eq!(first.instances[&web()].recent, tally(expected));
     }
 }
 
@@ -455,14 +468,14 @@ fn the_past_of_a_front_end_that_was_silent_does_not_dilute_the_callers_errors() 
                 observation
                     .callers
                     .instances
-                    .get_mut("web")
+                    .get_mut(&web())
                     .unwrap()
                     .total
                     .requests += 1_000_000;
             }
         }
     };
-    check(spoil(7..99), &["failed", "web answered 10 of 10"]);
+    check(spoil(7..99), &["failed", "web on h answered 10 of 10"]);
     check(spoil(0..0), &["18 passed", "unseen: busy is silent"]);
 }
 
@@ -518,5 +531,42 @@ fn errors_before_a_version_listens_are_not_its_own() {
             spoil,
             &parts,
         );
+    }
+}
+
+#[test]
+fn a_few_errors_that_the_other_hosts_have_too_do_not_count() {
+    for (own, (errors, requests), expected) in [
+        (3, (3, 3), "18 passed"),
+        (9, (8, 10), "18 passed"),
+        (3, (0, 3), "16 failed"),
+        (50, (50, 50), "9 failed"),
+    ] {
+        let spoil = |second, seen: &mut Observation| {
+            seen.siblings.total.requests = 1000;
+            if second > 8 {
+                seen.new[0].tally = Tally {
+                    requests: own,
+                    errors: own,
+                };
+                seen.siblings.total.add(Tally { requests, errors });
+            }
+        };
+        check(spoil, &[expected]);
+    }
+}
+
+#[test]
+fn errors_that_have_ended_need_no_measurement() {
+    let tally = |(errors, requests)| Tally { requests, errors };
+    for (last_seconds, has_recovered, usual) in [
+        ((0, 40), true, (0, 40)),
+        ((0, 0), true, (50, 500)),
+        ((1, 40), false, (50, 500)),
+    ] {
+        let [mut minute, last] =
+            [(50, 500), last_seconds].map(|one| caller(Tally::default(), tally(one)));
+        assert_eq!(minute.adopt_recovery(&last), has_recovered);
+        assert_eq!(minute.instances[&web()].recent, tally(usual));
     }
 }

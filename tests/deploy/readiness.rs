@@ -1,0 +1,67 @@
+//! What the command waits for, and what it does not. `decide/readiness_tests.rs` in `cli/changes` has the rules.
+
+use end_to_end::process::Signal;
+use end_to_end::wait;
+
+use super::site::{Site, ends};
+
+#[test]
+fn an_upgrade_of_data_is_left_running_until_it_listens_on_the_former_port() {
+    let site = Site::with_stand_ins();
+    site.write_project(
+        "
+services:
+  db:
+    <<: *app
+    labels: {muster.enable: 'false'}
+    command: [sh, -c, 'while [ -e /journal/hold ]; do echo upgrading; sleep 0.3; done; exec app']
+    environment: [VERSION]
+    volumes: ['./journal:/journal']",
+    );
+    site.deploy("VERSION=v1", 0, &[]);
+    site.write("journal/hold", "");
+    let parts = [
+        "does not listen on port 8080",
+        "it is left running",
+        "to go back",
+    ];
+    site.deploy("VERSION=v2 --yes --timeout=7s", 1, &parts);
+    let upgrading = site.compose("ps --quiet db");
+    std::fs::remove_file(site.path("journal/hold")).unwrap();
+    site.deploy("VERSION=v2", 0, &["resuming", "db: up to date"]);
+    assert_eq!(site.compose("ps --quiet db"), upgrading);
+    site.assert_tidy(1);
+}
+
+#[test]
+fn services_with_a_proven_image_go_together_and_no_gap_lasts_until_the_first_health_check() {
+    let site = Site::with_stand_ins();
+    let file = "
+x-worker: &worker {<<: *app, command: [sleep, '9999'], environment: [VERSION], stop_grace_period: 0s}
+services:
+  a: *worker
+  b: {<<: *worker, deploy: {update_config: {monitor: 1h}}}
+  web:
+    <<: *app
+    labels: *routed
+    environment: [VERSION]
+    volumes: [/data]";
+    site.write_project(file);
+    site.deploy("VERSION=v1", 0, &[]);
+    site.write_project(&format!(
+        "{file}\n    healthcheck: {{test: 'test -e /data/first', interval: 1h}}"
+    ));
+    let mut run = site.spawn("VERSION=v2 --yes");
+    run.wait_line("a: up to date", wait::LONG);
+    // Neither the watch of `b` nor the engine's first check ends within this test.
+    run.wait_line("web: watching", wait::LONG);
+    site.await_only("v2");
+    run.signal(Signal::INT);
+    ends(
+        run,
+        1,
+        &["error: b: the command was interrupted", "web: restoring"],
+    );
+    site.await_only("v1");
+    site.assert_tidy(3);
+}
