@@ -96,8 +96,9 @@ impl Clients {
         }
     }
 
-    pub(super) fn reopen_streams(&self) {
-        self.reopenings.fetch_add(1, Ordering::Relaxed);
+    /// Returns how often that has happened.
+    pub(super) fn reopen_streams(&self) -> usize {
+        self.reopenings.fetch_add(1, Ordering::Relaxed) + 1
     }
 
     fn repeat<'s>(&'s self, scope: &'s Scope<'s, '_>, action: impl Fn() + Send + 's) {

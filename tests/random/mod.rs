@@ -139,8 +139,14 @@ fn judge(
     let mut violations = stage.violations.into_inner().unwrap();
     let whole = settle(|| {
         checks::model(fleet)?;
-        // A replaced relay must run for as long as it carries a stream, and those of the clients have no end.
-        checks::leftovers(fleet).inspect_err(|_| clients.reopen_streams())
+        // A replaced relay must run for as long as it carries a client's stream or a program's idle connection.
+        checks::leftovers(fleet).inspect_err(|_| {
+            std::fs::write(
+                fleet.journal("reconnects"),
+                ".".repeat(clients.reopen_streams()),
+            )
+            .unwrap();
+        })
     });
     kept_up &= has_kept_up();
     violations.extend(whole.clone().err());

@@ -24,8 +24,16 @@ def append(path, line):
         file.write(line + "\n")
 
 
+def reconnects():
+    """The test makes this file longer to have all connections replaced."""
+    try:
+        return os.path.getsize("/journal/reconnects")
+    except OSError:
+        return 0
+
+
 def minute():
-    return time.time() // 60
+    return time.time() // 60 + reconnects()
 
 
 def take_connection():
@@ -58,9 +66,11 @@ def call(method, path):
 def keep_idle_connection():
     """As a subscriber does."""
     while True:
+        opened = reconnects()
         try:
             with socket.create_connection((CALLEE, 8080)) as connection:
-                connection.recv(1)
+                while opened == reconnects() and not select.select([connection], [], [], 1)[0]:
+                    pass
         except OSError:
             pass
         time.sleep(1)
