@@ -27,6 +27,9 @@ pub(super) struct Problem {
     state: Severity,
     detail: String,
     advice: String,
+    /// The hosts that had an outage when it was found. They cannot hide it.
+    #[serde(default)]
+    seen_without: BTreeSet<String>,
 }
 
 /// What the watch knows between two runs. The keys are a problem's kind and subject, and times are Unix seconds.
@@ -59,7 +62,13 @@ impl Problem {
             state,
             detail: detail.to_owned(),
             advice: String::new(),
+            seen_without: BTreeSet::new(),
         }
+    }
+
+    /// Whether a host cannot report its containers.
+    fn is_outage(&self) -> bool {
+        ["engine", "host"].contains(&self.kind.as_str())
     }
 
     /// Whether this keeps `doctor` from seeing the other problem, whose absence then proves nothing.
@@ -67,11 +76,12 @@ impl Problem {
         match self.kind.as_str() {
             NO_REPORT => true,
             "store" | "no-leader" => !["disk", "backup", NO_REPORT].contains(&other.what.as_str()),
-            "engine" => {
-                self.state == Severity::Error
-                    && ["route", "container", "published-port"].contains(&other.kind.as_str())
+            _ => {
+                self.is_outage()
+                    && ["route", "container", "label", "call", "published-port"]
+                        .contains(&other.kind.as_str())
+                    && !other.seen_without.contains(&self.subject)
             }
-            _ => false,
         }
     }
 }
@@ -162,7 +172,10 @@ fn worst_by_key(mut found: Vec<Problem>) -> BTreeMap<String, Problem> {
     found.retain(|one| one.state >= Severity::Warning);
     found.sort_by_key(|one| std::cmp::Reverse(one.state));
     let mut worst = BTreeMap::new();
-    for one in found {
+    let outages = found.iter().filter(|one| one.is_outage());
+    let outages = BTreeSet::from_iter(outages.map(|one| one.subject.clone()));
+    for mut one in found {
+        one.seen_without.clone_from(&outages);
         worst
             .entry(format!("{} {}", one.kind, one.subject))
             .or_insert(one);

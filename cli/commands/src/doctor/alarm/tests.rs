@@ -38,7 +38,15 @@ fn messages(saved: &str, pause_seconds: u64, runs: &str) -> Vec<String> {
 #[test]
 fn a_lasting_problem_is_told_once_and_so_is_its_end() {
     const DEAD: &str = "1 warning: WARN route a#1";
-    let rows: [(&str, &[&str]); 9] = [
+    let rows: [(&str, &[&str]); 10] = [
+        (
+            "route/a | route/a | host/h route/b | host/h route/b | host/h | host/h",
+            &[
+                DEAD,
+                "3 warning: WARN host h#3, WARN route b#3, still route a",
+                "5 warning: ended route b, still host h, still route a",
+            ],
+        ),
         ("route/a | | route/a | route/b | store! |", &[]),
         (
             "route/a | route/a | | route/a | route/a | | |",
@@ -57,8 +65,8 @@ fn a_lasting_problem_is_told_once_and_so_is_its_end() {
             &["1 warning: WARN disk #1", "5 wrong: WRONG disk #5"],
         ),
         (
-            "route/a | route/a | | host/h | host/h",
-            &[DEAD, "4 warning: WARN host h#4, ended route a"],
+            "route/a | route/a | | call/h | call/h",
+            &[DEAD, "4 warning: WARN call h#4, ended route a"],
         ),
         (
             "route/a | route/a | store! | store! | route/a | route/a",
@@ -69,8 +77,8 @@ fn a_lasting_problem_is_told_once_and_so_is_its_end() {
             ],
         ),
         (
-            "route/a | route/a | engine! | engine!",
-            &[DEAD, "3 wrong: WRONG engine #3, still route a"],
+            "route/a | route/a | engine | engine",
+            &[DEAD, "3 warning: WARN engine #3, still route a"],
         ),
         (
             "route/a | route/a | doctor! | doctor!",
