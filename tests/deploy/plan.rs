@@ -34,6 +34,13 @@ fn labels_that_leave_no_open_route_fail_every_run_also_without_clients() {
         }
         site.assert_tidy(0);
         site.compose("up --detach");
+        let id = site.containers().remove(0);
+        wait::until("its record", wait::LONG, || {
+            let all = site
+                .host()
+                .try_run(&["ctl", "get", "--prefix", "/services/"])?;
+            all.contains(&id).then_some(()).ok_or(all)
+        });
         site.deploy("", 1, &["web: unchanged", "web: warning: "]);
         site.compose("down --timeout=0");
     }
