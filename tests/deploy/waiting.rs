@@ -1,8 +1,10 @@
 //! Requests wait through the gap of a `stop-first` update and of its way back. The relay's unit tests cover the queue itself.
 
-use std::io::{Read as _, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::{Shutdown, TcpStream};
 use std::os::unix::net::UnixStream;
 
+use end_to_end::process::{Process, Signal};
 use end_to_end::wait;
 
 use super::site::{Site, ends};
@@ -135,4 +137,48 @@ fn after_a_kill_a_waiting_request_is_still_delivered_or_ends_at_the_limit() {
     let refusal =
         kill_in_gap("INSTANCE=v3 START_MS=999999 --gap-wait=1s").expect_err("no version listens");
     assert!(refusal.contains("status 50"), "{refusal}");
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn haproxy_drops_the_waiting_request_of_a_client_that_has_left() {
+    let site = Site::serving("haproxy", SINGLE);
+    let mut run = site.spawn(&format!("START_MS=999999 --timeout=5m {PATIENT}"));
+    run.wait_line("does not listen", wait::LONG);
+    let mut client = TcpStream::connect(site.fronts[0]).expect("a connection");
+    client
+        .set_read_timeout(Some(wait::LONG))
+        .expect("a timeout");
+    let request = format!(
+        "POST / HTTP/1.1\r\nHost: {}.test\r\nContent-Length: 0\r\n\r\n",
+        site.name
+    );
+    client.write_all(request.as_bytes()).expect("sent");
+    // The proxy cannot tell this from a close, and the test still sees the end of the request.
+    client.shutdown(Shutdown::Write).expect("closed");
+    let end = client.read(&mut [0]).map_err(|error| error.kind());
+    assert_ne!(end, Err(ErrorKind::WouldBlock), "the request still waits");
+    run.signal(Signal::INT);
+    ends(run, 1, &["the old version runs again"]);
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn with_a_separate_registrator_the_update_has_its_gap_and_the_plan_says_so() {
+    let mut site = Site::new();
+    site.write("compose.override.yaml", SINGLE);
+    site.add_host(&["--proxy", "nginx", "--without=registrator"], &[]);
+    let (host, routes) = (site.host(), format!("--routes={}.test", site.name));
+    let words = ["registrator", "--internal", "--node", &host.name, &routes];
+    let _registrator = Process::spawn(
+        "registrator",
+        host.command(&words).env("MUSTER_ENDPOINTS", &host.endpoint),
+    );
+    wait::until("the registrator's status", wait::LONG, || {
+        let status = host.get(&catalog::agent::registrator_key(&host.name));
+        status.contains("stages").then_some(()).ok_or(status)
+    });
+    site.begin();
+    site.deploy("INSTANCE=v2", 0, &["no request waits, because"]);
+    site.await_only("v2");
 }

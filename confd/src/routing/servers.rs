@@ -74,6 +74,9 @@ pub(crate) struct Endpoint {
 pub(crate) struct Tuning {
     /// The tries of a request, if there are too few servers for three.
     pub(crate) tries: Option<u32>,
+    /// Whether only a [`catalog::stand_in`] takes its requests.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    waits: bool,
     /// Always none, and the next field is always empty. Copies of released templates read them.
     connect_seconds: (),
     check_rules: &'static [&'static str],
@@ -123,6 +126,8 @@ impl Route {
     pub(super) fn set_servers(&mut self, registry: &Registry<'_>, spans_hosts: bool) {
         let own = self.instances.iter().map(|at| &registry.registrations[*at]);
         let own = own.filter(|one| one.record.proto == Proto::Tcp);
+        let mut up = own.clone().filter(|one| one.record.state == State::Up);
+        self.tuning.waits = up.clone().next().is_some() && up.all(|one| one.record.is_stand_in());
         let endpoints = Vec::from_iter(own.map(Endpoint::of));
         self.serving = endpoints.iter().filter(|one| one.serves()).count();
         self.tuning.tries = (self.serving == 2).then_some(2);

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use catalog::grant::service::inner_port;
-use catalog::record::{Proto, Record, State};
+use catalog::record::{Proto, Record};
 use catalog::route::Route;
 use syntax::duration::format;
 
@@ -31,10 +31,7 @@ pub(crate) fn dependents<'a>(project: &'a Project, name: &str) -> Vec<&'a str> {
 
 /// Whether it is a container or a static instance that gets new connections.
 pub(crate) fn serves(record: &Record) -> bool {
-    record.state == State::Up
-        && record.weight > 0
-        && record.proto == Proto::Tcp
-        && !record.is_stand_in()
+    record.takes_traffic() && record.proto == Proto::Tcp && !record.is_stand_in()
 }
 
 /// Those of the `leaving` records whose clients none of the `others` takes. Replicas share the first one's stand-in.
@@ -125,6 +122,7 @@ pub(crate) fn describe(
 
 #[cfg(test)]
 mod tests {
+    use catalog::record::State;
     use serde_json::json;
 
     use super::*;
