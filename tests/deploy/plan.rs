@@ -21,7 +21,7 @@ fn labels_that_leave_no_open_route_fail_every_run_also_without_clients() {
         ),
         (
             format!("'{RULE}', traefik.http.routers.$NAME.middlewares=headers@file"),
-            "headers@file",
+            "there is no policy headers",
         ),
     ] {
         write(&format!("labels: [{labels}]"));
