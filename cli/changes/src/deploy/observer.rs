@@ -204,7 +204,15 @@ impl Deployer<'_> {
             .front_ends()
             .flat_map(|one| one.proxy.left_out)
             .collect();
-        observation.has_others = (stored.records.values()).any(|one| {
+        // A worker with the same image has the same name by default, and serves no route.
+        let has_route = observation
+            .old
+            .iter()
+            .chain(&observation.new)
+            .any(|one| one.routes().next().is_some());
+        let mut alike =
+            (stored.records.values()).filter(|one| !has_route || !one.routes.is_empty());
+        observation.has_others = alike.any(|one| {
             one.takes_traffic() && !one.is_stand_in() && !is_of(old, one) && !is_of(new, one)
         });
         let mut drained = stored.records;

@@ -203,6 +203,9 @@ impl<'a, 'c> Run<'a, 'c> {
                 .map(|()| Ok(Progress::Done))?,
             _ => self.admitting(&[name], self.start(&step)).await,
         };
+        if result.is_err() {
+            self.deployer().finish(name).await?;
+        }
         self.note(name, result);
         Ok(None)
     }
