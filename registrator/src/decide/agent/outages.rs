@@ -132,9 +132,11 @@ impl Outage {
         match (exit.fault, self.stopper, exit.status) {
             (Some(fault), ..) => self.set(Ending::Failed, &format!("has stopped: {fault}")),
             (_, Some(stopper), _) => self.stop(stopper),
-            _ if was_killed => self.set(Ending::Failed, "has stopped: it was killed"),
             // The engine would have restarted it after any other end.
-            _ if container.setup.restart == Restart::Always && self.ending != Ending::Failed => {
+            _ if container.setup.restart == Restart::Always
+                && !was_killed
+                && self.ending != Ending::Failed =>
+            {
                 self.set(Ending::Stopped, "has stopped");
             }
             (.., 0) => self.set(Ending::Finished, "has stopped with status 0"),
@@ -180,7 +182,7 @@ impl Outages {
         one.since_ms = one.since_ms.or(millis(now.wall_nanos));
         match (container.run, tracked.halted) {
             (Run::Stopped, _) => one.exit(container, signal == Some(KILL)),
-            (Run::Restarting, _) => {
+            (Run::Restarting, _) if !is_looping => {
                 let has_failed = container
                     .setup
                     .exit

@@ -219,8 +219,10 @@ impl Agent {
             text,
             hint: hint.map(str::to_owned),
         };
-        // Without the engine, every inspection fails for the same reason.
-        let lacks_engine = self.engine_down.is_some() && tracked.inspection != Inspection::Idle;
+        // Without the engine, every inspection fails for the same reason. An engine that shuts down stops its containers first.
+        let has_ended = tracked.inspected.is_some() && !tracked.is_running();
+        let lacks_engine =
+            (self.engine_down.is_some() || has_ended) && tracked.inspection != Inspection::Idle;
         if let Some(text) = tracked.fault.as_ref().filter(|_| !lacks_engine) {
             status.faults.push(fault(text.clone(), None));
         }
