@@ -191,10 +191,11 @@ pub(super) fn verdicts(fleet: &Fleet, is_whole: bool) -> Verdict {
         host.try_run("muster hosts")
             .is_ok_and(|text| text.contains("h4"))
     };
-    let mut fails = queue(fleet)
+    let queue = queue(fleet)
         .iter()
         .all(|one| one != "200" && has_worker())
         .then(|| "the queue".to_owned());
+    let mut fails = Vec::from_iter(queue);
     for service in ROUTED {
         let fronts = MEMBERS
             .iter()
@@ -212,14 +213,20 @@ pub(super) fn verdicts(fleet: &Fleet, is_whole: bool) -> Verdict {
         ensure(explained.is_err() == failure.is_some(), || {
             format!("7: clients of {service}.test get {failure:?}, but {explained:?}")
         })?;
-        fails = fails.or(failure.map(|_| format!("{service}.test")));
+        fails.extend(failure.map(|_| format!("{service}.test")));
     }
     let noise = fleet.model().noise.clone();
     let doctor = match host.try_run("muster doctor") {
         Err(text) if !noise.is_empty() && findings(&text) == noise => Ok(text),
         other => other,
     };
-    match (doctor, fails) {
+    if let Ok(text) = &doctor
+        && !is_whole
+    {
+        // A route that the operator has stopped or drained is a note.
+        fails.retain(|route| !text.contains(&format!("note: {route} is not served")));
+    }
+    match (doctor, fails.first()) {
         (Ok(text), Some(what)) => Err(format!(
             "7: {what} fails, and doctor finds nothing new:\n{text}"
         )),

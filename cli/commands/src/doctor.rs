@@ -180,7 +180,7 @@ async fn check(args: &Args) -> Vec<Finding> {
             return found;
         }
     };
-    let mut keys = Box::pin(crate::traffic::survey(globals)).await;
+    let mut keys = Box::pin(crate::traffic::survey(globals, false)).await;
     let mut routed = keys.records.clone();
     if matches!(&store, Store::Fleet(hosts, _) if !hosts.is_current) {
         // Without a majority, only the requests are up to date.

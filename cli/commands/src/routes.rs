@@ -35,7 +35,7 @@ pub(crate) async fn run(args: Args) -> Result<ExitCode, Failure> {
     };
     let globals = shown(&view, args.output).await?;
     if view.lists_unrouted {
-        let keys = Box::pin(crate::traffic::survey(&globals)).await;
+        let keys = Box::pin(crate::traffic::survey(&globals, true)).await;
         let findings = verdict::judge(&keys).findings.into_iter();
         for one in findings.filter(|one| one.kind == verdict::Kind::Traffic) {
             let problem = crate::printable(&one.text);

@@ -159,11 +159,16 @@ async fn read(link: &Link, query: &Query) -> Result<Summary, Failure> {
 }
 
 /// All that a verdict is made from. What cannot be read is left out.
-pub(crate) async fn survey(globals: &Globals) -> Keys {
+/// With `only_if_failing`, the store is read only if a route has had errors.
+pub(crate) async fn survey(globals: &Globals, only_if_failing: bool) -> Keys {
     let Ok(link) = store_ctl::connect::link(globals).await else {
         return Keys::default();
     };
-    let mut keys = diagnose(&link).await;
-    keys.traffic = read(&link, &Query::of_errors()).await.unwrap_or_default();
+    let traffic = read(&link, &Query::of_errors()).await.unwrap_or_default();
+    let mut keys = match only_if_failing && traffic.routes.is_empty() {
+        true => Keys::default(),
+        false => diagnose(&link).await,
+    };
+    keys.traffic = traffic;
     keys
 }

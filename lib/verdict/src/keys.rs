@@ -16,6 +16,8 @@ use catalog::table::{Claim, Table};
 use catalog::traffic::Summary;
 use catalog::usage::Usage;
 
+use crate::services::name_of;
+
 /// What the calls between services are judged by, besides the records. A worker may read each of them.
 pub const PREFIXES: [&str; 5] = [
     REGISTRATOR_PREFIX,
@@ -138,14 +140,15 @@ impl Keys {
     /// Leaves out the instances that have a record by now: a status is up to 3 s older than the records.
     pub(crate) fn withheld(&self) -> Vec<(&str, &Withheld)> {
         let records = self.records.iter();
-        let registered =
-            BTreeSet::from_iter(records.map(|one| (&*one.node, &one.name, one.address, one.port)));
+        let registered = BTreeSet::from_iter(
+            records.map(|one| (&*one.node, name_of(one), &*one.name, one.port)),
+        );
         let all = self.writers().flat_map(|agent| {
             let own = agent.withheld.iter().take(WITHHELD_MAX);
             own.map(|one| (&*agent.node, one))
         });
         all.filter(|(node, one)| {
-            !registered.contains(&(*node, &one.service, one.address.ip(), one.address.port()))
+            !registered.contains(&(*node, &*one.container, &*one.service, one.address.port()))
         })
         .collect()
     }

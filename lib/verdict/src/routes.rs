@@ -288,7 +288,10 @@ impl<'a> Verdict<'a> {
         one.finding = worst.map(|(text, hint)| Finding {
             service: one.service.to_owned(),
             text: format!("{} {effect}: {}", one.route, agent::line(text)),
-            hint: hint.to_owned(),
+            hint: match kind {
+                Kind::Host => format!("`muster hosts` says what is wrong with {subject}"),
+                _ => hint.to_owned(),
+            },
             severity,
             ..Finding::of(kind, &subject)
         });

@@ -420,7 +420,7 @@ impl Finding {
     }
 }
 
-fn name_of(record: &Record) -> &str {
+pub(crate) fn name_of(record: &Record) -> &str {
     record
         .container
         .as_ref()
