@@ -261,7 +261,7 @@ fn generate(shape: u64, versions: u64) -> String {
 #[test]
 #[ignore = "run by `make long`"]
 fn generated_projects_end_as_under_compose() {
-    let seeds = std::env::var("MUSTER_TEST_SEEDS").unwrap_or_else(|_| "1..2".to_owned());
+    let seeds = std::env::var("MUSTER_TEST_SEEDS").unwrap_or_else(|_| "1..3".to_owned());
     let (from, to) = seeds.split_once("..").expect("FROM..TO");
     let pair = Pair::new();
     for seed in from.parse::<u64>().unwrap()..to.parse().unwrap() {
