@@ -259,6 +259,7 @@ fn a_damaged_backup_is_refused_before_anything_is_replaced() {
                 refusal.contains(file.file_name().unwrap().to_str().unwrap()),
                 "{refusal}"
             );
+            assert!(!refusal.contains("pass --skip-hash-check"), "{refusal}");
             let left = ["store", "set-aside", "fleet", "store.restoring"]
                 .map(|name| host.data().join(name).exists());
             assert_eq!(left, [true, false, false, false]);
