@@ -314,7 +314,10 @@ impl View for Routes {
         let keys = self.keys(rows.values());
         let verdict = judge(&keys);
         let (table, all) = (&verdict.table, front_ends(&keys, &verdict));
-        let served = listed(&verdict).map(|one| {
+        // A route that waits for its withheld instances has their rows.
+        let served = listed(&verdict)
+            .filter(|one| !one.instances().is_empty() || one.states().next().is_none());
+        let served = served.map(|one| {
             let name = format!("{}{}", one.route, one.route.notes());
             (name, one.service, cells(one, &keys, &all))
         });
@@ -519,6 +522,25 @@ mod tests {
         let mut rows = Rows::new();
         replace(&view(&[]), &mut rows, &listed);
         rows
+    }
+
+    #[test]
+    fn a_held_route_with_a_withheld_instance_has_one_row() {
+        let (mut rows, view) = (rows(), view(&["wiki"]));
+        let withheld = json!({"service": "wiki", "container": "w", "address": "10.0.0.9:80", "state": "down", "reason": "its check fails",
+            "routes": [{"host": "wiki.test", "path": "/"}]});
+        let status = json!({"agent": "registrator", "version": 1, "node": "n1", "program": "", "since": "", "revision": 1,
+            "containers": 1, "services": 0, "instances": 0, "pending": 0, "withheld": [withheld]});
+        let key = "/muster/status/registrator/n1";
+        rows.insert(
+            key.into(),
+            view.read(key, status.to_string().as_bytes(), 9).unwrap(),
+        );
+        let page = view.page(&rows, 0, Style::default());
+        assert!(
+            page.lines().count() == 2 && page.contains("1 down"),
+            "{page}"
+        );
     }
 
     #[test]
