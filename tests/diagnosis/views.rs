@@ -44,7 +44,7 @@ fn inspection(name: &str, port: u16, (status, code): (&str, u8)) -> Value {
                 "traefik.http.routers.a.middlewares": "unknown"});
         }
         "worker" | "job" => {
-            (labels, ports) = (json!({"com.docker.compose.oneoff": "False"}), json!({}))
+            (labels, ports) = (json!({"com.docker.compose.oneoff": "False"}), json!({}));
         }
         _ => {}
     }
@@ -286,6 +286,42 @@ fn all_views_agree_after_the_hold_and_name_a_stopped_engine() {
 }
 
 #[test]
+fn a_replacement_that_cannot_start_and_a_killed_site_stay_red_through_a_restart() {
+    let (engine, service) = (FakeEngine::start(), Service::start("fine"));
+    let mut site = Site::new("h1", &engine.address());
+    site.node.flags[0] = site.engine.clone();
+    for name in ["killed", "replaced"] {
+        engine.put(inspection(name, service.port, ("running", 0)));
+    }
+    site.node.start();
+    site.node.answers(Ask::Get, "killed", "fine");
+    engine.put(inspection("killed", service.port, ("exited", 137)));
+    engine.emit_action("die", "killed");
+    engine.remove("replaced");
+    engine.emit_action("destroy", "replaced");
+    let mut next = inspection("replaced", service.port, ("created", 127));
+    next["Id"] = "next".into();
+    next["State"] =
+        json!({"Status": "created", "Running": false, "ExitCode": 127, "Error": "htpd: not found"});
+    engine.put(next);
+    let assert_red = |site: &Site| {
+        wait::until("one verdict", wait::LONG * 2, || {
+            site.compare(&[("killed", false, true), ("replaced", false, true)], true)
+        });
+    };
+    assert_red(&site);
+    await_text(
+        &site.node,
+        &format!("explain killed {}", site.engine),
+        "status 137",
+    );
+    site.node.stop();
+    site.node.start();
+    await_text(&site.node, "services", "htpd: not found");
+    assert_red(&site);
+}
+
+#[test]
 fn front_ends_are_asked_together_and_all_views_agree_on_a_silent_host() {
     let engine = FakeEngine::start();
     let [mut first, mut second] = ["h1", "h2"].map(|name| Site::new(name, &engine.address()));
@@ -326,6 +362,18 @@ fn front_ends_are_asked_together_and_all_views_agree_on_a_silent_host() {
     });
     let text = first.print(&format!("doctor {}", first.engine));
     assert!(!text.contains("WARN   grants"), "{text}");
+
+    run(&first.node, "ctl del --prefix /services/far/").unwrap();
+    await_text(
+        &first.node,
+        "services",
+        "problem: the host h2 does not answer",
+    );
+    await_text(
+        &first.node,
+        &format!("explain far.test {}", first.engine),
+        "a silent host: h2",
+    );
 }
 
 #[test]

@@ -23,7 +23,7 @@ pub struct Finding {
 pub enum Kind {
     /// A host whose container engine does not answer.
     Engine,
-    /// A host with instances that the others do not reach.
+    /// A host that the others do not reach.
     Host,
     /// A front end that runs on an outdated file.
     FrontEnd,

@@ -73,6 +73,7 @@ pub fn judge(keys: &Keys) -> Verdict<'_> {
             .values()
             .filter_map(|one| one.finding.clone()),
     );
+    all.extend(verdict.silent_hosts(&all));
     all.extend(containers);
     all.extend(verdict.missing_routes());
     all.extend(verdict.failing_requests());

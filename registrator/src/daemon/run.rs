@@ -304,7 +304,7 @@ async fn run(
         () = engine.follow() => {}
         () = follow_networks => {}
         () = Box::pin(super::single::claim_all(&config, publish.subscribe(), &inputs)) => {}
-        () = Box::pin(super::stopped::find(config.publish_status && config.registry == config::Registry::Etcd, &engine, publish.subscribe(), &inputs)) => {}
+        () = Box::pin(super::stopped::find(&config, &engine, publish.subscribe(), &inputs)) => {}
         () = registry.run() => {}
         () = stop.cancelled() => {}
     }

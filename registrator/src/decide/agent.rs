@@ -227,8 +227,8 @@ impl Agent {
                 self.rules.unpublished = found;
                 self.evaluate_all(now, effects);
             }
-            Input::Stopped(one) if self.containers.contains_key(one.id.as_str()) => {}
-            Input::Stopped(one) => self.outages.add_stopped(now, &one, &self.rules),
+            Input::Stopped(one, _) if self.containers.contains_key(one.id.as_str()) => {}
+            Input::Stopped(one, seen) => self.outages.add_stopped(now, &one, seen, &self.rules),
             Input::LocalProxy => {
                 self.rules.has_proxy = true;
                 self.evaluate_all(now, effects);

@@ -310,10 +310,20 @@ impl Engine {
 
     /// The ids of the `limit` newest containers that do not run. Empty if the engine does not tell.
     pub(crate) async fn stopped_now(&self, limit: usize) -> Vec<String> {
+        self.not_running(r#"{"status":["created","exited"]}"#, limit)
+            .await
+    }
+
+    /// The same for those that have never run.
+    pub(crate) async fn unstarted_now(&self, limit: usize) -> Vec<String> {
+        self.not_running(r#"{"status":["created"]}"#, limit).await
+    }
+
+    async fn not_running(&self, filters: &str, limit: usize) -> Vec<String> {
         if &*self.host == NO_ENGINE {
             return Vec::new();
         }
-        let filters = percent::component(r#"{"status":["created","exited"]}"#);
+        let filters = percent::component(filters);
         let path = format!("/containers/json?all=true&limit={limit}&filters={filters}");
         let response = self.call(async |client| client.json::<Vec<ListEntry>>(&path).await);
         let entries = response.await.unwrap_or_default().into_iter();

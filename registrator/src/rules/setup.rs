@@ -18,7 +18,7 @@ pub struct Setup {
     /// Whether it can write to a volume or to a folder of the host.
     pub has_volume: bool,
     pub restart: Restart,
-    /// `None` while its process runs, and before its first start.
+    /// `None` while its process runs, and before the first attempt to start it.
     pub exit: Option<Exit>,
 }
 

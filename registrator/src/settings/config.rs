@@ -87,6 +87,8 @@ pub struct Config {
     pub services: Option<PathBuf>,
     /// File to keep for Prometheus' `file_sd`.
     pub file_sd: Option<PathBuf>,
+    /// Where the agent lists the dead containers for its next start.
+    pub state_dir: Option<PathBuf>,
     /// Whether to take the lease from a running agent with the same node id.
     pub takeover: bool,
     /// For a worker, the hosts of its fleet; otherwise empty. See [`catalog::reach::is_origin_accepted`].
@@ -155,6 +157,7 @@ impl Config {
             route_fall_through: false,
             services: None,
             file_sd: None,
+            state_dir: None,
             takeover: false,
             worker_of: watch::channel(std::sync::Arc::default()).1,
             cleanup: false,

@@ -342,13 +342,12 @@ impl State {
             }
             "/containers/json" => {
                 now.counts.lists += 1;
-                let wants_exited = request
-                    .uri()
-                    .query()
-                    .is_some_and(|one| one.contains("exited"));
-                let all = now.containers.values().map(summary);
-                let all =
-                    Vec::from_iter(all.filter(|one| (one["State"] == "exited") == wants_exited));
+                let query = request.uri().query().unwrap_or_default();
+                let is_wanted = |one: &Value| match one["State"].as_str() {
+                    Some(state @ ("created" | "exited")) => query.contains(state),
+                    _ => !query.contains("created"),
+                };
+                let all = Vec::from_iter(now.containers.values().map(summary).filter(is_wanted));
                 whole(&Value::from(all))
             }
             _ => {

@@ -115,6 +115,7 @@ impl Parts {
             config.rules.has_proxy = settings.front.is_some() || settings.has_unused_proxy;
             // After a power cut, the embedded store still names the last boot's registrator. Its lease would delay this one.
             config.takeover |= self.store.is_some() && is_first_start_of_boot(&settings.data_dir);
+            config.state_dir = Some(settings.data_dir.clone());
             config.rules.has_stand_ins = settings.relay.is_some();
             if let Some((fleet, _)) = &self.store {
                 config.fleet_address = fleet.own_address();

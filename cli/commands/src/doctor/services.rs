@@ -16,7 +16,10 @@ pub(super) fn check(verdict: &Verdict<'_>, is_strict: bool) -> Vec<Finding> {
         .values()
         .filter(|one| is_strict && one.condition == Condition::Drained);
     let drained = Vec::from_iter(drained.filter_map(|one| one.finding.as_ref()));
-    let all = verdict.findings.iter().map(|one| {
+    // The check of the hosts names a silent one already.
+    let all = verdict.findings.iter();
+    let all = all.filter(|one| one.kind != Kind::Host || !one.service.is_empty());
+    let all = all.map(|one| {
         let check = match one.kind {
             Kind::Engine => "engine",
             Kind::Host | Kind::FrontEnd | Kind::Route | Kind::Label => "routes",

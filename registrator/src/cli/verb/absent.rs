@@ -37,6 +37,8 @@ pub(super) struct Absent {
     ended: Vec<(String, String)>,
     /// Whether the narrowest route is dead, even if a wider one takes its requests.
     is_failing: bool,
+    /// The hosts that cannot report their containers.
+    silent: Vec<String>,
     inspector: Option<Inspector>,
 }
 
@@ -44,6 +46,7 @@ impl Absent {
     /// Finds none without the permission to read statuses.
     pub(super) fn new(keys: &Keys, verdict: &Verdict<'_>, requested: &Route) -> Self {
         let mut absent = Self::default();
+        absent.silent.extend(keys.places.silent.iter().cloned());
         let is_match = |route: &Route| route.matches(&requested.host, &requested.path);
         for &(node, one) in verdict
             .withheld
@@ -175,6 +178,10 @@ impl Absent {
     }
 
     fn note_unrouted(&self, trace: &mut Trace) {
+        if !self.silent.is_empty() {
+            let hosts = verdict::listed(&self.silent);
+            trace.note("container", format!("it may be on a silent host: {hosts}"));
+        }
         for (node, Unrouted { container, reason }) in self.unrouted.iter().take(UNROUTED_MAX) {
             let text = format!("{container} on {node} lacks a route, perhaps this one: {reason}");
             trace.note("container", text);

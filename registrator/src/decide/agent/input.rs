@@ -70,8 +70,8 @@ pub enum Input {
     Unpublished(Option<crate::rules::desired::Demand>),
     /// A separate confd serves routes on this host.
     LocalProxy,
-    /// A container that had stopped before the agent started.
-    Stopped(Box<Container>),
+    /// A container that had stopped before the agent started, with the ending that an earlier agent saw, or one that could not start.
+    Stopped(Box<Container>, Option<catalog::report::Ending>),
     /// Where the agent runs; `None` while its records must have no origin.
     Place(Option<catalog::reach::Place>),
     /// The lease is held, with these keys attached. Replaces the agent's view of the store.

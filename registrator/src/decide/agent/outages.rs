@@ -208,17 +208,26 @@ impl Outages {
         }
     }
 
-    /// Takes a container that had exited before the agent started. The engine does not remember whether it was told to stop.
-    pub(super) fn add_stopped(&mut self, now: Now, container: &Container, rules: &Rules) {
+    /// Takes a container whose end this agent has not seen. If no earlier agent has `seen` it either, its status decides.
+    pub(super) fn add_stopped(
+        &mut self,
+        now: Now,
+        container: &Container,
+        seen: Option<Ending>,
+        rules: &Rules,
+    ) {
         let is_new =
             container.run == Run::Stopped && self.0.iter().all(|one| *one.id != container.id);
         let Some(mut one) = Outage::new(container, Vec::new(), rules).filter(|_| is_new) else {
             return;
         };
         let exit = container.setup.exit.clone().unwrap_or_default();
-        one.stopper = STOP_STATUSES
-            .contains(&exit.status)
-            .then_some(Stopper::Operator);
+        one.ending = seen.unwrap_or_default();
+        one.stopper = match seen {
+            Some(Ending::Failed) if exit.status == 0 => Some(Stopper::Engine),
+            None if STOP_STATUSES.contains(&exit.status) => Some(Stopper::Operator),
+            _ => None,
+        };
         one.since_ms = exit.at_nanos.and_then(millis);
         one.exit(container, false);
         if one.ending == Ending::Failed || one.is_site || one.profile.link().is_some() {

@@ -81,7 +81,11 @@ impl Life {
             "stop" => Action::Stop,
             "remove" => Action::Destroy,
             "always" => return container.setup.restart = Restart::Always,
-            "found" => return self.step(Input::Stopped(Box::new(self.container.clone()))),
+            "found" => return self.step(Input::Stopped(Box::new(self.container.clone()), None)),
+            "rediscovered" => {
+                let seen = self.agent.outages.0.pop_front().map(|one| one.ending);
+                return self.step(Input::Stopped(Box::new(self.container.clone()), seen));
+            }
             "away" => {
                 return self.step(Input::EngineDown {
                     reason: "gone".into(),
@@ -158,6 +162,17 @@ fn a_dead_container_is_a_warning_and_an_operators_act_is_none() {
         ),
         ("start signal=15 exit=0 stop away back start", "", ""),
         ("start signal=15 exit=0 stop wait=60 away back", "note", ""),
+        (
+            "always start signal=9 exit=137 wait=9000 rediscovered",
+            "route",
+            "container",
+        ),
+        ("start exit=0 wait=9000 rediscovered", "route", ""),
+        (
+            "start signal=15 exit=0 stop away back wait=9000 rediscovered",
+            "route",
+            "container",
+        ),
         ("found=1", "route", "container"),
         ("found=143", "note", ""),
         ("always found=1", "note", ""),

@@ -147,15 +147,15 @@ fn setup(response: &Inspection) -> Option<Setup> {
 }
 
 fn exit(state: &State) -> Option<Exit> {
+    let error = non_empty(state.error.clone());
     let has_ended = matches!(run(state), Run::Stopped | Run::Restarting)
-        && state.status.as_deref() != Some("created");
+        && (state.status.as_deref() != Some("created") || error.is_some());
     let status = state.exit_code.filter(|_| has_ended)?;
     // The flag is also set if only a child process was killed.
     let lacked_memory = state.oom_killed == Some(true) && status == 137;
     Some(Exit {
         status,
-        fault: non_empty(state.error.clone())
-            .or_else(|| lacked_memory.then(|| "out of memory".to_owned())),
+        fault: error.or_else(|| lacked_memory.then(|| "out of memory".to_owned())),
         at_nanos: state
             .finished_at
             .as_deref()

@@ -73,7 +73,12 @@ pub(super) fn port_exclusion_reason(
 /// Why the container cannot serve at all, if so.
 pub(super) fn not_serving_reason(container: &Container) -> Option<String> {
     match (container.run, &container.network_mode) {
-        (Run::Stopped, _) => Some("it does not run".to_owned()),
+        (Run::Stopped, _) => Some(match &container.setup.exit {
+            Some(exit) if exit.status != 0 => {
+                format!("it does not run; it has exited with status {}", exit.status)
+            }
+            _ => "it does not run".to_owned(),
+        }),
         (Run::Restarting, _) => Some("it waits to be restarted".to_owned()),
         (Run::Paused, _) => Some("it is paused".to_owned()),
         (Run::Running, NetworkMode::None) => Some("it has no network".to_owned()),
