@@ -95,7 +95,7 @@ fn route_problems_are_shown(store: &Store, browser: &Browser) {
         run_commands(store, &[&["put", key, value]]);
     }
     for text in [
-        "failing wiki.example.com wiki none",
+        "held wiki.example.com wiki none",
         "n9/proxy leaves out shop.example.com: too long",
     ] {
         browser.wait("main table.routes", text);

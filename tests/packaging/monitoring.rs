@@ -228,6 +228,19 @@ impl Drop for Running {
     }
 }
 
+/// The metrics of `muster up`. An alert on traffic leaves out the routes that they show as not serving.
+fn host_page() -> String {
+    let (mut host, address) = (crate::fleet::Host::new("h1"), crate::relay::loopback());
+    host.flags.push(format!("--metrics-listen={address}"));
+    host.start();
+    wait::until("the host's metrics", TIMEOUT, || {
+        let answer = http::get(address, "/metrics")?;
+        (answer.status == 200)
+            .then(|| answer.body.clone())
+            .ok_or(answer.body)
+    })
+}
+
 /// Whether a page has a series with these labels: name and labels with blanks between.
 fn has(page: &str, wanted: &str) -> bool {
     let mut words = wanted.split(' ');
@@ -330,7 +343,10 @@ fn metrics_used_by_the_shipped_monitoring_exist() {
     let mut faults = Vec::new();
     for part in PARTS {
         let page = running.page(part);
-        let there = announced(&page);
+        let mut there = announced(&page);
+        if part == "traffic" {
+            there.extend(announced(&host_page()));
+        }
         let read =
             |file: &str| std::fs::read_to_string(shipped(&format!("monitoring/{file}"))).unwrap();
         let rules: Value = serde_yaml::from_str(&read(&format!("rules/{part}.yaml"))).unwrap();
