@@ -83,7 +83,7 @@ impl Obstacle {
             .or_else(|| Self::of_former_port(observation, before))
     }
 
-    /// Until there is none, the containers' routes may still change.
+    /// The containers' routes may change for as long as this returns a value.
     pub(crate) fn of_containers(observation: &Observation, before: &Baseline) -> Option<Self> {
         let of = |one: &ContainerState| {
             if let Some(text) = one.missing_route() {
