@@ -139,7 +139,7 @@ fn a_program_that_exits_after_a_change_is_back_within_five_seconds() {
 
 /// Like [`PROGRAM`] for the files `a`, `b` and `c`, but it takes 3 s to fail.
 const SLOW_PROGRAM: &str = "cd \"$1\"\nload() {\n  rm -f running\n  N=$(cat out/a out/b out/c | tr -d '\\n')\n  \
-    case $N in *[a-z]*) sleep 3; echo >> exits; exit 73;; esac\n  echo $$ $N > running\n}\n\
+    case $N in *[a-z]*) sleep 3; echo exit >> journal; echo >> exits; exit 73;; esac\n  echo $N >> journal\n  echo $$ $N > running\n}\n\
     trap load USR1\nload\nwhile :; do sleep 0.05; done\n";
 
 /// Starts [`SLOW_PROGRAM`] on the values 1. Each file has its part of the list `/all`.
@@ -168,10 +168,17 @@ fn slow_program(flags: &[&str], is_c_verified: bool) -> (Fixture, Agent) {
 /// Waits for the first exit, and asserts that the program runs again without a second one.
 #[track_caller]
 fn returns_at_once(fixture: &Fixture) {
-    exits(fixture, 1);
-    runs_with(fixture, "111", wait::LONG);
-    let text = std::fs::read_to_string(fixture.confdir.path().join("exits"));
-    assert_eq!(text.expect("a file").lines().count(), 1);
+    // The next trial can replace that run within a tenth of a second.
+    let next = wait::until("the step after the first exit", wait::LONG, || {
+        let text = std::fs::read_to_string(fixture.confdir.path().join("journal")).expect("a file");
+        let next = text
+            .lines()
+            .skip_while(|line| *line != "exit")
+            .nth(1)
+            .map(str::to_owned);
+        next.ok_or(text)
+    });
+    assert_eq!(next, "111");
 }
 
 #[test]

@@ -32,16 +32,14 @@ pub fn try_until<T>(
                     start.elapsed().as_secs_f64()
                 ));
             }
-            // A long wait probes less often, which lengthens it by a twentieth at most.
-            Err(_) => pause(probed, start.elapsed() / 20),
+            Err(_) => pause(probed),
         }
     }
 }
 
 /// Sleeps four times as long as the probe took. Many probes start a program, and would keep a core from the process that they wait for.
-fn pause(probed: Instant, least: Duration) {
-    let pause = (probed.elapsed() * 4).max(least);
-    std::thread::sleep(pause.clamp(POLL, POLL_MAX));
+fn pause(probed: Instant) {
+    std::thread::sleep((probed.elapsed() * 4).clamp(POLL, POLL_MAX));
 }
 
 /// [`try_until`] for tests.
@@ -71,6 +69,6 @@ pub fn stays(what: &str, span: Duration, mut probe: impl FnMut() -> Result<(), S
                 start.elapsed().as_secs_f64()
             );
         }
-        pause(probed, POLL);
+        pause(probed);
     }
 }
