@@ -84,6 +84,8 @@ impl Life {
             "found" => return self.step(Input::Stopped(Box::new(self.container.clone()), None)),
             "rediscovered" => {
                 let seen = self.agent.outages.0.pop_front().map(|one| one.ending);
+                self.agent = Agent::new(rules(Kind::Native), SETTINGS);
+                self.step(Input::EngineUp);
                 return self.step(Input::Stopped(Box::new(self.container.clone()), seen));
             }
             "away" => {
