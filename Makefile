@@ -200,28 +200,28 @@ BENCH := program=$(or $(MUSTER),$$(dev/scripts/dist.sh)) && cargo run --release 
 	--etcd $(or $(ETCD),$(CACHE)/etcd-3.5.1/etcd) --json dev/bench/benchmarks.json
 
 .PHONY: bench
-bench: ## compare the store with etcd (ETCD=PROGRAM); writes docs/benchmarks.md
+bench: ## compare the store with etcd (ETCD=PROGRAM); writes docs/reference/benchmarks.md
 	@$(DEPS) end-to-end
-	$(BENCH) --document docs/benchmarks.md
+	$(BENCH) --document docs/reference/benchmarks.md
 
 .PHONY: failover
 failover: ## measure the write outage after a leader's failure, beside etcd's
 	@$(DEPS) build etcd
-	$(BENCH) --rounds 3 --case failover --case handover --document docs/benchmarks.md
+	$(BENCH) --rounds 3 --case failover --case handover --document docs/reference/benchmarks.md
 
 .PHONY: bench-proxies
 bench-proxies: ## compare `up --proxy` with Traefik and Caddy
 	@$(DEPS) end-to-end pebble pip h2load socat
 	dev/scripts/peers.sh
 	$(BENCH) --rounds 3 --seconds 2 $(addprefix --case proxy-,http https post large handshake hop hop-post hop-large hop-closing hop-far hop-far-large routes change certificate)
-	$(BENCH) --rounds 1 --case proxy-hop-memory --case proxy-names --case proxy-sockets-9k --case proxy-sockets-10k --document docs/benchmarks.md
+	$(BENCH) --rounds 1 --case proxy-hop-memory --case proxy-names --case proxy-sockets-9k --case proxy-sockets-10k --document docs/reference/benchmarks.md
 
 .PHONY: bench-fleet
 bench-fleet: ## measure a join beside Docker Swarm's, a fleet of 50 hosts, and growth
 	@$(DEPS) end-to-end
 	$(BENCH) --rounds 3 --case fleet-join
 	$(BENCH) --rounds 1 --case fleet-member --case fleet-3
-	$(BENCH) --rounds 1 $(addprefix --case growth-,2 200 2k 20k) --document docs/scale.md
+	$(BENCH) --rounds 1 $(addprefix --case growth-,2 200 2k 20k) --document docs/reference/scale.md
 
 .PHONY: instructions
 instructions: ## compare the instruction counts of the hot paths (KEEP=1: record them)

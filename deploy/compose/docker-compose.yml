@@ -34,7 +34,7 @@ services:
       - --endpoints=http://store:2379
       # Register container addresses, which are reachable on shared networks.
       - --internal
-      # Selects containers by an expression; see docs/labels.md.
+      # Selects containers by an expression; see docs/reference/labels.md.
       - --filter=${FILTER:-true}
       - --listen=127.0.0.1:9101
     # Access to the engine's socket requires its group, whose id varies by host.

@@ -9,7 +9,7 @@
 #
 #   docker-compose -f host.yml up -d
 #
-# Use TLS between hosts; see docs/security.md.
+# Use TLS between hosts; see docs/operate/security.md.
 services:
   store:
     image: ${MUSTER_IMAGE:-muster:latest}

@@ -1,4 +1,4 @@
-# haproxy under confd. Mount or copy your resources and templates to /etc/confd; see docs/own-proxy.md.
+# haproxy under confd. Mount or copy your resources and templates to /etc/confd; see docs/guides/own-proxy.md.
 FROM haproxy:lts
 COPY --from=muster /usr/bin/muster /usr/bin/
 # The image's user may write only to /var/lib/haproxy.

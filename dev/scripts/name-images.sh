@@ -9,4 +9,4 @@ set -euo pipefail
 image=${MUSTER_REPOSITORY,,}:v$("$(dirname "$0")/version.sh")
 sed -i -E -e "s|image: muster$|image: $image|" \
     -e "/image: |docker run /s|([ -])muster:latest|\1$image|" -e "/image: |docker run /s|([ -])muster:nginx|\1$image-nginx|" \
-    "$1"/deploy/compose/*.yml "$1"/deploy/compose/grants/*.yml "$1"/deploy/kubernetes/*.yaml "$1/deploy/README.md" "$1/docs/compose.md"
+    "$1"/deploy/compose/*.yml "$1"/deploy/compose/grants/*.yml "$1"/deploy/kubernetes/*.yaml "$1/deploy/README.md" "$1/docs/start/compose.md"

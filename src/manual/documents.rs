@@ -109,10 +109,11 @@ fn fault(tree: &mut clap::Command, command: &str) -> Option<String> {
 #[test]
 fn commands_in_documents_are_commands() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let folders = ["docs", "deploy", "templates", "."];
-    let files = folders
-        .iter()
-        .flat_map(|folder| std::fs::read_dir(root.join(folder)).unwrap());
+    let chapters = std::fs::read_dir(root.join("docs")).unwrap();
+    let files = (chapters.map(|entry| entry.unwrap().path()))
+        .filter(|path| path.is_dir())
+        .chain(["docs", "deploy", "templates", "."].map(|folder| root.join(folder)))
+        .flat_map(|folder| std::fs::read_dir(folder).unwrap());
     let mut tree = command_tree(PROGRAM_NAME).unwrap();
     let mut seen = 0;
     let mut faults = Vec::new();

@@ -151,7 +151,7 @@ fn groff_prints_no_warning_for_any_page() {
     assert_eq!(gone.status.code(), Some(1), "{gone:?}");
 }
 
-/// As docs/cli.md has it: `muster man ctl get | man -l -`.
+/// As docs/reference/cli.md has it: `muster man ctl get | man -l -`.
 #[test]
 fn man_shows_a_page() {
     let page = muster(&["man", "ctl", "get"]).stdout;

@@ -23,7 +23,7 @@ fn yaml(name: &str) -> Value {
 
 /// The manual's text from this heading to the next.
 fn section(heading: &str) -> String {
-    let page = read("docs/from-confd.md");
+    let page = read("docs/migrate/from-confd.md");
     let (_, rest) = page.split_once(&format!("# {heading}\n")).unwrap();
     rest.split("\n##").next().unwrap().to_owned()
 }

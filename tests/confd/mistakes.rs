@@ -110,8 +110,8 @@ fn lint_finds_no_mistake_in_a_shipped_template() {
 
 #[test]
 fn lint_doubts_no_file_of_the_page_on_own_proxies() {
-    let page =
-        std::fs::read_to_string(programs::source().join("docs/own-proxy.md")).expect("the page");
+    let page = std::fs::read_to_string(programs::source().join("docs/guides/own-proxy.md"))
+        .expect("the page");
     let files = |start: &str| {
         Vec::from_iter(page.split("```").filter_map(|block| {
             let (_, text) = block.split_once('\n')?;

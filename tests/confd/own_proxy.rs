@@ -1,5 +1,5 @@
 //! Every way to run a user's own proxy gives the same guarantees. The files and the `docker run` lines are those of
-//! `docs/own-proxy.md`. The table has each pair of proxy, way and template, and each row meets every event.
+//! `docs/guides/own-proxy.md`. The table has each pair of proxy, way and template, and each row meets every event.
 
 use std::collections::BTreeSet;
 use std::fs::Permissions;
@@ -51,8 +51,8 @@ struct Site {
 
 /// The manual's block that begins with this comment.
 fn block(title: &str) -> String {
-    let page =
-        std::fs::read_to_string(programs::source().join("docs/own-proxy.md")).expect("the page");
+    let page = std::fs::read_to_string(programs::source().join("docs/guides/own-proxy.md"))
+        .expect("the page");
     let start = page.find(&format!("\n# {title}")).expect(title) + 1;
     page[start..]
         .split("```")

@@ -1,4 +1,4 @@
-//! Every exit status of the table in `docs/cli.md` is one that some command ends with.
+//! Every exit status of the table in `docs/reference/cli.md` is one that some command ends with.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -19,7 +19,7 @@ enum Front {
 
 /// The statuses that the table has for each.
 fn documented() -> BTreeSet<(Front, i32)> {
-    let text = std::fs::read_to_string(programs::source().join("docs/cli.md"));
+    let text = std::fs::read_to_string(programs::source().join("docs/reference/cli.md"));
     let text = text.expect("the document");
     let rows = text
         .lines()

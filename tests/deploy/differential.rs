@@ -1,5 +1,5 @@
 //! Compose is the specification: one site gets each change from `docker compose up`, another from `muster deploy`.
-//! The intended differences are in `docs/deploy-rules.md`. `MUSTER_TEST_SEEDS=FROM..TO` chooses the generated projects.
+//! The intended differences are in `docs/reference/deploy-rules.md`. `MUSTER_TEST_SEEDS=FROM..TO` chooses the generated projects.
 //!
 //! Every version is good, so each run must succeed. The applications listen after 0 to 10 s, and only one has a health check.
 

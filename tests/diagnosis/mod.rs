@@ -19,7 +19,7 @@ use crate::hosts::await_voters;
 
 /// The Compose file that the tutorial gives to a host.
 fn tutorial_file(host: &str) -> String {
-    let page = document("three-services.md");
+    let page = document("start/three-services.md");
     let mut blocks = fences(&page).into_iter();
     blocks
         .find(|(info, ..)| *info == format!("yaml {host}"))

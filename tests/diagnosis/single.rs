@@ -17,7 +17,7 @@ use crate::hosts::projects::Projects;
 const WRITER: &str = r#"docker exec app-api sh -c 'n=0; until [ -e /tmp/stop ]; do n=$((n+1)); psql -qc "insert into orders values ($n)" 2>/dev/null && echo $n; sleep 0.1; done'"#;
 
 fn follow_recipe(host: &Host) {
-    let page = document("single.md");
+    let page = document("guides/single.md");
     let blocks = fences(&page).into_iter();
     for (.., text) in blocks.filter(|(info, ..)| *info == format!("sh {}", host.name)) {
         // The stand-in keeps its data elsewhere.

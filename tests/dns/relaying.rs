@@ -154,7 +154,7 @@ fn a_silent_upstream_server_is_logged_and_delays_no_other_query_on_a_connection(
 /// Docker sets `ndots:0` on user-defined networks, and musl then ignores the search list.
 #[test]
 fn each_recipe_with_a_search_domain_sets_ndots() {
-    let lines = || include_str!("../../docs/dns.md").lines();
+    let lines = || include_str!("../../docs/guides/dns.md").lines();
     let count = |words: &[&str]| {
         lines()
             .filter(|line| words.iter().any(|word| line.contains(word)))

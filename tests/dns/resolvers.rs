@@ -1,4 +1,4 @@
-//! Resolvers and name servers in front of `muster dns`, set up as `docs/dns.md` describes, each on a host of its own. All must find
+//! Resolvers and name servers in front of `muster dns`, set up as `docs/guides/dns.md` describes, each on a host of its own. All must find
 //! a service, follow a change, and find no unknown name.
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
@@ -169,7 +169,7 @@ fn coredns_forwards_to_muster() {
 #[test]
 fn systemd_resolved_forwards_to_muster_without_a_loop() {
     let mut host = Host::new();
-    let manual = include_str!("../../docs/dns.md");
+    let manual = include_str!("../../docs/guides/dns.md");
     let row = manual
         .lines()
         .find(|line| line.contains("resolved.conf.d/muster.conf"))

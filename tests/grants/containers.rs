@@ -204,7 +204,7 @@ fn one_host_without_a_proxy_links_a_named_service_and_warns_of_an_open_store() {
 /// Returns the number of commands that change something, and the file of the database's host.
 fn follow_tutorial(hosts: &[Host], projects: &[Projects]) -> (usize, String) {
     let (page, mut commands, mut files, mut question) =
-        (document("three-services.md"), 0, Vec::new(), None);
+        (document("start/three-services.md"), 0, Vec::new(), None);
     for (info, _, text) in fences(&page) {
         for (host, projects) in hosts
             .iter()

@@ -2,6 +2,7 @@
 //! lead somewhere.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::process::Command;
 
 use end_to_end::programs;
@@ -13,14 +14,47 @@ fn attribute<'a>(page: &'a str, name: &str) -> impl Iterator<Item = &'a str> {
     pieces.into_iter().filter_map(|rest| rest.split('"').next())
 }
 
+/// The path in the book of the `file` to which `page` links.
+fn resolve(page: &str, file: &str) -> String {
+    if file.is_empty() {
+        return page.to_owned();
+    }
+    let mut path = Vec::from_iter(page.split('/'));
+    path.pop();
+    for part in file.split('/') {
+        match part {
+            ".." => drop(path.pop()),
+            "." => {}
+            name => path.push(name),
+        }
+    }
+    path.join("/")
+}
+
+/// The pages below `folder` of the built `book`, by their paths in it.
+fn pages_in(book: &Path, folder: &Path) -> BTreeMap<String, String> {
+    let mut pages = BTreeMap::new();
+    for entry in std::fs::read_dir(folder).expect("the book").flatten() {
+        let path = entry.path();
+        if path.is_dir() {
+            pages.extend(pages_in(book, &path));
+        } else if path.extension().is_some_and(|end| end == "html") {
+            let name = path.strip_prefix(book).expect("a path in the book");
+            let page = std::fs::read_to_string(&path).expect("a page");
+            pages.insert(name.display().to_string(), page);
+        }
+    }
+    pages
+}
+
 /// Links of these pages that lead nowhere.
 fn broken(pages: &BTreeMap<String, String>) -> Vec<String> {
     let mut broken = Vec::new();
     for (name, page) in pages {
         for link in attribute(page, "href").filter(|link| !link.contains("://")) {
             let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
-            let file = if file.is_empty() { name } else { file };
-            let leads = match pages.get(file) {
+            let file = resolve(name, file);
+            let leads = match pages.get(&file) {
                 Some(page) => anchor.is_empty() || attribute(page, "id").any(|id| id == anchor),
                 None => !file.ends_with(".html"),
             };
@@ -75,18 +109,9 @@ fn the_guides_are_a_book() {
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     let unhealthy = stderr.contains("WARN") || stderr.contains("ERROR");
     assert!(output.status.success() && !unhealthy, "{stderr}");
-    let mut pages = BTreeMap::new();
-    for entry in std::fs::read_dir(folder.path())
-        .expect("the book")
-        .flatten()
-    {
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if name.ends_with(".html") {
-            pages.insert(name, std::fs::read_to_string(entry.path()).expect("a page"));
-        }
-    }
-    assert!(pages.contains_key("quickstart.html"), "{:?}", pages.keys());
-    assert!(pages["updates.html"].contains("URL=deploy.html"));
+    let mut pages = pages_in(folder.path(), folder.path());
+    assert!(pages["quickstart.html"].contains("URL=start/quickstart.html"));
+    assert!(pages["updates.html"].contains("URL=guides/deploy.html"));
     pages.insert("book.toml".to_owned(), redirect_targets());
     let broken = broken(&pages);
     assert!(broken.is_empty(), "{broken:#?}");

@@ -28,7 +28,7 @@ fn walk(name: &str, heading: &str, old: Option<&Store>) {
 #[test]
 fn from_etcd_by_a_snapshot() {
     walk(
-        "migration.md",
+        "migrate/from-etcd.md",
         "From etcd, with a snapshot",
         Some(&Store::start(StoreKind::Etcd)),
     );
@@ -37,7 +37,7 @@ fn from_etcd_by_a_snapshot() {
 #[test]
 fn from_etcd_while_it_runs() {
     walk(
-        "migration.md",
+        "migrate/from-etcd.md",
         "From etcd, with a live mirror",
         Some(&Store::start(StoreKind::Etcd)),
     );
@@ -45,10 +45,10 @@ fn from_etcd_while_it_runs() {
 
 #[test]
 fn from_confd() {
-    walk("from-confd.md", "From confd", None);
+    walk("migrate/from-confd.md", "From confd", None);
 }
 
 #[test]
 fn from_consul_template() {
-    walk("from-confd.md", "From consul-template", None);
+    walk("migrate/from-confd.md", "From consul-template", None);
 }

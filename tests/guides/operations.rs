@@ -6,7 +6,7 @@ use end_to_end::store::{Store, StoreKind};
 use crate::guides::script::{Shell, blocks, document};
 use crate::guides::{MUSTER, TIMEOUT, path_with};
 
-const DOCUMENT: &str = "operations.md";
+const DOCUMENT: &str = "store/operations.md";
 
 #[test]
 fn the_backup_guide_s_commands_work() {

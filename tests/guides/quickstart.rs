@@ -7,7 +7,7 @@ use end_to_end::programs;
 use crate::guides::host;
 use crate::guides::script::{blocks, document, fences};
 
-const DOCUMENT: &str = "quickstart.md";
+const DOCUMENT: &str = "start/quickstart.md";
 
 #[test]
 fn every_quickstart_command_prints_its_documented_output() {

@@ -6,7 +6,7 @@ use end_to_end::{port, programs};
 use crate::guides::script::{Block, Shell, blocks, document};
 use crate::guides::{TIMEOUT, path_with};
 
-const DOCUMENT: &str = "security.md";
+const DOCUMENT: &str = "operate/security.md";
 
 /// Makes the page's `muster store` start etcd.
 const AS_ETCD: &str = r#"

@@ -5,7 +5,7 @@ use end_to_end::port;
 use crate::guides::script::{Shell, blocks, document};
 use crate::guides::{TIMEOUT, path_with};
 
-const DOCUMENT: &str = "security.md";
+const DOCUMENT: &str = "operate/security.md";
 
 /// Agents that log in as the page describes it.
 const AGENTS: &str = r#"

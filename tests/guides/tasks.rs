@@ -4,15 +4,15 @@ use crate::guides::host;
 use crate::guides::script::{blocks, document};
 
 const DOCUMENTS: [&str; 9] = [
-    "routes.md",
-    "https.md",
-    "logins.md",
-    "drain.md",
-    "dns.md",
-    "templates.md",
-    "sidecar.md",
-    "troubleshooting.md",
-    "from-traefik.md",
+    "guides/routes.md",
+    "guides/https.md",
+    "guides/logins.md",
+    "guides/drain.md",
+    "guides/dns.md",
+    "guides/templates.md",
+    "guides/sidecar.md",
+    "operate/troubleshooting.md",
+    "migrate/from-traefik.md",
 ];
 
 #[test]

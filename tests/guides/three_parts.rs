@@ -7,7 +7,7 @@ use crate::guides::host::Image;
 use crate::guides::script::{Shell, blocks, document};
 use crate::guides::{TIMEOUT, path_with};
 
-const DOCUMENT: &str = "three-parts.md";
+const DOCUMENT: &str = "start/three-parts.md";
 
 #[test]
 fn the_separate_parts_serve_a_request_and_configure_a_sidecar() {

@@ -137,8 +137,11 @@ fn every_command_in_the_documents_is_one_of_muster() {
     let (mut help, mut faults, mut seen) = (Help::default(), Vec::new(), 0);
     let root = programs::source();
     let mut documents = vec![root.join("README.md")];
-    for folder in ["docs", "deploy", "templates"] {
-        let entries = std::fs::read_dir(root.join(folder)).expect("the documents");
+    let chapters = std::fs::read_dir(root.join("docs")).expect("the manual");
+    let chapters = chapters.flatten().map(|entry| entry.path());
+    let others = ["docs", "deploy", "templates"].map(|folder| root.join(folder));
+    for folder in chapters.filter(|path| path.is_dir()).chain(others) {
+        let entries = std::fs::read_dir(folder).expect("the documents");
         let paths = entries.flatten().map(|entry| entry.path());
         documents.extend(paths.filter(|path| path.extension().is_some_and(|end| end == "md")));
     }

@@ -1,4 +1,4 @@
-//! Follows `docs/three-hosts.md`. A block `sh h2 h3` is run on those hosts, and must print the `text` block after it.
+//! Follows `docs/start/three-hosts.md`. A block `sh h2 h3` is run on those hosts, and must print the `text` block after it.
 
 use std::collections::VecDeque;
 
@@ -21,7 +21,7 @@ pub(crate) struct Page {
 
 impl Page {
     pub(crate) fn read(hosts: &[Host]) -> Self {
-        let mut text = document("three-hosts.md");
+        let mut text = document("start/three-hosts.md");
         for (number, host) in (1..).zip(hosts) {
             text = text.replace(&format!("10.0.0.{number}"), &host.address.to_string());
         }

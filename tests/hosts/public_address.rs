@@ -1,4 +1,4 @@
-//! The recipes of `docs/public-address.md`, taken from the page, in front of three hosts with haproxy.
+//! The recipes of `docs/operate/public-address.md`, taken from the page, in front of three hosts with haproxy.
 
 use std::net::Ipv4Addr;
 use std::process::Command;
@@ -19,7 +19,7 @@ const FLOATING: u8 = 80;
 
 /// The page's block that contains `text`, with the addresses of this network.
 fn recipe(text: &str, net: &Net) -> String {
-    let page = document("public-address.md");
+    let page = document("operate/public-address.md");
     let mut blocks = fences(&page).into_iter().map(|(_, _, block)| block);
     let block = blocks.find(|block| block.contains(text)).unwrap();
     let [first, second, third, _] = net.outside().octets();

@@ -368,7 +368,8 @@ fn metrics_used_by_the_shipped_monitoring_exist() {
         faults.extend(lint(part, &page));
     }
     let store = running.page("store");
-    let metrics = std::fs::read_to_string(programs::source().join("docs/metrics.md")).unwrap();
+    let metrics =
+        std::fs::read_to_string(programs::source().join("docs/operate/metrics.md")).unwrap();
     for (alert, wanted) in MIXIN {
         for series in *wanted {
             let name = series.split(' ').next().unwrap();

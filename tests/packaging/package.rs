@@ -212,7 +212,7 @@ fn the_package_installs_upgrades_and_uninstalls() {
         "usr/share/doc/muster/THIRD-PARTY-NOTICES",
         "usr/share/doc/muster/SECURITY.md",
         "usr/share/doc/muster/UPGRADING.md",
-        "usr/share/doc/muster/docs/quickstart.md",
+        "usr/share/doc/muster/docs/start/quickstart.md",
         "usr/share/doc/muster/templates/README.md",
     ] {
         assert!(root.at(file).is_file(), "{file}: {:?}", root.files());

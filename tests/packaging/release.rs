@@ -123,7 +123,7 @@ fn the_files_of_a_release_name_the_images_that_the_workflow_publishes() {
         r#"printf '#!/bin/sh\nexec {MUSTER} "$@"\n' >program; chmod +x program
         MUSTER_REPOSITORY=ghcr.io/Ann/muster {} --binary "$PWD/program" --out "$PWD/out" >/dev/null
         tar -xzf out/*.tar.gz; cd muster-*/
-        grep -rh 'image: .*muster:' deploy/compose deploy/kubernetes docs/compose.md"#,
+        grep -rh 'image: .*muster:' deploy/compose deploy/kubernetes docs/start/compose.md"#,
         script.display()
     );
     let images = shell(work.path(), &line);

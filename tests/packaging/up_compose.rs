@@ -101,7 +101,7 @@ impl Drop for Host {
 #[test]
 fn the_install_guide_shows_the_shipped_compose_file() {
     let file = std::fs::read_to_string(shipped("compose/up.yml")).unwrap();
-    let guide = std::fs::read_to_string(shipped("../docs/compose.md")).unwrap();
+    let guide = std::fs::read_to_string(shipped("../docs/start/compose.md")).unwrap();
     let services = &file[file.find("services:").unwrap()..];
     assert!(guide.contains(&format!("```yaml\n{services}```")));
 }

@@ -9,7 +9,7 @@ use super::shop::{self, HOSTS, PROGRAMS};
 use super::steps::{Kind, Step};
 
 /// The manual's statement of the costs, from which all seconds are read.
-const PAGE: &str = include_str!("../../docs/faults.md");
+const PAGE: &str = include_str!("../../docs/concepts/faults.md");
 
 /// One for each container that calls the API.
 const RACES_MAX: usize = 3;

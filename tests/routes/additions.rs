@@ -121,7 +121,7 @@ impl Front {
 
 fn recipes_work_with(kind: Kind) {
     let (front, service) = start(kind);
-    let blocks = include_str!("../../docs/additions.md").split("```");
+    let blocks = include_str!("../../docs/guides/additions.md").split("```");
     front.add(&String::from_iter(
         blocks.filter_map(|block| block.strip_prefix(kind.proxy())),
     ));

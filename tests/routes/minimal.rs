@@ -106,7 +106,7 @@ fn shipped(name: &str) -> String {
 
 /// The block of the manual that contains `text`; of a block that writes a file, the file's content.
 fn example(text: &str) -> String {
-    let page = document("templates.md");
+    let page = document("guides/templates.md");
     let mut blocks = fences(&page).into_iter().map(|(_, _, block)| block);
     let block = blocks.find(|block| block.contains(text)).unwrap();
     match block.split_once("<<'END'\n") {

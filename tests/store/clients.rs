@@ -80,7 +80,7 @@ fn python_python_etcd() {
 /// Runs the lines from the document itself.
 #[test]
 fn python_lines_of_the_recipes() {
-    let document = programs::source().join("docs/recipes.md");
+    let document = programs::source().join("docs/store/recipes.md");
     let document = std::fs::read_to_string(document).expect("the document");
     python("etcd3", "recipes.py", store().port(), &document);
 }

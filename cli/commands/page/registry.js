@@ -1,4 +1,4 @@
-// Parses instance records (layouts `native` and `registrator`) and agent status values. docs/registrator.md describes
+// Parses instance records (layouts `native` and `registrator`) and agent status values. docs/reference/registrator.md describes
 // the layouts.
 
 import { bytesOf, shown, textOf, toPath } from "./bytes.js";

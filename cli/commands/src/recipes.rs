@@ -1,4 +1,4 @@
-//! The recipes: commands of `muster ctl` that etcdctl does not have. `docs/recipes.md` describes their key layout.
+//! The recipes: commands of `muster ctl` that etcdctl does not have. `docs/store/recipes.md` describes their key layout.
 //! `rules/` decides without contacting a store.
 
 mod balance;

@@ -2,7 +2,7 @@
 //! keys do not exist.
 //!
 //! A source is read in parts (prefixes or folders), so that one unreadable part does not block the others. Each
-//! backend's module and the table in `docs/backends.md` describe which reads are incomplete.
+//! backend's module and the table in `docs/reference/backends.md` describe which reads are incomplete.
 
 use std::collections::BTreeMap;
 

@@ -12,7 +12,7 @@ const IS_GO: &str = "this is Go's syntax, but the file is read as Tera: name it 
 const IS_TERA: &str = "this is Tera's syntax, but the file is read as a Go template: name it *.tera or set `engine: \
     tera`. Go writes {{getv \"/a\"}} and {{range …}}…{{end}}";
 const NO_DATA: &str = "`.` and `$` are empty here, because confd passes no data: call getv or services. To convert a \
-    template of docker-gen, see docs/from-confd.md#docker-gen";
+    template of docker-gen, see docs/migrate/from-confd.md#docker-gen";
 const TERA_TAG: &str = r"\{%-?\s*(for|if|set|include|extends)\s";
 
 /// Patterns for the tag that Tera rejects, each with its hint. The first match wins.
@@ -290,7 +290,9 @@ fn unnamed_argument(tag: &str) -> Option<String> {
     Some(match CALLS.iter().find(|form| form.starts_with(start)) {
         Some(form) => format!("every argument needs its name: {form}"),
         None => {
-            format!("every argument needs its name: {start}NAME=…); docs/functions.md lists them")
+            format!(
+                "every argument needs its name: {start}NAME=…); docs/reference/functions.md lists them"
+            )
         }
     })
 }

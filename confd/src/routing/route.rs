@@ -1,4 +1,4 @@
-//! Pure: A route as templates get it. `docs/functions.md` describes each field; a released field keeps its name and meaning.
+//! Pure: A route as templates get it. `docs/reference/functions.md` describes each field; a released field keeps its name and meaning.
 
 use catalog::route::lookalike::Lookalike;
 use catalog::route::{self, ANY_HOST, Headers, Keep, SameSite, Tls};

@@ -1,4 +1,4 @@
-# Alerts about the store. What each means and what to do: docs/operations.md. Job names are those of prometheus.yml.
+# Alerts about the store. What each means and what to do: docs/store/operations.md. Job names are those of prometheus.yml.
 groups:
   - name: muster-store
     rules:
@@ -15,7 +15,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The store has no majority.
-          description: 'Only {{ $value }} members are up; writes are unavailable (docs/cluster.md, "Recover from quorum loss").'
+          description: 'Only {{ $value }} members are up; writes are unavailable (docs/store/cluster.md, "Recover from quorum loss").'
       - alert: MusterStoreNoLeader
         expr: 'etcd_server_has_leader{job="muster-store"} == 0'
         for: 1m
@@ -43,7 +43,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The disk of a member is full.
-          description: 'Member {{ $labels.instance }} has no disk space for its log: it refuses puts and new leases (docs/operations.md, "Disks").'
+          description: 'Member {{ $labels.instance }} has no disk space for its log: it refuses puts and new leases (docs/store/operations.md, "Disks").'
       - alert: MusterStoreQuotaLow
         expr: 'etcd_mvcc_db_total_size_in_bytes{job="muster-store"} / etcd_server_quota_backend_bytes{job="muster-store"} > 0.8'
         for: 10m
@@ -56,13 +56,13 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'The store refuses writes: its quota is used up.'
-          description: 'Member {{ $labels.server_id }} has raised NOSPACE (docs/operations.md, "Alarms").'
+          description: 'Member {{ $labels.server_id }} has raised NOSPACE (docs/store/operations.md, "Alarms").'
       - alert: MusterStoreCorrupt
         expr: 'etcd_debugging_server_alarms{job="muster-store", alarm_type="CORRUPT"} == 1'
         labels: {severity: critical}
         annotations:
           summary: A member of the store has corrupt data.
-          description: 'Member {{ $labels.server_id }} refuses clients until it is replaced (docs/operations.md, "Corruption checks").'
+          description: 'Member {{ $labels.server_id }} refuses clients until it is replaced (docs/store/operations.md, "Corruption checks").'
       - alert: MusterStorePeerUnreachable
         expr: 'etcd_network_active_peers{job="muster-store"} == 0'
         for: 5m

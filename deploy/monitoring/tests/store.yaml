@@ -38,7 +38,7 @@ tests:
           - exp_labels: {job: "muster-store", severity: "critical"}
             exp_annotations:
               summary: The store has no majority.
-              description: 'Only 1 members are up; writes are unavailable (docs/cluster.md, "Recover from quorum loss").'
+              description: 'Only 1 members are up; writes are unavailable (docs/store/cluster.md, "Recover from quorum loss").'
       - eval_time: 0m
         alertname: MusterStoreMajorityLost
         exp_alerts: []
@@ -116,7 +116,7 @@ tests:
           - exp_labels: {instance: "a", job: "muster-store", severity: "critical"}
             exp_annotations:
               summary: The disk of a member is full.
-              description: 'Member a has no disk space for its log: it refuses puts and new leases (docs/operations.md, "Disks").'
+              description: 'Member a has no disk space for its log: it refuses puts and new leases (docs/store/operations.md, "Disks").'
       - eval_time: 0m
         alertname: MusterStoreDiskFull
         exp_alerts: []
@@ -150,7 +150,7 @@ tests:
           - exp_labels: {instance: "a", server_id: "8e9e", alarm_type: "NOSPACE", job: "muster-store", severity: "critical"}
             exp_annotations:
               summary: 'The store refuses writes: its quota is used up.'
-              description: 'Member 8e9e has raised NOSPACE (docs/operations.md, "Alarms").'
+              description: 'Member 8e9e has raised NOSPACE (docs/store/operations.md, "Alarms").'
   - name: MusterStoreCorrupt fires
     interval: 1m
     input_series:
@@ -163,7 +163,7 @@ tests:
           - exp_labels: {instance: "a", server_id: "8e9e", alarm_type: "CORRUPT", job: "muster-store", severity: "critical"}
             exp_annotations:
               summary: A member of the store has corrupt data.
-              description: 'Member 8e9e refuses clients until it is replaced (docs/operations.md, "Corruption checks").'
+              description: 'Member 8e9e refuses clients until it is replaced (docs/store/operations.md, "Corruption checks").'
   - name: MusterStorePeerUnreachable fires
     interval: 1m
     input_series:

@@ -447,7 +447,7 @@ mod tests {
     fn the_published_tables_match_the_data() {
         let own = Path::new(env!("CARGO_MANIFEST_DIR"));
         let report = Report::read(Some(&own.join("benchmarks.json"))).unwrap();
-        for page in ["benchmarks.md", "scale.md"] {
+        for page in ["reference/benchmarks.md", "reference/scale.md"] {
             let text = std::fs::read_to_string(own.join("../../docs").join(page)).unwrap();
             assert_eq!(report.updated(&text), Some(text), "{page}");
         }

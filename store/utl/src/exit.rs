@@ -1,5 +1,5 @@
 //! The exit statuses of `ctl` (both API versions) and `utl`. They match etcdctl and etcdutl, so existing scripts keep
-//! working. They are defined only here; a test compares them with `docs/cli.md`.
+//! working. They are defined only here; a test compares them with `docs/reference/cli.md`.
 
 use agent::Failure;
 
@@ -89,8 +89,8 @@ mod tests {
 
     #[test]
     fn the_documented_exit_statuses_match_the_code() {
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/cli.md");
-        let text = std::fs::read_to_string(path).expect("docs/cli.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cli.md");
+        let text = std::fs::read_to_string(path).expect("docs/reference/cli.md");
         let (_, table) = text
             .split_once("## Exit statuses")
             .expect("the section on exit statuses");
@@ -110,7 +110,7 @@ mod tests {
         assert_eq!(
             rows,
             wanted,
-            "write into docs/cli.md:\n{}",
+            "write into docs/reference/cli.md:\n{}",
             wanted.join("\n")
         );
     }

@@ -75,7 +75,7 @@ impl OpenError {
             Self::EtcdData { dir } => format!(
                 "stop etcd cleanly (restart it first if it was killed), then import its data into a new folder: \
                  muster utl snapshot restore {}/member/snap/db --skip-hash-check --data-dir NEW; \
-                 for clusters, see docs/migration.md",
+                 for clusters, see docs/migrate/from-etcd.md",
                 dir.display()
             ),
             Self::Locked { .. } => "stop the other process, or use a different data folder".to_owned(),

@@ -1,4 +1,4 @@
-//! The key layouts are public: curl, over version 2 and over JSON of version 3 as shown in `docs/recipes.md`, uses the same keys as
+//! The key layouts are public: curl, over version 2 and over JSON of version 3 as shown in `docs/store/recipes.md`, uses the same keys as
 //! the commands.
 
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! The Rust lines of `docs/recipes.md`. The tests check that this copy matches the document and works as described there.
+//! The Rust lines of `docs/store/recipes.md`. The tests check that this copy matches the document and works as described there.
 
 use std::sync::OnceLock;
 
@@ -95,7 +95,7 @@ fn the_documented_rust_recipes_work() {
 
 #[test]
 fn rust_lines_are_those_of_the_document() {
-    let document = std::fs::read_to_string(programs::source().join("docs/recipes.md"));
+    let document = std::fs::read_to_string(programs::source().join("docs/store/recipes.md"));
     let document = document.expect("the document");
     let source = include_str!("rust.rs");
     let blocks: Vec<&str> = document.split("\n```rust\n").skip(1).collect();

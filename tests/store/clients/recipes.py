@@ -1,4 +1,4 @@
-"""The Python lines of docs/recipes.md, run as they stand there, against the store at 127.0.0.1:<port>."""
+"""The Python lines of docs/store/recipes.md, run as they stand there, against the store at 127.0.0.1:<port>."""
 import functools
 import json
 import re
@@ -117,7 +117,7 @@ for name, block in zip(found, blocks):
     before(lines)
     lines["block"], lines["raised"] = block, None
     try:
-        exec(compile(block, "docs/recipes.md: " + name, "exec"), lines)
+        exec(compile(block, "docs/store/recipes.md: " + name, "exec"), lines)
     except Alarmed as alarmed:
         lines["raised"] = alarmed
     after(lines)

@@ -1,4 +1,4 @@
-//! Differences that are meant, each with its reason; `docs/compatibility.md` lists them for people.
+//! Differences that are meant, each with its reason; `docs/store/compatibility.md` lists them for people.
 
 use end_to_end::store::StoreKind;
 use serde_json::Value;

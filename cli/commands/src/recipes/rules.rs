@@ -1,6 +1,6 @@
 //! Decision logic and key layouts of the coordination recipes: queues (`queue.rs`) and their
 //! start conditions (`condition.rs`), barriers (`barrier.rs`), load balancing (`strategy.rs`, `table.rs`), group
-//! membership (`membership.rs`) and task progress (`progress.rs`). `docs/recipes.md` documents the layouts. This module
+//! membership (`membership.rs`) and task progress (`progress.rs`). `docs/store/recipes.md` documents the layouts. This module
 //! never contacts a store.
 
 pub(crate) mod barrier;

@@ -54,7 +54,7 @@ pub struct Args {
     /// traefik; append =<prefix> to change a layout's key prefix [default: native]
     #[arg(long, value_name = "LAYOUTS", value_delimiter = ',')]
     pub layout: Vec<String>,
-    /// Custom layout, '<key> = <value>', both templates over the record (see docs/registrator.md); may be repeated
+    /// Custom layout, '<key> = <value>', both templates over the record (see docs/reference/registrator.md); may be repeated
     #[arg(long, value_name = "TEMPLATE")]
     pub layout_template: Vec<String>,
     /// Key prefix of the native and registrator layouts [default: /services]
@@ -224,7 +224,7 @@ pub struct Args {
     /// Adopt gliderlabs registrator's entries for this node, and delete those without a running container
     #[arg(long, hide = true)]
     pub cleanup: bool,
-    // The following flags have no effect; docs/from-registrator.md explains why.
+    // The following flags have no effect; docs/migrate/from-registrator.md explains why.
     /// Accepted for compatibility with gliderlabs registrator
     #[arg(long, hide = true)]
     pub ttl_refresh: Option<String>,

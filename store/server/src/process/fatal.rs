@@ -5,7 +5,7 @@ use std::error::Error;
 
 use agent::chain;
 
-/// The discriminant is the exit status. `docs/operations.md` lists them.
+/// The discriminant is the exit status. `docs/store/operations.md` lists them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
     /// This member's data is lost or outdated, so an operator must replace the member. Same status as a failed start.

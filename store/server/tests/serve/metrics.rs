@@ -1,4 +1,4 @@
-//! The names dashboards and alerts for etcd know: each has a value, or `docs/metrics.md` explains its absence.
+//! The names dashboards and alerts for etcd know: each has a value, or `docs/operate/metrics.md` explains its absence.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use super::http::get_at;
 use super::running::{bytes, start, start_with};
 
 /// The document that lists the exported and the omitted metrics.
-const DOCUMENT: &str = include_str!("../../../../docs/metrics.md");
+const DOCUMENT: &str = include_str!("../../../../docs/operate/metrics.md");
 
 /// The metrics that etcd's own metrics test, mixin and dashboard use.
 const KNOWN: &[(&str, &str)] = &[
