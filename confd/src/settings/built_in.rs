@@ -1,5 +1,5 @@
 //! The hook for a service whose resource the program generates, and which supervises its own process.
-//! confd knows nothing else about it; the crate `front` implements it for the built-in proxy.
+//! confd knows nothing else about it; the crate `proxy` implements it for the built-in proxy.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
 //! `confd lint --additions`: merges a folder of additions into the built-in proxy's configuration as the agent would, and
-//! runs the proxy's check. `front` supplies the resource, in a folder of its own.
+//! runs the proxy's check. The crate `proxy` supplies the resource, in a folder of its own.
 //!
 //! The routes are those of the store, if it answers, and a plain one for each other host. Every instance is up and behind
 //! a Unix socket, so that the result holds for each front end of a fleet.

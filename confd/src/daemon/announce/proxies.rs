@@ -1,7 +1,7 @@
 //! The published status of the proxies that confd configures: their addresses, and which drained instances still have
 //! requests in flight. `muster routes`, `muster explain` and `muster drain` read it.
 //!
-//! It is here and not in `front` because it covers every resource that reads routes, also a user's own.
+//! It is here and not in the crate `proxy` because it covers every resource that reads routes, also a user's own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
