@@ -1,4 +1,4 @@
-//! The tables in `ARCHITECTURE.md`: which crate may use which, and which code is pure.
+//! The tables in `docs/design/crates.md` and `ARCHITECTURE.md`: which crate may use which, and which code is pure.
 //!
 //! Three Markdown tables, found by the first cell of their heads. They must agree with the manifests in both directions:
 //! an unlisted dependency is a fault, and so is a listed one that does not exist.
@@ -7,6 +7,9 @@ use std::collections::BTreeSet;
 
 use crate::manifest::Manifest;
 use crate::tree::Tree;
+
+/// The page with the tables of crates and pure files. The table of folders is in `ARCHITECTURE.md`.
+pub(crate) const TABLES: &str = "docs/design/crates.md";
 
 /// First cells in the heads of the tables.
 const CRATES: &str = "crate";
@@ -33,8 +36,13 @@ struct Crate {
 }
 
 impl Architecture {
+    /// Reads the tables of the repository.
+    pub(crate) fn read(tree: &Tree) -> Result<Architecture, String> {
+        Architecture::parse(&[tree.text(TABLES), tree.text("ARCHITECTURE.md")].join("\n"))
+    }
+
     /// Reads the tables in `document`.
-    pub(crate) fn parse(document: &str) -> Result<Architecture, String> {
+    fn parse(document: &str) -> Result<Architecture, String> {
         let mut crates = Vec::new();
         for row in table(document, CRATES)? {
             let [name, folder, _job, internal, kind] = &row[..] else {
@@ -125,7 +133,7 @@ impl Architecture {
         for entry in &self.crates {
             if !internal.contains(entry.name.as_str()) {
                 faults.push(format!(
-                    "ARCHITECTURE.md lists {}, which is not in the workspace: remove its row",
+                    "{TABLES} lists {}, which is not in the workspace: remove its row",
                     entry.name
                 ));
             }
@@ -133,7 +141,7 @@ impl Architecture {
         for manifest in manifests {
             match self.crates.iter().find(|entry| entry.name == manifest.name) {
                 None => faults.push(format!(
-                    "{} is not in ARCHITECTURE.md: add a row with its job and dependencies",
+                    "{} is not in {TABLES}: add a row with its job and dependencies",
                     manifest.name
                 )),
                 Some(entry) => entry.compare(manifest, &internal, &mut faults),
@@ -185,7 +193,7 @@ impl Crate {
         let name = &self.name;
         if self.folder != manifest.folder {
             faults.push(format!(
-                "{name} is in {}, but ARCHITECTURE.md lists {}",
+                "{name} is in {}, but {TABLES} lists {}",
                 manifest.folder, self.folder
             ));
         }
@@ -193,7 +201,7 @@ impl Crate {
             if internal.contains(used.as_str()) {
                 if !self.internal.contains(used) {
                     faults.push(format!(
-                        "{name} → {used}: ARCHITECTURE.md does not allow this dependency: remove it, or list it"
+                        "{name} → {used}: {TABLES} does not allow this dependency: remove it, or list it"
                     ));
                 }
             } else if self
@@ -202,14 +210,14 @@ impl Crate {
                 .is_some_and(|external| !external.contains(used))
             {
                 faults.push(format!(
-                    "{name} uses {used}: ARCHITECTURE.md does not list this external dependency"
+                    "{name} uses {used}: {TABLES} does not list this external dependency"
                 ));
             }
         }
         let listed = self.internal.iter().chain(self.external.iter().flatten());
         for dependency in listed.filter(|dependency| !manifest.uses.contains(*dependency)) {
             faults.push(format!(
-                "{name} → {dependency}: listed in ARCHITECTURE.md, but not in the manifest: remove it from the table"
+                "{name} → {dependency}: listed in {TABLES}, but not in the manifest: remove it from the table"
             ));
         }
     }
@@ -298,8 +306,8 @@ fn every_difference_is_a_fault() {
         (vec![lighter, high()], "low → bytes"),
         (vec![moved, high()], "low is in b/low"),
         (vec![low(), stale], "high → low"),
-        (vec![low(), high(), new], "new is not in ARCHITECTURE.md"),
-        (vec![low()], "ARCHITECTURE.md lists high"),
+        (vec![low(), high(), new], "new is not in docs/design/"),
+        (vec![low()], "docs/design/crates.md lists high"),
     ] {
         let faults = architecture.faults(&manifests);
         assert_eq!(faults.len(), 1, "{faults:?}");

@@ -16,7 +16,7 @@ mod purity;
 mod source;
 mod tree;
 
-use crate::architecture::Architecture;
+use crate::architecture::{Architecture, TABLES};
 use crate::manifest::Manifest;
 use crate::source::Source;
 use crate::tree::Tree;
@@ -38,21 +38,21 @@ const VAGUE_NAMES: [&str; 9] = [
 #[test]
 fn the_architecture_matches_the_manifests() {
     let tree = Tree::read();
-    let architecture = Architecture::parse(tree.text("ARCHITECTURE.md")).unwrap();
+    let architecture = Architecture::read(&tree).unwrap();
     expect_none(&architecture.faults(&manifests(&tree)));
 }
 
 #[test]
 fn no_top_level_folder_imports_one_above_it() {
     let tree = Tree::read();
-    let architecture = Architecture::parse(tree.text("ARCHITECTURE.md")).unwrap();
+    let architecture = Architecture::read(&tree).unwrap();
     expect_none(&architecture.upward_imports(&manifests(&tree)));
 }
 
 #[test]
 fn modules_marked_pure_use_no_impure_api() {
     let tree = Tree::read();
-    let architecture = Architecture::parse(tree.text("ARCHITECTURE.md")).unwrap();
+    let architecture = Architecture::read(&tree).unwrap();
     let mut faults = purity_faults(
         &Source::all(&tree),
         |path| architecture.is_pure(path),
@@ -60,12 +60,12 @@ fn modules_marked_pure_use_no_impure_api() {
     );
     for file in architecture.pure_files_missing(&tree) {
         faults.push(format!(
-            "ARCHITECTURE.md lists {file} as pure, but it does not exist: correct the table"
+            "{TABLES} lists {file} as pure, but it does not exist: correct the table"
         ));
     }
     for file in architecture.pure_files_unlisted(&tree) {
         faults.push(format!(
-            "{file} is marked pure, but ARCHITECTURE.md does not list it: add it to the table of pure files"
+            "{file} is marked pure, but {TABLES} does not list it: add it to the table of pure files"
         ));
     }
     expect_none(&faults);
@@ -115,7 +115,10 @@ fn the_book_has_every_page() {
 #[test]
 fn paths_in_the_architecture_exist() {
     let tree = Tree::read();
-    expect_none(&document::path_faults(&tree, "ARCHITECTURE.md"));
+    let notes = tree.paths().filter(|path| path.starts_with("docs/design/"));
+    let pages = notes.chain(["ARCHITECTURE.md"]);
+    let faults = pages.flat_map(|page| document::path_faults(&tree, page));
+    expect_none(&Vec::from_iter(faults));
 }
 
 #[test]
