@@ -272,7 +272,8 @@ reproduce: ## rebuild the release in a second clone, and compare the checksums
 
 .PHONY: book
 book: ## build the manual as a book: target/book/index.html
-	@$(DEPS) mdbook
+	@$(DEPS) build mdbook
+	cargo build -p muster
 	$(CACHE)/clients/mdbook/bin/mdbook build
 
 .PHONY: screenshots

@@ -1,11 +1,13 @@
 //! The guides as mdBook makes a book of them: it prints no warning, and its links, whose anchors it makes by a rule of its own,
-//! lead somewhere.
+//! lead somewhere. It has the help of every command.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
 use end_to_end::programs;
+
+use super::MUSTER;
 
 /// Values of an attribute in a page, as written.
 fn attribute<'a>(page: &'a str, name: &str) -> impl Iterator<Item = &'a str> {
@@ -103,6 +105,7 @@ fn the_guides_are_a_book() {
         .arg("build")
         .arg("--dest-dir")
         .arg(folder.path())
+        .env("MUSTER", MUSTER)
         .current_dir(programs::source())
         .output()
         .expect("mdbook runs");
@@ -112,6 +115,23 @@ fn the_guides_are_a_book() {
     let mut pages = pages_in(folder.path(), folder.path());
     assert!(pages["quickstart.html"].contains("URL=start/quickstart.html"));
     assert!(pages["updates.html"].contains("URL=guides/deploy.html"));
+    assert!(pages["index.html"].contains("id=\"look-something-up\""));
+    for (page, command, flag) in [
+        ("up", "muster-up", "--proxy-keep"),
+        ("store", "muster-store", "--data-dir"),
+        ("drain", "muster-drain", "--unless-last"),
+        ("confd", "muster-confd-lint", "--additions"),
+        ("ctl", "muster-ctl-lease-keep-alive", "--once"),
+    ] {
+        let page = &pages[&format!("reference/commands/{page}.html")];
+        let (_, rest) = page
+            .split_once(&format!("id=\"{command}\""))
+            .expect(command);
+        let help = rest.split("</pre>").next().unwrap_or_default();
+        assert!(help.contains(flag), "{command}: {help}");
+    }
+    // `muster up` starts this hidden command.
+    assert!(!pages.contains_key("reference/commands/proxy-guard.html"));
     pages.insert("book.toml".to_owned(), redirect_targets());
     let broken = broken(&pages);
     assert!(broken.is_empty(), "{broken:#?}");
