@@ -45,6 +45,13 @@ fn labels_that_leave_no_open_route_fail_every_run_also_without_clients() {
         site.compose("down --timeout=0");
     }
 
+    // The clients of a host port need no route.
+    write(&format!(
+        "ports: ['127.0.0.1:{}:80'], labels: ['{RULE}', traefik.http.routers.$NAME.middlewares=headers@file]",
+        end_to_end::port::free()
+    ));
+    site.deploy("--dry-run", 0, &["web: start", "web: warning: "]);
+
     write(&format!("deploy: {{labels: ['{RULE}']}}"));
     site.deploy("--dry-run", 0, &["deploy.labels is not read"]);
     write(

@@ -149,7 +149,6 @@ impl Deployer<'_> {
             ..Peer::default()
         }));
         options.has_data = new.iter().any(|one| one.has_data(context.project));
-        options.has_new_neighbour = others.has_first_start;
         options.restarts = change.kept.iter().map(Container::restarts).sum();
         Ok(distant)
     }

@@ -161,7 +161,7 @@ async fn check(
     if step.action == Action::Start {
         check_ports(context, &step.name, &preview.front_ends).await?;
     }
-    preview.refusal(step).map_or(Ok(()), Err)
+    preview.refusal(context, step).map_or(Ok(()), Err)
 }
 
 /// Refuses a host port on which this host's proxy listens.

@@ -60,12 +60,13 @@ impl<'a> Preview<'a> {
         Ok(preview)
     }
 
-    pub(crate) fn refusal(&self, step: &Step) -> Option<Failure> {
-        labels::refusal(
-            step,
-            &self.linted[step.name.as_str()],
-            !self.front_ends.is_empty(),
-        )
+    pub(crate) fn refusal(&self, context: &Context<'_>, step: &Step) -> Option<Failure> {
+        let service = &context.project.services[&step.name];
+        // Without a front end, another proxy may read the labels itself.
+        let has_other_way = self.front_ends.is_empty()
+            || service.has_host_network()
+            || service.host_ports().next().is_some();
+        labels::refusal(step, &self.linted[step.name.as_str()], has_other_way)
     }
 
     /// Only a dry run prints the remarks, since no change to the file may end them.

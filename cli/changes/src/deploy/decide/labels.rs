@@ -46,7 +46,8 @@ pub(crate) fn planned(project: &Project, name: &str, image: Value) -> Planned {
 }
 
 /// Refuses new containers that would serve none of the routes that they ask for. The run's last check judges unchanged ones.
-pub(crate) fn refusal(step: &Step, linted: &Linted, has_front_end: bool) -> Option<Failure> {
+/// With `has_other_way`, clients may reach the service without muster's proxy, so a closed route is no reason.
+pub(crate) fn refusal(step: &Step, linted: &Linted, has_other_way: bool) -> Option<Failure> {
     if !matches!(
         step.action,
         Action::Start | Action::Update(_) | Action::Follow
@@ -54,8 +55,7 @@ pub(crate) fn refusal(step: &Step, linted: &Linted, has_front_end: bool) -> Opti
         return None;
     }
     let mut text = match linted.unserved.as_ref()? {
-        // Another proxy may read the labels itself.
-        Unserved::Closed(_) if !has_front_end => return None,
+        Unserved::Closed(_) if has_other_way => return None,
         Unserved::Closed(route) => format!(
             "its labels would close the route {route}: {}",
             route.closed_reason()?

@@ -17,8 +17,6 @@ pub(crate) struct Options {
     pub(crate) may_drop_routes: bool,
     /// No earlier version ran. Restarts are then allowed until the timeout.
     pub(crate) is_first: bool,
-    /// Whether the run starts a service for the first time, whose slow start may explain this one's errors.
-    pub(crate) has_new_neighbour: bool,
     /// Whether it has a writable volume.
     pub(crate) has_data: bool,
     /// Whether an exit with status 0 passes.

@@ -13,8 +13,8 @@ use super::observation::{ContainerState, Observation};
 use super::options::Options;
 use super::probe::Probe;
 
-/// For a fault that time rarely cures. The old version is then back before the waiting requests give up.
-pub(crate) const FAULT_LIMIT: Duration = Duration::from_secs(15);
+/// For a fault that time does not cure. The old version is then back before the waiting requests give up.
+const FAULT_LIMIT: Duration = Duration::from_secs(15);
 /// Work that has shown no sign for this long has ended.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// A script must get an answer at some time. The container is left running then.
@@ -34,7 +34,7 @@ pub(crate) enum Kind {
     /// An unregistered port of the old version. The new one may have dropped it on purpose.
     FormerPort,
     NoRoute,
-    /// The application runs, and answers with an error of its own.
+    /// The application runs, and answers with an error of its own. Some do that while they start.
     Error,
 }
 
@@ -215,8 +215,8 @@ impl Startup {
         self.obstacle.take_if(|(earlier, _)| *earlier != kind);
         let (_, appeared) = *self.obstacle.get_or_insert((kind, now));
         let limit = observation.ready_limit(options.timeout);
-        let is_fault = kind == Kind::NoRoute || (kind == Kind::Error && !options.has_new_neighbour);
-        let is_hopeless = is_fault && options.timeout.is_none() && now - appeared >= FAULT_LIMIT;
+        let is_hopeless =
+            kind == Kind::NoRoute && options.timeout.is_none() && now - appeared >= FAULT_LIMIT;
         if !is_hopeless && now - since < limit {
             return Patience::Wait(text);
         }

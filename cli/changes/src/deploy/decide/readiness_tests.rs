@@ -58,24 +58,24 @@ fn work_on_a_volume_is_awaited_and_never_stopped() {
 }
 
 #[test]
-fn an_error_of_the_application_ends_the_wait_early() {
-    for (status, timeout, has_new_neighbour, expected) in [
-        (500, None, false, "^15 failed"),
-        (500, Some(40), false, "^40 failed"),
-        (500, None, true, "^60 failed"),
-        (503, None, false, "^60 failed"),
+fn a_version_may_answer_with_errors_while_it_starts() {
+    for (status, until, timeout, expected) in [
+        (500, 45, None, "56 passed"),
+        (503, 45, None, "56 passed"),
+        (500, 999, None, "^60 failed"),
+        (500, 999, Some(15), "^15 failed"),
     ] {
         let spoil = |second, seen: &mut Observation| {
+            seen.old.clear();
             seen.probes = vec![Probe {
-                status: Some(status),
-                ..probe("own", second, &(0..999))
+                status: Some(if second < until { status } else { 200 }),
+                ..probe("own", second, &(0..until))
             }];
         };
         let timeout = timeout.map(Duration::from_secs);
         check_with(
             Options {
                 timeout,
-                has_new_neighbour,
                 ..options()
             },
             spoil,

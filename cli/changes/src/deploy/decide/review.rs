@@ -1,13 +1,9 @@
 //! [pure] The last checks of a run. A trial only asks whether a version is worse than the one before; these ask whether the
 //! project works.
 
-use std::time::Duration;
-
 use catalog::traffic::Tally;
 
-use super::observation::Observation;
 use super::probe::Response;
-use super::readiness::{FAULT_LIMIT, is_own_answer};
 use crate::errors::{InstanceKey, is_failing, is_shared};
 
 #[derive(Debug)]
@@ -49,15 +45,6 @@ pub(crate) fn of_route(
     } else {
         Remark::Note(text)
     })
-}
-
-/// How long a route with this status may take to recover, after a run that has started or replaced `moved` services.
-pub(crate) fn patience(status: u16, moved: usize, timeout: Option<Duration>) -> Duration {
-    match moved {
-        0 => Duration::ZERO,
-        1 if is_own_answer(status) => timeout.unwrap_or(FAULT_LIMIT),
-        _ => Observation::default().ready_limit(timeout),
-    }
 }
 
 /// Judges what the clients of an instance get `now`. `siblings` are the requests of its routes on other hosts.
@@ -111,13 +98,6 @@ mod tests {
                 format!("{found:?}").contains(expected),
                 "{status} {found:?}"
             );
-        }
-    }
-
-    #[test]
-    fn a_broken_route_is_awaited_only_if_a_start_may_explain_it() {
-        for (status, moved, seconds) in [(502, 0, 0), (500, 1, 15), (502, 1, 60), (500, 2, 60)] {
-            assert_eq!(patience(status, moved, None).as_secs(), seconds);
         }
     }
 

@@ -207,7 +207,7 @@ fn a_version_gets_traffic_only_once_its_routes_answer_and_must_keep_answering() 
             0..15,
             "^15 Serving/Serving, 16 Standby/Serving, 26 Draining/Serving, 28 passed",
         ),
-        (0..999, "^15 failed: after 15s"),
+        (0..999, "^60 failed: after 1m"),
         (9..11, "18 passed"),
         (9..99, "11 failed: own answers 500"),
     ] {

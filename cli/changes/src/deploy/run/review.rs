@@ -9,7 +9,8 @@ use tokio::time::{Instant, sleep};
 
 use super::Run;
 use crate::baseline;
-use crate::deploy::decide::review::{Remark, of_clients, of_route, patience};
+use crate::deploy::decide::observation::Observation;
+use crate::deploy::decide::review::{Remark, of_clients, of_route};
 use crate::deploy::prober::measure;
 use crate::deploy::terminal::say;
 use crate::errors::{InstanceKey, Requests, Routed, SETTLE};
@@ -98,6 +99,7 @@ impl Run<'_, '_> {
         is_wanted: impl Fn(&str) -> bool,
     ) -> Result<Vec<(String, Remark)>, Failure> {
         let (context, started) = (&*self.context, Instant::now());
+        let limit = Observation::default().ready_limit(context.args.timeout);
         loop {
             let mut responses = measure(self.deployer().routes_of(&is_wanted).await?.targets).await;
             responses.retain(|(_, result)| matches!(result, Ok(400..)));
@@ -108,8 +110,8 @@ impl Run<'_, '_> {
                 context.containers().await?,
                 Routed::of(&self.counts().await, &[]),
             );
-            let (mut remarks, mut may_recover) = (Vec::new(), false);
-            for response @ (target, result) in &responses {
+            let mut remarks = Vec::new();
+            for response @ (target, _) in &responses {
                 let clients = routed
                     .of_instance(&InstanceKey::new(&target.container, context.node.name()))
                     .recent;
@@ -117,12 +119,12 @@ impl Run<'_, '_> {
                     one.name() == target.container && one.text("/State/Health/Status") == "healthy"
                 });
                 let remark = of_route(response, &self.responses, clients, is_healthy);
-                if let (Some(Remark::Fault(_)), Ok(status)) = (&remark, result) {
-                    may_recover |= started.elapsed()
-                        < patience(*status, self.moved.len(), context.args.timeout);
-                }
                 remarks.extend(remark.map(|one| (target.service.clone(), one)));
             }
+            // Only a start of this run can explain a broken route.
+            let may_recover = !self.moved.is_empty()
+                && started.elapsed() < limit
+                && (remarks.iter()).any(|(_, one)| matches!(one, Remark::Fault(_)));
             if !may_recover || self.has_failed || context.is_interrupted() {
                 return Ok(remarks);
             }
