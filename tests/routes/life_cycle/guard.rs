@@ -272,6 +272,8 @@ fn a_response_under_way_does_not_close_the_other_routes_of_haproxy() {
 fn a_request_that_waits_for_another_instance_is_not_repeated_to_an_ended_container() {
     for proxy in PROXIES {
         let mut site = Site::new(Shape::Up, proxy);
+        // The guard leaves a worker without a waiting request alone.
+        site.mount_one_processor();
         site.start(&[]);
         site.follows("pair");
         guard(&site, 0);

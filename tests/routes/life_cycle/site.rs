@@ -158,6 +158,16 @@ impl Site {
         ));
     }
 
+    /// Makes the next starts see one processor, so that nginx has one worker for all connections.
+    pub(super) fn mount_one_processor(&mut self) {
+        let online = self.state().with_file_name("online");
+        std::fs::write(&online, "0\n").expect("written");
+        self.mount(&format!(
+            "--bind {} /sys/devices/system/cpu/online",
+            online.display()
+        ));
+    }
+
     pub(super) fn state(&self) -> PathBuf {
         self.data.path().join("confd")
     }
