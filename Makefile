@@ -19,7 +19,7 @@ NEXTEST := dev/scripts/nextest.sh
 
 # Filters for cargo-nextest. These tests need the programs of `make peers`.
 PEER_TESTS := test(/^dns::.*(nginx_follows_instances_by_itself|go_resolves|coredns_forwards)/) \
-	| test(/^routes::\w+::(peer_|newest_|envoy_checks_|a_browser_logs_in_|traefik_gives_|both_providers_|the_layout_passes_on_)/)
+	| test(/^routes::.+::(peer_|newest_|envoy_checks_|a_browser_logs_in_|traefik_gives_|both_providers_|the_layout_passes_on_)/)
 # These repeat another test for longer, in `make torture`.
 SOAK_TESTS := test(beside_bad_ones_for_long) | test(routes::reloads::five_hundred_)
 # They need the program of that release.

@@ -3,6 +3,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
+mod kept_connections;
+
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
