@@ -9,6 +9,7 @@ pub(crate) mod fleet;
 pub mod glob;
 pub mod hash;
 pub(crate) mod instances;
+pub mod kept;
 pub mod left_out;
 pub(crate) mod misses;
 pub(crate) mod mistakes;

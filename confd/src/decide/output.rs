@@ -65,6 +65,7 @@ pub fn render(
         let reader =
             Reader::new(snapshot.clone(), scope.clone()).with_left_out(globals.left_out.clone());
         let reader = reader.with_host(globals.host.clone());
+        let reader = reader.with_kept(globals.kept.clone());
         let reader = reader.with_way(resource.reach.clone());
         let globals = Globals {
             vars,
@@ -171,6 +172,9 @@ fn absent_registry(
     };
     reads.registries.iter().find(is_absent).cloned()
 }
+
+#[cfg(test)]
+mod kept_tests;
 
 #[cfg(test)]
 mod tests {

@@ -30,6 +30,7 @@ pub(crate) use self::parts::source;
 pub(crate) use self::quote::encoded_forms;
 pub use self::quote::shell_quote;
 pub use self::tera::Tera;
+use crate::render::kept::Kept;
 use crate::render::left_out::LeftOut;
 use crate::render::reads::ReadSet;
 use crate::render::tree::{ReadLog, Reader};
@@ -104,6 +105,8 @@ pub struct Globals {
     pub host: Arc<dyn Host>,
     /// The routes that the resource's proxy rejects.
     pub left_out: Arc<LeftOut>,
+    /// The results of the resource's earlier renders.
+    pub kept: Kept,
     pub route_defaults: Arc<RouteDefaults>,
     /// For the built-in proxy.
     pub additions: Arc<super::additions::Additions>,
@@ -121,6 +124,7 @@ impl Default for Globals {
             now: ZonedDateTime::default(),
             host: Arc::new(EmptyHost),
             left_out: Arc::default(),
+            kept: Kept::default(),
             route_defaults: Arc::default(),
             additions: Arc::default(),
             timer: None,

@@ -51,7 +51,7 @@ impl Reach {
         let fleet = self.fleet.clone();
         let fleet = fleet.as_deref();
         let paths = match &mut self.relayed {
-            Some(relayed) => relayed.paths(&Vec::from_iter(found.iter().map(|one| &one.record))),
+            Some(relayed) => relayed.paths(&Vec::from_iter(found.iter().map(|one| &*one.record))),
             None => vec![Path::Direct; found.len()],
         };
         let mut closed = BTreeMap::new();
@@ -71,17 +71,18 @@ impl Reach {
                     one.socket = Some(socket.to_string_lossy().into_owned());
                 }
                 Path::Relay(Address::Tcp(loopback)) => {
+                    let record = Arc::make_mut(record);
                     (record.address, record.port) = (loopback.ip(), loopback.port());
                     record.addresses = vec![loopback.ip().into()];
                 }
-                Path::Closed => record.state = State::Down,
+                Path::Closed => Arc::make_mut(record).state = State::Down,
                 Path::Direct => {
                     let standing = fleet.map_or(Standing::Alone, |fleet| {
                         fleet.standing(&record.node, one.created)
                     });
                     let place = place.as_ref();
                     if let Some(refusal) = place.and_then(|at| self.narrow(record, at, standing)) {
-                        (record.state, path) = (State::Down, Path::Closed);
+                        (Arc::make_mut(record).state, path) = (State::Down, Path::Closed);
                         match refusal {
                             Refusal::Unpublished => closed.extend(self.closed_note(record)),
                             Refusal::Local(network) => {
@@ -162,7 +163,7 @@ impl Reach {
     /// Reduces a record to the addresses that this host may use, or leaves it as it is and says why it is of no use.
     fn narrow(
         &self,
-        record: &mut Record,
+        record: &mut Arc<Record>,
         place: &Place,
         standing: Standing<'_>,
     ) -> Option<Refusal> {
@@ -173,12 +174,16 @@ impl Reach {
         let mut usable = record.addresses.clone();
         usable.retain(|one| refusal(one.address).is_none());
         match (preferred, usable.first()) {
-            (Some(Refusal::Unpublished), Some(first)) => record.address = first.address,
+            (Some(Refusal::Unpublished), Some(first)) => {
+                Arc::make_mut(record).address = first.address;
+            }
             (None, Some(_)) => {}
             // A container's other addresses are on the same bridge.
             _ => return preferred,
         }
-        record.addresses = usable;
+        if record.addresses != usable {
+            Arc::make_mut(record).addresses = usable;
+        }
         None
     }
 }

@@ -16,6 +16,7 @@ pub(crate) use self::optional::optional_path;
 use crate::render::engine::Host;
 use crate::render::glob::{Glob, GlobError};
 use crate::render::instances::InstancesRead;
+use crate::render::kept::Kept;
 use crate::render::left_out::{self, LeftOut};
 use crate::render::reach::Reach;
 use crate::render::reads::{HttpsRead, ReadSet};
@@ -234,6 +235,7 @@ pub struct Reader {
     /// The first key that was read, did not exist, and had no default.
     missing_key: Option<String>,
     left_out: Arc<LeftOut>,
+    pub(crate) kept: Kept,
     reach: Reach,
     /// Whether [`Reader::fleet`] has been called.
     knows_fleet: bool,
@@ -259,6 +261,7 @@ impl Reader {
             default: None,
             missing_key: None,
             left_out: Arc::default(),
+            kept: Kept::default(),
             reach: Reach::default(),
             knows_fleet: false,
         }
@@ -275,6 +278,13 @@ impl Reader {
     #[must_use]
     pub fn with_left_out(mut self, left_out: Arc<LeftOut>) -> Self {
         self.left_out = left_out;
+        self
+    }
+
+    /// Sets the results of earlier renders.
+    #[must_use]
+    pub fn with_kept(mut self, kept: Kept) -> Self {
+        self.kept = kept;
         self
     }
 
@@ -514,7 +524,7 @@ impl Reader {
         let pairs = self.stored_below(&directory);
         for (rest, entry) in pairs.filter(|(rest, entry)| !is_directory_marker(rest, entry)) {
             let key = format!("{directory}{rest}");
-            match Record::from_json(&entry.value) {
+            match self.kept.decode(&entry.value) {
                 Ok(record) => found.push(Registration {
                     key,
                     record,

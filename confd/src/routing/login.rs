@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
+use std::sync::Arc;
 
 use catalog::record::{Record, State};
 use catalog::relay::instance_id;
@@ -31,7 +32,7 @@ pub(crate) struct Login {
 }
 
 /// The field `forward_auth` of a route.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct ForwardAuth {
     https: bool,
     host: String,
@@ -60,7 +61,8 @@ impl Login {
         });
         let equal = |record: &&Record| {
             let mut instance = registry.registration(record)?.clone();
-            (instance.record.weight, instance.record.priority) = (1, 0);
+            let record = Arc::make_mut(&mut instance.record);
+            (record.weight, record.priority) = (1, 0);
             Some(instance)
         };
         let instances: Vec<Registration> = match (literal, &registered) {
@@ -142,13 +144,13 @@ fn stand_in(asker: Registration, address: IpAddr, port: u16) -> Registration {
         state: State::Up,
         container: None,
         origin: None,
-        ..asker.record
+        ..Record::clone(&asker.record)
     };
     // The relay has a socket for it beside the instance's; see `catalog::relay::logins_of`.
     let beside = |path: String| Path::new(&path).with_file_name(instance_id(&record));
     let socket = asker.socket.map(|path| beside(path).display().to_string());
     Registration {
-        record,
+        record: Arc::new(record),
         socket,
         ..asker
     }

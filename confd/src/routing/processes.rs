@@ -11,7 +11,7 @@ use super::{Registration, Route};
 /// The guard replaces a flag with another of this length.
 const FLAG_BYTES: usize = 8;
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct ServerProcess {
     /// See [`catalog::record::Record::evidence`].
     run: String,

@@ -26,7 +26,7 @@ pub(crate) struct AuthSupport {
 }
 
 /// The field `auth` of a route.
-#[derive(Debug, Clone, Default, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Auth {
     /// Empty if the route is closed.
     users: Vec<User>,
@@ -34,7 +34,7 @@ pub(super) struct Auth {
     file: Option<String>,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 struct User {
     name: String,
     hash: String,

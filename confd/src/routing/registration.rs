@@ -1,6 +1,8 @@
 //! Pure: A record as templates get it.
 //! `Reader::services` reads it from the keys.
 
+use std::sync::Arc;
+
 use catalog::record::Record;
 
 /// A registered instance and the key it was read from.
@@ -8,7 +10,8 @@ use catalog::record::Record;
 pub struct Registration {
     /// Path in the view.
     pub key: String,
-    pub record: Record,
+    /// Shared with other renders, unless this host sees it differently.
+    pub record: Arc<Record>,
     /// Revision at which the key was created.
     pub created: i64,
     /// The Unix socket through which a proxy reaches an instance on another host. `record` keeps the real address.

@@ -33,7 +33,7 @@ impl<'a> Registry<'a> {
         table: &'a Table<'a>,
         hosts: Option<&'a dyn Hosts>,
     ) -> Self {
-        let records = Vec::from_iter(registrations.iter().map(|one| &one.record));
+        let records = Vec::from_iter(registrations.iter().map(|one| &*one.record));
         let addresses = records.iter().map(|one| std::ptr::from_ref(*one));
         Self {
             registrations,

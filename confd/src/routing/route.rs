@@ -13,7 +13,7 @@ use super::servers::{Server, Tuning};
 /// Ten days: haproxy counts twice the window in 31 bits of milliseconds.
 const RATE_WINDOW_MS_MAX: u64 = 864_000_000;
 
-#[derive(Debug, Clone, Default, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Route {
     pub(super) host: String,
     pub(super) any_host: bool,
@@ -82,7 +82,7 @@ pub(super) struct Place {
     pub(super) exact: bool,
 }
 
-#[derive(Debug, Clone, Copy, Default, Serialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Scheme {
     #[default]
@@ -103,7 +103,7 @@ pub(super) enum Plain {
     Refuse,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Redirect {
     to: String,
     keep: Keep,
@@ -120,7 +120,7 @@ pub(super) struct Redirect {
     drops_slash: bool,
 }
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct RateLimit {
     requests: u32,
     period_seconds: u32,
@@ -132,7 +132,7 @@ pub(super) struct RateLimit {
 }
 
 /// Unlike in a record, every field is present.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(super) struct Sticky {
     cookie: String,
     secure: bool,
@@ -198,6 +198,11 @@ impl Route {
             claimed.service = route.upstream();
         }
         claimed
+    }
+
+    /// Tells the routes of one render apart.
+    pub(crate) fn name(&self) -> String {
+        [&*self.host, &self.path, &self.upstream].join(" ")
     }
 
     /// Call this once the route has its certificates.

@@ -17,7 +17,7 @@ const STICKY_ID_BYTES: usize = 8;
 /// A request has three tries.
 const FALLBACKS_MAX: usize = 3;
 
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Server {
     /// Unique within its route, also across hosts.
     pub(crate) name: String,
@@ -70,7 +70,7 @@ pub(crate) struct Endpoint {
 }
 
 /// What the servers of a route need beyond a template's usual settings.
-#[derive(Debug, Clone, Default, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Tuning {
     /// The tries of a request, if there are too few servers for three.
     pub(crate) tries: Option<u32>,

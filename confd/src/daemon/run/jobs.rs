@@ -30,6 +30,7 @@ use crate::deliver::generations::Generations;
 use crate::deliver::state::{self, StateFile};
 use crate::deliver::supervisor::Link;
 use crate::render::engine::Globals;
+use crate::render::kept::Kept;
 use crate::render::reads::SideFiles;
 use crate::settings::confdir::{CompiledResource, CompiledResources};
 
@@ -60,6 +61,8 @@ struct Job {
     snapshot: Option<Snapshot>,
     /// A search must see the additions that the render saw.
     globals: Arc<Globals>,
+    /// Passes on to the next job.
+    kept: Kept,
     side_files: SideFiles,
     staged: Vec<Staged>,
 }

@@ -398,7 +398,8 @@ fn services(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     let root: &str = kwargs.get("root")?.unwrap_or(SERVICES_ROOT);
     let name: Option<&str> = kwargs.get("name")?;
     let states = states(&kwargs)?;
-    let found = with_frame(|frame| Ok(frame.reader.services(root, name)))?;
+    let (found, kept) =
+        with_frame(|frame| Ok((frame.reader.services(root, name), frame.reader.kept.clone())))?;
     found
         .into_iter()
         .filter(|found| {
@@ -406,7 +407,7 @@ fn services(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
                 .as_ref()
                 .is_none_or(|states| states.contains(&found.record.state.to_string()))
         })
-        .map(|found| service_value(&found))
+        .map(|found| kept.record(&found, || service_value(&found)))
         .collect::<TeraResult<Vec<_>>>()
         .map(Value::from)
 }
@@ -431,7 +432,7 @@ fn states(kwargs: &Kwargs) -> TeraResult<Option<Vec<String>>> {
 
 /// The stored record plus the fields `key` and `hostport` (`10.0.0.1:80`, `[::1]:80`).
 fn service_value(found: &Registration) -> TeraResult<Value> {
-    let value = Value::try_from_serializable(&found.record)?;
+    let value = Value::try_from_serializable(&*found.record)?;
     let mut map = value.into_map().unwrap_or_default();
     map.insert("key".into(), Value::from(found.key.as_str()));
     map.insert("hostport".into(), Value::from(found.hostport()));

@@ -7,6 +7,7 @@ use catalog::table::{Claim, Table};
 
 use super::frame::Frame;
 use crate::render::fleet::Fleet;
+use crate::render::kept::Kept;
 use crate::render::left_out;
 use crate::render::tree::Reader;
 use crate::routing::{
@@ -34,11 +35,12 @@ pub(super) struct Request<'a> {
 pub(super) struct Found {
     pub(super) routing: Routing,
     registrations: Vec<Registration>,
+    pub(super) kept: Kept,
 }
 
 impl Found {
-    pub(super) fn instances(&self, route: &Route) -> impl Iterator<Item = &Registration> {
-        route.instances.iter().map(|at| &self.registrations[*at])
+    pub(super) fn instances(&self, route: &Route) -> Vec<&Registration> {
+        Vec::from_iter(route.instances.iter().map(|at| &self.registrations[*at]))
     }
 }
 
@@ -127,6 +129,7 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
     Found {
         routing,
         registrations,
+        kept: reader.kept.clone(),
     }
 }
 

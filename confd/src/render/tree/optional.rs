@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use catalog::certificate::SERVED_PREFIX;
 use catalog::fleet::HOSTS_PREFIX;
-use catalog::record::Record;
 use catalog::route::{Route, lock};
 use store_client::mirror::KeyRange;
 
@@ -88,7 +87,7 @@ impl Reader {
         let mut read = std::mem::take(&mut self.reach.instances);
         for folder in &read.folders {
             for (rest, entry) in self.stored_below(folder) {
-                if let Ok(record) = Record::from_json(&entry.value) {
+                if let Ok(record) = self.kept.decode(&entry.value) {
                     let key = format!("{}{folder}{rest}", self.scope.prefix);
                     read.records.entry(key).or_insert(Instance::plain(&record));
                 }

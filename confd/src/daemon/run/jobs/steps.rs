@@ -24,6 +24,7 @@ use crate::deliver::files::{self, Staged};
 use crate::deliver::{drivers, side_files, switch};
 use crate::render::engine::Globals;
 use crate::render::hash::ContentHash;
+use crate::render::kept::Kept;
 use crate::render::left_out::LeftOut;
 use crate::render::relayed::Way;
 
@@ -38,7 +39,10 @@ impl Jobs {
         let Some(compiled) = self.versions.newest(&name).cloned() else {
             return self.fail_without_pass(name, pass, rendered);
         };
+        let kept =
+            (self.jobs.get(&name)).map_or_else(Kept::between_renders, |last| last.kept.clone());
         let job = Job {
+            kept: kept.clone(),
             compiled: compiled.clone(),
             snapshot: Some(snapshot.clone()),
             globals: self.globals.clone(),
@@ -59,11 +63,13 @@ impl Jobs {
         let render = move |timer: PassTimer| {
             let globals = Globals {
                 timer: Some(Arc::new(timer.clone())),
+                kept: kept.clone(),
                 ..Globals::clone(&globals)
             };
             let versions = (&compiled, older.as_ref());
             let render = || versions::render(&*disk, &times, versions, &snapshot, &globals);
             let done = deliver(relay.as_ref(), &resource, render);
+            kept.sweep();
             match timer.is_cancelled() {
                 true => (Done::Superseded, Vec::new()),
                 false => (done, Vec::new()),

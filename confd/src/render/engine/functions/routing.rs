@@ -41,13 +41,16 @@ pub(super) fn routes(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     };
     let found = with_frame(|frame| Ok(find(frame, &request)))?;
     let value = |route: &Route| {
-        let mut map = Value::try_from_serializable(route)?
-            .into_map()
-            .unwrap_or_default();
-        let instances = found.instances(route).map(service_value);
-        let instances: Vec<Value> = instances.collect::<TeraResult<_>>()?;
-        map.insert("instances".into(), instances.into());
-        Ok(Value::from(map))
+        let instances = found.instances(route);
+        found.kept.route(route, Some(&instances), || {
+            let mut map = Value::try_from_serializable(route)?
+                .into_map()
+                .unwrap_or_default();
+            let values = instances.iter().copied().map(service_value);
+            let values: Vec<Value> = values.collect::<TeraResult<_>>()?;
+            map.insert("instances".into(), values.into());
+            Ok(Value::from(map))
+        })
     };
     let routes: TeraResult<Vec<Value>> = found.routing.routes.iter().map(value).collect();
     routes.map(Value::from)
@@ -71,7 +74,8 @@ pub(super) fn routing(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
         ..request(&kwargs)?
     };
     let found = with_frame(|frame| Ok(find(frame, &request)))?;
-    let convert = Value::try_from_serializable::<Route>;
+    let convert =
+        |route: &Route| (found.kept).route(route, None, || Value::try_from_serializable(route));
     let proxy = Proxy::new(&found.routing, &addresses, switches(&vars), convert)?;
     Value::try_from_serializable(&proxy)
 }

@@ -151,9 +151,8 @@ pub(super) const FUNCTIONS: &[Function] = &[
         };
         let found = with_frame(|frame| find(frame, &request)).ok_or_else(no_frame_error)?;
         let routes = found.routing.routes.iter();
-        Ok(json::from_json(
-            routes.map(|route| route_json(&found, route)).collect(),
-        ))
+        let values = routes.map(|route| route_value(&found, route));
+        values.collect::<Result<Vec<_>>>().map(Value::list)
     }),
     function("sha256sum", STRING, |args| {
         Ok(string(text::sha256(&args.text(0)?)))
@@ -161,11 +160,13 @@ pub(super) const FUNCTIONS: &[Function] = &[
 ];
 
 /// A route with its instances, each a record with `key` and `hostport`.
-fn route_json(found: &Found, route: &Route) -> serde_json::Value {
-    let instances = found.instances(route).map(record_json);
-    let mut value = serde_json::to_value(route).unwrap_or_default();
-    value["instances"] = instances.collect();
-    value
+fn route_value(found: &Found, route: &Route) -> Result {
+    let instances = found.instances(route);
+    found.kept.route(route, Some(&instances), || {
+        let mut value = serde_json::to_value(route).unwrap_or_default();
+        value["instances"] = instances.iter().copied().map(record_json).collect();
+        Ok(json::from_json(value))
+    })
 }
 
 /// The first IPv4 or IPv6 address of an interface, or an empty string.

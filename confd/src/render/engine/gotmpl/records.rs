@@ -60,10 +60,12 @@ fn services(args: &Arguments<'_>) -> Result<Value, Failure> {
             format!("known: {}", STATES.join(", ")),
         ));
     }
-    let mut found = read(|reader| Ok(reader.services(&root, name.as_deref())))?;
+    let (mut found, kept) =
+        read(|reader| Ok((reader.services(&root, name.as_deref()), reader.kept.clone())))?;
     found
         .retain(|one| states.is_empty() || states.contains(&one.record.state.to_string().as_str()));
-    Ok(Value::list(Vec::from_iter(found.iter().map(record))))
+    let values = found.iter().map(|one| kept.record(one, || Ok(record(one))));
+    values.collect::<Result<Vec<_>, _>>().map(Value::list)
 }
 
 /// Reads the optional last argument.
@@ -83,7 +85,7 @@ fn root(args: &Arguments<'_>, at: usize, example: &str) -> Result<String, Failur
 /// The stored record with `key` and `hostport`.
 pub(super) fn record_json(one: &Registration) -> serde_json::Value {
     // Cannot fail: all map keys of records and routes are strings.
-    let mut record = serde_json::to_value(&one.record).unwrap_or_default();
+    let mut record = serde_json::to_value(&*one.record).unwrap_or_default();
     record["key"] = one.key.as_str().into();
     record["hostport"] = one.hostport().into();
     record

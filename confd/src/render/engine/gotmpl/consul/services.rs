@@ -89,7 +89,7 @@ fn service(args: &Arguments<'_>) -> Result {
         return Ok(Value::list([]));
     }
     let found = read(|reader| Ok(reader.services(SERVICES_ROOT, Some(name))))?;
-    let mut records = Vec::from_iter(found.iter().map(|one| &one.record));
+    let mut records = Vec::from_iter(found.iter().map(|one| &*one.record));
     records.retain(|record| {
         (filters.contains(&"any") || filters.contains(&status(record)))
             && (tag.is_empty() || record.tags.iter().any(|own| own.eq_ignore_ascii_case(tag)))
@@ -139,9 +139,9 @@ fn services(args: &Arguments<'_>) -> Result {
     }
     let mut tags: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for one in read(|reader| Ok(reader.services(SERVICES_ROOT, None)))? {
-        tags.entry(one.record.name)
+        tags.entry(one.record.name.clone())
             .or_default()
-            .extend(one.record.tags);
+            .extend(one.record.tags.iter().cloned());
     }
     let all = tags
         .into_iter()
