@@ -440,10 +440,13 @@ pub(crate) fn write_backend(folder: &Path) -> Result<&'static str> {
     Ok(BACKEND)
 }
 
-/// The put that registers a service with one instance and a route for `host`.
+/// The put that registers a service with one instance and a route for `host`. Like a container's record, it names a process,
+/// so the proxy makes the guard's tests.
 pub(crate) fn registration(name: &str, host: &str, instance: SocketAddr) -> PutRequest {
     let address = instance.ip();
+    let process = agent::process::run_name(std::process::id().cast_signed());
     let record = json!({
+        "container": {"id": name, "name": name, "image": "app", "port": instance.port(), "started_at": "2026-01-01T00:00:00Z", "process": process},
         "version": 1, "id": name, "instance": name, "name": name, "node": "n", "state": "up",
         "address": address, "addresses": [{"address": address, "family": "ipv4"}],
         "port": instance.port(), "proto": "tcp", "port_name": "80", "weight": 100, "priority": 10, "tags": [], "meta": {},
