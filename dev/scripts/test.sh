@@ -9,9 +9,10 @@ cd "$(dirname "$0")/../.."
 
 suites=(tidy templates gotemplates)
 [ "${1-}" = --quick ] || suites+=(seeds main_job)
-# Parts of the names of tests that need root, further programs or minutes.
+# Parts of the names of tests that need root, further programs, a certain file system or minutes.
 left_out=(::contract_tests:: redis::certificates:: mode_and_owner_are_kept counts_if_nginx_loads_it system::keyring::
-    _accepts_every_case dnsmasq_answers pgbouncer_comes_up text_of_labels_becomes_no_syntax every_known_bug a_hundred_seeds)
+    _accepts_every_case dnsmasq_answers pgbouncer_comes_up text_of_labels_becomes_no_syntax every_known_bug a_hundred_seeds
+    the_writes_of_a_child)
 readonly NEED_ENGINE=on_an_engine::
 
 if [ "${1-}" = --filter ]; then

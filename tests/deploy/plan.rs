@@ -45,6 +45,14 @@ fn labels_that_leave_no_open_route_fail_every_run_also_without_clients() {
         site.compose("down --timeout=0");
     }
 
+    write("labels: [muster.rout=$NAME.test]");
+    site.deploy(
+        "--dry-run",
+        1,
+        &["it would get no route", "did you mean route?"],
+    );
+    site.write_project("services: {web: {image: '$NAME-app:${TAG:-}'}}");
+    site.deploy("", 1, &["has no tag", "variable"]);
     // The clients of a host port need no route.
     write(&format!(
         "ports: ['127.0.0.1:{}:80'], labels: ['{RULE}', traefik.http.routers.$NAME.middlewares=headers@file]",

@@ -159,7 +159,8 @@ fn an_inner_nginx_follows_its_backend_without_a_failed_request() {
   web:
     <<: *app
     labels: *routed
-    command: [nginx, -g, 'daemon off;']
+    command: [/usr/sbin/nginx, -g, 'daemon off;']
+    environment: [PATH=/bin]
     stop_grace_period: 1s
     volumes: ['/usr:/usr:ro', '/lib:/lib:ro', '/lib64:/lib64:ro', '/etc/passwd:/etc/passwd:ro', '/etc/group:/etc/group:ro']
     tmpfs: [/var/log/nginx, /var/lib/nginx, /run]

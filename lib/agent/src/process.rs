@@ -108,6 +108,25 @@ pub fn is_running(name: &str) -> Option<bool> {
     }
 }
 
+/// The bytes that the run which [`run_name`] named and its descendants have written to disks. Those that this process may
+/// not inspect count as none.
+#[must_use]
+pub fn written_bytes(name: &str) -> u64 {
+    let pid = name.rsplit('/').nth(1).and_then(|pid| pid.parse().ok());
+    let mut open = Vec::from_iter(pid.filter(|_| is_running(name) == Some(true)));
+    let mut sum = 0;
+    while let Some(pid) = open.pop() {
+        // A parent's figure includes the children that it has waited for.
+        let text = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
+        let mut lines = text.lines();
+        let own = lines.find_map(|line| line.strip_prefix("write_bytes: ")?.parse::<u64>().ok());
+        sum += own.unwrap_or(0);
+        let children = listed_children(pid).into_iter().flatten();
+        open.extend(children.map(u32::cast_signed));
+    }
+    sum
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -126,5 +145,28 @@ mod tests {
         child.kill().unwrap();
         child.wait().unwrap();
         assert_eq!(is_running(&name), Some(false));
+    }
+
+    #[test]
+    fn the_writes_of_a_child_count_for_its_parent() {
+        // The temporary folder may be in memory, where no write counts.
+        let file = std::env::current_exe().unwrap().with_extension("written");
+        let own = run_name(std::process::id().cast_signed()).unwrap();
+        let before = written_bytes(&own);
+        let mut child = std::process::Command::new("sh")
+            .args([
+                "-c",
+                "head -c 300000 /dev/zero >\"$0\"; rm \"$0\"; echo; exec cat",
+            ])
+            .arg(file)
+            .stdin(std::process::Stdio::piped())
+            .stdout(std::process::Stdio::piped())
+            .spawn()
+            .unwrap();
+        std::io::Read::read_exact(child.stdout.as_mut().unwrap(), &mut [0]).unwrap();
+        let written = written_bytes(&own) - before;
+        child.wait().unwrap();
+        assert!(written >= 300_000, "{written}");
+        assert_eq!(written_bytes(&format!("{own}0")), 0);
     }
 }

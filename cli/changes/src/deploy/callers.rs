@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::deploy::context::Deployer;
 use crate::deploy::decide::baseline::{Answers, Baseline};
-use crate::deploy::decide::callers::{Callee, Fleet, failing, restart_chain};
+use crate::deploy::decide::callers::{Callee, Fleet, failing, nginx_reload, restart_chain};
 use crate::deploy::decide::container::Container;
 use crate::deploy::decide::options::Peer;
 use crate::deploy::decide::probe::Target;
@@ -192,13 +192,10 @@ impl Deployer<'_> {
                     .any(|(network, _)| networks.contains(network));
             if may_call
                 && one.is_running()
-                && context.engine().runs(one, "nginx: master process").await
+                && let Some(command) = nginx_reload(&context.engine().processes(one).await)
             {
                 // If this fails, so does the route, and the container is restarted.
-                let _ = context
-                    .engine()
-                    .exec(one, &json!(["nginx", "-s", "reload"]))
-                    .await;
+                let _ = context.engine().exec(one, &json!(command)).await;
             }
         }
         Ok(())

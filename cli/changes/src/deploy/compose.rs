@@ -93,7 +93,10 @@ impl Compose {
         let mut words = vec!["config", "--format=json", "--"];
         words.extend(named.iter().map(String::as_str));
         let output = self.run(&words).await.map_err(|failure| {
-            failure.hint("run this in the project's folder or pass --file; `docker compose config` shows the project")
+            failure.hint(match named {
+                [] => "run this in the project's folder or pass --file; `docker compose config` shows the project",
+                _ => "run this in the project's folder or pass --file; `docker compose config --services` lists its services",
+            })
         })?;
         let project = serde_json::from_str(&output.stdout).map_err(|error| {
             Failure::during("read the output of `docker compose config`", &error)

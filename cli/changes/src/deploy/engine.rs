@@ -179,16 +179,13 @@ impl Engine<'_> {
         .map(drop)
     }
 
-    /// Whether the command line of one of its processes has this text. False if the engine cannot tell.
-    pub(crate) async fn runs(self, container: &Container, text: &str) -> bool {
-        let top = self
-            .get(&format!("/containers/{}/top", container.id()))
-            .await;
-        top.is_ok_and(|top| {
-            top.unwrap_or_default()["Processes"]
-                .to_string()
-                .contains(text)
-        })
+    /// The command lines of a container's processes; none if the engine cannot tell.
+    pub(crate) async fn processes(self, container: &Container) -> Vec<String> {
+        let path = format!("/containers/{}/top", container.id());
+        let top = self.get(&path).await.ok().flatten().unwrap_or_default();
+        let rows = top["Processes"].as_array().into_iter().flatten();
+        rows.filter_map(|row| Some(row.as_array()?.last()?.as_str()?.to_owned()))
+            .collect()
     }
 
     /// Starts a command in a container, and returns an id for [`Self::exec_status`].

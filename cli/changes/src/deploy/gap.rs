@@ -40,6 +40,8 @@ pub(crate) struct Gap {
     leaving: Vec<Record>,
     /// `None` while the gap is closed.
     stand_ins: Option<Records>,
+    /// When requests began to wait in the open gap.
+    waits_since: Option<Instant>,
 }
 
 impl Context<'_> {
@@ -110,10 +112,14 @@ impl Deployer<'_> {
             }
         };
         let is_waiting = !unserved.is_empty();
-        self.claim
-            .gaps
-            .borrow_mut()
-            .insert(name.to_owned(), Gap { leaving, stand_ins });
+        let earlier = self.claim.gaps.borrow_mut().remove(name);
+        let waits_since = earlier.and_then(|gap| gap.waits_since);
+        let gap = Gap {
+            leaving,
+            stand_ins,
+            waits_since: waits_since.or(is_waiting.then(Instant::now)),
+        };
+        self.claim.gaps.borrow_mut().insert(name.to_owned(), gap);
         self.claim
             .stage(&callers_of(name), &[(&callers, Stage::Draining)])
             .await?;
@@ -139,10 +145,14 @@ impl Deployer<'_> {
             .gaps
             .borrow_mut()
             .get_mut(name)
-            .and_then(|one| one.stand_ins.take());
-        let Some(stand_ins) = open else {
+            .and_then(|one| Some((one.stand_ins.take()?, one.waits_since.take())));
+        let Some((stand_ins, waits_since)) = open else {
             return Ok(());
         };
+        let limit = self.context.args.gap_wait.min(LIMIT_MAX);
+        if let Some(warning) = waits_since.and_then(|since| gap::overrun(since.elapsed(), limit)) {
+            say(name, &warning);
+        }
         self.claim.stage(&callers_of(name), &[]).await?;
         // A route must have a server at every revision. That may be the stand-in of another service's gap.
         let are_replaced = |stored: &Records| {

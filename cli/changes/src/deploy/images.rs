@@ -107,6 +107,10 @@ impl<'a> Images<'a> {
         if self.fetched.contains(&image) {
             return Ok(());
         }
+        if image.ends_with(':') {
+            return Err(Failure::new(format!("the image {image} has no tag"))
+                .hint("set the variable that the file has there, in the environment or in .env"));
+        }
         let found = self.context.engine().image(&image).await?;
         let facts = ImageFacts {
             service: &project.services[name],

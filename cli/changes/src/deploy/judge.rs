@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use agent::Failure;
+use agent::process::written_bytes;
 use catalog::overrides::Stage;
 use tokio::time::{Instant, sleep};
 
@@ -21,7 +22,7 @@ use crate::deploy::early_check::EarlyChecks;
 use crate::deploy::prober::{Prober, measure};
 use crate::deploy::terminal::say;
 use crate::deploy::update::{Change, Others};
-use crate::errors::SETTLE;
+use crate::errors::{ERRORS_MIN, SETTLE};
 use crate::store::{POLL_INTERVAL, patiently};
 
 impl Deployer<'_> {
@@ -149,6 +150,10 @@ impl Deployer<'_> {
             ..Peer::default()
         }));
         options.has_data = new.iter().any(|one| one.has_data(context.project));
+        options.is_urgent = change.point.is_some()
+            && !change.has_others
+            && change.baseline.recent.requests >= ERRORS_MIN
+            && !others.has_first_start;
         options.restarts = change.kept.iter().map(Container::restarts).sum();
         Ok(distant)
     }
@@ -163,7 +168,11 @@ impl Deployer<'_> {
     async fn sample_activity(self, new: &[Container], observation: &mut Observation) {
         for (one, state) in new.iter().zip(&mut observation.new) {
             if one.has_data(self.context.project) {
-                state.activity = Some(self.context.engine().activity(one).await);
+                let mut activity = self.context.engine().activity(one).await;
+                // With version 1 of control groups, the engine counts few writes or none.
+                let seen = state.process.as_deref().map_or(0, written_bytes);
+                activity.written_bytes = activity.written_bytes.max(seen);
+                state.activity = Some(activity);
             }
         }
     }

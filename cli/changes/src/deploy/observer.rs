@@ -276,7 +276,7 @@ impl Deployer<'_> {
                 state.check_time.max(forecast.check_time),
             );
             (state.health, state.unrouted) = (Some(forecast.health), forecast.unrouted);
-            state.listening = forecast.listening;
+            (state.listening, state.process) = (forecast.listening, forecast.process);
             (state.open_ports, state.drain_delay) = (forecast.open_ports, forecast.drain_delay);
         }
         // Read last, so that a crash does not pass for a missing record.

@@ -28,6 +28,7 @@ pub(crate) struct Others<'a> {
     pub(crate) pending: BTreeSet<&'a str>,
     /// Those that it has started and that may not be ready, and those that it is updating. Their routes are not judged.
     pub(crate) starting: BTreeSet<&'a str>,
+    pub(crate) has_first_start: bool,
     /// How often the trials that run together have restarted a caller. It is locked meanwhile, so that none blames its version.
     pub(crate) restarts: Mutex<u32>,
 }

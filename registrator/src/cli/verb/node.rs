@@ -49,6 +49,8 @@ pub struct Forecast {
     pub open_ports: BTreeSet<u16>,
     /// All fixed TCP ports on which other containers can reach it. Empty on the host's network, and if its process is not visible.
     pub listening: BTreeSet<u16>,
+    /// Its main process, if that is visible; see [`agent::process::run_name`].
+    pub process: Option<String>,
     /// Whether one of its routed ports has a connection.
     pub is_called: bool,
     pub drain_delay: Duration,
@@ -170,6 +172,7 @@ impl Node {
             records,
             unrouted: evaluation.unrouted,
             listening: fixed_ports(&container),
+            process: container.process.clone(),
             open_ports,
             is_called,
             check_time,

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 /// More than a log file or an idle database writes between two samples.
-const WRITTEN_BYTES_MIN: u64 = 1 << 20;
+const WRITTEN_BYTES_MIN: u64 = 64 << 10;
 /// A quarter of a core; health checks take less.
 const CPU_DIVISOR: u32 = 4;
 const COMPLAINTS: [&str; 11] = [
@@ -69,6 +69,7 @@ mod tests {
         };
         for (line, cpu_ms, written_bytes, expected) in [
             ("", 50, 4096, false),
+            ("", 50, 256 << 10, true),
             ("2 upgrading\r\n", 0, 0, true),
             ("2 create_failed_jobs: 0 errors", 0, 0, true),
             ("", 900, 0, true),

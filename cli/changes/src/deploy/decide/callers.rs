@@ -134,6 +134,18 @@ impl Fleet {
     }
 }
 
+/// The command that reloads the nginx among these processes, with the program and the files that its master was given.
+pub(crate) fn nginx_reload(processes: &[String]) -> Option<Vec<&str>> {
+    let mut lines = processes.iter();
+    let (_, line) = lines.find_map(|line| line.split_once("nginx: master process "))?;
+    let words = Vec::from_iter(line.split_whitespace());
+    let files = words
+        .windows(2)
+        .filter(|pair| ["-c", "-e", "-p"].contains(&pair[0]));
+    let start = words.first().into_iter().chain(files.flatten()).copied();
+    Some(start.chain(["-s", "reload"]).collect())
+}
+
 /// The services to restart for a failing one, in order: first those through which it reaches the ones in `moved`.
 pub(crate) fn restart_chain<'a>(
     project: &'a Project,
@@ -259,5 +271,20 @@ mod tests {
                 expected
             );
         }
+    }
+
+    #[test]
+    fn nginx_is_reloaded_with_the_program_and_the_files_of_its_master() {
+        for (line, expected) in [
+            ("nginx -g daemon off;", "nginx -s reload"),
+            (
+                "/nginx -c /n.conf -g daemon off;",
+                "/nginx -c /n.conf -s reload",
+            ),
+        ] {
+            let all = ["sh".to_owned(), format!("nginx: master process {line}")];
+            assert_eq!(nginx_reload(&all).unwrap().join(" "), expected);
+        }
+        assert_eq!(nginx_reload(&["nginx: worker process".to_owned()]), None);
     }
 }

@@ -1,5 +1,5 @@
 //! [pure] Which clients wait while a service has no container: the instances that get a stand-in, the length of their drain,
-//! and the plan's line.
+//! and what the command says of it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -117,6 +117,17 @@ pub(crate) fn describe(
             format(limit)
         ),
         Err(reason) => format!("no request waits, because {reason}"),
+    })
+}
+
+/// The warning for a gap that has `lasted` longer than requests wait.
+pub(crate) fn overrun(lasted: Duration, limit: Duration) -> Option<String> {
+    (lasted > limit).then(|| {
+        format!(
+            "warning: the gap lasted {}, but requests wait only for {}, so some may have failed; --gap-wait raises that limit",
+            format(Duration::from_secs(lasted.as_secs() + 1)),
+            format(limit)
+        )
     })
 }
 

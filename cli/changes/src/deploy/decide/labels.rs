@@ -66,7 +66,7 @@ pub(crate) fn refusal(step: &Step, linted: &Linted, has_other_way: bool) -> Opti
         text += "; the old version stays";
     }
     Some(Failure::new(text).hint(format!(
-        "correct its labels, which `muster registrator lint FILE` checks; {NO_ROUTE}"
+        "correct its labels, which `muster registrator lint FILE` checks; {NO_ROUTE}; if it is the proxy that muster replaces, remove it"
     )))
 }
 

@@ -40,6 +40,8 @@ pub(crate) struct ContainerState {
     pub(crate) is_on_host_network: bool,
     /// Whether its health check has passed for the command.
     pub(crate) is_checked: bool,
+    /// Its main process, if that is visible.
+    pub(crate) process: Option<String>,
     /// Present now and then while it starts on a writable volume.
     pub(crate) activity: Option<Activity>,
     pub(crate) targets: Vec<Target>,
@@ -105,7 +107,18 @@ impl ContainerState {
                 |route: &Route| route.options.redirect.is_none() && !route.options.is_closed();
             (routes.iter().any(is_served) || open.contains(port)) && !self.open_ports.contains(port)
         })?;
-        Some(format!("{} does not listen on port {port}", self.name))
+        let others = Vec::from_iter(
+            self.listening
+                .iter()
+                .filter(|other| *other != port)
+                .map(u16::to_string),
+        )
+        .join(", ");
+        let only = if others.is_empty() { "" } else { ", only on " };
+        Some(format!(
+            "{} does not listen on port {port}{only}{others}",
+            self.name
+        ))
     }
 
     /// Why it has no route at all, although it asks for one.

@@ -17,6 +17,8 @@ pub(crate) struct Options {
     pub(crate) may_drop_routes: bool,
     /// No earlier version ran. Restarts are then allowed until the timeout.
     pub(crate) is_first: bool,
+    /// Whether its clients wait or fail until it is ready, and no other start of the run may explain its errors.
+    pub(crate) is_urgent: bool,
     /// Whether it has a writable volume.
     pub(crate) has_data: bool,
     /// Whether an exit with status 0 passes.

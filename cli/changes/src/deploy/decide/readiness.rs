@@ -1,7 +1,7 @@
 //! [pure] When containers are ready, and how long the command waits for that.
 //! The same rules apply to both orders, to a first start and to the way back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use agent::Failure;
@@ -13,7 +13,7 @@ use super::observation::{ContainerState, Observation};
 use super::options::Options;
 use super::probe::Probe;
 
-/// For a fault that time does not cure. The old version is then back before the waiting requests give up.
+/// For a fault that time rarely cures. The old version is then back before the waiting requests give up.
 const FAULT_LIMIT: Duration = Duration::from_secs(15);
 /// Work that has shown no sign for this long has ended.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
@@ -55,6 +55,8 @@ pub(crate) struct Startup {
     worked_at: Option<Duration>,
     /// An application that answers all the command's requests itself has opened its data.
     has_answered: bool,
+    /// Whether its work has extended the wait.
+    was_extended: bool,
     /// The kind of the present obstacle, and when it appeared.
     obstacle: Option<(Kind, Duration)>,
 }
@@ -215,13 +217,14 @@ impl Startup {
         self.obstacle.take_if(|(earlier, _)| *earlier != kind);
         let (_, appeared) = *self.obstacle.get_or_insert((kind, now));
         let limit = observation.ready_limit(options.timeout);
-        let is_hopeless =
-            kind == Kind::NoRoute && options.timeout.is_none() && now - appeared >= FAULT_LIMIT;
+        let is_fault = kind == Kind::NoRoute || (kind == Kind::Error && options.is_urgent);
+        let is_hopeless = is_fault && options.timeout.is_none() && now - appeared >= FAULT_LIMIT;
         if !is_hopeless && now - since < limit {
             return Patience::Wait(text);
         }
         let after = |span| Failure::new(format!("after {}, {text}", format(span)));
         if self.has_worked_after(limit.min(now) / 2, now) || (is_hopeless && self.is_working(now)) {
+            self.was_extended = true;
             return match options
                 .timeout
                 .or((now >= WORK_LIMIT).then_some(WORK_LIMIT))
@@ -232,12 +235,20 @@ impl Startup {
                 )),
             };
         }
-        let failure = after(if is_hopeless { FAULT_LIMIT } else { limit });
+        let failure = after(match () {
+            () if self.was_extended => Duration::from_secs(now.as_secs()),
+            () if is_hopeless => FAULT_LIMIT,
+            () => limit,
+        });
+        let has_closed_port =
+            (observation.new.iter()).any(|one| one.closed_port(&BTreeSet::new()).is_some());
         Patience::GiveUp(match kind {
             Kind::FormerPort => return Patience::GoOn(text),
+            Kind::Slow if has_closed_port => failure.hint("--timeout gives a slow start more time; a program must listen on 0.0.0.0, not only on 127.0.0.1"),
             Kind::Slow => failure.hint("--timeout gives a slow start more time"),
             Kind::NewPort => failure.hint("--timeout gives a slow start more time; if it serves no requests, label it with muster.route=none"),
             Kind::NoRoute => failure.hint("correct its labels; if it serves no requests, label it with muster.route=none"),
+            Kind::Error if is_hopeless => failure.hint("correct the image or the file; pass --timeout only if it answers so while it starts"),
             Kind::Error => failure,
         })
     }

@@ -18,7 +18,7 @@ fn work_on_a_volume_is_awaited_and_never_stopped() {
         (120, 120, false, Some(30), "^30 left: after 30s"),
         (120, 120, true, Some(30), "^30 left"),
         (9999, 9999, false, None, "^1800 left"),
-        (100, 9999, false, None, "^160 failed"),
+        (100, 9999, false, None, "^160 failed: after 2m40s"),
         (10, 9999, false, None, "^60 failed"),
         (2, 9999, false, Some(10), "^10 failed"),
         (
@@ -59,11 +59,12 @@ fn work_on_a_volume_is_awaited_and_never_stopped() {
 
 #[test]
 fn a_version_may_answer_with_errors_while_it_starts() {
-    for (status, until, timeout, expected) in [
-        (500, 45, None, "56 passed"),
-        (503, 45, None, "56 passed"),
-        (500, 999, None, "^60 failed"),
-        (500, 999, Some(15), "^15 failed"),
+    for (status, until, is_urgent, timeout, expected) in [
+        (500, 45, false, None, "56 passed"),
+        (500, 999, false, None, "^60 failed"),
+        (500, 999, true, None, "^15 failed"),
+        (500, 45, true, Some(50), "56 passed"),
+        (503, 45, true, None, "56 passed"),
     ] {
         let spoil = |second, seen: &mut Observation| {
             seen.old.clear();
@@ -76,6 +77,7 @@ fn a_version_may_answer_with_errors_while_it_starts() {
         check_with(
             Options {
                 timeout,
+                is_urgent,
                 ..options()
             },
             spoil,

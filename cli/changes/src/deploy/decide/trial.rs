@@ -449,6 +449,7 @@ impl Trial {
             (true, 0, _) => Some(format!("no request came during the watch, so muster checked only {checked}")),
             (true, ..) => Some(format!("the new version answered {requests} requests, {errors} of them with 5xx")),
             _ if self.options.is_first => None,
+            (false, _, true) if !self.restarted.is_empty() => Some("warning: its callers failed requests until they were restarted".to_owned()),
             (false, _, true) => Some("it has no route, so muster watched those of its callers; their share of 5xx did not rise during the watch".to_owned()),
             (false, _, false) => Some(format!("muster saw none of its responses, and checked only {checked}")),
         };

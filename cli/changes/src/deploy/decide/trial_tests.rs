@@ -175,7 +175,11 @@ fn a_first_start_may_restart_until_the_timeout() {
 fn a_version_that_is_not_ready_or_loses_a_route_is_never_released() {
     check(
         |_, seen| seen.new[0].open_ports.clear(),
-        &["^60 failed", "does not listen on port 80"],
+        &["^60 failed", "does not listen on port 80", "0.0.0.0"],
+    );
+    check(
+        |_, seen| (seen.new[0].open_ports, seen.new[0].listening) = ([].into(), [8080].into()),
+        &["does not listen on port 80, only on 8080"],
     );
     check(
         |_, seen| seen.new[0].health = Some(State::Starting),

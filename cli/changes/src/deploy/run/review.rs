@@ -100,6 +100,7 @@ impl Run<'_, '_> {
     ) -> Result<Vec<(String, Remark)>, Failure> {
         let (context, started) = (&*self.context, Instant::now());
         let limit = Observation::default().ready_limit(context.args.timeout);
+        let mut is_told = false;
         loop {
             let mut responses = measure(self.deployer().routes_of(&is_wanted).await?.targets).await;
             responses.retain(|(_, result)| matches!(result, Ok(400..)));
@@ -124,9 +125,17 @@ impl Run<'_, '_> {
             // Only a start of this run can explain a broken route.
             let may_recover = !self.moved.is_empty()
                 && started.elapsed() < limit
-                && (remarks.iter()).any(|(_, one)| matches!(one, Remark::Fault(_)));
-            if !may_recover || self.has_failed || context.is_interrupted() {
+                && !self.has_failed
+                && !context.is_interrupted();
+            let fault = remarks.iter().find_map(|(name, remark)| match remark {
+                Remark::Fault(text) if may_recover => Some((name, text)),
+                _ => None,
+            });
+            let Some((name, text)) = fault else {
                 return Ok(remarks);
+            };
+            if !std::mem::replace(&mut is_told, true) {
+                say(name, &format!("waiting: {text}"));
             }
             sleep(SETTLE).await;
         }

@@ -94,6 +94,7 @@ impl<'a> Run<'a, '_> {
         );
         for step in &self.plan.steps {
             let (name, progress) = (step.name.as_str(), self.progress.get(step.name.as_str()));
+            others.has_first_start |= step.action == Action::Start;
             if groups.contains(&name) || progress == Some(&Progress::Starting) {
                 others.starting.insert(name);
             } else if progress.is_none() && matches!(step.action, Action::Update(_)) {

@@ -88,7 +88,8 @@ fn lint_one(planned: &Planned, context: &Context) -> Linted {
             .iter()
             .all(|other| other.match_key() != route.match_key())
     });
-    let unserved = (claims.wants_route && open.is_empty()).then(|| {
+    let wants_route = claims.wants_route || Scheme::new(labels).route_fault.is_some();
+    let unserved = (wants_route && open.is_empty()).then(|| {
         let first = closed.into_iter().next().map(Box::new);
         first.map_or(Unserved::Missing, Unserved::Closed)
     });
