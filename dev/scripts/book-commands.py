@@ -9,6 +9,7 @@ import re
 import subprocess
 import sys
 import tempfile
+from typing import Any
 
 # The page below which the generated ones appear.
 PARENT = "reference/commands.md"
@@ -16,12 +17,12 @@ PARENT = "reference/commands.md"
 PROGRAM = os.path.abspath(os.environ.get("MUSTER", "target/debug/muster"))
 
 
-def muster(*words):
+def muster(*words: str) -> str:
     """The program's output. It gets no variables, because a help text shows their values."""
     return subprocess.run([PROGRAM, *words], env={}, check=True, stdout=subprocess.PIPE, encoding="utf-8").stdout
 
 
-def commands():
+def commands() -> list[list[str]]:
     """The words of each command, sorted. Hidden commands have no manual page, and are left out."""
     with tempfile.TemporaryDirectory() as folder:
         muster("man", "--out", folder)
@@ -31,11 +32,11 @@ def commands():
     return sorted(words for words in map(str.split, listed) if f"muster-{words[0]}.1" in pages)
 
 
-def help_block(words):
+def help_block(words: list[str]) -> str:
     return f"```text\n{muster(*words, '--help').rstrip()}\n```\n"
 
 
-def page(name, subcommands):
+def page(name: str, subcommands: list[list[str]]) -> str:
     own = help_block([name])
     parts = [f"# muster {name}\n", own]
     for words in subcommands:
@@ -45,7 +46,7 @@ def page(name, subcommands):
     return "\n".join(parts)
 
 
-def add_pages(parent):
+def add_pages(parent: dict[str, Any]) -> None:
     every = commands()
     names = [words[0] for words in every if len(words) == 1]
     for number, name in enumerate(names, 1):
@@ -63,7 +64,7 @@ def add_pages(parent):
     parent["content"] += f"\n{links}\n\n{help_block([])}"
 
 
-def main():
+def main() -> None:
     # mdBook first asks whether its renderer is supported. All are.
     if sys.argv[1:2] == ["supports"]:
         return
