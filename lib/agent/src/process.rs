@@ -108,12 +108,17 @@ pub fn is_running(name: &str) -> Option<bool> {
     }
 }
 
-/// The bytes that the run which [`run_name`] named and its descendants have written to disks. Those that this process may
-/// not inspect count as none.
+/// The PID of the run that [`run_name`] named, if it still lasts and is visible.
+#[must_use]
+pub fn pid_of(name: &str) -> Option<i32> {
+    is_running(name)?.then_some(())?;
+    name.rsplit('/').nth(1)?.parse().ok()
+}
+
+/// The bytes that a run and its descendants have written to disks. A process that this one may not inspect adds nothing.
 #[must_use]
 pub fn written_bytes(name: &str) -> u64 {
-    let pid = name.rsplit('/').nth(1).and_then(|pid| pid.parse().ok());
-    let mut open = Vec::from_iter(pid.filter(|_| is_running(name) == Some(true)));
+    let mut open = Vec::from_iter(pid_of(name));
     let mut sum = 0;
     while let Some(pid) = open.pop() {
         // A parent's figure includes the children that it has waited for.

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use agent::process::pid_of;
 use catalog::record::Proto;
 use transport::socket_table::{self, CLOSE_WAIT, ESTABLISHED, Entry};
 
@@ -34,11 +35,6 @@ pub(crate) fn is_called(run: &str, port: u16) -> bool {
         |one: &Entry| one.local.port() == port && matches!(one.state, ESTABLISHED | CLOSE_WAIT);
     let calls = pid_of(run).and_then(|pid| socket_table::tcp(pid, is_call).ok());
     calls.is_some_and(|calls| !calls.is_empty())
-}
-
-fn pid_of(run: &str) -> Option<&str> {
-    agent::process::is_running(run)?.then_some(())?;
-    run.rsplit('/').nth(1)
 }
 
 /// Returns the ports of the listeners, except on loopback.

@@ -171,11 +171,16 @@ fn a_connection_from_before_a_reload_does_not_reach_an_ended_container() {
     }
 }
 
-/// Whether a worker of the proxy may open no more files.
-fn has_limited_worker(site: &Site) -> bool {
+/// The PIDs of the proxy's workers.
+fn workers(site: &Site) -> Vec<String> {
     let master = site.master().as_raw_nonzero();
     let children = read(Path::new(&format!("/proc/{master}/task/{master}/children")));
-    children.split_whitespace().any(|pid| {
+    children.split_whitespace().map(str::to_owned).collect()
+}
+
+/// Whether a worker of the proxy may open no more files.
+fn has_limited_worker(site: &Site) -> bool {
+    workers(site).iter().any(|pid| {
         let limits = read(Path::new(&format!("/proc/{pid}/limits")));
         let files = limits.split_once("Max open files").unwrap_or_default().1;
         files.split_whitespace().next() == Some("0")

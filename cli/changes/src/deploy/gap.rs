@@ -81,8 +81,12 @@ impl Context<'_> {
         } else if self.node.registry != RECORDS {
             Err("this host's records are not below /services/")
         } else {
-            Ok(self.args.gap_wait.min(LIMIT_MAX))
+            Ok(self.gap_limit())
         })
+    }
+
+    fn gap_limit(&self) -> Duration {
+        self.args.gap_wait.min(LIMIT_MAX)
     }
 }
 
@@ -149,7 +153,7 @@ impl Deployer<'_> {
         let Some((stand_ins, waits_since)) = open else {
             return Ok(());
         };
-        let limit = self.context.args.gap_wait.min(LIMIT_MAX);
+        let limit = self.context.gap_limit();
         if let Some(warning) = waits_since.and_then(|since| gap::overrun(since.elapsed(), limit)) {
             say(name, &warning);
         }

@@ -2,12 +2,11 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
-use std::path::Path;
 
 use end_to_end::{programs, wait};
 
-use super::super::site::{Shape, Site, read};
-use super::{begin, finish, guard, status};
+use super::super::site::{Shape, Site};
+use super::{begin, finish, guard, status, workers};
 
 /// The user `a` with the password `b`.
 const USER: &str = "a:{SHA}6dcfXufJLW3J6S/9rRe4vUlBj5g=";
@@ -48,12 +47,6 @@ fn site_with_password(flags: &[&str]) -> Site {
         ref all => Err(all.join(" ")),
     });
     site
-}
-
-fn workers(site: &Site) -> Vec<String> {
-    let master = site.master().as_raw_nonzero();
-    let children = read(Path::new(&format!("/proc/{master}/task/{master}/children")));
-    children.split_whitespace().map(str::to_owned).collect()
 }
 
 /// Raises the flag of each worker, which the guard does only for an old one.
