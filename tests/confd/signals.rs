@@ -107,6 +107,23 @@ fn reopening_the_logs_of_nginx_ends_nothing() {
 }
 
 #[test]
+fn a_second_signal_leaves_no_worker_on_the_port() {
+    let (fixture, mut agent, address) = proxy(NGINX);
+    // A master that does not act on the first signal, as one does while it is slow.
+    let master = std::fs::read_to_string(fixture.confdir.path().join("pid")).expect("the pid file");
+    let master = rustix::process::Pid::from_raw(master.trim().parse().expect("a number"));
+    rustix::process::kill_process(master.expect("a pid"), Signal::STOP).expect("nginx runs");
+    agent.process().signal(Signal::INT);
+    agent.process().wait_line("sending SIGTERM", wait::LONG);
+    agent.process().signal(Signal::INT);
+    agent.process().wait_exit(wait::LONG);
+    wait::until("the port to close", wait::LONG, || {
+        let connection = std::net::TcpStream::connect(address);
+        connection.err().ok_or("a worker listens".to_owned())
+    });
+}
+
+#[test]
 fn a_stop_signal_ends_a_confd_whose_proxy_has_not_started() {
     for (command, signal) in [
         ("nginx", Signal::QUIT),

@@ -447,12 +447,22 @@ impl Supervisor {
 
     /// Stops the processes that the ended child has left, or without `kill_at` keeps them as daemons.
     async fn end_group(&mut self, kill_at: Option<Instant>) {
-        let group = self.group.take();
         match kill_at {
-            Some(kill_at) => stop_groups(group.as_slice(), kill_at).await,
-            None => self.daemons.extend(group),
+            Some(kill_at) => stop_groups(self.group.as_slice(), kill_at).await,
+            None => self.daemons.extend(self.group),
         }
+        self.group = None;
         self.guard = None;
+    }
+}
+
+/// A forced exit kills the child. Its workers would live on, and keep its ports.
+impl Drop for Supervisor {
+    fn drop(&mut self) {
+        if let Some(group) = self.group {
+            // Fails only if the group has exited.
+            let _ = kill_process_group(group, Signal::KILL);
+        }
     }
 }
 
