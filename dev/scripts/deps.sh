@@ -27,6 +27,7 @@ can_become_root() {
 }
 
 need_rust() {
+    have cargo || [ -z "${SUDO_USER-}" ] || fail "no Rust toolchain: root has no cargo" "run the command without sudo; it asks for root where it needs that"
     have cargo || fail "no Rust toolchain: cargo is neither on PATH nor in ~/.cargo/bin" \
         "install it with rustup: curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y" \
         "then run the same command again; rust-toolchain.toml picks the version"
@@ -110,6 +111,7 @@ install_packages() {
     case $(<"$log") in
         *'No space left'* | *'enough free space'*) fail_missing "the disk is too full for the packages" "free some space" ;;
         *'remove is disabled'*) fail_missing "the packages conflict with installed ones, so none was installed" ;;
+        *'dpkg was interrupted'*) fail_missing "an earlier installation was interrupted" "run \`sudo dpkg --configure -a\`" ;;
         *'Failed to fetch'*) fail_missing "apt-get cannot reach its archive" "check the network" ;;
         *) fail_missing "apt-get failed, as shown above" ;;
     esac
@@ -120,6 +122,9 @@ if [ "${1-}" = --check ]; then check_only=true && shift; fi
 [ $# -gt 0 ] || { echo "usage: dev/scripts/deps.sh [--check] NAME…" >&2; exit 2; }
 
 need_rust
+# Only SIGKILL or a crash keeps apt.sh from cleaning up.
+! grep -qs deps/apt.sh /usr/sbin/policy-rc.d 2>/dev/null ||
+    log_info "an installation runs or was killed; if killed, remove /usr/sbin/policy-rc.d, which blocks services, and disable those it has added"
 for name; do [ -z "${BUILD_GIB[$name]-}" ] || check_disk "${BUILD_GIB[$name]}"; done
 find_missing "$@"
 [ "$engine" = unused ] || plan_engine
@@ -130,11 +135,13 @@ if [ ${#packages[@]} -gt 0 ]; then
     have apt-get || fail_missing "apt-get not found (automatic installation needs Debian or Ubuntu)"
     can_become_root || fail_missing "installing needs root, and sudo is unavailable or was denied" \
         "let an administrator run \`dev/scripts/deps/apt.sh ${packages[*]}\`"
-    log_info "will install with apt-get: ${packages[*]}"
+    log_info "will install with apt-get: ${packages[*]/%docker.io/docker.io (with docker-cli from Debian 13 on)}"
 fi
 for source in "${sources[@]}"; do log_info "will fetch into $CACHE: $source"; done
 log=$(mktemp)
 trap 'rm -f "$log"' EXIT
+# dpkg ignores Ctrl-C, and the shell would then go on.
+trap 'exit 130' INT
 [ ${#packages[@]} = 0 ] || install_packages
 [ "$engine" = unused ] || { start_engine; join_docker_group; }
 for name in "${downloads[@]}"; do "install_$name"; done

@@ -52,6 +52,7 @@ fn a_failed_installation_names_its_cause_and_what_is_missing() {
     for (message, cause) in [
         ("E: Failed to fetch gcc.deb", "apt-get cannot reach"),
         ("No space left on device", "the disk is too full"),
+        ("E: dpkg was interrupted", "an earlier installation"),
         (
             "E: Packages need to be removed but remove is disabled.",
             "the packages conflict",
@@ -60,6 +61,23 @@ fn a_failed_installation_names_its_cause_and_what_is_missing() {
         let sudo = format!("[ $1 = -n ] || {{ echo '{message}'; exit 100; }}");
         assert_refusal(&[("apt-get", ""), ("sudo", &sudo)], cause);
     }
+}
+
+#[test]
+fn a_command_under_sudo_is_not_told_to_install_rust() {
+    let (is_success, output) = run("rm $PATH/cargo; SUDO_USER=ann ./deps.sh build", &[]);
+    assert!(!is_success && output.contains("without sudo"), "{output}");
+}
+
+#[test]
+fn nothing_follows_an_installation_that_outlasts_an_interrupt() {
+    let sudo = "[ $1 = -n ] || kill -INT $PPID";
+    let line = "/usr/bin/env --default-signal=INT ./deps.sh build 2>&1; echo status $?";
+    let (_, output) = run(line, &[("apt-get", ""), ("sudo", sudo)]);
+    assert!(
+        output.ends_with("libprotobuf-dev\nstatus 130\n"),
+        "{output}"
+    );
 }
 
 #[test]

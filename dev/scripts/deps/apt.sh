@@ -45,7 +45,7 @@ temporary=() enabled_before=$(enabled)
 trap clean_up EXIT
 if [ ! -e $POLICY ]; then
     temporary+=("$POLICY")
-    printf '#!/bin/sh\nexit 101\n' | install -m 755 /dev/stdin $POLICY
+    printf '#!/bin/sh\n# Temporary, from deps/apt.sh of muster.\nexit 101\n' | install -m 755 /dev/stdin $POLICY
 fi
 if [[ " $* " == *" postgresql "* ]]; then
     temporary+=("$NO_CLUSTER")
