@@ -71,6 +71,22 @@ fn bash_completes_commands_and_flags_of_every_name() {
 }
 
 #[test]
+fn the_help_names_a_tool_as_it_was_typed() {
+    use std::os::unix::process::CommandExt as _;
+    for (name, words, usage) in [
+        ("muster", &["ctl", "get"][..], "Usage: muster ctl get "),
+        ("muster", &["utl", "hashkv"], "Usage: muster utl hashkv "),
+        ("/usr/bin/etcdctl", &["get"], "Usage: etcdctl get "),
+        ("etcdutl", &["hashkv"], "Usage: etcdutl hashkv "),
+    ] {
+        let mut command = Command::new(MUSTER);
+        let output = command.arg0(name).args(words).arg("--help").output();
+        let help = String::from_utf8(output.expect("muster runs").stdout).expect("text");
+        assert!(help.contains(usage), "{help}");
+    }
+}
+
+#[test]
 fn etcdctl_s_own_command_for_completions_is_there() {
     for (words, name) in [
         (["ctl", "completion", "bash"], "etcdctl"),

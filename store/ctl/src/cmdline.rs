@@ -18,7 +18,7 @@ pub fn without_empty_variables(program: Command) -> Command {
 
 /// Parses the arguments after the program name. A request for help is also returned as an error.
 pub fn read<P: Parser>(args: impl IntoIterator<Item = OsString>) -> Result<P, clap::Error> {
-    let program = without_empty_variables(P::command());
+    let program = store_utl::as_typed(without_empty_variables(P::command()), "muster ctl");
     syntax::flags::read(args, program, &extra_commands())
 }
 

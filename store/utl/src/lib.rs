@@ -87,10 +87,21 @@ pub enum Snapshot {
     Export(export::Export),
 }
 
+/// Makes the help show `command`, unless the program was started under the name of etcd's tool.
+#[must_use]
+pub fn as_typed(tool: clap::Command, command: &'static str) -> clap::Command {
+    let started = std::env::args_os().next().unwrap_or_default();
+    match std::path::Path::new(&started).ends_with(tool.get_name()) {
+        true => tool,
+        false => tool.bin_name(command),
+    }
+}
+
 /// Runs a command line (without the program name) and returns its exit status.
 #[must_use]
 pub fn run(args: Vec<std::ffi::OsString>) -> ExitCode {
-    let cli: Cli = match syntax::flags::read(args, Cli::command(), &EXTRA_COMMANDS) {
+    let program = as_typed(Cli::command(), "muster utl");
+    let cli: Cli = match syntax::flags::read(args, program, &EXTRA_COMMANDS) {
         Ok(cli) => cli,
         Err(error) if error.exit_code() == 0 => error.exit(),
         Err(error) => return Failure::new(syntax::flags::first_line(&error)).report_as_etcd(),
