@@ -70,7 +70,7 @@ ln -s ../../muster/templates "$doc/templates"
 mkdir "$doc/deploy"
 cp -R README.md ARCHITECTURE.md CONTRIBUTING.md SECURITY.md UPGRADING.md docs "$doc/"
 dev/scripts/notices.sh >"$doc/THIRD-PARTY-NOTICES"
-cp -R deploy/README.md deploy/compose deploy/image deploy/kubernetes deploy/monitoring deploy/systemd "$doc/deploy/"
+cp -R deploy/README.md deploy/compose deploy/image deploy/kubernetes deploy/monitoring deploy/sidecar deploy/systemd "$doc/deploy/"
 dev/scripts/name-images.sh "$doc"
 
 gzip --no-name --best --stdout CHANGELOG.md >"$doc/changelog.gz"

@@ -54,7 +54,7 @@ for program in muster etcd etcdctl etcdutl registrator confd; do
 done
 cp -R ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md LICENSE-APACHE LICENSE-MIT README.md SECURITY.md UPGRADING.md docs templates "$folder/"
 dev/scripts/notices.sh >"$folder/THIRD-PARTY-NOTICES"
-cp -R deploy/README.md deploy/compose deploy/image deploy/kubernetes deploy/monitoring deploy/systemd "$folder/deploy/"
+cp -R deploy/README.md deploy/compose deploy/image deploy/kubernetes deploy/monitoring deploy/sidecar deploy/systemd "$folder/deploy/"
 dev/scripts/name-images.sh "$folder"
 chmod -R u=rwX,go=rX "$folder"
 chmod 755 "$folder/muster"

@@ -5,6 +5,8 @@ mode: "0644"
 keys: [/services/]
 vars:
   listen: "*:80"
+  # The user and group that haproxy switches to. Leave empty if it is not started as root.
+  user: haproxy
 check_cmd: haproxy -c -f {{src}}
 reload:
   driver: haproxy_master

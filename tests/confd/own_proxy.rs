@@ -107,7 +107,8 @@ impl Site {
         let lines = match (way, proxy) {
             ("service", "nginx") => as_host("nginx"),
             ("service", _) => as_host(
-                "muster confd --onetime --sync-only && haproxy -W -D -S /run/haproxy-master.sock -f /etc/haproxy/haproxy.cfg",
+                "cd /etc/haproxy && mkdir conf.d && printf \"global\\n uid 99\\n stats socket /run/admin.sock\\n\" > haproxy.cfg && \
+                 haproxy -W -D -f $PWD/haproxy.cfg -S /run/haproxy-master.sock -f $PWD/conf.d",
             ),
             ("exec", _) => plain,
             _ => block(&format!("{proxy} beside confd")),
@@ -121,8 +122,8 @@ impl Site {
                 .replace("=confd", &format!("={confd}"))
                 .replace(":confd", &format!(":{confd}"))
                 .replace(
-                    "MUSTER_ENDPOINTS",
-                    &format!("MUSTER_ENDPOINTS={}", self.endpoint),
+                    "$GRANT",
+                    &format!("--env=MUSTER_ENDPOINTS={}", self.endpoint),
                 )
                 .replace("./confd", &self.fixture.confdir.path().to_string_lossy());
             let (options, command) = line.split_once(" my-").expect("an image");

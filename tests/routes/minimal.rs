@@ -136,6 +136,8 @@ fn a_minimal_template_serves_open_routes_and_closes_the_others(proxy: &str, file
         echo::put(&site.store.endpoint(), (name, name), port, &[route]);
     }
     let resource = shipped(&format!("{proxy}-minimal/{proxy}-minimal.yaml"));
+    // The tests need not run as root.
+    let resource = resource.replace("user: haproxy", "user: ''");
     site.start(proxy, &resource, "proxy.conf");
     for (host, target, expected) in [
         ("shop.test", "/a?b", "shop /a?b"),

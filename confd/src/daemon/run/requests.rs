@@ -54,7 +54,8 @@ impl Requests {
     pub(super) async fn listen(state: &Path) -> Self {
         let path = socket_path(state);
         if UnixStream::connect(&path).await.is_ok() {
-            tracing::warn!(path = %path.display(), "another agent is using this state directory");
+            let hint = "give each agent its own --state-dir";
+            tracing::warn!(path = %path.display(), hint, "another agent is using this state directory");
             return Self::disabled();
         }
         // Remove a stale socket left by a killed process.
