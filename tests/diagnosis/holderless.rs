@@ -27,8 +27,7 @@ fn start(member: &mut Host, worker: &mut Host, limits: &str) -> Process {
 }
 
 #[track_caller]
-fn assert_always_up(member: &Host, watch: &Process) {
-    let history = watch.lines();
+fn assert_always_up(member: &Host, history: &[String]) {
     let is_gap =
         |line: &String| line == "DELETE" || (line.contains("shop-1") && line.contains("starting"));
     assert!(!history.iter().any(is_gap), "{history:#?}");
@@ -70,7 +69,7 @@ fn a_copy_that_served_keeps_its_service_through_an_outage() {
     engine.run("shop");
     worker.start("muster up");
     await_text(&member, "muster doctor", "shop-2 gets no connections");
-    assert_always_up(&member, &watch);
+    assert_always_up(&member, &watch.lines());
 
     expire(&member, &mut worker);
     await_status(&member, "shop.test", 503);
@@ -215,7 +214,7 @@ fn a_registrator_that_can_store_nothing_registers_its_copy_and_warns() {
 #[test]
 #[ignore = "run by `make upgrade-fleet`"]
 fn a_released_fleet_keeps_the_single_service_of_a_worker_that_is_upgraded_first() {
-    let released = std::env::var_os("MUSTER_EARLIER").expect("the program of b24c510");
+    let released = std::env::var_os("MUSTER_EARLIER").expect("the program of 544432e");
     let net = Net::new(2);
     let [mut member, mut worker] = hosts_in(&net);
     member.install(Path::new(&released));
@@ -223,6 +222,8 @@ fn a_released_fleet_keeps_the_single_service_of_a_worker_that_is_upgraded_first(
     let mut engine = engine_with_label(&mut worker);
     engine.run("shop");
     let watch = start(&mut member, &mut worker, "--services shop");
+    // The record was `starting` until the worker had its reservation.
+    let before = watch.lines().len();
     let upgrade = |host: &mut Host, line: &str| {
         host.stop(Signal::TERM);
         host.install(Path::new(MUSTER));
@@ -230,8 +231,9 @@ fn a_released_fleet_keeps_the_single_service_of_a_worker_that_is_upgraded_first(
     };
 
     upgrade(&mut worker, "muster up");
-    await_text(&member, "muster agents h2", "holder");
-    assert_always_up(&member, &watch);
+    let version = env!("CARGO_PKG_VERSION");
+    await_text(&member, "muster agents h2 --json", version);
+    assert_always_up(&member, &watch.lines()[before..]);
     expire(&member, &mut worker);
     await_status(&member, "shop.test", 503);
     worker.start("muster up");

@@ -119,7 +119,9 @@ pub(crate) fn build(out: &Path) -> PathBuf {
 
 /// The package that an earlier commit's own script makes from its own files and from `program`.
 pub(crate) fn build_earlier(commit: &str, program: &str, work: &Path) -> PathBuf {
-    let script = "git archive $0 | tar -x -C \"$1\"; cd \"$1\"; scripts/package.sh --binary \"$2\" --fast --out .";
+    let script = r#"git archive $0 | tar -x -C "$1"; cd "$1"
+        if [ -d dev/scripts ]; then scripts=dev/scripts; else scripts=scripts; fi
+        $scripts/package.sh --binary "$2" --fast --out ."#;
     let mut shell = Command::new("sh");
     shell.args(["-ec", script, commit]).arg(work).arg(program);
     work.join(output_of(shell.current_dir(programs::source())))
@@ -212,6 +214,7 @@ fn the_package_installs_upgrades_and_uninstalls() {
         "usr/share/doc/muster/THIRD-PARTY-NOTICES",
         "usr/share/doc/muster/SECURITY.md",
         "usr/share/doc/muster/UPGRADING.md",
+        "usr/share/doc/muster/deploy/sidecar/nginx.Dockerfile",
         "usr/share/doc/muster/docs/start/quickstart.md",
         "usr/share/doc/muster/templates/README.md",
     ] {

@@ -1,4 +1,4 @@
-//! A fleet that runs the package of release b24c510 under systemd is upgraded as the manual says, under requests and with an
+//! A fleet that runs the package of release 544432e under systemd is upgraded as the manual says, under requests and with an
 //! open link. It keeps its data, certificates and hosts, and can then change settings, grants and hosts.
 
 use std::net::{SocketAddr, UdpSocket};
@@ -12,7 +12,7 @@ use crate::packaging::package;
 use crate::relay::{Session, echo_at, record};
 use crate::routes::node::{Ask, Loop, assert_none_lost};
 
-const EARLIER: &str = "b24c510";
+const EARLIER: &str = "544432e";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Three members, then a worker.
 const HOSTS: [&str; 4] = ["h1", "h2", "h3", "w1"];
@@ -120,7 +120,7 @@ fn kept(member: &Machine) -> String {
 #[ignore = "run by `make upgrade-fleet`"]
 fn an_installed_fleet_keeps_its_data_certificates_and_hosts() {
     let released =
-        std::env::var("MUSTER_EARLIER").expect("MUSTER_EARLIER names the program of b24c510");
+        std::env::var("MUSTER_EARLIER").expect("MUSTER_EARLIER names the program of 544432e");
     let work = tempfile::tempdir().unwrap();
     let earlier = package::build_earlier(EARLIER, &released, work.path());
     let current = package::build(work.path());
@@ -135,7 +135,7 @@ fn an_installed_fleet_keeps_its_data_certificates_and_hosts() {
         };
         install(machine, &earlier, name, token.as_deref());
     }
-    first.until("test $(muster hosts | grep -cE ' (leader|voter) +0.3.0') = 3");
+    first.until("test $(muster hosts | grep -cE ' (leader|voter) +0.4.0') = 3");
     let _containers = HOSTS.map(start_service);
     add_data(first);
     let before = Vec::from_iter(members.iter().map(kept));
