@@ -196,7 +196,7 @@ impl Placeholders<'_> {
 }
 
 /// Kills the process group if the future is dropped early, as on shutdown.
-struct ProcessGroup(Option<Pid>);
+pub(super) struct ProcessGroup(pub(super) Option<Pid>);
 
 impl ProcessGroup {
     fn signal(&self, signal: Signal) {

@@ -19,6 +19,7 @@ use tokio::process::{Child, Command};
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
+use super::command::ProcessGroup;
 use crate::decide::child::{Effect, Ending, Failure, Input, Machine, Settings};
 use crate::decide::program::{self, Program};
 use crate::deliver::background::{Remains, Run};
@@ -138,7 +139,7 @@ pub(crate) async fn supervise(
         stop_signal: None,
         child: None,
         guard: None,
-        group: None,
+        group: ProcessGroup(None),
         daemons: Vec::new(),
         run: None,
         reloads: inbox.reloads,
@@ -248,8 +249,8 @@ struct Supervisor {
     child: Option<Child>,
     /// See [`guard`].
     guard: Option<Child>,
-    /// The child's process group, which can outlast the child.
-    group: Option<Pid>,
+    /// The child's process group, which can outlast the child. A forced exit kills it, so that no worker keeps a port.
+    group: ProcessGroup,
     /// The groups of earlier children that exited with 0 by themselves, as a program does that goes into the background.
     /// They run until confd stops.
     daemons: Vec<Pid>,
@@ -290,8 +291,8 @@ impl Supervisor {
                 tracing::info!(pid = child.id(), "service started");
                 self.guard = child.id().and_then(guard);
                 self.child = Some(child);
-                self.group = self.pid();
-                self.run = self.group.and_then(Run::new);
+                self.group.0 = self.pid();
+                self.run = self.group.0.and_then(Run::new);
                 self.reloads.mark_unchanged();
                 self.stop_signal = None;
                 true
@@ -420,7 +421,7 @@ impl Supervisor {
         match status.signal().or(reported.map(|code| code - 128)) {
             Some(number) if !is_crash(number) => Ending::Interrupted,
             _ if !status.success() => Ending::Error,
-            _ if self.group.is_some_and(is_alive) => Ending::Detached,
+            _ if self.group.0.is_some_and(is_alive) => Ending::Detached,
             _ => Ending::Success,
         }
     }
@@ -448,21 +449,11 @@ impl Supervisor {
     /// Stops the processes that the ended child has left, or without `kill_at` keeps them as daemons.
     async fn end_group(&mut self, kill_at: Option<Instant>) {
         match kill_at {
-            Some(kill_at) => stop_groups(self.group.as_slice(), kill_at).await,
-            None => self.daemons.extend(self.group),
+            Some(kill_at) => stop_groups(self.group.0.as_slice(), kill_at).await,
+            None => self.daemons.extend(self.group.0),
         }
-        self.group = None;
+        self.group.0 = None;
         self.guard = None;
-    }
-}
-
-/// A forced exit kills the child. Its workers would live on, and keep its ports.
-impl Drop for Supervisor {
-    fn drop(&mut self) {
-        if let Some(group) = self.group {
-            // Fails only if the group has exited.
-            let _ = kill_process_group(group, Signal::KILL);
-        }
     }
 }
 
