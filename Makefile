@@ -178,7 +178,7 @@ fuzz-keep: ## merge the fuzzer's new inputs into dev/fuzz/corpus
 ## Earlier releases
 
 .PHONY: compatible
-compatible: ## run the releases' tests against this program (FROM=544432e, FILTER=confd::)
+compatible: ## run the releases' tests against this program (FROM=0.5, FILTER=confd::)
 	@$(DEPS) test-all long
 	$(WITH_DOCKER) dev/scripts/compatible.sh $(or $(FROM),all) $(FILTER)
 
@@ -191,7 +191,7 @@ upgrade: ## upgrade and downgrade three store members under load (FROM=42a8863)
 .PHONY: upgrade-fleet
 upgrade-fleet: ## upgrade a fleet of version 0.4 host by host, under requests
 	@$(DEPS) end-to-end systemd
-	program=$${MUSTER_EARLIER:-$$(dev/scripts/earlier.sh 544432e)} && MUSTER_EARLIER=$$program $(NEXTEST) --test all --run-ignored only --no-capture -E '$(RELEASED_FLEET_TESTS)'
+	program=$${MUSTER_EARLIER:-$$(dev/scripts/earlier.sh 0.4)} && MUSTER_EARLIER=$$program $(NEXTEST) --test all --run-ignored only --no-capture -E '$(RELEASED_FLEET_TESTS)'
 
 ## Benchmarks
 

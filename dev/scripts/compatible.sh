@@ -6,8 +6,8 @@
 #   dev/scripts/compatible.sh COMMIT [FILTER…]   runs the tests whose names (SUITE::TEST) contain a filter; default: all
 #   dev/scripts/compatible.sh --no-run COMMIT    only builds
 #
-# COMMIT can be `all`: every release, newest first. A test that has passed is then not repeated for the older releases that
-# share it; see dev/scripts/test-checksums.sh.
+# COMMIT can be a release's version, such as 0.5, or `all`: every release, newest first. A test that has passed is then not
+# repeated for the older releases that share it; see dev/scripts/test-checksums.sh.
 #
 # MUSTER_CURRENT names a program to test instead of this tree's. Tests and logs stay in target/earlier/tests-COMMIT-VERSION/.
 set -euo pipefail
@@ -32,8 +32,8 @@ if [ "$1" = all ]; then
     export SHARED_PASSES
     trap 'rm "$SHARED_PASSES"' EXIT
     $run || options=(--no-run)
-    releases=$(basename -s .txt tests/differences/*.txt | xargs git rev-list --no-walk)
-    for release in $releases; do
+    commits=$(releases)
+    for release in $commits; do
         dev/scripts/phase.sh "tests of ${release:0:7}" dev/scripts/compatible.sh "${options[@]}" "$release" "${@:2}" || status=1
     done
     exit $status

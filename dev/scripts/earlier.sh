@@ -2,7 +2,7 @@
 # Builds muster at an earlier commit or release for cross-version tests, and prints the binary's path. Dependencies with
 # unchanged versions are shared with the current build.
 #
-#   dev/scripts/earlier.sh COMMIT
+#   dev/scripts/earlier.sh COMMIT    or a release's version, such as 0.5
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 [ $# = 1 ] || { echo "usage: dev/scripts/earlier.sh COMMIT" >&2; exit 2; }

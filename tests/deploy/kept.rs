@@ -6,9 +6,10 @@ use serde_json::Value;
 
 use super::site::{Site, docker};
 
-const RELEASES: [&str; 2] = [
+const RELEASES: [&str; 3] = [
     include_str!("kept/b24c510.json"),
     include_str!("kept/544432e.json"),
+    include_str!("kept/efe5979.json"),
 ];
 
 const SINGLE: &str =

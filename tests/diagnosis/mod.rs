@@ -1,10 +1,12 @@
 //! What muster says while something is broken: `incidents` in the tutorial's shop, the counts and metrics of `links`, a `single`
-//! database, a `holderless` one, one with several ports (`single_ports`), the package's `timers`, and whether all `views` agree.
+//! database, a `holderless` one, one with several ports (`single_ports`), the package's `timers`, whether all `views` agree, and
+//! the dead containers that a release has `kept`.
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
 mod holderless;
 mod incidents;
+mod kept;
 mod links;
 mod single;
 mod single_ports;

@@ -18,6 +18,9 @@ use super::Host;
 use crate::dns::dig;
 use crate::grants::store::{folder, refused, run};
 
+/// The releases whose archives also have a holder, a reservation and backups.
+const WITH_BACKUPS: [&str; 2] = ["544432e", "efe5979"];
+
 /// Ends the proxies of these data folders, which outlive a killed muster.
 struct Proxies(Vec<PathBuf>);
 
@@ -133,12 +136,14 @@ fn a_released_fleet_starts_with_its_routes_and_certificates() {
         hosts.into_iter().for_each(assert_grant_holds);
         assert_settings_roll_back(hosts[1]);
     });
-    open("544432e", |hosts| {
-        hosts.into_iter().for_each(assert_grant_holds);
-        assert_settings_roll_back(hosts[1]);
-        assert_single_services_keep_their_places(hosts[0]);
-    });
-    assert_backups_restore_by_one_recipe();
+    for release in WITH_BACKUPS {
+        open(release, |hosts| {
+            hosts.into_iter().for_each(assert_grant_holds);
+            assert_settings_roll_back(hosts[1]);
+            assert_single_services_keep_their_places(hosts[0]);
+        });
+        assert_backups_restore_by_one_recipe(release);
+    }
 }
 
 /// A new copy of each service is kept out, by the kept holder and the kept reservation. The worker that wrote
@@ -164,7 +169,11 @@ fn assert_single_services_keep_their_places(host: &Host) {
 
 #[test]
 fn the_backups_of_a_release_open_with_their_certificates() {
-    let kept = unpack("544432e");
+    WITH_BACKUPS.into_iter().for_each(assert_backups_open);
+}
+
+fn assert_backups_open(release: &str) {
+    let kept = unpack(release);
     for name in ["alone", "fleet"] {
         let (mut host, backup) = (Host::new("h1"), kept.path().join("backups").join(name));
         let mut restore = host.command(&["utl", "snapshot", "restore", "--data-dir"]);
@@ -200,8 +209,8 @@ fn recover(host: &Host, from: &Path) -> Result<String, String> {
 }
 
 /// The fleet's backup has the addresses of the archives.
-fn assert_backups_restore_by_one_recipe() {
-    let kept = unpack("544432e");
+fn assert_backups_restore_by_one_recipe(release: &str) {
+    let kept = unpack(release);
     for (name, text) in [
         ("alone", "without a fleet"),
         ("fleet", "Its hosts are h1, h2"),

@@ -39,7 +39,7 @@ pub(crate) fn shipped(path: &str) -> PathBuf {
 
 /// The trimmed output of a command that must succeed.
 #[track_caller]
-fn output_of(command: &mut Command) -> String {
+pub(crate) fn output_of(command: &mut Command) -> String {
     let output = command.output().unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{command:?}: {stderr}");

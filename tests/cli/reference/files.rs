@@ -206,12 +206,13 @@ fn settings_are_taken_from_files() {
 /// Names are looked up when a template is compiled, so a branch that is never taken shows whether they are known.
 #[test]
 fn all_released_template_functions_still_compile() {
-    let (mut tera, mut go) = (String::new(), String::new());
+    let (mut tera, mut go, mut consul) = (String::new(), String::new(), String::new());
     for kind in ["function", "filter", "test"] {
         for entry in kept(kind) {
             let (language, name) = entry.split_once(' ').expect("a language and a name");
             match (language, kind) {
                 ("gotmpl", _) => go.push_str(&format!("{{{{ {name} }}}}\n")),
+                ("consul-template", _) => consul.push_str(&format!("{{{{ {name} }}}}\n")),
                 (_, "function") => tera.push_str(&format!("{{{{ {name}() }}}}\n")),
                 (_, "filter") => tera.push_str(&format!("{{{{ 1 | {name} }}}}\n")),
                 _ => tera.push_str(&format!("{{% if 1 is {name} %}}{{% endif %}}\n")),
@@ -219,7 +220,7 @@ fn all_released_template_functions_still_compile() {
         }
     }
     let folder = tempfile::tempdir().expect("a folder");
-    for (name, text) in [("all.tera", tera), ("all.tmpl", go)] {
+    for (name, text) in [("all.tera", tera), ("all.tmpl", go), ("all.ctmpl", consul)] {
         let (begin, end) = match name {
             "all.tera" => ("{% if false %}", "{% endif %}"),
             _ => ("{{ if false }}", "{{ end }}"),
@@ -229,7 +230,10 @@ fn all_released_template_functions_still_compile() {
             &format!("templates/{name}"),
             &format!("{begin}{text}{end}"),
         );
-        let resource = json!({"src": name, "dest": format!("/etc/{name}"), "keys": ["/a"]});
+        let mut resource = json!({"src": name, "dest": format!("/etc/{name}"), "keys": ["/a"]});
+        if name == "all.ctmpl" {
+            resource["engine"] = json!("consul-template");
+        }
         write(
             folder.path(),
             &format!("conf.d/{name}.yaml"),
