@@ -26,6 +26,8 @@ readonly DOCKER_DIR="$CACHE/docker-current"
 # buildx and a second Compose from the same release, for the tests of builds. Ubuntu has this series of Compose.
 readonly BUILDERS="$CACHE/builders" COMPOSE_SERIES_OLDER=2.40
 readonly DEBIAN_KEYS=/usr/share/keyrings/debian-archive-keyring.gpg
+# The guard's tests run on the nginx of each of these releases, whichever one this machine has.
+readonly NGINX_DIR="$CACHE/nginx" NGINX_SUITES=(bookworm trixie)
 # systemd-resolved is only unpacked, because its package would take over this machine's resolver.
 readonly RESOLVED_DIR="$CACHE/resolved"
 # Client libraries in other languages, for tests. `tests/store/clients` pins them and their dependencies.
@@ -38,6 +40,7 @@ consul_installed() { [ -x "$CONSUL_DIR/consul" ]; }
 compose_installed() { [ -x "${MUSTER_TEST_COMPOSE:-$COMPOSE}" ]; }
 docker_installed() { [ -x "$DOCKER_DIR/dockerd" ]; }
 builders_installed() { [ -x "$BUILDERS/buildx/docker-buildx" ] && [ -x "$BUILDERS/compose/docker-compose" ]; }
+nginxes_installed() { [ -d "$NGINX_DIR" ]; }
 resolved_installed() { [ -x "$RESOLVED_DIR/lib/systemd/systemd-resolved" ]; }
 etcd_installed() { [ -x "$ETCD_DIR/etcd" ] && [ -x "$ETCD_DIR/etcdctl" ] && [ -x "$ETCD_DIR/etcdutl" ]; }
 
@@ -69,12 +72,13 @@ from_conda() {
     fetch "$1" micromamba create --quiet --yes --prefix "$CACHE/$1-$2" --override-channels --channel conda-forge "$1=$2"
 }
 
-# from_testing FOLDER PACKAGE…: unpacks packages of Debian's testing release into FOLDER/root.
-from_testing() (
+# from_debian SUITE FOLDER PACKAGE…: unpacks packages of a Debian release into FOLDER/root.
+from_debian() (
+    suite=$1 && shift
     mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)
     [ -n "$mirror" ] || { echo "this machine has no mirror of Debian; on Debian, run apt-get update"; exit 1; }
     rm -rf "$1" && mkdir -p "$1/lists/partial" && cd "$1" || exit
-    echo "deb [signed-by=$DEBIAN_KEYS target=Packages] $mirror $TESTING_SUITE main" >sources.list
+    echo "deb [signed-by=$DEBIAN_KEYS target=Packages] $mirror $suite main" >sources.list
     # With lists of its own, so that the machine's apt never offers that release's packages.
     own=(-q -o Acquire::Retries=3 -o "Dir::Etc::SourceList=$PWD/sources.list" -o Dir::Etc::SourceParts=-
         -o "Dir::State::Lists=$PWD/lists" -o Dir::State::Status=/dev/null -o "Dir::Cache=$PWD")
@@ -152,7 +156,7 @@ install_compose() {
         from_conda docker-compose $COMPOSE_VERSION
         found=$CACHE/docker-compose-$COMPOSE_VERSION/bin/docker-compose
     elif ! found=$(own_compose); then
-        fetch Compose from_testing "$CACHE/compose-testing" docker-compose
+        fetch Compose from_debian $TESTING_SUITE "$CACHE/compose-testing" docker-compose
         found=$(find "$CACHE/compose-testing/root" -type f -name docker-compose -perm -u+x -print -quit)
     fi
     mkdir -p "${COMPOSE%/*}"
@@ -162,7 +166,7 @@ install_compose() {
 install_docker() {
     local by_hand="put these programs of Docker $DOCKER_VERSION_MIN or newer into $DOCKER_DIR by hand: ${DOCKER_PROGRAMS[*]}"
     local new=$DOCKER_DIR.new program version
-    fetch "Docker of Debian $TESTING_SUITE" from_testing "$new" docker.io docker-cli containerd
+    fetch "Docker of Debian $TESTING_SUITE" from_debian $TESTING_SUITE "$new" docker.io docker-cli containerd
     mkdir "$new/programs"
     for program in "${DOCKER_PROGRAMS[@]}"; do
         mv "$new/root"/usr/*bin/"$program" "$new/programs/"
@@ -177,7 +181,7 @@ install_docker() {
 
 install_builders() {
     local new=$BUILDERS.new name version
-    fetch "buildx and Compose of Debian $TESTING_SUITE" from_testing "$new" docker-buildx docker-compose
+    fetch "buildx and Compose of Debian $TESTING_SUITE" from_debian $TESTING_SUITE "$new" docker-buildx docker-compose
     for name in buildx compose; do
         mkdir -p "$new/programs/$name"
         find "$new/root" -type f -name "docker-$name" -perm -u+x -exec mv {} "$new/programs/$name/" \;
@@ -190,6 +194,23 @@ install_builders() {
     rm -rf "$BUILDERS"
     mv "$new/programs" "$BUILDERS"
     rm -rf "$new"
+}
+
+# Each nginx runs with the libraries and the loader of its own release.
+install_nginxes() {
+    local new=$NGINX_DIR.new suite packages loader
+    for suite in "${NGINX_SUITES[@]}"; do
+        packages=(nginx libc6 libcrypt1 libpcre2-8-0 zlib1g)
+        if [ "$suite" = bookworm ]; then packages+=(libssl3); else packages+=(libssl3t64 libzstd1); fi
+        fetch "nginx of Debian $suite" from_debian "$suite" "$new/packages" "${packages[@]}"
+        rm -rf "${new:?}/$suite"
+        install -D "$new/packages/root/usr/sbin/nginx" "$new/$suite/nginx"
+        find "$new/packages/root" -path '*/lib/*-linux-gnu/*' ! -path '*-linux-gnu/*/*' -name '*.so*' -exec cp -a -t "$new/$suite" {} +
+        loader=$(basename "$(patchelf --print-interpreter "$new/$suite/nginx")")
+        patchelf --set-interpreter "$NGINX_DIR/$suite/$loader" --force-rpath --set-rpath "$NGINX_DIR/$suite" "$new/$suite/nginx"
+    done
+    rm -rf "$new/packages"
+    mv "$new" "$NGINX_DIR"
 }
 
 install_python_client() {

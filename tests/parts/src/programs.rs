@@ -48,6 +48,15 @@ pub fn peer(path: &str) -> PathBuf {
     program
 }
 
+/// The nginx of a Debian release, `bookworm` or `trixie`, which `dev/scripts/deps.sh` unpacks with its libraries.
+///
+/// # Panics
+/// When it is not there.
+#[must_use]
+pub fn nginx_of_debian(suite: &str) -> PathBuf {
+    present(cache().join("nginx").join(suite).join("nginx"))
+}
+
 /// systemd-resolved, which `dev/scripts/deps.sh` unpacks without installing it.
 ///
 /// # Panics

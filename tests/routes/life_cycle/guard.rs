@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
 mod kept_connections;
+mod tls_client;
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};

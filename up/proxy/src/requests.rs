@@ -21,12 +21,10 @@ const FILES_MAX: u64 = 65_536;
 const HTTP2_DIRECTIVE: [u32; 3] = [1, 25, 1];
 /// The first nginx with `keepalive_time`.
 const KEEPALIVE_TIME: [u32; 3] = [1, 19, 10];
-/// The first nginx whose old workers close an HTTP/2 connection that opens during the reload.
-const CLOSES_LATE_HTTP2: [u32; 3] = [1, 26, 1];
 /// The first nginx with `keepalive_min_timeout`.
 const KEEPALIVE_MIN_TIMEOUT: [u32; 3] = [1, 27, 4];
-/// The system's certificate authorities on Debian, Alpine and Arch, on Red Hat, and on SUSE.
-const CA_FILES: [&str; 3] = [
+/// The system's certificate authorities on Debian, Alpine and Arch, on Red Hat, on SUSE, and on Fedora 44.
+const CA_FILES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/ca-bundle.pem",
@@ -155,20 +153,12 @@ impl Requests {
         } else if nginx.version >= KEEPALIVE_TIME {
             vars["keepalive_time"] = json!("1m");
         }
-        vars["closed_at_reload"] = json!(nginx.closed_at_reload());
         vars["resolvers"] = json!(nginx.resolvers);
         vars["ca_file"] = json!(nginx.ca_file);
     }
 }
 
 impl Nginx {
-    /// The protocols in which an old worker begins no further request on a kept connection.
-    fn closed_at_reload(&self) -> Vec<&'static str> {
-        let http1 = (self.version < KEEPALIVE_MIN_TIMEOUT).then_some("HTTP/1.1");
-        let http2 = (self.version >= CLOSES_LATE_HTTP2).then_some("HTTP/2.0");
-        http1.into_iter().chain(http2).collect()
-    }
-
     /// Reads the output of `nginx -V`.
     fn parse(build: &str) -> Self {
         let after_name = build.split_once('/').map_or("", |(_, rest)| rest);
@@ -265,19 +255,6 @@ mod tests {
             let mut vars = json!({});
             requests.set_vars(&mut vars, Path::new("/"));
             assert_eq!(vars["keepalive_time"].as_str(), expected, "{version}");
-        }
-    }
-
-    #[test]
-    fn a_protocol_skips_the_guards_tests_only_if_old_workers_close_it() {
-        for (version, expected) in [
-            ("1.22.1", &["HTTP/1.1"][..]),
-            ("1.26.0", &["HTTP/1.1"]),
-            ("1.26.3", &["HTTP/1.1", "HTTP/2.0"]),
-            ("1.27.4", &["HTTP/2.0"]),
-        ] {
-            let nginx = Nginx::parse(&format!("nginx version: nginx/{version}"));
-            assert_eq!(nginx.closed_at_reload(), expected, "{version}");
         }
     }
 

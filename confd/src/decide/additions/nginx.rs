@@ -22,12 +22,11 @@ use crate::render::directives::{self, Directive, Fault, find};
 const INTERNAL: &str = "/.muster/";
 const LOGIN: &str = "/.muster/login-";
 /// The marks that the template sets: on the answer for paths without a route, on the test of a route's address list and of
-/// that for internal names, on the log that counts requests, and on the `break` for a kept connection.
+/// that for internal names, and on the log that counts requests.
 const UNROUTED: &str = "unrouted";
 const ADDRESS_LIST: &str = "address list";
 const INTERNAL_LIST: &str = "internal list";
 const COUNTER: &str = "counter";
-const KEPT_CONNECTION: &str = "kept connection";
 /// nginx's default lacks the host, so the hosts of a wildcard route would share their responses. The user matters behind
 /// a password from an addition.
 const CACHE_KEY: &str = "proxy_cache_key $remote_user:$scheme$host$proxy_host$request_uri";
@@ -208,8 +207,6 @@ fn merge_http(http: &mut Block, chosen: &Chosen<Block>, refused: &mut Refused) {
         let server = server.block.get_or_insert_default();
         let targets = Targets::new(server, &host, chosen);
         for route in locations::of_routes(server) {
-            // It would skip the operator's `if`, `set`, `rewrite` and `try_files`.
-            route.retain(|one| !one.has_mark(KEPT_CONNECTION));
             // The template repeats them beside a label's headers. They come back with the operator's changes.
             route.retain(|one| !headers.contains(&one.words));
             if has_new_spellings {

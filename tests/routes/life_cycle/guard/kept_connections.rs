@@ -1,11 +1,14 @@
-//! A request on a kept connection skips nginx's tests of the guard's flags, unless an old worker could have taken it.
+//! nginx tests the guard's flags at every request, also on a connection that has had one. Which connections an old worker
+//! keeps depends on the version of nginx, so these tests run on several.
 
 use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
+use std::path::Path;
 
-use end_to_end::{programs, wait};
+use end_to_end::{port, programs, wait};
 
-use super::super::site::{Shape, Site};
+use super::super::site::{Shape, Site, read};
+use super::tls_client::{Protocol, TlsClient};
 use super::{begin, finish, guard, status, workers};
 
 /// The user `a` with the password `b`.
@@ -42,11 +45,16 @@ fn site_with_password(flags: &[&str]) -> Site {
     ];
     site.run_container("members");
     site.answers("members.test", 401);
-    wait::until("one worker", wait::LONG, || match workers(&site)[..] {
-        [_] => Ok(()),
-        ref all => Err(all.join(" ")),
-    });
+    await_one_worker(&site);
     site
+}
+
+/// Waits until no old worker is left, and returns the PID of the current one.
+fn await_one_worker(site: &Site) -> String {
+    wait::until("one worker", wait::LONG, || match &workers(site)[..] {
+        [worker] => Ok(worker.clone()),
+        all => Err(all.join(" ")),
+    })
 }
 
 /// Raises the flag of each worker, which the guard does only for an old one.
@@ -59,16 +67,17 @@ fn raise_flags(site: &Site) {
 }
 
 #[test]
-fn a_further_request_tests_no_flag_and_keeps_the_options_of_its_route() {
+fn a_further_request_keeps_the_options_of_its_route_and_tests_the_flags() {
     let site = site_with_password(&[]);
     let mut stream = kept(&site, "members.test", PASSWORD);
-    raise_flags(&site);
-    assert_eq!(finish(begin(&site, "members.test")), "closed");
     let head = ask(&mut stream, "members.test", PASSWORD);
     assert!(head.starts_with("HTTP/1.1 200"), "{head}");
     assert!(head.to_lowercase().contains("x-label: yes"), "{head}");
     let head = ask(&mut stream, "members.test", "");
     assert!(head.starts_with("HTTP/1.1 401"), "{head}");
+    raise_flags(&site);
+    assert_eq!(finish(begin(&site, "members.test")), "closed");
+    assert_eq!(ask(&mut stream, "members.test", PASSWORD), "");
 }
 
 #[test]
@@ -83,6 +92,20 @@ fn a_further_request_skips_no_addition() {
     assert!(head.starts_with("HTTP/1.1 418"), "{head}");
 }
 
+fn await_flag(site: &Site) {
+    let flags = site.folder().unwrap().join("ended");
+    wait::until("the guard's flag", wait::LONG, || {
+        let count = std::fs::read_dir(&flags).map_or(0, Iterator::count);
+        (count > 0).then_some(()).ok_or_else(String::new)
+    });
+}
+
+fn site_with_nginx(nginx: &Path) -> Site {
+    let mut site = Site::new(Shape::Up, "nginx");
+    site.prelude = format!("PATH='{}':$PATH", nginx.parent().unwrap().display());
+    site
+}
+
 /// Sends `before` on a kept connection, ends its container behind a reload, and sends `after`.
 fn assert_closed_across_a_reload(mut site: Site, before: &str, after: &str) {
     site.start(&[]);
@@ -93,11 +116,7 @@ fn assert_closed_across_a_reload(mut site: Site, before: &str, after: &str) {
     site.follows("later");
     site.end_container("gone");
     site.answers("gone.test", 503);
-    let flags = site.folder().unwrap().join("ended");
-    wait::until("the guard's flag", wait::LONG, || {
-        let count = std::fs::read_dir(&flags).map_or(0, Iterator::count);
-        (count > 0).then_some(()).ok_or_else(String::new)
-    });
+    await_flag(&site);
     stream.write_all(after.as_bytes()).unwrap();
     assert_eq!(status(stream), "closed");
 }
@@ -111,9 +130,76 @@ fn a_further_request_that_began_before_a_reload_does_not_reach_an_ended_containe
 #[test]
 #[ignore = "run by `make peers`"]
 fn newest_nginx_keeps_an_idle_connection_from_an_ended_container() {
-    let program = programs::peer("nginx/bin/nginx");
-    let mut site = Site::new(Shape::Up, "nginx");
-    site.prelude = format!("PATH='{}':$PATH", program.parent().unwrap().display());
+    let site = site_with_nginx(&programs::peer("nginx/bin/nginx"));
     let request = "GET / HTTP/1.1\r\nHost: gone.test\r\nConnection: close\r\n\r\n";
     assert_closed_across_a_reload(site, "", request);
+}
+
+/// Opens connections before a reload, with the TLS handshake before or after it. Their container then ends, and one with an
+/// IP allowlist takes its address. nginx before 1.27.1 `keeps_late_http2`: it overlooks such a connection at the reload.
+fn assert_no_connection_reaches_the_next_container(nginx: &Path, keeps_late_http2: bool) {
+    const HOST: &str = "gone.test";
+    const PROTOCOLS: [Protocol; 2] = [Protocol::Http1, Protocol::Http2];
+    let mut site = site_with_nginx(nginx);
+    let https = SocketAddr::from(([127, 0, 0, 1], port::free()));
+    site.listen = format!("{},{https}", site.address);
+    site.mount_one_processor();
+    site.start(&[]);
+    site.follows("gone");
+    guard(&site, 0);
+    let authority = site.run(&["certs", "trust", "--print"]);
+    let connect = |protocol| TlsClient::connect(https, HOST, protocol, &authority);
+    wait::until("the route's certificate", wait::LONG, || {
+        let is_served = connect(Protocol::Http2).is_served();
+        is_served.then_some(()).ok_or_else(String::new)
+    });
+    let worker = await_one_worker(&site);
+
+    // The worker accepts connections in order, so it has the first four once it has served the others.
+    let mut silent = PROTOCOLS.map(connect);
+    let mut late = PROTOCOLS.map(connect);
+    let mut early = PROTOCOLS.map(connect);
+    assert_eq!(early.each_mut().map(TlsClient::is_served), [true; 2]);
+    site.follows("later");
+    wait::until("the worker to become an old one", wait::LONG, || {
+        let title = read(Path::new(&format!("/proc/{worker}/cmdline")));
+        title.contains("shutting down").then_some(()).ok_or(title)
+    });
+    let served = late.each_mut().map(TlsClient::is_served);
+    assert_eq!(served, [true, keeps_late_http2]);
+
+    site.end_container("gone");
+    site.labels = vec![("muster.route.allow", "192.0.2.0/24".to_owned())];
+    site.run_container("office");
+    site.answers("office.test", 403);
+    site.answers(HOST, 503);
+    await_flag(&site);
+    for (handshake, clients) in [
+        ("before the reload", &mut early),
+        ("after the reload", &mut late),
+        ("after the container's end", &mut silent),
+    ] {
+        for (protocol, client) in PROTOCOLS.iter().zip(clients) {
+            assert!(
+                !client.is_served(),
+                "the other container has answered over {protocol:?}, with the handshake {handshake}"
+            );
+        }
+    }
+}
+
+#[test]
+fn debian_12s_nginx_passes_no_request_to_the_next_container_at_an_address() {
+    assert_no_connection_reaches_the_next_container(&programs::nginx_of_debian("bookworm"), true);
+}
+
+#[test]
+fn debian_13s_nginx_passes_no_request_to_the_next_container_at_an_address() {
+    assert_no_connection_reaches_the_next_container(&programs::nginx_of_debian("trixie"), true);
+}
+
+#[test]
+#[ignore = "run by `make peers`"]
+fn newest_nginx_passes_no_request_to_the_next_container_at_an_address() {
+    assert_no_connection_reaches_the_next_container(&programs::peer("nginx/bin/nginx"), false);
 }
