@@ -15,7 +15,7 @@ readonly CONSUL_DEB_SHA256=e4e888bba104daba1d9161f49bfc52649a7e4efd45b1a7ead5bc5
 readonly DEBIAN_ARCHIVE=http://archive.debian.org/debian
 readonly CONSUL_DIR="$CACHE/consul-1.8.7"
 # The Compose of Debian 12 and 13 is older than the tests of `muster deploy` need.
-readonly COMPOSE_VERSION=5.5.1 COMPOSE_VERSION_MIN=2.37.2 COMPOSE=$CACHE/compose/docker-compose
+readonly COMPOSE_VERSION=5.5.1 COMPOSE_VERSION_MIN=2.37.3 COMPOSE=$CACHE/compose/docker-compose
 readonly NEXTEST_VERSION=0.9.132 DENY_VERSION=0.19.0
 # A current Docker engine for dev/scripts/engine.sh, unpacked beside the machine's. Debian removes old versions from its testing
 # release, so this takes whichever that release has, and the archive's signature verifies it. The name stays valid when that

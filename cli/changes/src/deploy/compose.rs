@@ -23,7 +23,7 @@ const PLAIN: [&str; 2] = ["--ansi=never", "--progress=plain"];
 /// Keeps `up` to the named services, and to the images that the plan was made for.
 const UP: [&str; 3] = ["up", "--no-deps", "--no-build"];
 /// Earlier ones count a service with `depends_on` as changed (before 2.29.3), or fail in a dry run with an inline config.
-const VERSION_MIN: [u32; 3] = [2, 37, 2];
+const VERSION_MIN: [u32; 3] = [2, 37, 3];
 /// 16 MiB of output: a project of 1,000 services prints about one.
 const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 
@@ -266,4 +266,30 @@ fn text(mut file: File) -> io::Result<String> {
     file.rewind()?;
     file.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Compose's commit aadce87b1 fixes the dry run with an inline config, and v2.37.3 is the first tag that has it.
+    #[test]
+    fn compose_is_outdated_before_2_37_3() {
+        for (version, is_outdated) in [
+            ("2.29.0", true),
+            ("2.37.2-desktop.1", true),
+            ("2.37.3", false),
+            ("5.5.1", false),
+            ("dev", false),
+        ] {
+            let compose = Compose {
+                program: PROGRAMS[0],
+                flags: Vec::new(),
+                docker_host: String::new(),
+                version: version.to_owned(),
+                may_pull: false,
+            };
+            assert_eq!(compose.outdated().is_some(), is_outdated, "{version}");
+        }
+    }
 }

@@ -269,7 +269,7 @@ fn add_server(server: &str, line: &ServerLine) -> Result<ServerChange, String> {
     })
 }
 
-/// The command to send instead of an `add server` that haproxy refused for its option `tcp-ut`, as 2.6 does. The server
+/// The command to send instead of an `add server` that haproxy refused for its option `tcp-ut`, as 2.6 to 3.4 do. The server
 /// gets that option with the next reload.
 pub fn without_user_timeout(command: &str, response: &str) -> Option<String> {
     let (before, after) = command.split_once(" tcp-ut ")?;
