@@ -2,6 +2,7 @@
 //! and a WebSocket; `--nocapture` shows what the clients saw.
 
 mod addresses;
+mod external_auth;
 mod guard;
 mod site;
 mod traffic;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 
-use catalog::agent::OldWorkers;
+use catalog::agent::{MissingForAuth, OldWorkers};
 use tokio::sync::{mpsc, watch};
 
 use crate::decide::agent::Fault;
@@ -23,6 +23,9 @@ pub trait BuiltIn: std::fmt::Debug + Send + Sync {
 
     /// The name of its program, with the version if that is known.
     fn program(&self) -> String;
+
+    /// What its host lacks for a forward auth service outside the registry.
+    fn missing_for_auth(&self) -> Option<MissingForAuth>;
 
     /// How to start and stop its process.
     fn service(&self) -> Settings;

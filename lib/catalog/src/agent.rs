@@ -313,6 +313,21 @@ pub struct Proxy {
     /// Present if confd started it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub old_workers: Option<OldWorkers>,
+    /// Set if confd started it, and its host lacked this then.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missing_for_auth: Option<MissingForAuth>,
+}
+
+/// Why nginx cannot ask a forward auth service outside the registry. A route with such a service answers 503.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MissingForAuth {
+    NameServer,
+    /// Needed only for HTTPS.
+    CaBundle,
+    /// From a later version.
+    #[serde(other)]
+    Unknown,
 }
 
 /// The processes that a proxy keeps after reloads, for the connections that were open then.

@@ -63,9 +63,20 @@ pub struct Trace {
     pub status: Option<u16>,
     /// Whether the last front end limits the route to networks that leave out loopback.
     is_limited: bool,
+    /// Whether the proxy itself must resolve the name of the route's forward auth service.
+    has_external_auth: bool,
 }
 
 impl Trace {
+    /// An empty trace for further steps of the same route.
+    #[must_use]
+    pub fn without_steps(&self) -> Self {
+        Self {
+            has_external_auth: self.has_external_auth,
+            ..Self::default()
+        }
+    }
+
     fn line(&mut self, verdict: Mark, step: &str, text: impl Display) {
         // Names come from records, which must not control the terminal.
         let text = text.to_string().replace(char::is_control, "?");
@@ -304,6 +315,7 @@ impl Trace {
         let (host, port) = (&login.host, login.port);
         let Some(found) = table.login_instances(login, asker, records) else {
             if host.contains(['.', ':']) || host == "localhost" {
+                self.has_external_auth = login.literal().is_none();
                 self.note("login", format!("{host}:{port} is not in the registry, so the front end connects to that address"));
                 return Some(());
             }

@@ -222,14 +222,16 @@ impl Site {
         );
     }
 
-    /// Runs a command against the store, and returns its output.
-    pub(super) fn run(&self, words: &[&str]) -> String {
+    /// Runs a command against the store.
+    pub(super) fn output(&self, words: &[&str]) -> std::process::Output {
         let mut command = Command::new(MUSTER);
-        let output = command
-            .args(words)
-            .args(["--endpoints", &self.endpoint])
-            .output();
-        let output = output.expect("it runs");
+        command.args(words).args(["--endpoints", &self.endpoint]);
+        command.output().expect("it runs")
+    }
+
+    /// Returns the output of a command that must succeed.
+    pub(super) fn run(&self, words: &[&str]) -> String {
+        let output = self.output(words);
         assert!(output.status.success(), "{output:?}");
         String::from_utf8_lossy(&output.stdout).into_owned()
     }

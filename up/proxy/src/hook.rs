@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 
-use catalog::agent::OldWorkers;
+use catalog::agent::{MissingForAuth, OldWorkers};
 use confd::decide::child::Settings;
 use confd::deliver::supervisor::{Change, SupervisorCommand};
 use confd::render::engine::Sources;
@@ -35,6 +35,10 @@ impl BuiltIn for Service {
             Some([major, minor, patch]) => format!("{name} {major}.{minor}.{patch}"),
             None => name.to_owned(),
         }
+    }
+
+    fn missing_for_auth(&self) -> Option<MissingForAuth> {
+        self.front.requests.missing_for_auth()
     }
 
     fn service(&self) -> Settings {

@@ -7,6 +7,7 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use catalog::agent::MissingForAuth;
 use confd::render::hash::ContentHash;
 use rustix::process::{Resource, getrlimit};
 use serde_json::{Value, json};
@@ -28,6 +29,7 @@ const CA_FILES: [&str; 4] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
     "/etc/ssl/ca-bundle.pem",
+    "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
 ];
 
 /// The settings from the command line.
@@ -95,6 +97,17 @@ impl Requests {
 
     pub(crate) fn nginx_version(&self) -> Option<[u32; 3]> {
         self.nginx.as_ref().map(|nginx| nginx.version)
+    }
+
+    pub(crate) fn missing_for_auth(&self) -> Option<MissingForAuth> {
+        let nginx = self.nginx.as_ref()?;
+        if nginx.resolvers.is_empty() {
+            Some(MissingForAuth::NameServer)
+        } else if nginx.ca_file.is_none() {
+            Some(MissingForAuth::CaBundle)
+        } else {
+            None
+        }
     }
 
     /// The name changes with the content, so that a new page changes the configuration.

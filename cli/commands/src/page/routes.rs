@@ -77,7 +77,7 @@ impl<'a> Routes<'a> {
         let rejected = rejected.map(|one| instance(one.record, Some(&one.reason)));
         let withheld = judged.withheld.iter().map(withheld);
         let front_end = |one: &FrontEnd| {
-            let mut trace = Trace::default();
+            let mut trace = trace.without_steps();
             let passed = match &judged.served {
                 Some(served) => trace.front_end(one, served),
                 None => trace.configuration(one, route),

@@ -50,6 +50,7 @@ impl Proxies {
             http: Some(reachable_address(http)),
             https: https.map(reachable_address),
             program: Some(built_in.program()),
+            missing_for_auth: built_in.missing_for_auth(),
             ..Proxy::default()
         };
         Self {

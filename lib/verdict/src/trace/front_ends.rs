@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use catalog::agent::FrontEnd;
+use catalog::agent::{FrontEnd, MissingForAuth};
 use catalog::record::Record;
 use catalog::route::{Options, Route, lock};
 use catalog::table::ServedRoute;
@@ -43,7 +43,28 @@ impl Trace {
             );
             return self.fail("login", text, "use nginx: --proxy nginx");
         }
-        Some(())
+        self.external_auth(front_end, route)
+    }
+
+    /// Whether a proxy has what it needs to ask a forward auth service outside the registry.
+    fn external_auth(&mut self, front_end: &FrontEnd, route: &Route) -> Option<()> {
+        let auth = route.options.forward_auth.as_ref();
+        let Some(auth) = auth.filter(|_| self.has_external_auth) else {
+            return Some(());
+        };
+        let (cause, remedy) = match front_end.proxy.missing_for_auth {
+            Some(MissingForAuth::NameServer) => {
+                ("no name server to resolve", "add one to /etc/resolv.conf")
+            }
+            Some(MissingForAuth::CaBundle) if auth.https => (
+                "no CA bundle to verify",
+                "install the package ca-certificates",
+            ),
+            _ => return Some(()),
+        };
+        let text = format!("{} has found {cause} {}", front_end.name, auth.host);
+        let hint = format!("{remedy} on that host, then restart muster there");
+        self.fail("login", text, hint)
     }
 
     /// Reports which clients a front end admits to an internal name.
