@@ -67,11 +67,7 @@ gzip --no-name --best "$tree"/usr/share/man/man1/*.1
 # installations omit.
 cp -R templates "$tree/usr/share/muster/"
 ln -s ../../muster/templates "$doc/templates"
-mkdir "$doc/deploy"
-cp -R README.md ARCHITECTURE.md CONTRIBUTING.md SECURITY.md UPGRADING.md docs "$doc/"
-dev/scripts/notices.sh >"$doc/THIRD-PARTY-NOTICES"
-cp -R deploy/README.md deploy/compose deploy/image deploy/kubernetes deploy/monitoring deploy/sidecar deploy/systemd "$doc/deploy/"
-dev/scripts/name-images.sh "$doc"
+dev/scripts/copy-docs.sh "$doc"
 
 gzip --no-name --best --stdout CHANGELOG.md >"$doc/changelog.gz"
 gzip --no-name --best >"$doc/changelog.Debian.gz" <<END

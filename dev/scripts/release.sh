@@ -44,7 +44,7 @@ trap 'rm -rf "$work"' EXIT
 
 name=muster-$version-$(uname -m)-linux
 folder=$work/$name
-mkdir -p "$folder"/{completions,deploy,man}
+mkdir -p "$folder"/{completions,man}
 install -m 755 "$binary" "$folder/muster"
 "$binary" man --out "$folder/man"
 for program in muster etcd etcdctl etcdutl registrator confd; do
@@ -52,10 +52,8 @@ for program in muster etcd etcdctl etcdutl registrator confd; do
         "$binary" completions $shell --name $program >"$folder/completions/$program.$shell"
     done
 done
-cp -R ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md LICENSE-APACHE LICENSE-MIT README.md SECURITY.md UPGRADING.md docs templates "$folder/"
-dev/scripts/notices.sh >"$folder/THIRD-PARTY-NOTICES"
-cp -R deploy/README.md deploy/compose deploy/image deploy/kubernetes deploy/monitoring deploy/sidecar deploy/systemd "$folder/deploy/"
-dev/scripts/name-images.sh "$folder"
+cp -R CHANGELOG.md LICENSE-APACHE LICENSE-MIT templates "$folder/"
+dev/scripts/copy-docs.sh "$folder"
 chmod -R u=rwX,go=rX "$folder"
 chmod 755 "$folder/muster"
 tar --directory "$work" --create --format=gnu --sort=name --mtime="@$SOURCE_DATE_EPOCH" \
