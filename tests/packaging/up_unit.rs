@@ -3,6 +3,7 @@
 use end_to_end::docker::{Container, Engine, Spec};
 use end_to_end::web;
 
+use crate::guides::script::{document, fences};
 use crate::packaging::machine::{Machine, System};
 use crate::packaging::package;
 
@@ -163,4 +164,23 @@ fn a_host_joins_with_the_token_in_its_settings_and_stays_down_once_it_is_removed
     first.shell("muster hosts remove second");
     has_failed_once(&second, "69");
     second.until(&format!("! kill -0 {master}"));
+}
+
+#[test]
+#[ignore = "run by `make long`"]
+fn the_readme_runs_muster_beside_the_sites_of_an_existing_nginx() {
+    let machine = Machine::with_package();
+    let site = "pid /run/site.pid; events {} http { access_log off; server { listen 80; return 200 site; } }";
+    machine.write("/site.conf", site);
+    machine.shell("mkdir -p /var/lib/nginx; nginx -e stderr -c /site.conf >/site.log 2>&1");
+    let readme = document("../README.md");
+    let blocks = fences(&readme);
+    let beside = blocks.iter().find(|(info, ..)| *info == "sh beside");
+    machine.shell(&beside.unwrap().2);
+
+    let name = format!("beside{}", std::process::id());
+    let container = start_service(&name);
+    let page = machine.until(&format!("curl -fsSk https://{name}.localhost:8443/"));
+    assert!(page.contains(container.short_id()), "{page}");
+    assert_eq!(machine.shell("curl -fsS http://127.0.0.1/"), "site");
 }
