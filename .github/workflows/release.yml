@@ -69,6 +69,8 @@ jobs:
       attestations: write
     env:
       PRERELEASE: ${{ needs.tag.outputs.prerelease }}
+      # GitHub keeps attestations for a private repository only with its Enterprise plan.
+      CAN_ATTEST: ${{ !github.event.repository.private || !!github.event.enterprise }}
     steps:
       - uses: actions/checkout@v7
       - uses: actions/download-artifact@v8
@@ -79,7 +81,8 @@ jobs:
           mkdir release
           find built -type f ! -name SHA256SUMS -exec cp {} release/ \;
           (cd release && sha256sum -- * >SHA256SUMS)
-      - uses: actions/attest-build-provenance@v3
+      - if: env.CAN_ATTEST == 'true'
+        uses: actions/attest-build-provenance@v3
         with:
           subject-path: release/*
       - name: publish archives, packages and checksums
@@ -107,11 +110,13 @@ jobs:
           echo "name=$image" >>"$GITHUB_OUTPUT"
           publish '' latest
           publish -nginx nginx
-      - uses: actions/attest-build-provenance@v3
+      - if: env.CAN_ATTEST == 'true'
+        uses: actions/attest-build-provenance@v3
         with:
           subject-name: ${{ steps.images.outputs.name }}
           subject-digest: ${{ steps.images.outputs.digest }}
-      - uses: actions/attest-build-provenance@v3
+      - if: env.CAN_ATTEST == 'true'
+        uses: actions/attest-build-provenance@v3
         with:
           subject-name: ${{ steps.images.outputs.name }}
           subject-digest: ${{ steps.images.outputs.digest-nginx }}

@@ -151,6 +151,18 @@ impl BuildScript {
 }
 
 #[test]
+fn the_release_workflow_attests_only_where_github_allows_it() {
+    let job = &workflow("release.yml")["jobs"]["publish"];
+    let condition = job["env"]["CAN_ATTEST"].as_str().unwrap();
+    assert!(condition.contains("!github.event.repository.private"));
+    for step in job["steps"].as_sequence().unwrap() {
+        let action = step["uses"].as_str().unwrap_or_default();
+        let is_conditional = step["if"] == "env.CAN_ATTEST == 'true'";
+        assert_eq!(is_conditional, action.contains("attest"), "{step:?}");
+    }
+}
+
+#[test]
 fn the_commit_is_named_truthfully_in_a_clone_an_archive_and_a_copy() {
     let work = tempfile::tempdir().unwrap();
     let script = BuildScript(work.path().join("build"));
