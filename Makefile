@@ -31,6 +31,8 @@ NOT_LONG := $(PEER_TESTS) | $(SOAK_TESTS) | $(RELEASED_FLEET_TESTS) | test(rando
 # The random test of a fleet applies these faults to real members too, and the simulator checks their histories. So they run
 # only in the weekly `make long`.
 STORE_FAULTS := test(/^cluster::faults::(members_|links_|a_member_)/)
+# They run in `make exotic` instead of .ci/run.
+EXOTIC_TESTS := $(shell sed -n 's/^\([a-z][^ ]*\).*/test(=\1) |/p' tests/exotic.txt) none()
 
 # The main job on an engine: the README's examples, routes and links over several hosts, and `muster deploy`.
 ENGINE_TESTS := ^(hosts::readme|grants::containers|deploy)::
@@ -114,7 +116,11 @@ engine: ## run the main job on Docker 28 or newer
 .PHONY: test-rest
 test-rest: deps
 	@MUSTER_TESTS_ON_CURRENT='$(ENGINE_TESTS)' $(PHASE) "the other tests" $(NEXTEST) --profile ci --run-ignored all \
-		-E 'not ($(NOT_LONG) | $(STORE_FAULTS) | ($(shell dev/scripts/test.sh --filter)))' $(FILTER)
+		-E 'not ($(NOT_LONG) | $(STORE_FAULTS) | $(EXOTIC_TESTS) | ($(shell dev/scripts/test.sh --filter)))' $(FILTER)
+
+.PHONY: exotic
+exotic: deps ## run the exotic cases and variations that .ci/run leaves out
+	@MUSTER_TESTS_ON_CURRENT='$(ENGINE_TESTS)' $(PHASE) "exotic cases" $(NEXTEST) --test all --run-ignored all -E '$(EXOTIC_TESTS)' $(FILTER)
 
 .PHONY: newcomer
 newcomer: ## run `make demo` and `make test` on a new Debian 12 and 13, as root and with sudo

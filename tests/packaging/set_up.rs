@@ -134,6 +134,18 @@ fn the_schedule_names_only_existing_tests() {
 }
 
 #[test]
+fn each_exotic_test_exists_and_has_a_reason() {
+    let tests = output_of(Command::new(std::env::current_exe().unwrap()).arg("--list"));
+    let lines = include_str!("../exotic.txt").lines();
+    for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let (name, reason) = line.split_once(' ').unwrap_or((line, ""));
+        let listed = format!("{name}: test");
+        assert!(tests.lines().any(|test| test == listed), "{name}");
+        assert!(!reason.trim().is_empty(), "{name}");
+    }
+}
+
+#[test]
 fn releases_share_a_test_only_if_its_code_and_helpers_are_the_same() {
     const FILE: &str =
         "use a::b;\nconst N: u8 = 1;\n\n#[test]\nfn one() {\n    // Why.\n    b(N);\n}\n";
