@@ -24,10 +24,12 @@ PEER_TESTS := test(/^dns::.*(nginx_follows_instances_by_itself|go_resolves|cored
 SOAK_TESTS := test(beside_bad_ones_for_long) | test(routes::reloads::five_hundred_)
 # They need the program of that release.
 RELEASED_FLEET_TESTS := (test(::a_released_fleet_) - test(fleet::kept::)) | test(packaging::upgrade::)
+# They need the optimised binary.
+IMAGE_TESTS := test(packaging::published::)
 # The ignored tests that `make long` leaves out. `packaging::demo::program` is a program that other tests start, and the
 # last one needs Go.
-NOT_LONG := $(PEER_TESTS) | $(SOAK_TESTS) | $(RELEASED_FLEET_TESTS) | test(random::a_fleet) | test(=packaging::demo::program) \
-	| (package(gotemplate) & test(differential::))
+NOT_LONG := $(PEER_TESTS) | $(SOAK_TESTS) | $(RELEASED_FLEET_TESTS) | $(IMAGE_TESTS) | test(random::a_fleet) \
+	| test(=packaging::demo::program) | (package(gotemplate) & test(differential::))
 # The random test of a fleet applies these faults to real members too, and the simulator checks their histories. So they run
 # only in the weekly `make long`.
 STORE_FAULTS := test(/^cluster::faults::(members_|links_|a_member_)/)
@@ -43,7 +45,7 @@ PODMAN_TESTS := guides::quickstart:: registrator:: routes::held:: routes::polici
 
 .PHONY: help
 help: ## list the targets
-	@awk -F ':.*## ' '/^## /{printf "\n%s\n", substr($$0, 4)} /^[a-z-]+:.*## /{printf "  make %-14s %s\n", $$1, $$2}' Makefile
+	@awk -F ':.*## ' '/^## /{printf "\n%s\n", substr($$0, 4)} /^[a-z0-9-]+:.*## /{printf "  make %-14s %s\n", $$1, $$2}' Makefile
 
 .PHONY: demo
 demo: ## run the demo on this machine (ONCE=1: run all steps and exit)
@@ -65,7 +67,7 @@ test: ## run the unit tests, a short simulation and the main job end to end
 	@$(WITH_DOCKER) dev/scripts/test.sh
 
 .PHONY: test-all
-test-all: ## also run the tests with etcd's clients, other backends and a browser; installs much
+test-all: ## also test with etcd's clients, other backends and a browser; installs much
 	@$(NEXTEST) --check
 	@$(DEPS) test-all
 	@$(PHASE) "all tests" $(NEXTEST) $(FILTER)
@@ -114,7 +116,7 @@ engine: ## run the main job on Docker 28 or newer
 
 # For .ci/run: what `make test-all long engine` adds to `make test`, in one schedule and each test once.
 .PHONY: test-rest
-test-rest: deps
+test-rest: deps ## run the tests of .ci/run that `make test` leaves out
 	@MUSTER_TESTS_ON_CURRENT='$(ENGINE_TESTS)' $(PHASE) "the other tests" $(NEXTEST) --profile ci --run-ignored all \
 		-E 'not ($(NOT_LONG) | $(STORE_FAULTS) | $(EXOTIC_TESTS) | ($(shell dev/scripts/test.sh --filter)))' $(FILTER)
 
@@ -123,7 +125,7 @@ exotic: deps ## run the exotic cases and variations that .ci/run leaves out
 	@MUSTER_TESTS_ON_CURRENT='$(ENGINE_TESTS)' $(PHASE) "exotic cases" $(NEXTEST) --test all --run-ignored all -E '$(EXOTIC_TESTS)' $(FILTER)
 
 .PHONY: newcomer
-newcomer: ## run `make demo` and `make test` on a new Debian 12 and 13, as root and with sudo
+newcomer: ## run `make demo` and `make test` on a new Debian 12 and 13
 	@$(DEPS) git debootstrap debian-keys slirp4netns
 	for suite in $(or $(SUITES),bookworm trixie); do for user in root sudo; do dev/scripts/newcomer.sh $$suite $$user; done; done
 
@@ -206,7 +208,7 @@ BENCH := program=$(or $(MUSTER),$$(dev/scripts/dist.sh)) && cargo run --release 
 	--etcd $(or $(ETCD),$(CACHE)/etcd-3.5.1/etcd) --json dev/bench/benchmarks.json
 
 .PHONY: bench
-bench: ## compare the store with etcd (ETCD=PROGRAM); writes docs/reference/benchmarks.md
+bench: ## compare the store with etcd (ETCD=PROGRAM); updates the benchmark page
 	@$(DEPS) end-to-end
 	$(BENCH) --document docs/reference/benchmarks.md
 
@@ -238,7 +240,15 @@ instructions: ## compare the instruction counts of the hot paths (KEEP=1: record
 
 .PHONY: release-check
 release-check: ## run all checks before a release, beyond those of .ci/run
-	$(MAKE) --no-print-directory --keep-going --jobs 1 advisories compatible upgrade-fleet peers systems arm64
+	$(MAKE) --no-print-directory --keep-going --jobs 1 advisories exotic compatible upgrade-fleet peers systems arm64 release check-images
+
+# The test runs both image targets. It builds on a base made of this machine's files, and may have no network.
+.PHONY: check-images
+check-images: ## build both images on two engines, and serve through deploy/compose
+	@$(DEPS) engine systemd
+	dev/scripts/dist.sh
+	dev/scripts/sbom.sh >/dev/null
+	for engine in machine current; do MUSTER_TEST_ENGINE=$$engine $(NEXTEST) --test all --run-ignored only --no-capture -E '$(IMAGE_TESTS)'; done
 
 .PHONY: release
 release: ## build archives, package, SBOM and checksums: target/release-<version>/

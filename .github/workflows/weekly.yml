@@ -17,6 +17,8 @@ jobs:
       matrix:
         command:
           - make advisories
+          - make exotic
+          - make check-images
           - make peers
           # Each of these has the engine that `.ci/run` does not use for it.
           - make test-all MUSTER_TEST_ENGINE=current

@@ -9,9 +9,11 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-# 36 MiB: every host has to pull the image before it can start.
-readonly BYTES_MAX=$((36 << 20))
 readonly USER_ID=65532
+readonly BASE_CHECK='nginx -v 2>/dev/null || { echo "it has no nginx that runs"; exit 1; }
+    test -s /etc/ssl/certs/ca-certificates.crt || { echo "it has no /etc/ssl/certs/ca-certificates.crt"; exit 1; }'
+
+fail() { printf 'error: %s\nhint: %s\n' "$1" "$2" >&2; exit 1; }
 
 binary='' base='' tags=() target=''
 while [ $# -gt 0 ]; do
@@ -23,6 +25,18 @@ while [ $# -gt 0 ]; do
         *) echo "usage: dev/scripts/image.sh [--base IMAGE] [--target TARGET | --binary FILE --tag NAME]" >&2; exit 2 ;;
     esac
 done
+
+platform=()
+case $target in aarch64*) platform=(--platform linux/arm64) ;; esac
+
+# The binary takes minutes to build, so check first what the last step needs.
+answer=$(docker version 2>&1 >/dev/null) || fail "no Docker engine answers: $answer" "start the engine, or correct DOCKER_HOST"
+if [ -n "$base" ]; then
+    docker image inspect "$base" >/dev/null 2>&1 || answer=$(docker pull --quiet "${platform[@]}" "$base" 2>&1) ||
+        fail "the base image $base is missing and cannot be pulled: $answer" "check the network, or name another image with BASE=IMAGE"
+    [ -n "$target" ] || answer=$(docker run --rm --network none --entrypoint sh "$base" -c "$BASE_CHECK" 2>&1) ||
+        fail "$base cannot be the base image: $answer" "name an image with nginx, a shell and CA certificates, such as BASE=nginx:stable"
+fi
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -93,14 +107,5 @@ arguments=(--quiet --no-cache --build-arg "VERSION=$version" --build-arg "REVISI
     --build-arg "CREATED=$(date --utc --date "@$epoch" +%Y-%m-%dT%H:%M:%SZ)")
 [ -z "$base" ] || arguments+=(--build-arg "BASE=$base")
 for tag in "${tags[@]}"; do arguments+=(--tag "$tag"); done
-case $target in aarch64*) arguments+=(--platform linux/arm64) ;; esac
-image=$(docker build "${arguments[@]}" "$work")
-echo "$image"
-[ -n "$sbom" ] && [ -z "$base" ] || exit 0
-
-bytes=$(docker image inspect --format '{{.Size}}' "$image")
-printf 'image: %s, %d.%d MiB; SBOM: %s\n' "${tags[*]}" $((bytes >> 20)) $(((bytes & 0xfffff) * 10 >> 20)) "$sbom" >&2
-if [ "$bytes" -ge $BYTES_MAX ]; then
-    echo "error: the image is $bytes bytes; the limit is $BYTES_MAX" >&2
-    exit 1
-fi
+docker build "${arguments[@]}" "${platform[@]}" "$work"
+[ -z "$sbom" ] || echo "image: ${tags[*]}; SBOM: $sbom" >&2

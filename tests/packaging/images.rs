@@ -109,7 +109,7 @@ fn sweep(engine: &Engine) {
 }
 
 /// An image with one program of this machine, and the libraries it is linked to.
-fn of_program(engine: &Engine, name: &str, tag: &str) {
+pub(crate) fn of_program(engine: &Engine, name: &str, tag: &str) {
     let program = programs::system(name);
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path().join("root");

@@ -16,6 +16,7 @@ mod name_service;
 mod package;
 mod pods;
 mod project;
+mod published;
 mod release;
 mod set_up;
 mod systemd;

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use end_to_end::docker::Engine;
 use end_to_end::programs;
 
 use crate::packaging::{MUSTER, output_of};
@@ -47,6 +48,64 @@ fn a_tag_must_match_the_version_and_have_changes() {
     }
 }
 
+#[test]
+fn a_release_is_found_by_its_version() {
+    let resolve = |name: &str| {
+        let script = ". dev/scripts/earlier-tree.sh; resolve $0 2>&1 || echo failed";
+        let mut bash = Command::new("bash");
+        bash.args(["-euo", "pipefail", "-c", script, name]);
+        output_of(bash.current_dir(programs::source()))
+    };
+    for (name, start) in [
+        ("0.5", "efe5979a"),
+        ("0.5.0", "efe5979a"),
+        ("v0.4.0", "544432ee"),
+        ("0.1", "3bd33fbb"),
+        ("521edd2", "521edd2"),
+        ("0.50", "error: no release has the version 0.50\nhint: "),
+    ] {
+        assert!(resolve(name).starts_with(start), "{}", resolve(name));
+    }
+}
+
+#[test]
+fn the_help_lists_every_target_within_100_columns() {
+    let help = shell(programs::source(), "make --no-print-directory help");
+    let targets = shell(programs::source(), "sed -n 's/^.PHONY: //p' Makefile");
+    assert!(targets.contains("arm64"));
+    for target in targets.lines() {
+        assert!(help.contains(&format!("  make {target} ")), "{target}");
+    }
+    for line in help.lines() {
+        assert!(line.chars().count() <= 100, "{line}");
+    }
+}
+
+/// The tree has nothing to build, so any later step would fail with another message.
+#[test]
+fn an_image_is_not_built_without_an_engine_or_a_base() {
+    let tree = tree_with(&["dev/scripts/image.sh"]);
+    let engine = Engine::of_machine();
+    let without_nginx = engine.build_web_image().unwrap();
+    for (address, base, cause) in [
+        ("unix:///missing.sock", "", "no Docker engine answers"),
+        (
+            &engine.address(),
+            "127.0.0.1:1/nginx",
+            "the base image 127.0.0.1:1/nginx is missing",
+        ),
+        (&engine.address(), &without_nginx, "cannot be the base"),
+    ] {
+        let mut script = Command::new(tree.path().join("dev/scripts/image.sh"));
+        script.args(["--base", base]).env("DOCKER_HOST", address);
+        let output = script.output().unwrap();
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{stderr}");
+        assert!(stderr.contains(cause), "{stderr}");
+        assert!(stderr.contains("\nhint: "), "{stderr}");
+    }
+}
+
 fn workflow(name: &str) -> serde_yaml::Value {
     let file = programs::source().join(".github/workflows").join(name);
     serde_yaml::from_str(&std::fs::read_to_string(file).unwrap()).unwrap()
@@ -66,6 +125,8 @@ fn the_scheduled_workflow_runs_existing_targets_and_the_tests_of_every_release()
     let others = [
         "make advisories",
         "make arm64",
+        "make check-images",
+        "make exotic",
         "make peers",
         "make systems",
         "make podman",
@@ -102,6 +163,18 @@ fn the_release_workflow_attests_the_files_before_it_publishes_them() {
         script.contains("gh release create") && script.ends_with(" release/*\n")
     };
     assert!(steps.iter().position(attests).unwrap() < steps.iter().position(publishes).unwrap());
+}
+
+#[test]
+fn the_release_workflow_attests_only_where_github_allows_it() {
+    let job = &workflow("release.yml")["jobs"]["publish"];
+    let condition = job["env"]["CAN_ATTEST"].as_str().unwrap();
+    assert!(condition.contains("!github.event.repository.private"));
+    for step in job["steps"].as_sequence().unwrap() {
+        let action = step["uses"].as_str().unwrap_or_default();
+        let is_conditional = step["if"] == "env.CAN_ATTEST == 'true'";
+        assert_eq!(is_conditional, action.contains("attest"), "{step:?}");
+    }
 }
 
 #[test]
@@ -147,18 +220,6 @@ impl BuildScript {
 
     fn commit(&self, tree: &Path) -> String {
         self.values(tree, "rustc-env=MUSTER_COMMIT").concat()
-    }
-}
-
-#[test]
-fn the_release_workflow_attests_only_where_github_allows_it() {
-    let job = &workflow("release.yml")["jobs"]["publish"];
-    let condition = job["env"]["CAN_ATTEST"].as_str().unwrap();
-    assert!(condition.contains("!github.event.repository.private"));
-    for step in job["steps"].as_sequence().unwrap() {
-        let action = step["uses"].as_str().unwrap_or_default();
-        let is_conditional = step["if"] == "env.CAN_ATTEST == 'true'";
-        assert_eq!(is_conditional, action.contains("attest"), "{step:?}");
     }
 }
 

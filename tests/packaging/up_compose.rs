@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use end_to_end::docker::Engine;
 use end_to_end::own_engine::OwnEngine;
 use end_to_end::process::Process;
 use end_to_end::{programs, wait};
@@ -24,20 +25,26 @@ services:
       - traefik.http.services.shop.loadbalancer.server.port=8080
 ";
 
-struct Host {
-    engine: OwnEngine,
+pub(super) struct Host {
+    pub(super) engine: OwnEngine,
     folder: tempfile::TempDir,
 }
 
 impl Host {
-    /// Builds the images.
+    /// Its image has the binary under test.
     fn new() -> Self {
+        Self::with_images(|docker, base| {
+            let mut script = Command::new(shipped("../dev/scripts/image.sh"));
+            script.args(["--binary", MUSTER, "--tag", "muster:nginx", "--base", base]);
+            output_of(script.env("DOCKER_HOST", docker.address()));
+        })
+    }
+
+    /// `build` gets the name of a base image, and builds `muster:nginx` on it.
+    pub(super) fn with_images(build: impl FnOnce(&Engine, &str)) -> Self {
         let engine = OwnEngine::start(&[]);
         let docker = engine.engine();
-        let base = System::import(&docker);
-        let mut script = Command::new(shipped("../dev/scripts/image.sh"));
-        script.args(["--binary", MUSTER, "--tag", "muster:nginx", "--base"]);
-        output_of(script.arg(&base.tag).env("DOCKER_HOST", docker.address()));
+        build(&docker, &System::import(&docker).tag);
         docker.build_web_image().unwrap();
         let folder = tempfile::tempdir().unwrap();
         Self { engine, folder }
@@ -58,7 +65,7 @@ impl Host {
 
     /// Repeats a command until it succeeds, and returns its output.
     #[track_caller]
-    fn until(&self, command: &mut Command) -> String {
+    pub(super) fn until(&self, command: &mut Command) -> String {
         let found = wait::try_until(&format!("{command:?}"), TIMEOUT, || {
             let output = command.output().unwrap();
             match output.status.success() {
@@ -80,6 +87,17 @@ impl Host {
             .arg(self.folder.path().join("muster.crt"))
             .arg(format!("https://shop.localhost{path}"));
         curl
+    }
+
+    /// Starts the shipped file and the shop, and waits until the shop answers over HTTPS.
+    pub(super) fn start_with_shop(&self) {
+        let shop = self.folder.path().join("shop.yml");
+        std::fs::write(&shop, SHOP).unwrap();
+        self.engine.compose(&shop, &["up", "-d"]);
+        output_of(&mut self.compose("up -d"));
+        let authority = self.muster("certs trust --print");
+        std::fs::write(self.folder.path().join("muster.crt"), authority).unwrap();
+        self.serves_the_shop();
     }
 
     fn serves_the_shop(&self) {
@@ -137,15 +155,9 @@ fn the_compose_file_passes_on_every_setting_for_certificates() {
 fn the_compose_file_serves_another_project_over_https_and_forms_a_fleet() {
     let host = Host::new();
     let docker = host.engine.engine();
-    let shop = host.folder.path().join("shop.yml");
-    std::fs::write(&shop, SHOP).unwrap();
-    host.engine.compose(&shop, &["up", "-d"]);
     let added = host.folder.path().join("proxy/nginx");
     std::fs::create_dir_all(&added).unwrap();
-    output_of(&mut host.compose("up -d"));
-    let authority = host.muster("certs trust --print");
-    std::fs::write(host.folder.path().join("muster.crt"), authority).unwrap();
-    host.serves_the_shop();
+    host.start_with_shop();
     std::fs::write(
         added.join("server.conf"),
         "location = /added { return 200 text; }",
