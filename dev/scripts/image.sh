@@ -33,7 +33,7 @@ case $target in aarch64*) platform=(--platform linux/arm64) ;; esac
 answer=$(docker version 2>&1 >/dev/null) || fail "no Docker engine answers: $answer" "start the engine, or correct DOCKER_HOST"
 if [ -n "$base" ]; then
     docker image inspect "$base" >/dev/null 2>&1 || answer=$(docker pull --quiet "${platform[@]}" "$base" 2>&1) ||
-        fail "the base image $base is missing and cannot be pulled: $answer" "check the network, or name another image with BASE=IMAGE"
+        fail "the base image $base is missing and cannot be pulled: $answer" "check its name and the network, or name another image with BASE=IMAGE"
     [ -n "$target" ] || answer=$(docker run --rm --network none --entrypoint sh "$base" -c "$BASE_CHECK" 2>&1) ||
         fail "$base cannot be the base image: $answer" "name an image with nginx, a shell and CA certificates, such as BASE=nginx:stable"
 fi
