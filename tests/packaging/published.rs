@@ -16,6 +16,7 @@ const ROOT_BYTES_MAX: usize = 40 << 20;
 fn make(engine: &Engine, words: &[&str]) {
     let mut make = Command::new("make");
     // Build scripts watch the variables that cargo sets for a test, and would run again.
+    make.env_remove("OUT_DIR");
     for (name, _) in std::env::vars() {
         if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
             make.env_remove(name);
