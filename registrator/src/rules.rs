@@ -14,6 +14,7 @@ pub mod labels;
 pub(crate) mod projects;
 pub mod routes;
 pub mod scheme;
+pub mod service_check;
 pub mod services;
 pub mod setup;
 pub mod signal;

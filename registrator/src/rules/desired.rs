@@ -81,6 +81,8 @@ pub struct Rules {
     pub keep_failed_ms: Option<u64>,
     /// Whether checks may run scripts on the host.
     pub scripts: bool,
+    /// Whether the agent runs the HTTP and TCP checks of `SERVICE_CHECK_*`.
+    pub service_checks: bool,
     /// The routes that containers may claim; `None` allows all.
     pub routes: Option<AllowedRoutes>,
     /// What the route labels of a container refer to.
@@ -122,6 +124,7 @@ impl Rules {
             service_prefix: None,
             keep_failed_ms: None,
             scripts: false,
+            service_checks: false,
             routes: None,
             context: Context::default(),
             owners: Owners::new(),

@@ -32,7 +32,7 @@ const HEADINGS: [(&str, &[&str]); 5] = [
     ),
     (
         "Registration",
-        &["docker", "internal", "ip", "layout", "ttl"],
+        &["docker", "internal", "ip", "layout", "ttl", "service"],
     ),
 ];
 

@@ -16,8 +16,8 @@ use crate::rules::container::{Container, Port};
 use crate::rules::gate::Policy;
 use crate::rules::labels::PortLabels;
 use crate::rules::routes::ownership;
-use crate::rules::scheme;
 use crate::rules::template::TemplateContext;
+use crate::rules::{scheme, service_check};
 
 /// Inputs shared by all records of one container.
 pub(super) struct Draft<'a> {
@@ -271,7 +271,11 @@ impl Draft<'_> {
         if self.policy == Policy::Off {
             return None;
         }
-        let spec = CheckSpec::read(&settings.check, self.rules.scripts, warnings)?;
+        let spec =
+            CheckSpec::read(&settings.check, self.rules.scripts, warnings).or_else(|| {
+                self.rules.service_checks.then_some(())?;
+                service_check::spec(&settings.attributes, &settings.check, warnings)
+            })?;
         let named = self
             .routes
             .iter()

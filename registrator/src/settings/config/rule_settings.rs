@@ -32,12 +32,13 @@ const STRING_FLAGS: [Setting<Option<String>>; 18] = [
     ("use-ip-from-label", |a| &mut a.use_ip_from_label),
 ];
 
-const BOOL_FLAGS: [Setting<bool>; 5] = [
+const BOOL_FLAGS: [Setting<bool>; 6] = [
     ("allow-scripts", |a| &mut a.allow_scripts),
     ("explicit", |a| &mut a.explicit),
     ("internal", |a| &mut a.internal),
     ("opt-in", |a| &mut a.opt_in),
     ("require-traefik-enable", |a| &mut a.require_traefik_enable),
+    ("service-checks", |a| &mut a.service_checks),
 ];
 
 const LAYOUT: &str = "layout";

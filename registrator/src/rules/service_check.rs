@@ -1,0 +1,106 @@
+//! [pure] The `SERVICE_CHECK_*` settings, which gliderlabs registrator leaves to Consul. With `--service-checks`, their
+//! HTTP and TCP checks become checks of the agent, so they work with any registry.
+
+use std::collections::BTreeMap;
+
+use catalog::layout::Kind;
+
+use crate::rules::check::CheckSpec;
+use crate::rules::container::Container;
+use crate::rules::desired::{Evaluation, Outcome, Rules};
+use crate::rules::gate::Policy;
+use crate::rules::labels::boolean;
+
+/// The types of check, in the order in which Consul's layout chooses one.
+const TYPES: [&str; 8] = [
+    "http", "https", "cmd", "script", "ttl", "tcp", "docker", "grpc",
+];
+
+/// Why nobody runs the check that `SERVICE_CHECK_*` defines.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ignored {
+    /// `--service-checks` would run it.
+    NeedsFlag,
+    /// Only Consul runs this type of check, or sends this request. `muster.check.*` can replace it.
+    NeedsConsul,
+}
+
+/// Whether a registered port of the container has a `SERVICE_CHECK_*` check that nobody runs. A port with a
+/// `muster.check.*` check does not count, and neither does a container whose gate is off.
+#[must_use]
+pub fn ignored(container: &Container, rules: &Rules, evaluation: &Evaluation) -> Option<Ignored> {
+    let has_consul = (rules.layouts.iter()).any(|layout| layout.kind() == Kind::Consul);
+    if has_consul || rules.gate.policy_of(container) == Policy::Off {
+        return None;
+    }
+    evaluation.verdicts.iter().find_map(|verdict| {
+        let Outcome::Registered(record) = &verdict.outcome else {
+            return None;
+        };
+        let mut checks = evaluation.checks.iter();
+        if checks.any(|check| check.instance == record.instance) {
+            return None;
+        }
+        let kind = check_type(&record.meta)?;
+        Some(if can_run(kind, &record.meta) {
+            Ignored::NeedsFlag
+        } else {
+            Ignored::NeedsConsul
+        })
+    })
+}
+
+/// Returns the check that a port's attributes define, if the agent can run it. The port's `check.*` labels override its
+/// timing. Invalid values are reported in `warnings`.
+pub(super) fn spec(
+    attributes: &BTreeMap<String, String>,
+    check_labels: &BTreeMap<String, String>,
+    warnings: &mut Vec<String>,
+) -> Option<CheckSpec> {
+    let kind = check_type(attributes).filter(|kind| can_run(kind, attributes))?;
+    // Consul takes an instance out after one failure.
+    let mut labels = BTreeMap::from([("fall".to_owned(), "1".to_owned())]);
+    for name in [kind, "interval", "timeout"] {
+        labels.extend(setting(attributes, name).map(|value| (name.to_owned(), value.to_owned())));
+    }
+    labels.extend(check_labels.clone());
+    let mut faults = Vec::new();
+    let spec = CheckSpec::read(&labels, false, &mut faults);
+    for name in ["interval", "timeout"] {
+        if !check_labels.contains_key(name) {
+            let variable = format!("SERVICE_CHECK_{}:", name.to_uppercase());
+            for fault in &mut faults {
+                *fault = fault.replacen(&format!("label check.{name}:"), &variable, 1);
+            }
+        }
+    }
+    faults.retain(|fault| !warnings.contains(fault));
+    warnings.append(&mut faults);
+    spec
+}
+
+fn setting<'a>(attributes: &'a BTreeMap<String, String>, name: &str) -> Option<&'a str> {
+    let value = attributes.get(&format!("check_{name}"))?;
+    Some(value.as_str()).filter(|value| !value.is_empty())
+}
+
+fn check_type(attributes: &BTreeMap<String, String>) -> Option<&'static str> {
+    TYPES.into_iter().find(|kind| {
+        setting(attributes, kind)
+            .is_some_and(|value| *kind != "tcp" || boolean(value) != Some(false))
+    })
+}
+
+/// The agent sends a plain GET. In place of another request, that could take a healthy instance out.
+fn can_run(kind: &str, attributes: &BTreeMap<String, String>) -> bool {
+    match kind {
+        "tcp" => true,
+        "http" | "https" => {
+            let method = setting(attributes, &format!("{kind}_method"));
+            matches!(method, None | Some("GET" | "HEAD"))
+                && setting(attributes, "header").is_none()
+                && setting(attributes, "body").is_none()
+        }
+        _ => false,
+    }
+}
