@@ -22,12 +22,7 @@ pub(super) fn with_hint(host: &str, error: &Error) -> String {
         return format!("{host}: {reason}");
     };
     if kind == Some(ErrorKind::PermissionDenied) {
-        let group = std::fs::metadata(path).map(|file| file.gid());
-        let group = group.map_or_else(|_| "GROUP".to_owned(), |group| group.to_string());
-        format!(
-            "{path}: {reason}; the socket belongs to group {group}: add this user to it (usermod -aG, SupplementaryGroups=, \
-             docker run --group-add {group})"
-        )
+        format!("{path}: {reason}; {}", permission_advice(path))
     } else if kind == Some(ErrorKind::NotFound) {
         format!(
             "{path}: there is no such socket; start the engine, mount its socket there, or set --docker-host"
@@ -40,6 +35,24 @@ pub(super) fn with_hint(host: &str, error: &Error) -> String {
         )
     } else {
         reason
+    }
+}
+
+/// Says which line gives this user access to the socket.
+fn permission_advice(path: &str) -> String {
+    const GROUP_WRITE: u32 = 0o020;
+    match std::fs::metadata(path) {
+        Ok(socket) if socket.mode() & GROUP_WRITE != 0 => {
+            let group = socket.gid();
+            format!(
+                "the socket belongs to group {group}: add `group_add: [\"{group}\"]` to this service in the Compose file, \
+                 pass `--group-add {group}` to docker run, or on a host add this user to the group (usermod -aG, \
+                 SupplementaryGroups=)"
+            )
+        }
+        _ => "no group gives access to the socket: add `user: root` to this service in the Compose file, pass \
+              `--user root` to docker run, or on a host run as the socket's owner"
+            .to_owned(),
     }
 }
 
@@ -98,8 +111,16 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let gid = file.as_file().metadata().unwrap().gid();
         let host = format!("unix://{}", file.path().display());
-        let actual = with_hint(&host, &io::Error::from(ErrorKind::PermissionDenied).into());
-        assert!(actual.contains(&format!("--group-add {gid}")), "{actual}");
+        for (mode, line) in [
+            (0o660, format!("`group_add: [\"{gid}\"]`")),
+            (0o660, format!("--group-add {gid}")),
+            (0o600, "`user: root`".to_owned()),
+        ] {
+            let permissions = std::os::unix::fs::PermissionsExt::from_mode(mode);
+            file.as_file().set_permissions(permissions).unwrap();
+            let actual = with_hint(&host, &io::Error::from(ErrorKind::PermissionDenied).into());
+            assert!(actual.contains(&line), "{actual}");
+        }
         let actual = with_hint(
             "unix:///nowhere",
             &io::Error::from(ErrorKind::NotFound).into(),
