@@ -203,6 +203,7 @@ async fn check(args: &Args) -> Vec<Finding> {
     // The cause of a failing route belongs on the first screen.
     found.splice(..0, warnings);
     found.extend(Box::pin(engine::awaited(&args.docker_host, &keys, globals)).await);
+    found.extend(Box::pin(engine::forbidden(&args.docker_host, &keys)).await);
     routed.retain(|one| !one.routes.is_empty());
     let (Store::Cluster(list) | Store::Fleet(_, list)) = &store;
     let bridges = exposure::bridges(list, globals).await;

@@ -4,6 +4,7 @@
 //! only afterwards. The listing covers events that fell out of the engine's ring of 256.
 
 mod client;
+mod dialer;
 mod errors;
 mod inspect;
 mod removal;
@@ -11,7 +12,7 @@ mod socket;
 mod transport;
 mod wire;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -25,13 +26,14 @@ use tokio::sync::mpsc::Sender;
 use tokio::time::{sleep, timeout};
 
 use self::client::Client;
+use self::dialer::{Dialer, PING_TIMEOUT};
 use self::wire::{EventMessage, Image, Info, Inspection, ListEntry, ListedNetwork};
 use crate::decide::agent::{Input, Inspected, Summary, Token};
 use crate::rules::container::{Container, NetworkMode};
 use crate::rules::desired::Rules;
 use crate::rules::go_tags::{self, GoTags};
 use crate::rules::services::Services;
-use crate::settings::config::{Config, EngineTls};
+use crate::settings::config::Config;
 use crate::system::clock::{rand_seed, wall_nanos};
 use crate::system::{container_process, listening};
 
@@ -41,8 +43,6 @@ const OVERLAP_NANOS: i64 = 5_000_000_000;
 const STARTUP_REPLAY_NANOS: i64 = 60_000_000_000;
 /// Ping after 10 s without an event: socket proxies drop idle streams silently.
 const PING_AFTER_IDLE: Duration = Duration::from_secs(10);
-/// 5 s: an engine that does not answer a ping by then is stuck.
-const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// 20 ms: the engine rejects a stream immediately, but sends nothing when it accepts one.
 const STREAM_ACCEPT_WAIT: Duration = Duration::from_millis(20);
 /// 30 s: an inspection waits for the container's lock, which a slow start holds.
@@ -77,9 +77,7 @@ pub(crate) struct Engine {
     host: Arc<str>,
     /// Whether the engine runs on this host, or else readers on its host recognise its records by their node.
     is_local: bool,
-    tls: Option<Arc<EngineTls>>,
-    /// ssh(1) configuration file, for `ssh://`.
-    ssh_config: Option<Arc<Path>>,
+    dialer: Arc<Dialer>,
     /// The client, while there is one. Locked only to copy it.
     client: Arc<Mutex<Option<Client>>>,
     /// The file with static services, and the rules that validate them.
@@ -108,8 +106,7 @@ impl Engine {
         Self {
             host: config.docker_host.as_str().into(),
             is_local: config.docker_host.starts_with("unix:") || config.node.is_none(),
-            tls: config.docker_tls.clone().map(Arc::new),
-            ssh_config: config.docker_ssh_config.as_deref().map(Into::into),
+            dialer: Arc::new(Dialer::new(config)),
             client: Arc::new(Mutex::new(None)),
             services: config.services.clone().map(|path| {
                 // The host's name may not be known yet, and any valid one will do.
@@ -211,7 +208,7 @@ impl Engine {
                         Some(name) => return name,
                         None => "the engine does not know the name of its host".to_owned(),
                     },
-                    Ok(Err(error)) => one_line(&error),
+                    Ok(Err(error)) => one_line(&error) + "; with --node, /info is not needed",
                     Err(_) => format!("no answer within {PING_TIMEOUT:?}"),
                 },
                 Err(reason) => reason,
@@ -465,10 +462,7 @@ impl Engine {
     }
 
     async fn connect(&self) -> Result<Client, String> {
-        let client =
-            transport::client(&self.host, self.tls.as_deref(), self.ssh_config.as_deref())?;
-        ping(&self.host, &client).await?;
-        Ok(client)
+        self.dialer.connect().await
     }
 
     /// Reads until the stream ends; returns why. `last_nanos` follows the newest event.
@@ -518,7 +512,7 @@ impl Engine {
                     }
                 }
                 // Safe to cancel: it only waits.
-                () = sleep(PING_AFTER_IDLE), if pong.is_none() => pong.set(Some(ping(&self.host, client))),
+                () = sleep(PING_AFTER_IDLE), if pong.is_none() => pong.set(Some(self.dialer.ping(client))),
             }
         }
     }
@@ -567,16 +561,6 @@ async fn version(client: &Client) -> Result<(String, String), String> {
         found.version.unwrap_or_default(),
         found.api_version.unwrap_or_default(),
     ))
-}
-
-async fn ping(host: &str, client: &Client) -> Result<(), String> {
-    match timeout(PING_TIMEOUT, client.ping()).await {
-        Ok(Ok(_)) => Ok(()),
-        Ok(Err(error)) => Err(errors::with_hint(host, &error)),
-        Err(_) => Err(format!(
-            "{host}: no answer to a ping within {PING_TIMEOUT:?}"
-        )),
-    }
 }
 
 /// Awaits the future; never completes for `None`.

@@ -31,7 +31,7 @@ use crate::rules::labels::split_tags;
 use crate::rules::routes::{AllowedRoutes, Context, EntryPoints, LabelKinds};
 use crate::rules::template::{self, Filter};
 pub use args::Args;
-pub use engine::{DOCKER_HOST_DEFAULT, EngineEndpoint, EngineTls};
+pub use engine::{DOCKER_HOST_DEFAULT, EngineEndpoint, EngineTls, default_host};
 pub use error::ConfigError;
 pub(crate) use file::NAMES as FILE_KEYS;
 use file::read_file;
@@ -48,6 +48,8 @@ pub struct Config {
     pub rule_settings: BTreeMap<String, String>,
     /// URL of the first engine.
     pub docker_host: String,
+    /// No engine was named, and no known socket exists yet. [`default_host`] may find one later.
+    pub searches_engine: bool,
     /// Additional engines. Each has a separate session, lease and node.
     pub additional_engines: Vec<EngineEndpoint>,
     /// TLS files for `tcp://` and `https://` engines. Without them, `tcp://` is unencrypted.
@@ -137,6 +139,7 @@ impl Config {
         Self {
             rule_settings: BTreeMap::new(),
             docker_host: DOCKER_HOST_DEFAULT.to_owned(),
+            searches_engine: false,
             additional_engines: Vec::new(),
             docker_tls: None,
             docker_ssh_config: None,
@@ -204,7 +207,9 @@ impl Config {
             }
             config.additional_engines = all.collect();
         } else {
-            config.docker_host = engine::default_host();
+            config.docker_host = default_host();
+            let socket = config.docker_host.trim_start_matches("unix://");
+            config.searches_engine = !std::path::Path::new(socket).exists();
         }
         // Any non-empty value enables it, as in Docker's tools.
         if args

@@ -63,8 +63,26 @@ pub(super) async fn awaited(host: &str, keys: &Keys, globals: &Globals) -> Optio
         .then_some(())?;
     let name = waiting.map_or_else(store_ctl::process::host, |(name, _)| name.clone());
     let detail = format!("the container engine does not run: there is no {socket}");
-    let advice = "start it; `systemctl status docker` says why it has stopped";
+    let advice = "start it; `systemctl status docker` says why it has stopped. For Podman, start podman.socket";
     Some(Finding::warning(CHECK, detail, advice).about(CHECK, name))
+}
+
+/// Reports a socket proxy that forbids `/info`. A registrator without `--node` waits for that response, and has no status
+/// meanwhile. It is only a note if anything is registered.
+pub(super) async fn forbidden(host: &str, keys: &Keys) -> Option<Finding> {
+    let socket = host.strip_prefix("unix://")?;
+    let response = client(Path::new(socket))
+        .get("/info", REQUEST_TIMEOUT)
+        .await;
+    (response.ok()?.status == 403).then_some(())?;
+    let detail = format!("{socket} forbids GET /info, which a registrator without --node needs");
+    let is_empty = keys.registrators.is_empty() && keys.records.is_empty();
+    Some(if is_empty && keys.unread.is_empty() {
+        let advice = "allow that path in the socket proxy, or start the registrator with --node";
+        Finding::warning(CHECK, detail, advice)
+    } else {
+        Finding::ok(CHECK, format!("note: {detail}"))
+    })
 }
 
 /// The running containers as the engine lists them. Empty if it cannot be asked.
@@ -149,6 +167,29 @@ mod tests {
         assert_eq!(state_of("new"), Severity::Skipped);
         let forbidden = evaluate(Path::new("/s"), 403, b"<html>");
         assert!(forbidden.detail.contains("403"), "{forbidden}");
+    }
+
+    #[tokio::test]
+    async fn a_forbidden_info_is_a_warning_only_while_no_registrator_runs() {
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("proxy.sock");
+        let listener = tokio::net::UnixListener::bind(&path).unwrap();
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
+                let response = b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n";
+                stream.write_all(response).await.unwrap();
+            }
+        });
+        let (host, mut keys) = (format!("unix://{}", path.display()), Keys::default());
+        for expected in [Severity::Warning, Severity::Ok] {
+            let found = forbidden(&host, &keys).await.unwrap();
+            assert_eq!(found.state, expected, "{found}");
+            assert!(found.detail.contains("GET /info"), "{found}");
+            keys.registrators
+                .push(catalog::agent::Registrator::default());
+        }
     }
 
     #[tokio::test]

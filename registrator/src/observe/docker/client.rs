@@ -45,7 +45,11 @@ impl Client {
     where
         F: Future<Output = Result<Response<Incoming>, Error>> + Send + 'static,
     {
-        let transport: Arc<Transport> = Arc::new(move |request| send(request).boxed());
+        let transport: Arc<Transport> = Arc::new(move |request| {
+            let call = format!("{} {}", request.method(), request.uri().path());
+            let response = send(request);
+            async move { name_forbidden_call(&call, response.await?) }.boxed()
+        });
         let shared = Arc::clone(&transport);
         let library = Docker::connect_with_custom_transport(
             move |request: BollardRequest| shared(request),
@@ -129,6 +133,22 @@ impl Client {
             .try_flatten()
             .boxed()
     }
+}
+
+/// A socket proxy refuses with a page that does not say what it has refused. The engine's own refusals are JSON.
+fn name_forbidden_call(
+    call: &str,
+    response: Response<Incoming>,
+) -> Result<Response<Incoming>, Error> {
+    let kind = response.headers().get(hyper::header::CONTENT_TYPE);
+    let is_json = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/json"));
+    if response.status() != hyper::StatusCode::FORBIDDEN || is_json {
+        return Ok(response);
+    }
+    Err(Error::DockerResponseServerError {
+        status_code: response.status().as_u16(),
+        message: format!("the socket proxy forbids {call}: allow it there"),
+    })
 }
 
 async fn collect(body: Incoming) -> Result<Bytes, Error> {

@@ -39,7 +39,7 @@ pub(super) fn client(path: &Path, response_timeout: Duration) -> Result<Client, 
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use std::convert::Infallible;
     use std::future::{pending, ready};
 
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     /// Responds with the number of the connection. The first `stalled` connections never get a response.
-    fn serve(path: &Path, stalled: usize) {
+    pub(crate) fn serve(path: &Path, stalled: usize) {
         let listener = UnixListener::bind(path).unwrap();
         tokio::spawn(async move {
             for number in 0.. {
@@ -78,6 +78,38 @@ mod tests {
             connections.insert(docker.ping().await.unwrap());
         }
         assert!(connections.len() <= 10, "{connections:?}");
+    }
+
+    #[tokio::test]
+    async fn a_socket_proxy_s_refusal_names_the_path_and_the_engine_s_keeps_its_message() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("engine.sock");
+        let listener = UnixListener::bind(&path).unwrap();
+        let refuse = |request: hyper::Request<_>| {
+            let (kind, body) = match request.uri().path() {
+                "/networks" => ("application/json", r#"{"message":"denied by a plugin"}"#),
+                _ => ("text/html", "<html><h1>403 Forbidden</h1></html>"),
+            };
+            let response = Response::builder().status(403).header("content-type", kind);
+            ready(response.body(body.to_owned()))
+        };
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                let stream = TokioIo::new(stream);
+                tokio::spawn(Builder::new().serve_connection(stream, service_fn(refuse)));
+            }
+        });
+        let docker = client(&path, Duration::from_secs(120)).unwrap();
+        for (path, expected) in [
+            ("/info", "the socket proxy forbids GET /info: allow it"),
+            ("/events?since=1", "forbids GET /events: allow it"),
+            ("/networks", "403: denied by a plugin"),
+        ] {
+            let error = docker.get(path).await.unwrap_err().to_string();
+            assert!(error.contains(expected), "{error}");
+        }
+        let error = docker.ping().await.unwrap_err().to_string();
+        assert!(error.contains("/_ping: allow it"), "{error}");
     }
 
     #[tokio::test]

@@ -43,7 +43,8 @@ const UPSTREAM_SOCKET: &str = "/tmp/docker.sock";
 const PODMAN_SOCKET: &str = "podman/podman.sock";
 
 /// Returns the default engine: Docker's socket, or else the first other known socket that exists.
-pub(super) fn default_host() -> String {
+#[must_use]
+pub fn default_host() -> String {
     let runtime = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
     let user_socket = runtime.map(|folder| folder.join(PODMAN_SOCKET));
     let root_socket = Path::new("/run").join(PODMAN_SOCKET);
