@@ -10,6 +10,10 @@ use serde::Serialize;
 
 use crate::rules::desired::{Evaluation, Outcome};
 
+/// The hint for a command that cannot read the store.
+pub const STORE_HINT: &str =
+    "check the store's address (--endpoints or MUSTER_ENDPOINTS), and the login if it needs one";
+
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Explanation {
     pub container: String,
@@ -21,6 +25,9 @@ pub struct Explanation {
     pub unsupported: Vec<String>,
     /// The last inspection or write error; cleared on success.
     pub last_error: Option<String>,
+    /// The registry could not be read, so the other fields say only what the command's own settings would register.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub registry_unread: bool,
     /// One entry per port and endpoint.
     pub ports: Vec<PortExplanation>,
 }
@@ -114,6 +121,7 @@ impl Explanation {
             warnings: evaluation.warnings.clone(),
             unsupported: evaluation.unsupported.clone(),
             last_error: None,
+            registry_unread: false,
             ports: ports.collect(),
         }
     }
@@ -134,8 +142,18 @@ impl Explanation {
                 words.replace(char::is_control, "\u{fffd}")
             );
         };
+        let skipped = if self.registry_unread {
+            line(
+                2,
+                "the registry cannot be read, so it is unknown what is registered, and with which flags the agent runs",
+            );
+            line(2, &format!("hint: {STORE_HINT}"));
+            "this command's flags would skip it"
+        } else {
+            "not registered"
+        };
         if let Some(reason) = &self.skipped {
-            line(2, &format!("not registered: {reason}"));
+            line(2, &format!("{skipped}: {reason}"));
         }
         for warning in &self.warnings {
             line(2, &format!("warning: {warning}"));
@@ -155,7 +173,7 @@ impl Explanation {
                     );
                 }
                 (.., Some(reason)) => {
-                    line(2, &format!("port {}: not registered: {reason}", port.port));
+                    line(2, &format!("port {}: {skipped}: {reason}", port.port));
                 }
                 _ => line(2, &format!("port {}", port.port)),
             }
@@ -169,6 +187,7 @@ impl Explanation {
                 let state = match (&key.stored, key.same) {
                     (_, true) => "in the store",
                     (Some(_), false) => "has another value in the store",
+                    (None, _) if self.registry_unread => "unknown",
                     (None, _) => "not in the store",
                 };
                 line(4, &format!("key {}: {state}", key.key));
@@ -191,6 +210,25 @@ mod tests {
     use crate::decide::agent::tests::web;
     use crate::rules::container::Port;
     use crate::rules::desired::{Rules, evaluate};
+
+    #[test]
+    fn an_unreadable_registry_is_never_reported_as_not_registered() {
+        let mut rules = Rules::new("n", vec![Layout::new(Kind::Registrator, "s")]);
+        for (internal, expected) in [
+            (false, "flags would skip it: it is not published"),
+            (true, ":80: unknown\n"),
+        ] {
+            rules.internal = internal;
+            let evaluation = evaluate(&web("a", 0), &rules, State::Up, "now");
+            let mut explanation = Explanation::new("a", "a", &evaluation, &BTreeMap::new());
+            explanation.registry_unread = true;
+            let text = explanation.to_text();
+            assert!(text.contains(expected), "{text}");
+            assert!(text.contains("MUSTER_ENDPOINTS"), "{text}");
+            assert!(!text.contains("not registered"), "{text}");
+            assert!(!text.contains("not in the store"), "{text}");
+        }
+    }
 
     #[test]
     fn explain_gives_a_reason_for_every_port() {

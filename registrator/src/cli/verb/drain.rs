@@ -22,9 +22,10 @@ use super::{EXIT_SUCCESS, VerbResult, front_ends};
 use crate::registry::OverrideStore;
 use crate::registry::override_store::read_active;
 use crate::rules::container::Container;
+use crate::rules::explain::STORE_HINT;
 use crate::rules::scheme::Scheme;
 use crate::settings::config::verbs::Verb;
-use crate::settings::config::{Args, Config};
+use crate::settings::config::{Args, Config, Registry};
 
 /// 50 ms between polls: an agent reacts within a few milliseconds.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -44,7 +45,13 @@ pub(super) async fn run(
     verb: Verb,
     operands: &[String],
 ) -> VerbResult {
-    let store = override_store(config).await?;
+    let store = override_store(config).await.map_err(|reason| {
+        if config.registry == Registry::Etcd {
+            format!("{reason}\nhint: {STORE_HINT}")
+        } else {
+            reason
+        }
+    })?;
     let store = &*store;
     if verb == Verb::Overrides {
         return list(store, args.json).await;

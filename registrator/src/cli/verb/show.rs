@@ -27,6 +27,7 @@ pub(super) async fn explain(config: &Config, name: &str, json: bool) -> VerbResu
     let stored = ready.and(stored);
     let current = stored.as_ref().cloned().unwrap_or_default();
     let mut explanation = Explanation::new(&container.name, &container.id, &evaluation, &current);
+    explanation.registry_unread = stored.is_err();
     explanation.last_error = match stored {
         Ok(_) => running_agent::refusal(config, &inspector.rules.node, &container.name).await,
         Err(error) => Some(error),
