@@ -15,6 +15,7 @@ pub use cli::verb::address::explain as explain_address;
 pub use cli::verb::clap_command as declared_verb;
 pub use cli::verb::main;
 pub use cli::verb::node;
+pub use cli::verb::own_proxy;
 pub use cli::verb::with_etcdctl_env as with_client_variables;
 pub use daemon::run::{Agent, StartError};
 pub use decide::status::Status;

@@ -1,7 +1,10 @@
 //! `muster explain`: dispatches a name to the right component.
 //! The registrator explains addresses and containers; the DNS server explains DNS names, and `grants.rs` the grants of a service.
+//! For a container or a service, the registrator's `own_proxy` then adds the steps that need no route.
 
 use std::process::ExitCode;
+
+use registrator::own_proxy::{self, Question};
 
 use crate::grants::{self, Explanation};
 
@@ -13,15 +16,20 @@ Examples:
   muster explain shop-web-1              a container of this host, and each of its routes
   muster explain shop.muster.internal    a DNS name; `shop` is enough if no container has that name
   muster explain shop-db                 a service that containers call: its instances and grants, or how to grant it
+  muster explain web --connect           why your own proxy does not reach a service; run it where the proxy runs
 
-An address is checked with one GET through each front end.
+An address is checked with one GET through each front end. A service's name needs no engine.
 Without --endpoints, the ETCDCTL_… variables apply, and then the MUSTER_… ones.
 
 Exit statuses: 0 all steps pass, 1 a step fails or the store is unreachable, 2 usage error.")]
 pub struct Args {
-    /// An address or URL, a container, or a DNS name
+    /// An address or URL, a container, a service, or a DNS name
     #[arg(value_name = "NAME")]
     name: String,
+    /// Also open one TCP connection to each instance of the container or service. Some databases block clients that connect and
+    /// leave
+    #[arg(long)]
+    connect: bool,
     /// Container engine whose labels are checked [default: unix:///var/run/docker.sock]
     #[arg(long, value_name = "URL", env = "DOCKER_HOST")]
     docker_host: Option<String>,
@@ -36,6 +44,7 @@ pub struct Args {
 pub async fn run(args: Args, name_in_fleet: Option<String>) -> ExitCode {
     let Args {
         name,
+        connect,
         docker_host,
         node,
         registry,
@@ -48,29 +57,58 @@ pub async fn run(args: Args, name_in_fleet: Option<String>) -> ExitCode {
         connection: registry.connection.without_stray_password(),
         ..registrator::Args::default()
     });
+    let node = (flags.node.clone().or(name_in_fleet)).unwrap_or_else(store_ctl::process::host);
     let is_address = !is_dns_name && name.contains(['.', '/']);
     let explained = match is_dns_name {
         true => None,
         false => Box::pin(registrator::explain_address(&flags, &name)).await,
     };
-    if let Some(status) = explained.filter(|_| is_address) {
-        return status;
-    }
     let service = name.split('.').next().unwrap_or_default();
-    let calls = Box::pin(calls(&flags, service, name_in_fleet)).await;
-    if let Some(Explanation::Granted(steps, passes)) = calls.as_ref().filter(|_| !is_dns_name) {
-        print!("{steps}");
-        return ExitCode::from(u8::from(!passes));
-    }
-    if let Some(status) = explained {
+    let calls = if is_address && explained.is_some() {
+        None
+    } else {
+        Box::pin(calls(&flags, service, &node)).await
+    };
+    let is_granted = matches!(calls, Some(Explanation::Granted(..)));
+    let status = match (calls, explained) {
+        (Some(Explanation::Granted(steps, passes)), _) if !is_dns_name => {
+            print!("{steps}");
+            ExitCode::from(u8::from(!passes))
+        }
+        (_, Some(status)) => status,
+        (calls, None) => {
+            let registry = dns::RegistryArgs {
+                domain: registry.domain,
+                prefix: flags.prefix.clone(),
+                connection: flags.connection.clone(),
+            };
+            explain_in_dns(&registry, &name, calls).await
+        }
+    };
+    if is_dns_name && !connect {
         return status;
     }
-    let registry = dns::RegistryArgs {
-        domain: registry.domain,
-        prefix: flags.prefix,
-        connection: flags.connection,
+    let question = Question {
+        name: if is_dns_name { service } else { &name },
+        node: &node,
+        connect,
+        is_granted,
+        is_address: explained.is_some(),
     };
-    let status = dns::explain(&registry, &name).await;
+    let has_failed = own_proxy::explain(&flags, &question).await;
+    if has_failed && status == ExitCode::SUCCESS {
+        ExitCode::FAILURE
+    } else {
+        status
+    }
+}
+
+async fn explain_in_dns(
+    registry: &dns::RegistryArgs,
+    name: &str,
+    calls: Option<Explanation>,
+) -> ExitCode {
+    let status = dns::explain(registry, name).await;
     match calls {
         Some(Explanation::Advice(text, is_here)) if !is_here || status != ExitCode::SUCCESS => {
             print!("{text}");
@@ -84,20 +122,11 @@ pub async fn run(args: Args, name_in_fleet: Option<String>) -> ExitCode {
 }
 
 /// The other steps report a store that cannot be reached.
-async fn calls(
-    flags: &registrator::Args,
-    service: &str,
-    name_in_fleet: Option<String>,
-) -> Option<Explanation> {
+async fn calls(flags: &registrator::Args, service: &str, own: &str) -> Option<Explanation> {
     let connection = flags.connection.clone().with_variables();
     let store = connection
         .clone()
         .load(connection.parse_endpoints().ok()?)
         .ok()?;
-    let own = flags
-        .node
-        .clone()
-        .or(name_in_fleet)
-        .unwrap_or_else(store_ctl::process::host);
-    grants::explain(&store, service, &own).await
+    grants::explain(&store, service, own).await
 }

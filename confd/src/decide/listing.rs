@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::agent::Listing;
+use catalog::agent::{CONTENTS_MAX, Contents, Listing};
 use store_client::mirror::Snapshot;
 
 use crate::decide::reload::Driver;
@@ -158,6 +158,27 @@ impl Files {
         (listing, to_count)
     }
 
+    /// What the running file has of its records. `None` if they would not fit into the status, which spares a large file the search.
+    pub(crate) fn contents(&self) -> Option<Contents> {
+        let running = self.running.as_ref()?;
+        if running.read.records.len() > CONTENTS_MAX {
+            return None;
+        }
+        let (mentions, mut contents) = (mentions(&running.text), Contents::default());
+        for (key, instance) in &running.read.records {
+            let Some(address) = instance.address else {
+                contents.unusable.insert(key.clone());
+                continue;
+            };
+            if instance.is_relayed {
+                contents.relayed.insert(key.clone());
+            } else if let Some(Mention::Server | Mention::Other) = mentions.get(&address) {
+                contents.addresses.insert(key.clone(), address);
+            }
+        }
+        Some(contents)
+    }
+
     /// For a stuck file from before confd's start: its servers that neither a record nor the newest render has.
     pub(crate) fn gone_from(&self, on_disk: &[u8]) -> BTreeSet<SocketAddr> {
         let Some(rendered) = &self.rendered else {
@@ -254,6 +275,23 @@ mod tests {
                 expected,
                 "{text}"
             );
+        }
+    }
+
+    #[test]
+    fn the_contents_have_the_addresses_that_are_in_use() {
+        for (text, is_listed) in [
+            ("server 10.0.0.1:80;", true),
+            (r#"[{"targets": ["10.0.0.1:80"]}]"#, true),
+            ("server 10.0.0.1:80 down;", false),
+            ("server 10.0.0.1:8080; # server 10.0.0.1:80;", false),
+        ] {
+            let files = Files {
+                running: Some(file(text, false)),
+                ..Files::default()
+            };
+            let addresses = files.contents().unwrap().addresses;
+            assert_eq!(addresses.contains_key("a"), is_listed, "{text}");
         }
     }
 

@@ -34,6 +34,9 @@ pub const LEFT_OUT_MAX: usize = 100;
 /// 100 withheld instances for each registrator, about 30 KiB. Those that are down come first.
 pub const WITHHELD_MAX: usize = 100;
 
+/// 500 records in the [`Contents`] of all files of one confd, about 40 KiB.
+pub const CONTENTS_MAX: usize = 500;
+
 /// 32 certificates from files for each proxy, about 60 KiB.
 pub const CERTIFICATE_FILES_MAX: usize = 32;
 
@@ -244,6 +247,24 @@ pub struct Listing {
     /// The addresses in such a file whose instances are no longer registered.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub gone: BTreeSet<SocketAddr>,
+    /// Absent if the file is not known, or beyond [`CONTENTS_MAX`]. Version 0.5 writes none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub contents: Option<Contents>,
+}
+
+/// What the file that a service runs on has of the records that its template has read, by their keys. For `muster explain`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Contents {
+    /// The file has these addresses, and not as disabled servers.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub addresses: BTreeMap<String, SocketAddr>,
+    /// The template got the relay's address for them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub relayed: BTreeSet<String>,
+    /// This host does not connect to their addresses.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unusable: BTreeSet<String>,
 }
 
 /// Status of one confd resource.

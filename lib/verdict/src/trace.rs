@@ -4,6 +4,7 @@
 pub mod additions;
 mod calls;
 mod front_ends;
+pub mod instances;
 pub mod relays;
 mod traffic;
 

@@ -13,6 +13,7 @@ mod migration;
 mod networks;
 pub mod node;
 mod offline;
+pub mod own_proxy;
 mod relays;
 mod running_agent;
 mod show;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use catalog::agent::Listing;
+use catalog::agent::{CONTENTS_MAX, Listing};
 
 use crate::daemon::status::Status;
 use crate::decide::listing::{Files, Reload};
@@ -56,9 +56,19 @@ impl Listings {
     }
 
     pub(super) fn by_resource(&self) -> BTreeMap<String, Listing> {
-        let all = self.0.iter();
-        all.map(|(name, one)| (name.clone(), one.published()))
-            .collect()
+        let (mut listings, mut room) = (BTreeMap::new(), CONTENTS_MAX);
+        for (name, tracked) in &self.0 {
+            let mut listing = tracked.published();
+            let size = listing.contents.as_ref().map_or(0, |contents| {
+                contents.addresses.len() + contents.relayed.len() + contents.unusable.len()
+            });
+            match room.checked_sub(size) {
+                Some(rest) => room = rest,
+                None => listing.contents = None,
+            }
+            listings.insert(name.clone(), listing);
+        }
+        listings
     }
 }
 
@@ -66,6 +76,7 @@ impl Tracked {
     async fn adopt(&mut self, files: &Files, dest: String) {
         let (listing, to_count) = files.listing();
         self.listing = listing;
+        self.listing.contents = files.contents();
         if files.is_stuck
             && files.running.is_none()
             && let Ok(Ok(on_disk)) = tokio::task::spawn_blocking(|| std::fs::read(dest)).await
@@ -145,4 +156,26 @@ pub(super) fn files(status: &Status) -> Vec<(String, String, Files)> {
             .map(|files| (one.name.clone(), one.dest.clone(), files))
     })
     .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use catalog::agent::Contents;
+
+    use super::*;
+
+    #[test]
+    fn the_contents_of_all_files_share_one_limit() {
+        let mut listings = Listings::default();
+        for (name, count) in [("a", CONTENTS_MAX - 1), ("b", 2), ("c", 1)] {
+            let tracked = listings.0.entry(name.to_owned()).or_default();
+            tracked.listing.contents = Some(Contents {
+                relayed: (0..count).map(|number| number.to_string()).collect(),
+                ..Contents::default()
+            });
+        }
+        let published = listings.by_resource();
+        let has_contents = ["a", "b", "c"].map(|name| published[name].contents.is_some());
+        assert_eq!(has_contents, [true, false, true]);
+    }
 }

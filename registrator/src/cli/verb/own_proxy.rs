@@ -1,0 +1,258 @@
+//! The last part of `muster explain` for a container or a service: reads the records and confd's statuses, and connects if asked.
+//! `verdict::trace::instances` has the steps. A service needs no engine, so this also runs in the container of a proxy.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use catalog::agent::{Agent, CONFD_PREFIX, Confd, REGISTRATOR_PREFIX};
+use catalog::instance::{LABEL_BYTES_MAX, label};
+use catalog::layout::{Kind, Layout, ParsedInstance};
+use catalog::reach::{Place, Source, Standing};
+use futures::{StreamExt as _, stream};
+use tokio::io::AsyncReadExt as _;
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+use verdict::trace::Trace;
+use verdict::trace::instances::{Connection, Instance};
+
+use super::inspector::{Inspector, override_store};
+use super::running_agent;
+use super::show::printable;
+use crate::registry::OverrideStore;
+use crate::settings::config::{Args, Config};
+
+/// 3 s: time for two lost SYN packets.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// 300 ms: an engine that forwards a published port closes the connection within milliseconds if the container refuses it.
+const CLOSE_WAIT: Duration = Duration::from_millis(300);
+/// 64 connections at once, far below the usual limit of 1,024 open files. The others wait.
+const CONNECTIONS_MAX: usize = 64;
+
+/// What `muster explain` was asked.
+pub struct Question<'a> {
+    /// A container of this host, or a service.
+    pub name: &'a str,
+    /// This host's name in records.
+    pub node: &'a str,
+    pub connect: bool,
+    /// The earlier steps have explained the way through a grant.
+    pub is_granted: bool,
+    /// The earlier steps have taken the name for an address, unless a container has it.
+    pub is_address: bool,
+}
+
+/// Prints the steps, and returns whether a connection that was asked for has failed or could not be tried.
+pub async fn explain(args: &Args, question: &Question<'_>) -> bool {
+    // The earlier steps have reported invalid settings, and a store that does not answer.
+    let trace = Box::pin(trace(args, question)).await;
+    let Some(trace) = trace else {
+        return question.connect;
+    };
+    if !trace.text.is_empty() {
+        let name = printable(question.name);
+        print!("\n{name}, as your own proxy sees it\n{}", trace.text);
+    }
+    trace.has_failed
+}
+
+async fn trace(args: &Args, question: &Question<'_>) -> Option<Trace> {
+    let config = Config::resolve(args).ok()?;
+    let (name, mut trace) = (question.name, Trace::default());
+    let container = if name.contains(['/', ':']) {
+        None
+    } else {
+        Inspector::find_container(&config, name).await.ok()
+    };
+    // The engine would also match a short name such as `db` as an id prefix.
+    let container = container.filter(|(_, found)| found.name == name || name.len() >= 12);
+    if container.is_none() && question.is_address {
+        if question.connect {
+            eprintln!(
+                "note: --connect applies to a container or a service; an address always gets a request"
+            );
+        }
+        return Some(trace);
+    }
+    let store = override_store(&config).await.ok()?;
+    let config = running_agent::merge(args, config).await.0;
+    let all = registered(&config, &*store).await?;
+    let instances = match &container {
+        Some((inspector, container)) => {
+            // A plain entry has only its id, which usually names the host and the container.
+            let node = config.node.as_ref().unwrap_or(&inspector.rules.node);
+            let prefix = format!("{node}:{}:", container.name);
+            select(&all, |found| match container_of(found) {
+                Some((id, _)) => id == container.id,
+                None => found.id.starts_with(&prefix),
+            })
+        }
+        None => select(&all, |found| is_service(&found.name, name)),
+    };
+    let statuses = store.read_prefix(CONFD_PREFIX).await.ok();
+    let confds = statuses.as_ref().map(confds);
+    let is_read = |instance: &Instance| instance.is_read_by(confds.as_deref().unwrap_or_default());
+    let has_route = |instance: &Instance| {
+        (instance.record.as_ref()).is_some_and(|record| !record.routes.is_empty())
+    };
+    // The steps before these have said enough about a service that no custom template reads.
+    let is_answered =
+        (question.is_granted || instances.iter().any(has_route)) && !instances.iter().any(is_read);
+    if is_answered && !question.connect {
+        return Some(trace);
+    }
+    instances.iter().for_each(|instance| trace.record(instance));
+    if container.is_none() {
+        trace_withheld(&mut trace, &*store, name).await;
+        if instances.is_empty() {
+            trace_container_name(&mut trace, &all, name);
+        }
+    }
+    if instances.is_empty() {
+        if question.connect {
+            let hint = "the lines above say why; `muster services` lists the records";
+            trace.fail::<()>("connection", "there is no record to connect to", hint);
+        }
+        return Some(trace);
+    }
+    if question.connect {
+        trace_connections(&mut trace, &instances, &place::here(question.node)).await;
+    } else {
+        let text = "not checked: add --connect, and run this where your proxy runs";
+        trace.note("connection", text);
+    }
+    match confds {
+        _ if is_answered => {}
+        Some(confds) => trace.files(&instances, &confds),
+        None => trace.note("file", format!("not checked: cannot read {CONFD_PREFIX}")),
+    }
+    Some(trace)
+}
+
+/// The entries of the layouts `native` and `registrator`, by key. Without an engine the agent's layouts are unknown, so each
+/// prefix is read as both.
+async fn registered(
+    config: &Config,
+    store: &dyn OverrideStore,
+) -> Option<BTreeMap<String, ParsedInstance>> {
+    const KINDS: [Kind; 2] = [Kind::Native, Kind::Registrator];
+    let mut all = BTreeMap::new();
+    let layouts = config.rules.layouts.iter();
+    for layout in layouts.filter(|layout| KINDS.contains(&layout.kind())) {
+        let readers = KINDS.map(|kind| Layout::new(kind, &layout.root()));
+        for (key, value) in store.read_prefix(&layout.root()).await.ok()? {
+            let found = (readers.iter()).find_map(|reader| reader.read(&key, &value).ok());
+            all.extend(found.map(|found| (key, found)));
+        }
+    }
+    Some(all)
+}
+
+/// Leaves out request queues, and the plain entry of an instance that also has a record.
+fn select(
+    all: &BTreeMap<String, ParsedInstance>,
+    is_wanted: impl Fn(&ParsedInstance) -> bool,
+) -> Vec<Instance> {
+    let wanted = all.iter().filter(|(_, found)| is_wanted(found));
+    let wanted: Vec<_> = wanted.collect();
+    let has_record =
+        |id: &str| (wanted.iter()).any(|(_, other)| other.record.is_some() && other.id == id);
+    let shown = wanted.iter().filter(|(_, found)| match &found.record {
+        Some(record) => !record.is_stand_in(),
+        None => !has_record(&found.id),
+    });
+    shown
+        .map(|(key, found)| Instance {
+            key: (*key).clone(),
+            address: SocketAddr::new(found.address, found.port),
+            record: found.record.clone(),
+        })
+        .collect()
+}
+
+/// The id and the name.
+fn container_of(found: &ParsedInstance) -> Option<(&str, &str)> {
+    let container = found.record.as_ref()?.container.as_ref()?;
+    Some((&container.id, &container.name))
+}
+
+/// As in DNS, `shop-web` also finds `Shop_Web`.
+fn is_service(service: &str, name: &str) -> bool {
+    service == name || label(service, LABEL_BYTES_MAX).eq_ignore_ascii_case(name)
+}
+
+fn confds(statuses: &BTreeMap<String, Vec<u8>>) -> Vec<Confd> {
+    let agents = statuses.values().filter_map(|json| Agent::from_json(json));
+    agents
+        .filter_map(|agent| match agent {
+            Agent::Confd(confd) => Some(confd),
+            Agent::Registrator(_) | Agent::Dns(_) => None,
+        })
+        .collect()
+}
+
+/// Adds the containers of the service that a registrator keeps out of the registry.
+async fn trace_withheld(trace: &mut Trace, store: &dyn OverrideStore, service: &str) {
+    let statuses = store.read_prefix(REGISTRATOR_PREFIX).await;
+    for json in statuses.unwrap_or_default().values() {
+        let Some(Agent::Registrator(status)) = Agent::from_json(json) else {
+            continue;
+        };
+        for withheld in &status.withheld {
+            if is_service(&withheld.service, service) {
+                trace.withheld(&status.node, withheld, true);
+            }
+        }
+    }
+}
+
+/// Names the service of a container that only the records know.
+fn trace_container_name(trace: &mut Trace, all: &BTreeMap<String, ParsedInstance>, name: &str) {
+    let is_named = |found: &&ParsedInstance| container_of(found).is_some_and(|own| own.1 == name);
+    if let Some(ParsedInstance { name: service, .. }) = all.values().find(is_named) {
+        let text = format!(
+            "{name} is a container of the service {service}; without its engine, run `muster explain {service}`"
+        );
+        trace.note("record", text);
+    }
+}
+
+async fn trace_connections(trace: &mut Trace, instances: &[Instance], here: &Place) {
+    let networks = place::networks();
+    let attempt = async |instance: &Instance| {
+        let refusal = instance.record.as_deref().and_then(|record| {
+            here.refusal(Source::of(record), Standing::Alone, record.address, || {
+                &networks[..]
+            })
+        });
+        if !instance.is_tcp() {
+            Connection::NotTcp
+        } else if refusal.is_some() {
+            Connection::OfAnotherHost
+        } else {
+            connect(instance.address).await
+        }
+    };
+    let attempts = stream::iter(instances.iter().map(attempt));
+    let connections: Vec<Connection> = attempts.buffered(CONNECTIONS_MAX).collect().await;
+    for (instance, connection) in instances.iter().zip(&connections) {
+        trace.connection(instance, connection, here.is_container);
+    }
+}
+
+/// Opens one connection, sends nothing, and closes it.
+async fn connect(address: SocketAddr) -> Connection {
+    match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+        Ok(Ok(mut stream)) => match timeout(CLOSE_WAIT, stream.read(&mut [0])).await {
+            Ok(Ok(0) | Err(_)) => Connection::Closed,
+            Ok(Ok(_)) | Err(_) => Connection::Accepted,
+        },
+        Ok(Err(error)) => match error.kind() {
+            ErrorKind::ConnectionRefused => Connection::Refused,
+            ErrorKind::ConnectionReset => Connection::Closed,
+            _ => Connection::Failed(error.to_string()),
+        },
+        Err(_) => Connection::TimedOut(CONNECT_TIMEOUT),
+    }
+}
