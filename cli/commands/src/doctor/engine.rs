@@ -114,7 +114,7 @@ fn connect_finding(path: &Path, cause: &std::io::Error) -> Finding {
             let group = group.map_or_else(|_| "GROUP".to_owned(), |group| group.to_string());
             format!(
                 "the socket belongs to group {group}: add this user to it (usermod -aG, SupplementaryGroups=, \
-                 docker run --group-add {group})"
+                 docker run --group-add {group}, or `group_add: [\"{group}\"]` in a Compose file)"
             )
         }
         _ => "start the engine, mount its socket there, or set --docker-host".to_owned(),
