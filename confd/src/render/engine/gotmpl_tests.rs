@@ -117,6 +117,29 @@ fn shown(error: &TemplateError) -> String {
     }
 }
 
+#[test]
+fn only_the_engine_consul_template_reads_patterns_as_go_does() {
+    let text = |engine, template| {
+        let rendered = render_with(engine, &[("t.tmpl", template)]);
+        String::from_utf8(rendered.result.unwrap()).unwrap()
+    };
+    let matches = r#"{{regexMatch `^\w$` "é"}}"#;
+    assert_eq!(text(EngineName::ConsulTemplate, matches), "false");
+    assert_eq!(text(EngineName::GoTemplates, matches), "true");
+    let replaces = r#"{{"é-a" | regexReplaceAll `[^\w-.]` "_"}}"#;
+    assert_eq!(text(EngineName::ConsulTemplate, replaces), "_-a");
+}
+
+#[test]
+fn the_hint_for_a_missing_key_of_consul_template_names_the_setting() {
+    let rendered = render_with(
+        EngineName::ConsulTemplate,
+        &[("t.tmpl", r#"{{key "gone"}}"#)],
+    );
+    let error = shown(&rendered.result.unwrap_err());
+    assert!(error.contains(r#"missing_keys: {default: ""}"#), "{error}");
+}
+
 /// The Go template, the Tera template (empty if the feature exists only in Go), and the output of both.
 const BOTH: &[(&str, &str, &str)] = &[
     (

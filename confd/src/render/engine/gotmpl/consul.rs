@@ -1,7 +1,9 @@
 //! Pure: The dialect of consul-template 0.41: Go's language with other functions than confd's.
-//! `services.rs` reads records, `keys.rs` reads keys, `scratch.rs` holds a render's values, and `values.rs` computes.
+//! `services.rs` reads records, `keys.rs` reads keys, `scratch.rs` holds a render's values, `patterns.rs` matches
+//! regular expressions, and `values.rs` computes.
 
 mod keys;
+mod patterns;
 mod scratch;
 mod services;
 mod values;
@@ -34,6 +36,7 @@ const STRINGS: &[Type] = &[Type::String, Type::String];
 pub(super) static FUNCTIONS: LazyLock<Arc<Functions>> = LazyLock::new(|| {
     let tables = [
         keys::FUNCTIONS,
+        patterns::FUNCTIONS,
         scratch::FUNCTIONS,
         services::FUNCTIONS,
         values::FUNCTIONS,
@@ -46,7 +49,6 @@ pub(super) static FUNCTIONS: LazyLock<Arc<Functions>> = LazyLock::new(|| {
     for (name, confd_name) in [
         ("base64Decode", "base64Decode"),
         ("base64Encode", "base64Encode"),
-        ("regexMatch", "regexMatch"),
         ("sha256Hex", "sha256sum"),
         ("toJSON", "toJson"),
         ("toJSONPretty", "toPrettyJson"),

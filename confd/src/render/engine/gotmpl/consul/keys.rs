@@ -67,7 +67,8 @@ fn key(args: &Arguments<'_>) -> Result {
     let pair = read(|reader| reader.get(&path)).map_err(|failure| {
         error_with_hint(
             failure.message,
-            "the resource's `keys` must include it; use keyOrDefault if the key is optional",
+            "the resource's `keys` must include it. For an optional key, use keyOrDefault; to read every missing key as \
+             empty, add `missing_keys: {default: \"\"}` to the resource",
         )
     })?;
     Ok((&*pair.value).into())

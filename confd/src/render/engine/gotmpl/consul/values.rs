@@ -73,14 +73,6 @@ pub(super) const FUNCTIONS: &[Function] = &[
         limits::reserve_replace(&text, &old, &new, usize::MAX)?;
         Ok(string(text.replace(&*old, &new)))
     }),
-    function("regexReplaceAll", THREE_STRINGS, |args| {
-        let regex = text::regex(&args.text(0)?)?;
-        Ok(string(text::regex_replace(
-            &regex,
-            &args.text(2)?,
-            &args.text(1)?,
-        )?))
-    }),
     function("trim", STRINGS, |args| {
         let chars = args.text(0)?;
         Ok(string(
