@@ -5,6 +5,7 @@ pub(crate) mod background;
 pub mod command;
 pub mod disk;
 pub(crate) mod drivers;
+pub(crate) mod edits;
 pub(crate) mod faults;
 pub mod files;
 pub(crate) mod generations;

@@ -421,6 +421,40 @@ async fn missing_keys_keep_is_ready_only_once_the_file_exists() {
 }
 
 #[tokio::test]
+async fn an_edit_by_hand_is_kept_before_it_is_overwritten() {
+    let fixture = Fixture::new();
+    for (name, extra) in [("plain", ""), ("served", "reload_cmd: 'true'")] {
+        fixture.template(name, "{{ getv(key='/a') }}");
+        fixture.resource(name, extra);
+    }
+    let apply = async |agent: &Agent, value: &str| {
+        fixture.memory.put(&[("/a", value)]);
+        let hash = crate::render::hash::ContentHash::of(value.as_bytes()).to_string();
+        wait_for(agent, value, |status| {
+            let mut hashes = status.resources.iter().map(|file| &file.reloaded);
+            status.ready && hashes.all(|reloaded| reloaded.as_ref() == Some(&hash))
+        })
+        .await;
+    };
+    let agent = fixture.start().await;
+    apply(&agent, "1").await;
+    apply(&agent, "2").await;
+    fixture.write("out/plain", "edited while running");
+    apply(&agent, "3").await;
+    agent.stop().await;
+    fixture.write("out/served", "edited while stopped");
+    let agent = fixture.start().await;
+    apply(&agent, "4").await;
+    agent.stop().await;
+    let copies = names(&fixture.path("state/edited")).into_iter();
+    let copies: Vec<String> = copies
+        .map(|name| fixture.read(&format!("state/edited/{name}")))
+        .collect();
+    assert_eq!(copies, ["edited while running", "edited while stopped"]);
+    assert_eq!(names(&fixture.path("out")), ["plain", "served"]);
+}
+
+#[tokio::test]
 async fn a_command_that_hangs_is_killed_and_the_others_go_on() {
     let fixture = Fixture::new();
     fixture.template("slow", "x");

@@ -6,6 +6,7 @@ mod exec;
 mod haproxy;
 mod http;
 mod in_flight;
+mod includes;
 mod peers;
 mod process;
 
@@ -15,6 +16,7 @@ pub(crate) use self::containers::container_warnings;
 pub(crate) use self::exec::Running;
 pub(crate) use self::http::{inspect, start, status};
 pub(crate) use self::in_flight::{in_flight, relayed_in_flight};
+pub(crate) use self::includes::Includes;
 pub(crate) use self::peers::request_peers;
 pub(crate) use self::process::{nginx_master, signal_number};
 use crate::decide::agent::Fault;

@@ -51,6 +51,10 @@ impl StateFile {
         }
     }
 
+    pub(crate) fn directory(&self) -> Option<&Path> {
+        self.path.as_deref()?.parent()
+    }
+
     /// Writes the state unless this version or a newer one has been written.
     pub(crate) fn save(&self, manifest: &Manifest) -> io::Result<()> {
         let Some(path) = &self.path else {

@@ -25,6 +25,7 @@ use super::writer::{Subject, Writer};
 use crate::decide::agent::{Done, Effect, Fault, Output, Replaced};
 use crate::decide::resource::Resource;
 use crate::deliver::disk::Disk;
+use crate::deliver::drivers::Includes;
 use crate::deliver::files::Staged;
 use crate::deliver::generations::Generations;
 use crate::deliver::state::{self, StateFile};
@@ -97,6 +98,7 @@ pub(super) struct Jobs {
     notes: BTreeMap<String, BTreeSet<String>>,
     /// The warnings of each driver's last reload, by reload group.
     reload_warnings: BTreeMap<String, Vec<String>>,
+    includes: Arc<Includes>,
     /// The pass numbers of the running checks in which the `--exec` service just has to answer.
     answer_checks: BTreeSet<u64>,
     /// The pass numbers of the running restores that follow no rejection.
@@ -138,6 +140,7 @@ impl Jobs {
             grace: BTreeMap::new(),
             notes: BTreeMap::new(),
             reload_warnings: BTreeMap::new(),
+            includes: Arc::default(),
             answer_checks: BTreeSet::new(),
             planned_restores: BTreeSet::new(),
             ready: VecDeque::new(),
@@ -184,6 +187,12 @@ impl Jobs {
         self.renders_inline.retain(|name| exists(name));
         self.grace.retain(|name, _| exists(name));
         self.notes.retain(|name, _| exists(name));
+        let parts = self
+            .versions
+            .all()
+            .flat_map(|compiled| compiled.resource.parts());
+        self.includes
+            .retain(&parts.map(|part| &part.dest).collect());
     }
 
     /// Cancels the running renders of these resources after their grace period.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use store_client::mirror::Snapshot;
 
-use super::{INLINE_RENDER_TIMEOUT, Job, Jobs, run_timed};
+use super::{INLINE_RENDER_TIMEOUT, Job, Jobs, Storage, run_timed};
 use crate::daemon::run::listeners::Delivery;
 use crate::daemon::run::preview::print_diff;
 use crate::daemon::run::render_timer::{GRACE_MIN, PassTimer};
@@ -172,6 +172,7 @@ impl Jobs {
             return self.fail_without_pass(name, pass, Done::Staged);
         };
         let (disk, is_guarded) = (self.storage.disk.clone(), !self.accepts_loss);
+        let storage = self.storage.clone();
         let job = self.jobs.get(&name);
         let side_files = job.map(|job| job.side_files.clone()).unwrap_or_default();
         let await_writes = self.earlier_writes(&name);
@@ -188,6 +189,9 @@ impl Jobs {
                 }
                 staging::stage(&*disk, &resource, &text, is_guarded)
             });
+            if staged.as_ref().is_ok_and(Vec::is_empty) {
+                storage.edits.remember(&resource);
+            }
             match staged {
                 Ok(staged) => (Done::Staged(Ok(staged.is_empty())), staged),
                 Err(fault) => (Done::Staged(Err(fault)), Vec::new()),
@@ -225,18 +229,23 @@ impl Jobs {
             }
             let disk = &*storage.disk;
             let replaced = if resource.is_removed() {
-                files::remove(disk, &resource.dest).map(|()| Replaced::default())
+                let remove = || files::remove(disk, &resource.dest);
+                (storage.edits.overwrite(&resource, remove)).map(|()| Replaced::default())
             } else {
                 let keep = || storage.save_original(&resource);
                 let original = keeps_original.then(keep).flatten();
                 let is_missing =
                     |part: &Resource| matches!(files::is_missing(disk, &part.dest), Ok(true));
                 let is_created = keeps_original && resource.parts().iter().all(is_missing);
-                staging::replace(disk, &resource, &staged).map(|notes| Replaced {
-                    notes,
-                    original,
-                    is_created,
-                })
+                let replace = || staging::replace(disk, &resource, &staged);
+                storage
+                    .edits
+                    .overwrite(&resource, replace)
+                    .map(|notes| Replaced {
+                        notes,
+                        original,
+                        is_created,
+                    })
             };
             (Done::Replaced(replaced.map_err(Fault::from)), Vec::new())
         });
@@ -261,10 +270,25 @@ impl Jobs {
         // Reads one small file inline. Without the copy, the driver does a full reload.
         let running = running.and_then(|hash| self.storage.generations.content(hash).ok());
         let exec = self.exec.clone();
-        let (dests, reaches_fleet) = self.files_of_containers(&resource);
+        let (dests, reaches_fleet) = self.files_of_driver(&resource);
+        let includes = self.includes.clone();
         let reload = async move {
             let outcome = services::reload_or_start(&resource, running, exec).await;
             match (&outcome.0, &resource.reload) {
+                (Ok(()), Some(Driver::Nginx(nginx))) => {
+                    // Only logged: a problem in the status would change the result of `doctor --strict`.
+                    for dest in includes
+                        .find_unread(nginx, dests, resource.check_cmd_timeout)
+                        .await
+                    {
+                        tracing::warn!(
+                            hint = "include the file, or change dest; Debian's nginx includes conf.d/*.conf and sites-enabled/*",
+                            "nginx does not read {}, so the file has no effect",
+                            dest.display()
+                        );
+                    }
+                    outcome
+                }
                 (Ok(()), Some(driver)) if outcome.1.is_empty() => (
                     Ok(()),
                     drivers::container_warnings(driver, &dests, reaches_fleet)
@@ -277,9 +301,13 @@ impl Jobs {
         self.spawn(name, pass, Done::Reloaded, reload);
     }
 
-    /// With the driver `docker`: the files of all resources that share the reload, and whether one has `reach: fleet`.
-    fn files_of_containers(&self, resource: &Resource) -> (Vec<PathBuf>, bool) {
-        if !matches!(resource.reload, Some(Driver::Docker { .. })) {
+    /// With the drivers `docker` and `nginx`: the files of all resources that share the reload, and whether one has
+    /// `reach: fleet`.
+    fn files_of_driver(&self, resource: &Resource) -> (Vec<PathBuf>, bool) {
+        if !matches!(
+            resource.reload,
+            Some(Driver::Docker { .. } | Driver::Nginx(_))
+        ) {
             return (Vec::new(), false);
         }
         let all = self.versions.all().map(|compiled| &compiled.resource);
@@ -355,7 +383,8 @@ impl Jobs {
             }
             let save = || manifest.iter().for_each(|manifest| storage.save(manifest));
             let (disk, generations) = (&*storage.disk, &storage.generations);
-            let restored = copies::restore(disk, generations, &resource, content, save);
+            let restore = || copies::restore(disk, generations, &resource, content, save);
+            let restored = storage.edits.overwrite(&resource, restore);
             (Done::Restored(restored), Vec::new())
         });
     }
@@ -364,9 +393,9 @@ impl Jobs {
         let Some(resource) = self.resource(&name) else {
             return self.fail_without_pass(name, pass, Done::Withdrawn);
         };
-        let disk = self.storage.disk.clone();
+        let storage = self.storage.clone();
         self.spawn_blocking(name, pass, move || {
-            (Done::Withdrawn(remove(&*disk, &resource)), Vec::new())
+            (Done::Withdrawn(remove(&storage, &resource)), Vec::new())
         });
     }
 
@@ -377,11 +406,12 @@ impl Jobs {
         };
         let (disk, generations) = (&*self.storage.disk, &self.storage.generations);
         let Some(content) = last.content else {
-            return remove(disk, &resource).is_ok();
+            return remove(&self.storage, &resource).is_ok();
         };
         let exists = |part: &Resource| matches!(files::is_missing(disk, &part.dest), Ok(false));
+        let restore = || copies::restore(disk, generations, &resource, content, || ());
         (last.is_newest && resource.parts().iter().all(exists))
-            || copies::restore(disk, generations, &resource, content, || ()).is_ok()
+            || self.storage.edits.overwrite(&resource, restore).is_ok()
     }
 
     pub(super) fn save_copy(
@@ -453,9 +483,10 @@ impl Jobs {
     }
 }
 
-fn remove(disk: &dyn Disk, resource: &Resource) -> Result<(), Fault> {
+fn remove(storage: &Storage, resource: &Resource) -> Result<(), Fault> {
     let mut parts = resource.parts().iter();
-    Ok(parts.try_for_each(|part| files::remove(disk, &part.dest))?)
+    let remove = || parts.try_for_each(|part| files::remove(&*storage.disk, &part.dest));
+    Ok(storage.edits.overwrite(resource, remove)?)
 }
 
 fn deliver(relay: Option<&Delivery>, name: &str, render: impl Fn() -> Done) -> Done {

@@ -10,6 +10,7 @@ use crate::daemon::run::copies;
 use crate::decide::plan::Manifest;
 use crate::decide::resource::Resource;
 use crate::deliver::disk::Disk;
+use crate::deliver::edits::Edits;
 use crate::deliver::generations::Generations;
 use crate::deliver::state::StateFile;
 use crate::render::hash::ContentHash;
@@ -18,6 +19,7 @@ pub(super) struct Storage {
     pub(super) disk: Arc<dyn Disk>,
     state: Arc<StateFile>,
     pub(super) generations: Generations,
+    pub(super) edits: Edits,
     /// The copies of original files that no list of rollback targets has named yet. An older list must not delete them.
     originals: Mutex<BTreeSet<ContentHash>>,
     /// The error of the last attempt to save the manifest.
@@ -31,6 +33,7 @@ impl Storage {
         generations: Generations,
     ) -> Self {
         Self {
+            edits: Edits::open(state.directory()),
             disk,
             state,
             generations,

@@ -1,0 +1,155 @@
+//! Notices that a person or another program has changed a rendered file, and keeps a copy before confd overwrites it.
+//!
+//! The copies lie in the state folder, where no `include` of a service finds them. Only confd's user can read them, because
+//! they may contain secrets.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::decide::resource::Resource;
+use crate::deliver::state::StateFile;
+use crate::render::hash::ContentHash;
+
+/// Beyond this number, the oldest copy is deleted. Edits by hand are rare, and each is logged.
+const COPIES_MAX: usize = 20;
+
+type Hashes = BTreeMap<PathBuf, ContentHash>;
+
+#[derive(Debug)]
+pub(crate) struct Edits {
+    /// `None` without a state folder.
+    folder: Option<PathBuf>,
+    /// The content that this process left in each file.
+    written: Mutex<Hashes>,
+    /// The content that the previous process confirmed.
+    inherited: Hashes,
+}
+
+impl Edits {
+    pub(crate) fn open(state_dir: Option<&Path>) -> Self {
+        let manifest = StateFile::read(state_dir).unwrap_or_default();
+        let confirmed = manifest.records().filter_map(|(dest, record)| {
+            // Only a resource with a service has rollback targets, and saves the manifest at each change.
+            let hash = record.reloaded?;
+            let is_target = record.good.iter().any(|good| good.hash == hash);
+            is_target.then(|| (dest.clone(), hash))
+        });
+        Self {
+            folder: state_dir.map(|state_dir| state_dir.join("edited")),
+            written: Mutex::default(),
+            inherited: confirmed.collect(),
+        }
+    }
+
+    /// Keeps the resource's edited files, then calls `write`, which replaces or removes them.
+    pub(crate) fn overwrite<T>(&self, resource: &Resource, write: impl FnOnce() -> T) -> T {
+        for part in resource.parts() {
+            // The manifest has only one hash for all files of a set.
+            let inherited = self
+                .inherited
+                .get(&part.dest)
+                .filter(|_| !resource.is_set());
+            let expected = self.written().get(&part.dest).or(inherited).copied();
+            if let Some(expected) = expected
+                && let Some(content) = read(&part.dest)
+                && ContentHash::of(&content) != expected
+            {
+                let outcome = match self.keep(&part.dest, &content) {
+                    Ok(copy) => format!("the edited version is kept as {}", copy.display()),
+                    Err(error) => format!("the edited version cannot be kept: {error}"),
+                };
+                tracing::warn!(
+                    resource = %resource.name,
+                    hint = "make lasting changes in the template or the keys",
+                    "overwriting {}, which was edited after confd wrote it; {outcome}",
+                    part.dest.display(),
+                );
+            }
+        }
+        let result = write();
+        self.remember(resource);
+        result
+    }
+
+    /// Takes the current content of the resource's files as confd's own.
+    pub(crate) fn remember(&self, resource: &Resource) {
+        for part in resource.parts() {
+            match read(&part.dest).map(|content| ContentHash::of(&content)) {
+                Some(hash) => self.written().insert(part.dest.clone(), hash),
+                None => self.written().remove(&part.dest),
+            };
+        }
+    }
+
+    fn written(&self) -> MutexGuard<'_, Hashes> {
+        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn keep(&self, dest: &Path, content: &[u8]) -> io::Result<PathBuf> {
+        let folder = self.folder.as_ref();
+        let folder = folder.ok_or_else(|| io::Error::other("there is no state folder"))?;
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(folder)?;
+        let mut older: Vec<PathBuf> = fs::read_dir(folder)?
+            .flatten()
+            .map(|entry| entry.path())
+            .collect();
+        older.sort();
+        let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%S%.9fZ");
+        let name = dest.file_name().unwrap_or_default().display();
+        let copy = folder.join(format!("{time}-{name}.edited"));
+        let mut options = fs::OpenOptions::new();
+        options.write(true).create_new(true).mode(0o600);
+        options.open(&copy)?.write_all(content)?;
+        for surplus in older.iter().rev().skip(COPIES_MAX - 1) {
+            // The next copy tries again.
+            let _ = fs::remove_file(surplus);
+        }
+        Ok(copy)
+    }
+}
+
+/// `None` unless the path leads to a readable regular file.
+fn read(path: &Path) -> Option<Vec<u8>> {
+    path.is_file().then(|| fs::read(path).ok())?
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+    use crate::decide::resource;
+
+    #[test]
+    fn only_the_newest_copies_stay_and_they_are_private() {
+        let home = tempfile::tempdir().unwrap();
+        let dest = home.path().join("a.conf");
+        let text = format!("{{src: a.tera, dest: {}, keys: [/a]}}", dest.display());
+        let resource = resource::parse("a.yaml", &text, &Default::default()).unwrap();
+        let edits = Edits::open(Some(home.path()));
+        for number in 0..=COPIES_MAX + 2 {
+            fs::write(&dest, number.to_string()).unwrap();
+            edits
+                .overwrite(&resource, || fs::write(&dest, "rendered"))
+                .unwrap();
+        }
+        let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+        let folder = home.path().join("edited");
+        assert_eq!(mode(&folder), 0o700);
+        let mut kept = Vec::new();
+        for copy in fs::read_dir(folder).unwrap() {
+            let copy = copy.unwrap().path();
+            assert_eq!(mode(&copy), 0o600);
+            kept.push(fs::read_to_string(copy).unwrap().parse::<usize>().unwrap());
+        }
+        kept.sort_unstable();
+        assert_eq!(kept, (3..=COPIES_MAX + 2).collect::<Vec<_>>());
+    }
+}
