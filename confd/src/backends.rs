@@ -35,6 +35,7 @@ pub use self::file::{FileError, Files};
 pub(crate) use self::overlays::Overlays;
 pub use self::redis::Redis;
 pub use self::store::Store;
+pub(crate) use self::store::sample_keys;
 pub use self::vault::{Login, Vault};
 pub use self::zookeeper::ZooKeeper;
 

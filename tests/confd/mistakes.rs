@@ -70,6 +70,7 @@ fn each_mistake_is_named() {
         ("/services/web/a", &*record(1)),
         ("/services/shop-80/a", "127.0.0.1:1"),
         ("/app/color", "blue"),
+        ("shop/color", "red"),
     ] {
         let _ = store.client().run(&["put", key, value]);
     }

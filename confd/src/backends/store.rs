@@ -11,6 +11,7 @@ use std::time::Duration;
 use catalog::certificate::SERVED_PREFIX;
 use catalog::fleet::HOSTS_PREFIX;
 use catalog::route::lock;
+use etcd_client::GetOptions;
 use futures::future::OptionFuture;
 use store_client::backoff::Backoff;
 use store_client::connect;
@@ -26,6 +27,11 @@ use super::{Backend, Source, prefix};
 
 /// Backoff bounds for checking whether a denied range has become readable.
 const RECHECK: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(30));
+
+/// A sample only improves a warning, so it must not hold up the command.
+const SAMPLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Enough to get past the neighbours of a folder, such as `shop-old` before `shop/`.
+const SAMPLE_KEYS_MAX: i64 = 100;
 
 /// Mirrors key ranges of a store.
 #[derive(Debug, Clone)]
@@ -70,6 +76,28 @@ impl Source for Feed {
     fn status(&self) -> watch::Receiver<FeedStatus> {
         Self::status(self)
     }
+}
+
+/// The first keys that begin with each of `starts`. Keys that the store denies, or does not list in time, are left out.
+pub(crate) async fn sample_keys(options: &connect::Options, starts: &[String]) -> Vec<String> {
+    if starts.is_empty() {
+        return Vec::new();
+    }
+    let sample = async {
+        let connection = connect::Connector::new(options.clone()).connect().await;
+        let (mut client, mut keys) = (connection.ok()?.client, Vec::new());
+        for start in starts {
+            let names = GetOptions::new().with_prefix().with_keys_only();
+            let listed = client
+                .get(start.as_str(), Some(names.with_limit(SAMPLE_KEYS_MAX)))
+                .await;
+            let pairs = listed.iter().flat_map(|response| response.kvs());
+            keys.extend(pairs.filter_map(|pair| Some(pair.key_str().ok()?.to_owned())));
+        }
+        Some(keys)
+    };
+    let sampled = tokio::time::timeout(SAMPLE_TIMEOUT, sample).await;
+    sampled.ok().flatten().unwrap_or_default()
 }
 
 struct Follower {

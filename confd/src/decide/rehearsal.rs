@@ -170,7 +170,8 @@ fn unused_instances(resource: &Resource, keys: &Snapshot, reads: &ReadSet) -> Op
 /// Warns of the services that the resource's `keys` hide.
 fn outside_keys(resource: &Resource, reads: &ReadSet) -> Vec<String> {
     let scope = resource.scope();
-    let hidden = reads.entries().filter_map(|read| {
+    let wanted = reads.entries().filter(|read| !reads.is_tag_query(*read));
+    let hidden = wanted.filter_map(|read| {
         let (Read::Tree(path) | Read::Names(path)) = read else {
             return None;
         };

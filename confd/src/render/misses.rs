@@ -13,26 +13,44 @@ use crate::render::tree::Scope;
 /// A loop can miss once for each item. Later misses are not reported.
 const MISSES_MAX: usize = 10;
 
-/// `prefix` is the resource's.
-pub(crate) fn warnings(
+/// The starts of the keys that would have been found, had they been written without their leading slash. Such keys lie
+/// outside every resource's `keys`. `prefix` is the resource's.
+pub(crate) fn unslashed_starts(
     reads: &ReadSet,
     snapshot: &Snapshot,
     scope: &Scope,
     prefix: &str,
 ) -> Vec<String> {
-    let paths: BTreeSet<&str> = snapshot
-        .iter()
-        .filter_map(|(key, _)| scope.path(key))
-        .collect();
-    let misses = reads.entries().filter_map(|read| {
-        let start = match read {
-            Read::Pattern(glob) => glob.literal_prefix(),
-            Read::Key(path) | Read::Names(path) | Read::Tree(path) => path.to_owned(),
-        };
-        let is_found = starting(&paths, &start).any(|path| covers(&read, path));
-        (!is_found).then_some((read, start))
+    let misses = misses(reads, &paths(snapshot, scope)).into_iter();
+    let starts = misses.map(|(_, start)| {
+        format!("{prefix}{start}")
+            .trim_start_matches('/')
+            .to_owned()
     });
-    let warnings = misses.take(MISSES_MAX).filter_map(|(read, start)| {
+    starts.filter(|start| !start.is_empty()).collect()
+}
+
+/// `prefix` is the resource's, and `unslashed` has keys that begin with one of the [`unslashed_starts`].
+pub(crate) fn warnings(
+    reads: &ReadSet,
+    snapshot: &Snapshot,
+    scope: &Scope,
+    prefix: &str,
+    unslashed: &[String],
+) -> Vec<String> {
+    let paths = paths(snapshot, scope);
+    let misses = misses(reads, &paths).into_iter();
+    let warnings = misses.filter_map(|(read, start)| {
+        let is_meant = |key: &&String| {
+            let slashed = format!("/{key}");
+            scope.path(slashed.as_bytes()).is_some_and(|path| covers(&read, path))
+        };
+        if let Some(key) = unslashed.iter().find(is_meant) {
+            return Some(format!(
+                "there is no key /{key}, but there is {key}; confd reads only keys that start with a slash, so write \
+                 it as /{key}"
+            ));
+        }
         let path = start.trim_end_matches('/');
         let near = nearest_path(path, &paths);
         let inner = starting(&paths, &format!("{path}/"))
@@ -72,6 +90,25 @@ pub(crate) fn warnings(
         }
     });
     warnings.collect()
+}
+
+fn paths<'a>(snapshot: &'a Snapshot, scope: &Scope) -> BTreeSet<&'a str> {
+    let keys = snapshot.iter();
+    keys.filter_map(|(key, _)| scope.path(key)).collect()
+}
+
+/// The reads that found nothing, each with the text that a matching path begins with.
+fn misses<'a>(reads: &'a ReadSet, paths: &BTreeSet<&str>) -> Vec<(Read<'a>, String)> {
+    let wanted = reads.entries().filter(|read| !reads.is_tag_query(*read));
+    let misses = wanted.filter_map(|read| {
+        let start = match read {
+            Read::Pattern(glob) => glob.literal_prefix(),
+            Read::Key(path) | Read::Names(path) | Read::Tree(path) => path.to_owned(),
+        };
+        let is_found = starting(paths, &start).any(|path| covers(&read, path));
+        (!is_found).then_some((read, start))
+    });
+    misses.take(MISSES_MAX).collect()
 }
 
 fn starting<'a>(paths: &'a BTreeSet<&'a str>, start: &'a str) -> impl Iterator<Item = &'a str> {

@@ -17,6 +17,11 @@ const TERA_TAG: &str = r"\{%-?\s*(for|if|set|include|extends)\s";
 
 /// Patterns for the tag that Tera rejects, each with its hint. The first match wins.
 const TERA_FORMS: &[(&str, &str)] = &[
+    // haproxy's `{%[src]}`, `{%{+Q}r}` and `{%ci}`.
+    (
+        r"^\{%([\[{]|[A-Za-z]{1,2}[}:/|])",
+        "{% starts a statement; to keep it as text, put the line between {% raw %} and {% endraw %}",
+    ),
     (r"[“”‘’]", "replace the typographic quotes with \" or '"),
     (
         r"^\{\{-?\s*(for\s|endfor|endif)",

@@ -106,6 +106,19 @@ impl ReadSet {
         keys.chain(patterns).chain(names).chain(trees)
     }
 
+    /// Whether the read only found out if consul-template's `service "TAG.NAME"` is the name of a service, and `NAME` was
+    /// read instead.
+    pub(crate) fn is_tag_query(&self, read: Read<'_>) -> bool {
+        let Read::Names(path) = read else {
+            return false;
+        };
+        path.rsplit_once('/').is_some_and(|(root, query)| {
+            let name = query.rsplit_once('.').map(|(_, name)| name);
+            self.registries.contains(root)
+                && name.is_some_and(|name| self.trees.contains(&format!("{root}/{name}")))
+        })
+    }
+
     /// Records a read of one key, present or not.
     pub fn record_key(&mut self, path: &str) {
         self.exact.insert(path.to_owned());

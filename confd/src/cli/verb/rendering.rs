@@ -7,9 +7,10 @@ use std::path::Path;
 use store_client::mirror::Snapshot;
 
 use super::{FAILED, columns};
+use crate::backends::{BackendKind, sample_keys};
 use crate::daemon::run;
 use crate::daemon::run::preview::secrets;
-use crate::decide::agent::{Fault, Output};
+use crate::decide::agent::{Fault, Output, Phase};
 use crate::decide::plan::Manifest;
 use crate::deliver::drivers;
 use crate::render::calls::{Call, calls};
@@ -52,7 +53,8 @@ pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
             ));
         }
         let notes = output.notes.iter().filter(|_| !explained).cloned();
-        for warning in notes.chain(warnings(config, compiled, &output, &snapshot)) {
+        let unslashed = unslashed_keys(config, compiled, &output, &snapshot).await;
+        for warning in notes.chain(warnings(config, compiled, &output, &snapshot, &unslashed)) {
             eprintln!(
                 "warning: {name}: {}",
                 secrets(compiled, &snapshot).redact(&warning)
@@ -85,12 +87,29 @@ fn with_form(config: &Config, compiled: &CompiledResource, fault: &Fault) -> Fau
     fault.clone().maybe_hint(fault.hint.clone().or_else(form))
 }
 
+/// The store's keys that differ from a missing one only in their leading slash.
+async fn unslashed_keys(
+    config: &Config,
+    compiled: &CompiledResource,
+    output: &Output,
+    snapshot: &Snapshot,
+) -> Vec<String> {
+    let resource = &compiled.resource;
+    let (BackendKind::Store(options), true) = (&config.backend, resource.layers.is_empty()) else {
+        return Vec::new();
+    };
+    let starts =
+        misses::unslashed_starts(&output.reads, snapshot, &resource.scope(), &resource.prefix);
+    sample_keys(options, &starts).await
+}
+
 /// The reasons why the output may not be what the template's author meant.
 fn warnings(
     config: &Config,
     compiled: &CompiledResource,
     output: &Output,
     snapshot: &Snapshot,
+    unslashed: &[String],
 ) -> Vec<String> {
     let resource = &compiled.resource;
     let mut found = resource.warnings.clone();
@@ -105,6 +124,7 @@ fn warnings(
         snapshot,
         &resource.scope(),
         &resource.prefix,
+        unslashed,
     ));
     let Ok(text) = &output.result else {
         return found;
@@ -214,11 +234,12 @@ fn agent_status(name: &str, status: &Result<String, Fault>) -> String {
         text(&found["because"])
     );
     if let Some(stale) = found["stale"].as_object() {
-        out.push_str(&format!(
-            "\n  stale: {} failed: {}",
-            text(&stale["step"]),
-            text(&stale["message"])
-        ));
+        let message = text(&stale["message"]);
+        out.push_str(&if found["state"] == Phase::RolledBack.as_str() {
+            format!("\n  stale: {message}")
+        } else {
+            format!("\n  stale: {} failed: {message}", text(&stale["step"]))
+        });
     }
     if let Some(fault) = found["load_fault"].as_object() {
         out.push_str(&format!(
