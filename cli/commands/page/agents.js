@@ -84,6 +84,9 @@ const confd = (agent) =>
     agent.left_out > 0 && h("p.muted", `and ${agent.left_out} more`),
   );
 
+// A rollback that an operator asked for has the step "restore", and is no failure.
+const outcome = (state, { step }) => (state === "rolled-back" && step === "restore" ? "rolled back" : `${step} fails`);
+
 const file = ({ name, dest, state, revision, content, succeeded, failure }) => [
   h(
     "tr",
@@ -102,7 +105,7 @@ const file = ({ name, dest, state, revision, content, succeeded, failure }) => [
       h(
         "td",
         { colspan: 4 },
-        h("b", `${failure.step} fails${failure.since ? ` for ${age(failure.since)}` : ""}`),
+        h("b", `${outcome(state, failure)}${failure.since ? ` for ${age(failure.since)}` : ""}`),
         `: ${failure.message}`,
       ),
     ),

@@ -296,8 +296,11 @@ pub(crate) fn add_confd(board: &mut StatusBoard, status: &confd::Status, locatio
     });
     for one in &status.resources {
         let state = match &one.stale {
-            Some(stale) => format!("{}: {} failed", one.state.as_str(), stale.step),
-            None => one.state.as_str().to_owned(),
+            // An operator may have asked for the rollback. The problem below has the reason.
+            Some(stale) if one.state != Phase::RolledBack => {
+                format!("{}: {} failed", one.state.as_str(), stale.step)
+            }
+            _ => one.state.as_str().to_owned(),
         };
         board.resources.push(Resource {
             is_built_in: one.name == proxy::NAME,
@@ -379,6 +382,39 @@ mod tests {
         add_registrator(&mut board, &status);
         let messages = Vec::from_iter(board.problems.iter().map(|one| &*one.message));
         assert_eq!(messages, ["typo: a fault", "apart: a reason"]);
+    }
+
+    #[test]
+    fn a_finished_rollback_is_not_shown_as_a_failed_step() {
+        use confd::daemon::status;
+        for (state, expected) in [
+            (Phase::RolledBack, "rolled-back"),
+            (Phase::Retrying, "retrying: restore failed"),
+        ] {
+            let stale = status::Stale {
+                step: "restore",
+                over_limit: false,
+                is_advisory: false,
+                problem: status::Problem {
+                    message: "manual rollback".into(),
+                    hint: None,
+                },
+                since_unix_ms: 0,
+            };
+            let resource = status::Resource {
+                state,
+                stale: Some(stale),
+                ..Default::default()
+            };
+            let status = confd::Status {
+                resources: vec![resource],
+                ..Default::default()
+            };
+            let mut board = StatusBoard::default();
+            add_confd(&mut board, &status, "");
+            assert_eq!(board.resources[0].state, expected);
+            assert_eq!(board.problems.len(), 1);
+        }
     }
 
     #[test]

@@ -57,7 +57,11 @@ fn problems(agent: Agent) -> (String, Vec<String>) {
             let files = agent.resources.into_iter().filter_map(|resource| {
                 let (name, failure) = (resource.name, resource.failure?);
                 let (step, message) = (failure.step, failure.message);
-                Some(format!("{name} fails to {step}: {message}"))
+                Some(if resource.state == "rolled-back" && step == "restore" {
+                    format!("{name}: {message}")
+                } else {
+                    format!("{name} fails to {step}: {message}")
+                })
             });
             (agent.node, agent.error.into_iter().chain(files).collect())
         }
