@@ -15,8 +15,9 @@ use tracing_subscriber::EnvFilter;
 const FORMAT: &str = "log-format";
 const LEVEL: &str = "log-level";
 const FILE: &str = "log-file";
-/// Libraries log only warnings and errors unless a directive names them.
-const LIBRARIES: &str = "h2=warn,hickory_net=warn,hickory_resolver=warn,hyper=warn,hyper_util=warn,tower=warn,tonic=warn,bollard=warn,raft=warn,tera=warn";
+/// Libraries log only warnings and errors unless a directive names them. `notify` warns of each watched folder that is
+/// deleted, as at every update of a ConfigMap.
+const LIBRARIES: &str = "h2=warn,hickory_net=warn,hickory_resolver=warn,hyper=warn,hyper_util=warn,tower=warn,tonic=warn,bollard=warn,raft=warn,tera=warn,notify=error";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Logging {
@@ -260,6 +261,16 @@ mod tests {
             assert_eq!(logging.args.len(), given, "{line}");
             assert_eq!(words, left);
         }
+    }
+
+    #[test]
+    fn the_file_watcher_logs_only_errors() {
+        let filter = EnvFilter::new(directives("info").unwrap());
+        let subscriber = tracing_subscriber::fmt().with_env_filter(filter).finish();
+        tracing::subscriber::with_default(subscriber, || {
+            assert!(!tracing::enabled!(target: "notify::inotify", tracing::Level::WARN));
+            assert!(tracing::enabled!(target: "notify::inotify", tracing::Level::ERROR));
+        });
     }
 
     #[test]
