@@ -69,7 +69,8 @@ impl FrontError {
                     _ => String::new(),
                 };
                 format!(
-                    "{}; stop that program, or choose another address with --proxy-listen{other}",
+                    "{}; stop that program, or choose another address with --proxy-listen{other}. To keep your own \
+                     proxy, remove --proxy and all --proxy-… flags; the package sets them in /etc/default/muster",
                     taken(address.port())
                 )
             }
@@ -301,6 +302,19 @@ fn stop_unrecorded(folder: &Path) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_hint_for_a_taken_port_offers_to_keep_the_other_proxy() {
+        let error = FrontError::Listen {
+            address: ([127, 0, 0, 1], 80).into(),
+            source: io::ErrorKind::AddrInUse.into(),
+        };
+        let hint = error.hint().unwrap();
+        assert!(
+            hint.contains("remove --proxy ") && hint.contains("/etc/default/muster"),
+            "{hint}"
+        );
+    }
 
     #[test]
     fn a_program_is_found_only_if_it_is_installed() {
