@@ -514,6 +514,22 @@ fn nginx_accepts_every_case_of_its_stream_module() {
 }
 
 #[test]
+fn nginx_accepts_the_stream_fragment_beside_http_sites() {
+    let shipped = Shipped::read("nginx-stream-include");
+    let case = std::fs::read_to_string(shipped.folder.join("cases/states.yaml")).unwrap();
+    let home = tempfile::tempdir().unwrap();
+    std::fs::write(home.path().join("part"), shipped.text(&Case::read(&case))).unwrap();
+    let main = "load_module /usr/lib/nginx/modules/ngx_stream_module.so; pid pid; events {}
+                http { access_log off; server { listen 127.0.0.1:21301; } } stream { include part; }";
+    std::fs::write(home.path().join("nginx.conf"), main).unwrap();
+    accepts(
+        Command::new("nginx")
+            .args(["-t", "-q", "-e", "stderr", "-c", "nginx.conf", "-p"])
+            .arg(home.path()),
+    );
+}
+
+#[test]
 fn haproxy_accepts_every_case() {
     let shipped = ["haproxy", "haproxy-dns", "haproxy-minimal"].map(Shipped::read);
     let cases = shipped.iter().flat_map(|shipped| {
@@ -710,6 +726,7 @@ fn hostile_records_inject_nothing() {
     for name in [
         "nginx",
         "nginx-stream",
+        "nginx-stream-include",
         "haproxy",
         "traefik",
         "envoy",
