@@ -12,6 +12,7 @@ pub mod settings;
 mod system;
 
 pub use cli::verb::address::explain as explain_address;
+pub use cli::verb::advice::of_host as warnings_of_host;
 pub use cli::verb::clap_command as declared_verb;
 pub use cli::verb::main;
 pub use cli::verb::node;

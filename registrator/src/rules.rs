@@ -2,6 +2,7 @@
 //! Start at `desired.rs`, which combines the other modules.
 
 pub mod address;
+pub mod advice;
 pub mod check;
 pub mod container;
 pub mod custom_layout;

@@ -13,6 +13,7 @@ mod engine;
 mod exposure;
 pub(crate) mod finding;
 pub(crate) mod fleet;
+mod guesses;
 mod https;
 pub(crate) mod members;
 pub(crate) mod page;
@@ -228,6 +229,7 @@ async fn check(args: &Args) -> Vec<Finding> {
     found.extend(proxies::check(globals).await);
     found.extend(exposure::published_ports(&routed, &args.docker_host).await);
     found.extend(bridges);
+    found.extend(guesses::check(&args.docker_host, globals, &merged).await);
     found.extend(merged);
     found.extend(notes);
     let lacks_space = |one: &Finding| {

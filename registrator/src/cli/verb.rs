@@ -3,6 +3,7 @@
 
 mod absent;
 pub(crate) mod address;
+pub(crate) mod advice;
 pub(super) mod compose;
 mod drain;
 mod front_ends;
@@ -180,7 +181,7 @@ fn run(args: &Args) -> Option<ExitCode> {
             Verb::List => show::list(&config, args.json).await,
             Verb::Lint => lint::container(&config, &operands[0], args.json).await,
             Verb::Events => show::events(&config, args.json).await,
-            Verb::Doctor => show::doctor(&config, args.json).await,
+            Verb::Doctor => show::doctor(&config, args).await,
             _ => drain::run(&config, args, verb, operands).await,
         }
     });

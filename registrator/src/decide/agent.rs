@@ -128,6 +128,7 @@ pub struct Agent {
     /// The routes of all containers until their removal, including the stopped ones that `containers` forgets.
     ledger: Ledger,
     outages: Outages,
+    warnings: notes::Warnings,
     /// Active health checks, by instance.
     monitors: BTreeMap<String, Monitor>,
     timers: Timers,
@@ -179,6 +180,7 @@ impl Agent {
             has_unknown_outcome: false,
             ledger: Ledger::default(),
             outages: Outages::default(),
+            warnings: notes::Warnings::default(),
             monitors: BTreeMap::new(),
             timers: Timers::default(),
             last_token: 0,
@@ -229,6 +231,11 @@ impl Agent {
             }
             Input::Stopped(one, _) if self.containers.contains_key(one.id.as_str()) => {}
             Input::Stopped(one, seen) => self.outages.add_stopped(now, &one, seen, &self.rules),
+            Input::Isolation(found) => {
+                if self.warnings.isolation.replace(found) != Some(found) {
+                    self.evaluate_all(now, effects);
+                }
+            }
             Input::LocalProxy => {
                 self.rules.has_proxy = true;
                 self.evaluate_all(now, effects);

@@ -7,6 +7,7 @@ mod client;
 mod dialer;
 mod errors;
 mod inspect;
+mod isolation;
 mod removal;
 mod socket;
 mod transport;
@@ -482,6 +483,7 @@ impl Engine {
         };
         *self.client.lock().unwrap_or_else(PoisonError::into_inner) = Some(client.clone());
         self.send(Input::EngineUp).await;
+        self.report_isolation();
         let request_client = client.clone();
         // In a separate task, because a socket proxy may delay or forbid this request.
         tokio::spawn(async move {

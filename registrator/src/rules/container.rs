@@ -9,6 +9,7 @@ use catalog::record::Proto;
 use serde::{Deserialize, Serialize};
 
 use crate::rules::setup::Setup;
+use crate::rules::signal;
 
 /// A snapshot of one container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,6 +161,34 @@ pub(crate) fn matches_name((id, own_name): (&str, &str), name: &str) -> bool {
 }
 
 impl Container {
+    /// A running container that no engine has made, without labels, ports and networks.
+    pub(crate) fn running(id: String, name: String) -> Self {
+        Self {
+            agent_tags: Vec::new(),
+            agent_tags_fault: None,
+            id,
+            name,
+            // An empty image marks a static service; real containers always have one.
+            image: String::new(),
+            labels: BTreeMap::new(),
+            env: Vec::new(),
+            run: Run::Running,
+            health: None,
+            started_at: String::new(),
+            started_nanos: None,
+            exposed: BTreeSet::new(),
+            published: BTreeMap::new(),
+            network_mode: NetworkMode::Own,
+            listening: None,
+            process: None,
+            engine: None,
+            networks: Vec::new(),
+            stop_signal: signal::TERM,
+            stop_timeout_seconds: STOP_TIMEOUT_SECONDS_DEFAULT,
+            setup: Setup::default(),
+        }
+    }
+
     /// Whether Compose has made it as the second or a later container of its service.
     #[must_use]
     pub fn is_further_replica(&self) -> bool {

@@ -208,6 +208,11 @@ impl Claims {
         labelled.chain(self.login_ports.iter().copied()).map(tcp)
     }
 
+    /// Whether a route names no port, and gets the lowest.
+    pub(crate) fn takes_lowest_port(&self) -> bool {
+        (self.claims.iter()).any(|claim| claim.port == PortSelector::Lowest)
+    }
+
     /// The claimed routes with the protections of the whole container, whether or not a port can serve them.
     pub(crate) fn routes(&self) -> impl Iterator<Item = Route> + '_ {
         self.claims.iter().map(|claim| {

@@ -10,9 +10,8 @@ use serde::Deserialize;
 use serde_yaml::Value;
 use syntax::yaml::{self, Scalars};
 
-use crate::rules::container::{Container, NetworkMode, Port, Run, STOP_TIMEOUT_SECONDS_DEFAULT};
+use crate::rules::container::{Container, Port};
 use crate::rules::desired::{Outcome, Rules, evaluate};
-use crate::rules::signal;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -224,28 +223,9 @@ fn container(service: Service) -> Container {
     }
     set("enable", "true".to_owned());
     Container {
-        agent_tags: Vec::new(),
-        agent_tags_fault: None,
-        id: digest(&identity),
-        name: service.name,
-        // An empty image marks a static service; real containers always have one.
-        image: String::new(),
         labels,
-        env: Vec::new(),
-        run: Run::Running,
-        health: None,
-        started_at: String::new(),
-        started_nanos: None,
         exposed: BTreeSet::from([port]),
-        published: BTreeMap::new(),
-        network_mode: NetworkMode::Own,
-        listening: None,
-        process: None,
-        engine: None,
-        networks: Vec::new(),
-        stop_signal: signal::TERM,
-        stop_timeout_seconds: STOP_TIMEOUT_SECONDS_DEFAULT,
-        setup: Default::default(),
+        ..Container::running(digest(&identity), service.name)
     }
 }
 

@@ -17,6 +17,8 @@ pub struct Setup {
     pub link: Option<Service>,
     /// Whether it can write to a volume or to a folder of the host.
     pub has_volume: bool,
+    /// Whether its program is muster.
+    pub is_muster: bool,
     pub restart: Restart,
     /// `None` while its process runs, and before the first attempt to start it.
     pub exit: Option<Exit>,
@@ -81,6 +83,7 @@ impl Setup {
             image_id: String::new(),
             grants: mounts.iter().filter_map(grant_of).collect(),
             has_volume: mounts.iter().any(keeps_data),
+            is_muster: words.first().and_then(|word| word.rsplit('/').next()) == Some("muster"),
             restart: Restart::Never,
             exit: None,
             link,

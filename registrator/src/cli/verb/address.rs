@@ -258,7 +258,8 @@ async fn trace_route(
         .any(|(_, status)| matches!(status, 502..=504));
     listeners::trace(trace, served, has_error);
     if has_error {
-        Box::pin(networks::trace(trace, config, served)).await;
+        // The explanation of a container has begun with its warnings.
+        Box::pin(networks::trace(trace, config, served, service.is_none())).await;
     }
     trace.traffic(store_client::traffic::read(kv, &Query::of_route(served.route)).await);
     if !trace.has_failed && needs_dns(&requested.host) {

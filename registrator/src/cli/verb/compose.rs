@@ -13,7 +13,7 @@ use syntax::interpolation::{Expander, STAND_IN};
 use syntax::yaml::{self, Scalars};
 
 use crate::cli::policy_files;
-use crate::rules::container::Port;
+use crate::rules::container::{Binding, Port};
 use crate::rules::routes::policy::{ENTRY_POINT, Policy};
 use crate::rules::routes::static_config;
 
@@ -99,11 +99,13 @@ pub(in crate::cli) struct Service {
     /// The service's name, unless the file sets one.
     pub(in crate::cli) container_name: String,
     /// The last part of the image's name, without its tag.
-    image: String,
+    pub(super) image: String,
     pub(in crate::cli) mounts: Vec<Mount>,
     pub(in crate::cli) labels: BTreeMap<String, String>,
     pub(in crate::cli) env: BTreeMap<String, String>,
     pub(in crate::cli) ports: Vec<Port>,
+    /// Those under `ports` that name a single port of the host.
+    pub(super) published: BTreeMap<Port, Vec<Binding>>,
     /// The policies of the entry points in a static configuration of Traefik that it mounts.
     pub(in crate::cli) entry_points: BTreeMap<String, Policy>,
     /// What Compose would reject or change.
@@ -185,6 +187,7 @@ pub(in crate::cli) fn read(
                 .to_owned(),
             image: image_name(&surroundings.expand(settings["image"].as_str().unwrap_or_default())),
             ports: exposed.collect(),
+            published: published(&settings["ports"], &surroundings),
             ..Service::default()
         };
         service.report_lines(".env", &errors);
@@ -395,6 +398,27 @@ pub(super) fn unread_labels(swarm: &[String], labels: &BTreeMap<String, String>)
     Some(format!(
         "deploy.labels is not read, because no container gets those labels; move {name} and the like to `labels`"
     ))
+}
+
+/// Reads `8080:80`, `127.0.0.1:8080:80/udp` and the long form. The host's address is not kept.
+fn published(ports: &Value, surroundings: &Surroundings<'_>) -> BTreeMap<Port, Vec<Binding>> {
+    let read = |entry: &Value| {
+        let long = || {
+            let (outer, inner) = (entry["published"].as_str()?, entry["target"].as_str()?);
+            let proto = entry["protocol"].as_str().unwrap_or("tcp");
+            Some(format!("{outer}:{inner}/{proto}"))
+        };
+        let text = surroundings.expand(&entry.as_str().map(str::to_owned).or_else(long)?);
+        let mut parts = text.rsplit(':');
+        let inner = Port::parse(parts.next()?)?;
+        let binding = Binding {
+            address: std::net::Ipv4Addr::UNSPECIFIED.into(),
+            port: Port::parse(parts.next()?)?.number,
+        };
+        Some((inner, vec![binding]))
+    };
+    let entries = ports.as_sequence().into_iter().flatten();
+    entries.filter_map(read).collect()
 }
 
 /// `traefik` for `docker.io/library/traefik:3.7@sha256:…`.

@@ -12,6 +12,7 @@ use catalog::instance::is_label;
 use catalog::route::{ANY_HOST, Auth, Route, Tls};
 use serde_json::json;
 
+use super::advice::{self, Advisor};
 use super::compose::{self, Service};
 use super::inspector::Inspector;
 use super::show::{print, printable};
@@ -35,6 +36,8 @@ struct Remarks {
     warnings: Warnings,
     /// The faults that change neither the routes nor who may use them.
     harmless: BTreeSet<String>,
+    /// The warnings of `rules/advice.rs`, each after its container's name. They do not fail the check.
+    advice: Vec<String>,
 }
 
 /// Warns of a route that needs HTTPS, and gets a certificate neither from the local CA nor from `--acme`.
@@ -123,7 +126,9 @@ fn report(found: &BTreeMap<String, Vec<String>>, remarks: &Remarks, json: bool) 
         ));
     }
     let clean = found.values().all(Vec::is_empty);
-    if clean {
+    if clean && !remarks.advice.is_empty() {
+        text.push_str("no label is invalid\n");
+    } else if clean {
         let scope = if warnings.is_empty() {
             ""
         } else {
@@ -131,7 +136,8 @@ fn report(found: &BTreeMap<String, Vec<String>>, remarks: &Remarks, json: bool) 
         };
         text.push_str(&format!("nothing is wrong{scope}\n"));
     }
-    for warning in warnings.iter().map(|warning| printable(warning)) {
+    let all = remarks.advice.iter().chain(warnings);
+    for warning in all.map(|warning| printable(warning)) {
         match json {
             true => eprintln!("warning: {warning}"),
             false => text.push_str(&format!("warning: {warning}\n")),
@@ -196,6 +202,11 @@ pub(super) async fn container(config: &Config, name: &str, json: bool) -> VerbRe
             .collect();
         faults.extend(new);
     }
+    let warnings = Advisor::new(config, &inspector).await.warnings(&container);
+    let new = warnings.iter().filter(|warning| !faults.contains(warning));
+    remarks.advice = new
+        .map(|warning| format!("{}: {warning}", container.name))
+        .collect();
     Ok(report(
         &BTreeMap::from([(container.name, faults)]),
         &remarks,
@@ -234,6 +245,7 @@ fn check_services(
     }
     let claims = services.iter().map(|one| (one, claims_of(one, &context)));
     let claims: Vec<(&Service, Claims)> = claims.collect();
+    remarks.advice = advice::of_services(&services);
     let files = mounted::read(&claims, folder, remarks);
     let mut found = BTreeMap::new();
     for (service, claims) in &claims {
@@ -338,6 +350,7 @@ mod tests {
         let (services, mut remarks) = (compose::read(text, &surroundings)?, Remarks::default());
         let found = check_services(services, Path::new(""), Context::default(), &mut remarks);
         *warnings = remarks.warnings;
+        warnings.extend(remarks.advice);
         Ok(found)
     }
 
@@ -483,6 +496,47 @@ mod tests {
                 .first()
                 .map(|warning| warning.contains(expected.unwrap_or("no warning")));
             assert_eq!(text, expected.map(|_| true), "{warnings:?}");
+        }
+    }
+
+    #[test]
+    fn a_guess_in_a_compose_file_is_a_warning_and_not_an_error() {
+        for (service, expected) in [
+            (
+                "ports: ['127.0.0.1:8080:80'], labels: [muster.port=8080]",
+                "the host's port",
+            ),
+            (
+                "ports: [{published: 81, target: 80}], labels: [muster.port=81]",
+                "the host's port",
+            ),
+            (
+                "expose: [80, 9090], labels: [muster.name=shop]",
+                "ports 80 and 9090",
+            ),
+            ("labels: [muster.name=\"shop\"]", "the quotes are part"),
+            (
+                "labels: [muster.name=Web]",
+                "the service web of container b",
+            ),
+            (
+                "environment: {MUSTER_NAME: shop}",
+                "set the label muster.name",
+            ),
+            ("labels: [muster.name=shop, muster.network=back]", ""),
+            (
+                "ports: ['8080:80'], labels: [muster.name=shop, muster.port=80]",
+                "",
+            ),
+        ] {
+            let text = format!("services: {{a: {{{service}}}, b: {{labels: [muster.name=web]}}}}");
+            let mut warnings = Warnings::new();
+            assert_eq!(lint(&text, &mut warnings).unwrap()["a"], [""; 0]);
+            let warned = warnings.first().map_or("", String::as_str);
+            assert!(
+                warned.contains(expected) && warned.is_empty() == expected.is_empty(),
+                "{service}: {warned}"
+            );
         }
     }
 

@@ -1,30 +1,44 @@
 //! For `muster explain`: finds an instance on this host whose address is on a network
-//! that the host itself cannot reach.
+//! that its proxy cannot reach.
 
 use std::net::IpAddr;
 
 use catalog::table::ServedRoute;
 use verdict::trace::Trace;
 
+use super::advice::Advisor;
 use super::inspector::Inspector;
 use crate::rules::address::isolating_driver;
 use crate::rules::container::Container;
 use crate::settings::config::Config;
 
-/// Adds a step for the first such instance.
+/// Adds a step for the first such instance. Otherwise, if `with_warnings`, it notes those of the first instance that has any.
 pub(super) async fn trace(
     trace: &mut Trace,
     config: &Config,
     served: &ServedRoute<'_>,
+    with_warnings: bool,
 ) -> Option<()> {
-    let engine = Inspector::new(config).await.ok()?.engine;
+    let inspector = Inspector::new(config).await.ok()?;
+    let (engine, mut local) = (&inspector.engine, Vec::new());
     for record in &served.instances {
         if let Some(known) = &record.container
             && let Ok(Some(mut container)) = engine.inspect_now(&known.id).await
             && engine.read_drivers(&mut container).await.is_ok()
-            && let Some((text, hint)) = fault(&container, record.address)
         {
-            return trace.fail("network", text, hint);
+            if let Some((text, hint)) = fault(&container, record.address) {
+                return trace.fail("network", text, hint);
+            }
+            local.push(container);
+        }
+    }
+    if with_warnings && !local.is_empty() {
+        let advisor = Advisor::new(config, &inspector).await;
+        // The step `port` has compared the listeners.
+        let of = |container: &Container| advisor.warnings_with(container, None);
+        let container = local.iter().find(|container| !of(container).is_empty())?;
+        for warning in of(container) {
+            trace.note("container", format!("{}: {warning}", container.name));
         }
     }
     Some(())

@@ -33,15 +33,19 @@ pub(super) async fn with_agent_settings(args: &Args, config: Config) -> Config {
 
 /// Like [`with_agent_settings`], but returns the flags that it took over.
 pub(super) async fn merge(args: &Args, config: Config) -> (Config, Vec<String>) {
+    let merged = settings(args, &config).await;
+    merged.unwrap_or((config, Vec::new()))
+}
+
+/// Like [`merge`]; `None` if no running agent has published its settings.
+pub(super) async fn settings(args: &Args, config: &Config) -> Option<(Config, Vec<String>)> {
     // A configuration file is complete, and only etcd registries hold published settings.
     if args.config.is_some() || config.registry != Registry::Etcd {
-        return (config, Vec::new());
+        return None;
     }
     // Boxed: it holds the set-up of a connection to the engine and one to the store.
-    match timeout(LOOKUP_TIMEOUT, Box::pin(agent_config(args, &config))).await {
-        Ok(Some(with_agent_settings)) => with_agent_settings,
-        _ => (config, Vec::new()),
-    }
+    let lookup = timeout(LOOKUP_TIMEOUT, Box::pin(agent_config(args, config)));
+    lookup.await.ok()?
 }
 
 /// Why the running agent could not write a record of this container.

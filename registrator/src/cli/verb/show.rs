@@ -7,13 +7,14 @@ use serde_json::json;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::Instant;
 
+use super::advice::{self, Advisor};
 use super::inspector::{Inspector, override_store, store, stored_keys, values};
 use super::{EXIT_SUCCESS, EXIT_WOULD_CHANGE, FAILED, VerbResult, running_agent};
 use crate::decide::agent::Input;
 use crate::observe::docker::Engine;
 use crate::rules::desired::Outcome;
 use crate::rules::explain::Explanation;
-use crate::settings::config::{Config, Registry};
+use crate::settings::config::{Args, Config, Registry};
 
 /// Prints every decision about one container.
 pub(super) async fn explain(config: &Config, name: &str, json: bool) -> VerbResult {
@@ -27,6 +28,8 @@ pub(super) async fn explain(config: &Config, name: &str, json: bool) -> VerbResu
     let stored = ready.and(stored);
     let current = stored.as_ref().cloned().unwrap_or_default();
     let mut explanation = Explanation::new(&container.name, &container.id, &evaluation, &current);
+    let advisor = Advisor::new(config, &inspector).await;
+    explanation.warnings.extend(advisor.warnings(&container));
     explanation.registry_unread = stored.is_err();
     explanation.last_error = match stored {
         Ok(_) => running_agent::refusal(config, &inspector.rules.node, &container.name).await,
@@ -196,8 +199,16 @@ async fn show_events(mut inbox: Receiver<Input>, host: Option<&str>, json: bool)
 /// The name and result of one `doctor` check.
 type Line = (&'static str, Result<String, String>);
 
-/// Checks engine, addresses, registry and agent; prints one line for each.
-pub(super) async fn doctor(config: &Config, json: bool) -> VerbResult {
+/// Checks engine, addresses, registry and agent; prints one line for each, and then the warnings about the containers.
+pub(super) async fn doctor(config: &Config, args: &Args) -> VerbResult {
+    let lines = checks(config).await?;
+    // The checks are about this command's flags, but the containers are registered by the running agent's.
+    let (config, _) = running_agent::merge(args, config.clone()).await;
+    let warnings = Box::pin(advice::of_engines(&config)).await;
+    print_checks(&lines, &warnings, args.json)
+}
+
+async fn checks(config: &Config) -> Result<Vec<Line>, String> {
     let mut lines: Vec<Line> = Vec::new();
     let mut nodes = Vec::new();
     for config in config.per_engine() {
@@ -212,7 +223,7 @@ pub(super) async fn doctor(config: &Config, json: bool) -> VerbResult {
                 found.map(|all| format!("{} of node {node}, read in {elapsed} ms", all.len()));
             lines.push(("registry", found));
         }
-        return print_checks(&lines, json);
+        return Ok(lines);
     }
     match store(config).await {
         Ok(client) => {
@@ -246,11 +257,11 @@ pub(super) async fn doctor(config: &Config, json: bool) -> VerbResult {
         }
         Err(reason) => lines.push(("store", Err(reason))),
     }
-    print_checks(&lines, json)
+    Ok(lines)
 }
 
-/// Prints the results. The exit status is 0 only if all checks passed.
-fn print_checks(lines: &[Line], json: bool) -> VerbResult {
+/// Prints the results. The exit status is 0 only if all checks passed; warnings do not change it.
+fn print_checks(lines: &[Line], warnings: &[String], json: bool) -> VerbResult {
     let mut text = String::new();
     for (what, found) in lines {
         match found {
@@ -258,10 +269,14 @@ fn print_checks(lines: &[Line], json: bool) -> VerbResult {
             Err(reason) => text.push_str(&format!("WRONG  {what:<10} {reason}\n")),
         }
     }
-    let all: Vec<_> = lines
+    let mut all: Vec<_> = lines
         .iter()
         .map(|(what, found)| json!({"what": what, "ok": found.is_ok(), "detail": found.as_ref().unwrap_or_else(|reason| reason)}))
         .collect();
+    for warning in warnings {
+        text.push_str(&format!("WARN   containers {}\n", printable(warning)));
+        all.push(json!({"what": "containers", "ok": true, "detail": warning, "warning": true}));
+    }
     print(json, &all, &text);
     Ok(if lines.iter().all(|(_, found)| found.is_ok()) {
         EXIT_SUCCESS

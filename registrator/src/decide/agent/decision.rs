@@ -148,6 +148,7 @@ impl Agent {
                             return;
                         }
                     };
+                (self.warnings).log(tracked, (inspected, &self.rules, &evaluation), effects);
                 // Before the gate: a container that is still starting counts too.
                 for verdict in &evaluation.verdicts {
                     if let Outcome::Registered(record) = &verdict.outcome {

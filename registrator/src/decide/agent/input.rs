@@ -68,6 +68,8 @@ pub enum Input {
     Networks(Vec<catalog::reach::Network>),
     /// A new value of [`crate::rules::desired::Rules::unpublished`].
     Unpublished(Option<crate::rules::desired::Demand>),
+    /// The engine keeps its containers' addresses from the host.
+    Isolation(crate::rules::advice::Isolation),
     /// A separate confd serves routes on this host.
     LocalProxy,
     /// A container that had stopped before the agent started, with the ending that an earlier agent saw, or one that could not start.

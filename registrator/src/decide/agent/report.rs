@@ -195,6 +195,9 @@ impl Agent {
         let evaluation = tracked.evaluation.expand();
         let mut explanation = Explanation::new(&tracked.name, id, &evaluation, &stored.collect());
         explanation.last_error.clone_from(&tracked.fault);
+        if tracked.is_running() {
+            explanation.warnings.extend_from_slice(&tracked.advice);
+        }
         for key in &tracked.contested {
             explanation
                 .warnings

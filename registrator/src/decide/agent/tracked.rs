@@ -50,6 +50,8 @@ pub(super) struct Tracked {
     pub(super) contradictions: u8,
     /// The keys it should have in the store, with the reasons.
     pub(super) evaluation: CompactEvaluation,
+    /// The warnings of `rules/advice.rs` from the last time that it ran. A restart does not log them again.
+    pub(super) advice: Box<[String]>,
     /// Keys that this container owns. Invariant: matches `Agent::owners`.
     pub(super) claims: LiteMap<Arc<str>, ()>,
     /// Wanted keys that another container owns.
@@ -138,6 +140,7 @@ impl Tracked {
             kept_until_ms: None,
             contradictions: 0,
             evaluation: CompactEvaluation::default(),
+            advice: Box::default(),
             claims: LiteMap::new(),
             contested: BTreeSet::new(),
             commit: None,

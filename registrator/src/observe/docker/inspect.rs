@@ -6,8 +6,9 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use catalog::timestamp;
 
-use super::wire::{Endpoint, EventMessage, Inspection, ListEntry, PortBinding, State};
+use super::wire::{Endpoint, EventMessage, Info, Inspection, ListEntry, PortBinding, State};
 use crate::decide::agent::{Action, Event, Summary};
+use crate::rules::advice::Isolation;
 use crate::rules::container::{
     Binding, Container, Health, Network, NetworkMode, Port, Run, STOP_TIMEOUT_SECONDS_DEFAULT,
 };
@@ -256,6 +257,17 @@ pub(super) fn driver(listed: &super::wire::ListedNetwork, network: &Network) -> 
         "bridge" if is_isolated => Some(crate::rules::container::ISOLATED_BRIDGE.to_owned()),
         other => Some(other.to_owned()),
     }
+}
+
+/// Docker and Podman both list `rootless` among their security options.
+pub(super) fn isolation(info: &Info) -> Option<Isolation> {
+    let mut options = info.security_options.iter().flatten();
+    let system = info.operating_system.as_deref().unwrap_or_default();
+    if system.starts_with("Docker Desktop") {
+        return Some(Isolation::Desktop);
+    }
+    let is_rootless = options.any(|option| option.split(',').next() == Some("name=rootless"));
+    is_rootless.then_some(Isolation::Rootless)
 }
 
 /// Converts a list entry; `None` when the engine left out its id.

@@ -312,3 +312,28 @@ fn unknown_states_and_kinds_are_tolerated() {
         Action::Start
     );
 }
+
+#[test]
+fn the_engine_tells_whether_it_is_rootless_or_docker_desktop() {
+    for (info, expected) in [
+        (
+            r#"{"OperatingSystem":"debian","SecurityOptions":["name=seccomp,profile=default","name=rootless"]}"#,
+            Some(Isolation::Rootless),
+        ),
+        (
+            r#"{"OperatingSystem":"Docker Desktop"}"#,
+            Some(Isolation::Desktop),
+        ),
+        (
+            r#"{"SecurityOptions":["name=seccomp,profile=default"]}"#,
+            None,
+        ),
+        (r#"{"SecurityOptions":null}"#, None),
+    ] {
+        assert_eq!(
+            isolation(&serde_json::from_str(info).unwrap()),
+            expected,
+            "{info}"
+        );
+    }
+}

@@ -184,4 +184,7 @@ pub(super) struct ListedNetwork {
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Info {
     pub(super) name: Option<String>,
+    pub(super) operating_system: Option<String>,
+    /// Such as `name=seccomp,profile=default`.
+    pub(super) security_options: Option<Vec<String>>,
 }

@@ -1,0 +1,28 @@
+//! Shows the registrator's warnings about this host's containers. A guess may be right,
+//! so they are notes, also with `--strict`, and never notify.
+
+use store_ctl::flags::Globals;
+
+use super::finding::Finding;
+use crate::overview::table::printable;
+
+/// Reports nothing without an engine or its registrator. Leaves out the warnings that `known` has.
+pub(super) async fn check(docker_host: &str, globals: &Globals, known: &[Finding]) -> Vec<Finding> {
+    let mut connection = globals.connection.clone();
+    connection.endpoints.clone_from(&globals.endpoints);
+    let flags = registrator::Args {
+        docker_host: Some(docker_host.to_owned()),
+        connection,
+        ..registrator::Args::default()
+    };
+    let warnings = Box::pin(registrator::warnings_of_host(&flags)).await;
+    let is_new = |warning: &&String| {
+        let mut notes = known
+            .iter()
+            .filter_map(|note| note.detail.strip_prefix("note: "));
+        !notes.any(|note| warning.ends_with(note))
+    };
+    let note =
+        |warning: &String| Finding::ok("containers", format!("note: {}", printable(warning)));
+    warnings.iter().filter(is_new).map(note).collect()
+}
