@@ -12,6 +12,8 @@ use end_to_end::{port, wait};
 use serde_json::json;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
+/// The mock finds a container only by its id.
+const ID: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
 
 /// The binary with only the store and the engine in its environment.
 fn muster(store: &str, engine: &str, line: &str) -> Command {
@@ -30,7 +32,7 @@ fn run(mut command: Command) -> (i32, String) {
 
 /// An engine whose container `web-1` of the service `web` publishes this port on loopback.
 fn engine_with_web(port: u16) -> FakeEngine {
-    let mut web = container(&"a".repeat(64), "web-1", "10.0.0.7", None);
+    let mut web = container(ID, "web-1", "10.0.0.7", None);
     web["Config"]["Labels"] = json!({"muster.name": "web"});
     web["NetworkSettings"]["Ports"]["80/tcp"] =
         json!([{"HostIp": "127.0.0.1", "HostPort": port.to_string()}]);
@@ -66,7 +68,7 @@ fn explain_shows_the_record_the_file_and_on_request_the_connection() {
     let file = format!("(edge/app) lists web-1 at {address}");
     let steps = [&record, &file, "add --connect"];
     shows(&no_engine, "explain web", 0, &steps);
-    shows(&engine, "explain web-1", 0, &steps);
+    shows(&engine, &format!("explain {ID}"), 0, &steps);
     shows(&no_engine, "explain web-1", 1, &["`muster explain web`"]);
     listener.set_nonblocking(true).unwrap();
     assert_eq!(listener.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
@@ -80,7 +82,7 @@ fn explain_shows_the_record_the_file_and_on_request_the_connection() {
     server.join().unwrap();
     shows(&no_engine, line, 1, &["FAILED connection", ": refused"]);
 
-    shows(&engine, "drain web-1", 0, &["draining"]);
+    shows(&engine, &format!("drain {ID}"), 0, &["draining"]);
     let steps = ["is draining", "(edge/app) does not list web-1"];
     shows(&no_engine, "explain web", 1, &steps);
 }
@@ -88,10 +90,11 @@ fn explain_shows_the_record_the_file_and_on_request_the_connection() {
 #[test]
 fn an_unreachable_store_is_not_reported_as_not_registered() {
     let engine = FakeEngine::start();
-    engine.put(container(&"a".repeat(64), "web-1", "10.0.0.7", None));
+    engine.put(container(ID, "web-1", "10.0.0.7", None));
     let closed = format!("http://127.0.0.1:{}", port::free());
-    for line in ["explain web-1", "drain web-1", "undrain web-1"] {
-        let (status, text) = run(muster(&closed, &engine.address(), line));
+    for verb in ["explain", "drain", "undrain"] {
+        let line = format!("{verb} {ID}");
+        let (status, text) = run(muster(&closed, &engine.address(), &line));
         assert_eq!(status, 1, "{text}");
         assert!(text.contains(&closed), "{text}");
         assert!(text.contains("MUSTER_ENDPOINTS"), "{text}");
