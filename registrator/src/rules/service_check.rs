@@ -16,6 +16,10 @@ const TYPES: [&str; 8] = [
     "http", "https", "cmd", "script", "ttl", "tcp", "docker", "grpc",
 ];
 
+/// Consul takes an instance out after one failure. 30 s, the time of three default checks, keep a service that does not
+/// listen yet from being reported as failing. It gets no traffic meanwhile.
+const DEFAULTS: [(&str, &str); 2] = [("fall", "1"), ("grace", "30s")];
+
 /// Why nobody runs the check that `SERVICE_CHECK_*` defines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ignored {
@@ -58,8 +62,8 @@ pub(super) fn spec(
     warnings: &mut Vec<String>,
 ) -> Option<CheckSpec> {
     let kind = check_type(attributes).filter(|kind| can_run(kind, attributes))?;
-    // Consul takes an instance out after one failure.
-    let mut labels = BTreeMap::from([("fall".to_owned(), "1".to_owned())]);
+    let defaults = DEFAULTS.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let mut labels = BTreeMap::from(defaults);
     for name in [kind, "interval", "timeout"] {
         labels.extend(setting(attributes, name).map(|value| (name.to_owned(), value.to_owned())));
     }

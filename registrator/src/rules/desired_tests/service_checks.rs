@@ -57,6 +57,13 @@ fn the_flag_runs_http_and_tcp_checks() {
 }
 
 #[test]
+fn a_service_that_does_not_listen_yet_is_not_reported_as_failing() {
+    let rules = internal(Kind::Native, true);
+    let evaluation = evaluate(&container("CHECK_HTTP=/"), &rules, State::Up, "now");
+    assert_eq!(evaluation.checks[0].spec.grace_ms, 30_000);
+}
+
+#[test]
 fn an_invalid_interval_is_reported_under_its_own_name() {
     let container = container("CHECK_TCP=true CHECK_INTERVAL=soon");
     let text = decide(&container, &internal(Kind::Native, true));
