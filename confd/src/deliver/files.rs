@@ -62,7 +62,7 @@ impl FileError {
         match self {
             Self::Io { source, .. } => match source.kind() {
                 io::ErrorKind::PermissionDenied => Some(
-                    "give confd write access to the directory of the file, or run it as another user"
+                    "give confd write access to the directory of the file, or run it as another user (in a Compose file, `user: root`)"
                         .to_owned(),
                 ),
                 io::ErrorKind::StorageFull => {

@@ -178,10 +178,23 @@ fn create_hint(dir: &Path, source: &io::Error) -> Option<String> {
     // The parent folder belongs to another user, so do not suggest changing its owner.
     let user = rustix::process::geteuid().as_raw();
     let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
-    Some(format!(
-        "create the folder for this user (install -d -o {user} {}), or choose another folder",
-        dir.display()
-    ))
+    Some(image_hint(user).unwrap_or_else(|| {
+        format!(
+            "create the folder for this user (install -d -o {user} {}), or choose another folder",
+            dir.display()
+        )
+    }))
+}
+
+/// Advice for the user of muster's image, which has no shell in which to change an owner.
+fn image_hint(user: u32) -> Option<String> {
+    const IMAGE_USER: u32 = 65532;
+    (user == IMAGE_USER).then(|| {
+        format!(
+            "add `user: root` to this service in the Compose file (docker run --user root), or mount a folder that \
+             belongs to the image's user (on the host: chown -R {user}:{user} FOLDER)"
+        )
+    })
 }
 
 /// Returns advice for an I/O error, based on its kind and path.
@@ -191,9 +204,11 @@ fn io_hint(file: &Path, source: &io::Error) -> Option<String> {
             let user = rustix::process::geteuid().as_raw();
             let file = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
             let folder = file.parent().unwrap_or(&file).display();
-            Some(format!(
-                "run as the owner of {folder}, or change its owner (chown -R {user} {folder})"
-            ))
+            Some(image_hint(user).unwrap_or_else(|| {
+                format!(
+                    "run as the owner of {folder}, or change its owner (chown -R {user} {folder})"
+                )
+            }))
         }
         io::ErrorKind::NotADirectory => {
             Some("part of the path is a file, not a folder; choose another path".to_owned())
@@ -226,5 +241,11 @@ mod tests {
             source: denied(),
         };
         assert!(folder.hint().unwrap().contains("install -d"));
+    }
+
+    #[test]
+    fn the_image_s_user_gets_a_line_for_compose() {
+        assert!(image_hint(65532).unwrap().contains("`user: root`"));
+        assert_eq!(image_hint(1000), None);
     }
 }
