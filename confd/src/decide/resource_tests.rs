@@ -141,6 +141,10 @@ fn errors_have_a_line_number_and_a_hint() {
             "resource web.yaml:4: mode is not a file mode",
         ),
         (
+            "source: a.ctmpl\n",
+            "resource web.yaml:4: unknown key \"source\" | in place of consul-template's source",
+        ),
+        (
             "uid: bob\n",
             "resource web.yaml:4: uid is not a number | use \"owner\" to give a name",
         ),

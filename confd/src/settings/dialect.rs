@@ -43,6 +43,7 @@ const NO_FIXED_WAIT: &str = "failed passes are retried with backoff until they s
 const OWN_STATE: &str =
     "templates are compiled when they change, and files compared when a pass needs it";
 const UNSUPPORTED_BACKEND: &str = "it belongs to an unsupported backend";
+const USE_LOG_LEVEL: &str = "set --log-level instead";
 const ONE_STREAM: &str = "the store is watched over one connection with built-in timeouts";
 
 /// The flags whose name or syntax needs translation. muster's own flags (`--state-dir`, …) pass through.
@@ -78,6 +79,10 @@ pub(crate) const FLAGS: &[(&str, Arity, Translation)] = &[
     ("file", Value, Repeated("file")),
     ("filter", Value, Flag("filter")),
     ("version", Nothing, Flag("version")),
+    // Those of confd 0.7, which many images still contain.
+    ("debug", Nothing, Ignored(USE_LOG_LEVEL)),
+    ("quiet", Nothing, Ignored(USE_LOG_LEVEL)),
+    ("verbose", Nothing, Ignored(USE_LOG_LEVEL)),
     // The fork's, abtreece/confd 0.41.
     ("failure-mode", Value, Flag("failure-mode")),
     ("check-config", Nothing, Flag("check-config")),
@@ -437,6 +442,8 @@ mod tests {
         assert_eq!(notes.len(), 3);
         assert!(notes[0].starts_with("--retry-max-attempts has no effect: "));
         assert!(notes[2].starts_with("--diff has no effect by itself: "));
+        let (words, notes) = translated("-verbose=true -debug -watch");
+        assert_eq!((words.as_str(), notes.len()), ("--watch", 2));
     }
 
     #[test]

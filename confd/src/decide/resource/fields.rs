@@ -231,6 +231,12 @@ impl Fields<'_> {
             return Ok(());
         };
         let error = ResourceError::new(&self.location(unknown), format!("unknown key {unknown:?}"));
+        if matches!(unknown.as_str(), "source" | "destination" | "contents") {
+            return Err(error.with_hint(
+                "in place of consul-template's source and destination, write src, dest and `engine: consul-template`; see \
+                 docs/migrate/from-confd.md#from-consul-template",
+            ));
+        }
         Err(match spelling::nearest(unknown, KEYS.iter().copied()) {
             Some(suggestion) => error.with_hint(format!("did you mean {suggestion:?}?")),
             None => error.with_hint(format!("known: {}", KEYS.join(", "))),
