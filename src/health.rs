@@ -12,6 +12,7 @@ use agent::Failure;
 use http_client::Client;
 use tokio::net::TcpStream;
 
+use crate::image_command::{self, Environment};
 use crate::name;
 
 /// The store's default client URL.
@@ -144,14 +145,14 @@ fn list(bytes: &[u8]) -> Vec<OsString> {
 
 /// Derives a process's component and status URL from its arguments and environment.
 fn identify(args: Vec<OsString>, environment: &[OsString]) -> Option<Component> {
-    let args = name::expand_args(args);
+    let environment: Environment = environment
+        .iter()
+        .filter_map(|pair| pair.to_str()?.split_once('='))
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect();
+    let args = name::expand_args(image_command::resolve(args, &environment).ok()?);
     let args: Vec<&str> = args.iter().filter_map(|arg| arg.to_str()).collect();
-    let variable = |name: &str| {
-        let mut all = environment
-            .iter()
-            .filter_map(|pair| pair.to_str()?.split_once('='));
-        all.find(|(key, _)| *key == name).map(|(_, value)| value)
-    };
+    let variable = |name: &str| environment.get(name).map(String::as_str);
     let part = *args.get(1)?;
     let url = match part {
         "store" => {
@@ -298,6 +299,18 @@ mod tests {
                 &["ETCD_LISTEN_METRICS_URLS=http://127.0.0.1:2381"],
                 "store",
                 url("http://127.0.0.1:2381"),
+            ),
+            (
+                &["muster", "--from-environment"],
+                &["ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:4001"],
+                "store",
+                url("http://127.0.0.1:4001"),
+            ),
+            (
+                &["muster", "-internal", "etcd://etcd:2379"],
+                &["MUSTER_IN_IMAGE=1"],
+                "registrator",
+                None,
             ),
             (&["muster", "registrator"], &[], "registrator", None),
             (

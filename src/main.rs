@@ -2,9 +2,11 @@
 //! Each part is a crate of its own, and the crate `up` runs them together.
 
 mod broken_pipe;
+mod consul_template;
 mod failure;
 mod health;
 mod help;
+mod image_command;
 mod manual;
 mod name;
 #[cfg(target_env = "gnu")]
@@ -123,13 +125,20 @@ fn main() -> ExitCode {
     name_service::exclude_modules();
     broken_pipe::install_hook();
     store_server::process::version::set_build(BUILD);
-    let args: Vec<OsString> = std::env::args_os().collect();
+    let environment = std::env::vars_os()
+        .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
+        .collect();
+    let args = match image_command::resolve(std::env::args_os().collect(), &environment) {
+        Ok(args) => args,
+        Err(failure) => return failure.report(),
+    };
     let invoked_as = name::invoked_as(&args);
     let mut args = name::expand_args(args);
     let notes = name::translate_confd_flags(&mut args);
     let logging = match Logging::extract(&mut args, |name| std::env::var(name).ok()) {
         Ok(logging) => logging,
-        Err(failure) => return failure.report(),
+        // consul-template has other log levels.
+        Err(failure) => return consul_template::explain(&args).unwrap_or(failure).report(),
     };
     if let Some(mut verb) = manual::verb_help(&args) {
         return match verb.print_help() {
@@ -137,9 +146,14 @@ fn main() -> ExitCode {
             Err(_) => ExitCode::FAILURE,
         };
     }
-    let cli = match parse(args) {
+    let cli = match parse(args.clone()) {
         Ok(cli) => cli,
-        Err(error) => error.exit(),
+        Err(error) => {
+            let failure = consul_template::explain(&args)
+                .or_else(|| image_command::explain(&args, &environment))
+                .filter(|_| error.use_stderr());
+            return failure.map_or_else(|| error.exit(), |failure| failure.report());
+        }
     };
     match run(cli.command, invoked_as, &logging, &notes) {
         Ok(status) => status,

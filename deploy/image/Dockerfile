@@ -23,5 +23,8 @@ USER 65532:65532
 EXPOSE 2379 2380
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s --retries=3 CMD ["muster", "health"]
 STOPSIGNAL SIGTERM
+# Lets a command that has only the flags of etcd, registrator or confd start that program.
+ENV MUSTER_IN_IMAGE=1
 ENTRYPOINT ["muster"]
-CMD ["--help"]
+# Starts etcd or confd if their variables are set, and otherwise prints the help.
+CMD ["--from-environment"]

@@ -20,5 +20,7 @@ WORKDIR /var/lib/muster
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s --retries=3 CMD ["muster", "health"]
 # nginx's image sets SIGQUIT.
 STOPSIGNAL SIGTERM
+# Lets a command that has only the flags of etcd, registrator or confd start that program.
+ENV MUSTER_IN_IMAGE=1
 ENTRYPOINT ["muster"]
 CMD ["up", "--proxy"]

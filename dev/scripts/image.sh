@@ -61,7 +61,12 @@ case $target in
     aarch64*) aarch64-linux-gnu-strip "$root/usr/bin/muster" ;;
     *) strip "$root/usr/bin/muster" ;;
 esac
-for name in etcd etcdctl etcdutl registrator confd; do ln -s muster "$root/usr/bin/$name"; done
+# Entry points and health checks that were written for the original images name the programs by their paths there.
+mkdir -p "$root/usr/local/bin"
+for name in etcd etcdctl etcdutl registrator confd; do
+    ln -s muster "$root/usr/bin/$name"
+    ln -s ../../bin/muster "$root/usr/local/bin/$name"
+done
 install -m 644 LICENSE-APACHE LICENSE-MIT "$root/usr/share/doc/muster/"
 tar -c --exclude=cases templates | tar -x -C "$root/usr/share/muster" --no-same-owner
 dev/scripts/notices.sh "$target" >"$root/usr/share/doc/muster/THIRD-PARTY-NOTICES"
@@ -75,7 +80,8 @@ add_system() {
             cp --dereference "$library" "$root/$library"
         done
     fi
-    mkdir -p "$root"/{run/muster,tmp}
+    mkdir -p "$root"/{bin,etcd-data,run/muster,tmp,var/lib/etcd}
+    ln -s ../usr/bin/muster "$root/bin/registrator"
     printf 'root:x:0:0:root:/:/none\nmuster:x:%s:%s:muster:/var/lib/muster:/none\n' $USER_ID $USER_ID >"$root/etc/passwd"
     printf 'root:x:0:\nmuster:x:%s:\n' $USER_ID >"$root/etc/group"
     # Resolve container names through /etc/hosts, then the engine's DNS server.
@@ -96,9 +102,10 @@ if [ -n "$base" ]; then
     cp deploy/image/nginx.Dockerfile "$work/Dockerfile"
 else
     chmod 1777 "$root/tmp"
-    pack 0 --create --exclude=./run/muster --exclude=./var/lib/muster .
-    # The image's user owns the writable folders; new volumes mounted there inherit that owner.
-    pack $USER_ID --append ./run/muster ./var/lib/muster
+    # The image's user owns the writable folders; new volumes mounted there inherit that owner. Two are etcd's usual ones.
+    writable=(./etcd-data ./run/muster ./var/lib/etcd ./var/lib/muster)
+    pack 0 --create "${writable[@]/#/--exclude=}" .
+    pack $USER_ID --append "${writable[@]}"
     cp deploy/image/Dockerfile "$work/"
 fi
 rm -rf "$root"

@@ -87,6 +87,25 @@ fn the_help_names_a_tool_as_it_was_typed() {
 }
 
 #[test]
+fn the_commands_of_other_images_run_or_name_their_replacement() {
+    for (line, status, expected) in [
+        ("/usr/local/bin/etcd --version", 0, "etcd Version: "),
+        ("-name a -print-config", 0, "name: \"a\""),
+        ("-ttl soon etcd://127.0.0.1:1", 2, "ttl"),
+        ("-log-level=err -template /a:/b:c", 2, "reload_cmd: \"c\""),
+        ("confd -config a.hcl", 2, "docs/migrate/from-confd.md"),
+        ("-nosuch", 2, "begin the container's command with"),
+    ] {
+        let mut command = Command::new(MUSTER);
+        command.env("MUSTER_IN_IMAGE", "1").args(line.split(' '));
+        let output = command.output().expect("muster runs");
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).expect("text");
+        assert!(text.contains(expected), "{line}: {text}");
+        assert_eq!(output.status.code(), Some(status), "{line}: {text}");
+    }
+}
+
+#[test]
 fn etcdctl_s_own_command_for_completions_is_there() {
     for (words, name) in [
         (["ctl", "completion", "bash"], "etcdctl"),

@@ -1,0 +1,278 @@
+//! Runs container commands that were written for the image of etcd, registrator or confd. Such a command begins with the
+//! program's path, has only its flags, or is missing. It becomes the command line of that alias. Does no I/O.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::Path;
+
+use agent::Failure;
+use clap::CommandFactory as _;
+
+use crate::name::ALIASES;
+
+/// Set by the Dockerfiles. Elsewhere, flags without a command are a mistake, and must not start a store.
+const IMAGE_VARIABLE: &str = "MUSTER_IN_IMAGE";
+/// The image's `CMD`, so the container has no command of its own.
+const NO_COMMAND: &str = "--from-environment";
+
+/// Flags that may stand before any of muster's commands. Each takes a value.
+const LOG_FLAGS: [&str; 3] = ["--log-level", "--log-format", "--log-file"];
+/// Flags that confd has and etcd lacks.
+const CONFD_FLAGS: [&str; 10] = [
+    "backend",
+    "confdir",
+    "interval",
+    "n",
+    "node",
+    "noop",
+    "onetime",
+    "prefix",
+    "sync-only",
+    "watch",
+];
+/// The beginnings of registrator's URI schemes.
+const REGISTRIES: [&str; 5] = ["consul", "coredns", "etcd", "skydns", "zookeeper"];
+
+pub(crate) type Environment = BTreeMap<String, String>;
+
+/// Returns the arguments as if the program that they are meant for had been started by its name.
+pub(crate) fn resolve(
+    mut args: Vec<OsString>,
+    environment: &Environment,
+) -> Result<Vec<OsString>, Failure> {
+    let is_alias = |path: &str| ALIASES.iter().any(|(alias, _)| *alias == file_name(path));
+    let words: Vec<&str> = args
+        .iter()
+        .map(|arg| arg.to_str().unwrap_or_default())
+        .collect();
+    let [program, first, ..] = words[..] else {
+        return Ok(args);
+    };
+    if is_alias(program) {
+        return Ok(args);
+    }
+    if words[1..] == [NO_COMMAND] {
+        return Ok(match program_of_variables(environment)? {
+            Some(alias) => vec![alias.into()],
+            None => vec![program.into(), "--help".into()],
+        });
+    }
+    if first == "etcd" && has_confd_flag(&words[2..]) {
+        // confd's fork takes its backend as the first word.
+        args[0] = "confd".into();
+    } else if file_name(first) == "muster"
+        || (is_alias(first) && !matches!(first, "confd" | "registrator"))
+    {
+        args.remove(0);
+    } else if environment.contains_key(IMAGE_VARIABLE)
+        && let Some(alias) = program_of_flags(&words[1..])
+    {
+        args[0] = alias.into();
+    }
+    Ok(args)
+}
+
+/// Explains a command line that the parser has rejected, if it has only flags and they fit no program.
+pub(crate) fn explain(args: &[OsString], environment: &Environment) -> Option<Failure> {
+    let flag = args.get(1)?.to_str().filter(|word| word.starts_with('-'))?;
+    environment.contains_key(IMAGE_VARIABLE).then(|| {
+        let name = flag.split('=').next().unwrap_or(flag);
+        Failure::usage(format!("cannot tell which program the flag {name} is for"))
+            .hint("begin the container's command with etcd, registrator, confd or up")
+    })
+}
+
+fn file_name(path: &str) -> &str {
+    let name = Path::new(path).file_name();
+    name.and_then(|name| name.to_str()).unwrap_or_default()
+}
+
+/// The name of a flag with one dash or two.
+pub(crate) fn flag_name(word: &str) -> Option<&str> {
+    let flag = word.strip_prefix('-')?.trim_start_matches('-');
+    flag.split('=').next()
+}
+
+fn has_confd_flag(words: &[&str]) -> bool {
+    let mut flags = words.iter().filter_map(|word| flag_name(word));
+    flags.any(|flag| CONFD_FLAGS.contains(&flag))
+}
+
+fn is_etcd_flag(name: &str) -> bool {
+    let command = store_server::config::args::Args::command();
+    let mut flags = command.get_arguments().filter_map(clap::Arg::get_long);
+    !matches!(name, "help" | "version" | "log-level" | "log-format")
+        && flags.any(|flag| flag == name)
+}
+
+fn is_registry(word: &str) -> bool {
+    word.split_once(':').is_some_and(|(scheme, rest)| {
+        // `etcd0=http://…` is a member of etcd's --initial-cluster.
+        (rest.is_empty() || rest.starts_with("//"))
+            && !scheme.contains('=')
+            && REGISTRIES.iter().any(|known| scheme.starts_with(known))
+    })
+}
+
+/// `None` if the words have one of muster's commands, or fit no program.
+fn program_of_flags(mut words: &[&str]) -> Option<&'static str> {
+    while let Some(flag) = words.first()
+        && LOG_FLAGS.contains(&flag.split('=').next()?)
+    {
+        words = words.get(if flag.contains('=') { 1 } else { 2 }..)?;
+    }
+    let first = words.first()?;
+    if !first.starts_with('-') && !is_registry(first) {
+        return None;
+    }
+    let is_toml = |word: &&str| Path::new(word).extension().is_some_and(|end| end == "toml");
+    let mut flags = words.iter().filter_map(|word| flag_name(word));
+    if words.iter().any(|word| is_registry(word)) {
+        Some("registrator")
+    } else if has_confd_flag(words) || words.iter().any(is_toml) {
+        Some("confd")
+    } else {
+        flags.any(is_etcd_flag).then_some("etcd")
+    }
+}
+
+fn program_of_variables(environment: &Environment) -> Result<Option<&'static str>, Failure> {
+    let is_set = |name: &str| environment.get(name).is_some_and(|value| !value.is_empty());
+    // A link to a container named confd or etcd sets variables too, among them `…_NAME` and `…_PORT`.
+    let settings = |prefix: &'static str| {
+        let names = environment.keys();
+        let names = names.filter_map(move |name| name.strip_prefix(prefix));
+        names.map(|name| name.to_lowercase().replace('_', "-"))
+    };
+    if settings("CONFD_").any(|name| CONFD_FLAGS.contains(&name.as_str())) {
+        return Ok(Some("confd"));
+    }
+    // The scripts of Bitnami's image read these two variables, and make etcd listen on all addresses.
+    if is_set("ETCD_ROOT_PASSWORD") {
+        return Err(Failure::usage(
+            "ETCD_ROOT_PASSWORD belongs to Bitnami's image, and would not protect this store",
+        )
+        .hint(
+            "remove the variable; after the start, run `etcdctl user add root` and `etcdctl auth enable` once",
+        ));
+    }
+    if is_set("ALLOW_NONE_AUTHENTICATION") && !is_set("ETCD_LISTEN_CLIENT_URLS") {
+        return Err(Failure::usage(
+            "Bitnami's image listens on all addresses by default, and muster only on localhost",
+        )
+        .hint("add ETCD_LISTEN_CLIENT_URLS=http://0.0.0.0:2379 to this container's environment"));
+    }
+    let is_link = environment.contains_key("ETCD_PORT");
+    let is_etcd = settings("ETCD_").any(|name| is_etcd_flag(&name) && !(is_link && name == "name"));
+    Ok(is_etcd.then_some("etcd"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The resolved command line, or the hint.
+    fn resolved(line: &str, variables: &str) -> String {
+        let args = line.split_whitespace().map(OsString::from).collect();
+        let variables = variables.split_whitespace();
+        let environment = variables.map(|name| (name.to_owned(), "1".to_owned()));
+        match resolve(args, &environment.collect()) {
+            Ok(args) => args.join(" ".as_ref()).into_string().unwrap(),
+            Err(failure) => failure.hint.unwrap(),
+        }
+    }
+
+    #[test]
+    fn a_first_word_may_name_the_program() {
+        for (command, expected) in [
+            ("etcd --name a", "etcd --name a"),
+            ("/usr/local/bin/etcd -name a", "/usr/local/bin/etcd -name a"),
+            ("etcdctl endpoint health", "etcdctl endpoint health"),
+            ("/bin/registrator consul:", "/bin/registrator consul:"),
+            ("/opt/confd -onetime", "/opt/confd -onetime"),
+            ("etcd --node a:1", "confd etcd --node a:1"),
+            ("muster up", "muster up"),
+        ] {
+            assert_eq!(resolved(&format!("muster {command}"), ""), expected);
+        }
+    }
+
+    #[test]
+    fn flags_choose_the_program_only_in_the_image() {
+        for (command, program) in [
+            ("-ip 10.0.0.7 etcd://etcd:2379/services", "registrator"),
+            ("-internal consul://consul:8500", "registrator"),
+            ("consul:", "registrator"),
+            ("--node n etcd://etcd:2379", "registrator"),
+            ("-onetime -backend env", "confd"),
+            ("--log-level debug -node etcd:2379", "confd"),
+            ("-config-file /etc/confd/confd.toml", "confd"),
+            ("--config-file=/etc/etcd.yml", "etcd"),
+            ("-initial-cluster etcd0=http://etcd:2380", "etcd"),
+            ("-name a -listen-client-urls http://0.0.0.0:2379", "etcd"),
+        ] {
+            let line = format!("muster {command}");
+            let expected = format!("{program} {command}");
+            assert_eq!(resolved(&line, IMAGE_VARIABLE), expected);
+            assert_eq!(resolved(&line, ""), line);
+        }
+    }
+
+    #[test]
+    fn muster_s_own_command_lines_stay() {
+        for line in [
+            "muster",
+            "muster --help",
+            "muster --version",
+            "muster --log-level",
+            "muster --proxy-listen :80",
+            "muster confd -onetime",
+            "muster registrator etcd://etcd:2379",
+            "muster --log-level debug up --data-dir d",
+            "muster --log-format=json ctl get --prefix /",
+            "confd etcd --watch",
+            "etcdctl get etcd",
+        ] {
+            assert_eq!(resolved(line, "MUSTER_IN_IMAGE ETCD_NAME"), line);
+        }
+    }
+
+    #[test]
+    fn variables_choose_the_program_without_a_command() {
+        let line = format!("muster {NO_COMMAND}");
+        for (variables, expected) in [
+            ("", "muster --help"),
+            ("ETCD_NAME", "etcd"),
+            ("ALLOW_NONE_AUTHENTICATION ETCD_LISTEN_CLIENT_URLS", "etcd"),
+            ("ETCD_NAME ETCD_PORT ETCD_ENDPOINTS", "muster --help"),
+            ("CONFD_BACKEND ETCD_NAME", "confd"),
+        ] {
+            assert_eq!(resolved(&line, variables), expected, "{variables}");
+        }
+        for (variables, advice) in [
+            ("ALLOW_NONE_AUTHENTICATION", "=http://0.0.0.0:2379"),
+            ("ETCD_ROOT_PASSWORD ETCD_LISTEN_CLIENT_URLS", "auth enable"),
+        ] {
+            assert!(resolved(&line, variables).contains(advice), "{variables}");
+        }
+    }
+
+    #[test]
+    fn unknown_flags_ask_for_the_program_s_name() {
+        let image = Environment::from([(IMAGE_VARIABLE.to_owned(), "1".to_owned())]);
+        let flags = ["muster", "-nosuch=1"].map(OsString::from);
+        let failure = explain(&flags, &image).unwrap();
+        assert!(failure.message.ends_with("the flag -nosuch is for"));
+        assert_eq!(explain(&flags, &Environment::new()), None);
+        assert_eq!(explain(&["muster".into(), "up".into()], &image), None);
+    }
+
+    #[test]
+    fn the_dockerfiles_use_these_names() {
+        let plain = include_str!("../deploy/image/Dockerfile");
+        assert!(plain.contains(&format!("CMD [\"{NO_COMMAND}\"]")));
+        for dockerfile in [plain, include_str!("../deploy/image/nginx.Dockerfile")] {
+            assert!(dockerfile.contains(&format!("ENV {IMAGE_VARIABLE}=1")));
+        }
+    }
+}
