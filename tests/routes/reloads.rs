@@ -23,11 +23,14 @@ fn open_socket(front: &Front) -> TcpStream {
     socket
 }
 
-/// The proportional memory of the processes below this one.
-fn kib_below(pid: u32) -> u64 {
+/// The memory of the proxy's processes below this one, as far as no file backs it. A process's share of a mapped file
+/// depends on how many other tests run the same program.
+fn kib_below(pid: u32, proxy: &str) -> u64 {
     let own = |pid| {
+        let name = std::fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
+        (name.trim() == proxy).then_some(())?;
         let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
-        text.split_once("\nPss:")?
+        text.split_once("\nPss_Anon:")?
             .1
             .split_whitespace()
             .next()?
@@ -38,7 +41,7 @@ fn kib_below(pid: u32) -> u64 {
         .unwrap_or_default()
         .into_iter();
     children
-        .map(|pid| own(pid).unwrap_or(0) + kib_below(pid))
+        .map(|pid| own(pid).unwrap_or(0) + kib_below(pid, proxy))
         .sum()
 }
 
@@ -49,7 +52,14 @@ fn memory_is_bounded(proxy: &'static str, changes: usize, limit_mib: u64) {
         echo::register(store, "chat", service.port, &["chat.test/"]);
     });
     front.restart_with(&[&format!("--proxy-reload-memory={limit_mib}m")]);
-    let (store, idle) = (front.store.endpoint(), kib_below(front.process.pid()));
+    // The workers have started once they answer.
+    wait::until("a response", wait::LONG, || {
+        http::get_from(front.plain, "chat.test", "/")
+    });
+    let (store, idle) = (
+        front.store.endpoint(),
+        kib_below(front.process.pid(), proxy),
+    );
     let (mut sockets, mut peak) = (Vec::new(), 0);
     for change in 0..changes {
         sockets.push(open_socket(&front));
@@ -69,7 +79,7 @@ fn memory_is_bounded(proxy: &'static str, changes: usize, limit_mib: u64) {
             let response = http::get_from(front.plain, &host, "/")?;
             (response.status == 200).then_some(()).ok_or(response.body)
         });
-        peak = peak.max(kib_below(front.process.pid()));
+        peak = peak.max(kib_below(front.process.pid(), proxy));
     }
     let open = Vec::from_iter(sockets.iter().map(super::traffic::echoes));
     let count = open.iter().filter(|is_open| **is_open).count();
@@ -81,7 +91,7 @@ fn memory_is_bounded(proxy: &'static str, changes: usize, limit_mib: u64) {
     assert!(!open[0] && open[changes - 1], "{open:?}");
     // Besides the limit: the current workers, and the three generations that are spared.
     wait::until("the limit", wait::LONG, || {
-        let kib = kib_below(front.process.pid());
+        let kib = kib_below(front.process.pid(), proxy);
         (1..=(limit_mib << 10) + 4 * idle)
             .contains(&kib)
             .then_some(())
