@@ -5,3 +5,4 @@ pub(crate) mod clock;
 pub(crate) mod container_process;
 pub(crate) mod host;
 pub(crate) mod listening;
+pub(crate) mod own_container;

@@ -28,7 +28,8 @@ use crate::observe::probe;
 use crate::registry::consul::{ConsulKv, ConsulServices};
 use crate::registry::zookeeper::ZooKeeper;
 use crate::registry::{
-    Announcer, Backend, Epoch, Etcd, Presence, Registry, RouteOwners, SessionExpiry, UpstreamIds,
+    Announcer, Backend, Epoch, Etcd, Inspector, Presence, Registry, RouteOwners, SessionExpiry,
+    UpstreamIds,
 };
 use crate::rules::desired::{Demand, Preference, Rules};
 use crate::settings::config::{self, Config, StopPolicy};
@@ -42,6 +43,8 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(20);
 const INPUTS_PER_TURN: usize = 256;
 /// 5 s: an unresponsive store must not block a shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// 2 s for the engine to tell whether an earlier agent's container has ended. Without an answer, that agent's lease decides.
+const ENGINE_WAIT: Duration = Duration::from_secs(2);
 
 /// 1,024 inputs are queued. Beyond that their senders wait, and events stay in the engine's stream.
 const INPUTS_MAX: usize = 1_024;
@@ -257,7 +260,7 @@ async fn run(
             latest_owners.clone(),
         )
     });
-    let backend = backend(&config, id, &node, owners);
+    let backend = backend(&config, id, &node, owners, Some(inspector(&engine)));
     let announce = Announcer::new(
         publish.subscribe(),
         config.publish_status,
@@ -321,12 +324,34 @@ async fn run(
     }
 }
 
+/// Lets a registry ask the engine about the container of an earlier agent.
+fn inspector(engine: &Engine) -> Inspector {
+    let engine = engine.clone();
+    Inspector(std::sync::Arc::new(move |id| {
+        let engine = engine.clone();
+        Box::pin(async move {
+            let answered = async {
+                loop {
+                    // At the start, the engine may not be connected yet.
+                    if let Ok(found) = engine.inspect_now(&id).await {
+                        return found.map(|container| (container.run, container.started_nanos));
+                    }
+                    tokio::time::sleep(ENGINE_WAIT / 20).await;
+                }
+            };
+            let found = tokio::time::timeout(ENGINE_WAIT, answered).await;
+            found.map_err(|elapsed| elapsed.to_string())
+        })
+    }))
+}
+
 /// Creates the configured backend for the node with this id and name.
 pub(crate) fn backend(
     config: &Config,
     id: &str,
     node: &str,
     owners: Option<RouteOwners>,
+    inspector: Option<Inspector>,
 ) -> Box<dyn Backend> {
     let upstreams = config.cleanup.then(|| UpstreamIds::for_node(node));
     let ttl = Duration::from_secs(u64::try_from(config.ttl_seconds).unwrap_or(0));
@@ -335,7 +360,8 @@ pub(crate) fn backend(
             let lease = lease_id(&format!("registrator/{id}"), config.ttl_seconds);
             let connector = Connector::new(config.store.clone());
             let lacks_engine = config.docker_host == crate::observe::docker::NO_ENGINE;
-            let presence = Presence::new(id, rand_seed(), config.takeover, lacks_engine);
+            let presence =
+                Presence::new((id, rand_seed(), config.takeover), lacks_engine, inspector);
             let etcd = Etcd::new(connector, (lease, config.ttl_seconds), presence, owners);
             let layouts = config.rules.layouts.iter();
             let etcd = etcd.with_permanent(layouts.filter_map(Layout::permanent_entry).collect());
@@ -355,12 +381,13 @@ pub(crate) fn backend(
                 .iter()
                 .map(|own| own.root().to_owned());
             let node = (id, rand_seed(), config.takeover);
-            let keys = ConsulKv::new(options.clone(), node, ttl, layouts.chain(own).collect());
+            let roots = layouts.chain(own).collect();
+            let keys = ConsulKv::new(options.clone(), node, ttl, roots, inspector);
             Box::new(keys.with_upstreams(upstreams).with_owners(owners))
         }
         config::Registry::ZooKeeper(options) => {
             let node = (id, rand_seed(), config.takeover);
-            Box::new(ZooKeeper::new(options.clone(), node, ttl))
+            Box::new(ZooKeeper::new(options.clone(), node, ttl, inspector))
         }
     }
 }

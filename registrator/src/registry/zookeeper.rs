@@ -18,7 +18,7 @@ use zookeeper::{Acl, Client, CreateMode, Error, Stat, State};
 
 use super::backend::{Backend, OpenedSession, Outcome, Session};
 use super::bridge::until_replaced;
-use super::identity::{Identity, PREFIX};
+use super::identity::{Identity, Inspector, PREFIX};
 use super::{CALL_TIMEOUT, OverrideStore, RegistryError, SessionExpiry};
 use crate::decide::agent::{Input, Token};
 use crate::decide::plan::{StoredKey, Txn, Write};
@@ -54,6 +54,7 @@ pub(crate) struct ZooKeeper {
     identity: Identity,
     /// Whether to replace a running agent. Cleared after one use.
     takeover: bool,
+    inspector: Option<Inspector>,
     ttl: Duration,
 }
 
@@ -64,12 +65,14 @@ impl ZooKeeper {
         options: Options,
         (node_id, nonce, takeover): (&str, u64, bool),
         ttl: Duration,
+        inspector: Option<Inspector>,
     ) -> Self {
         Self {
             options,
             node_id: node_id.to_owned(),
             identity: Identity::current(nonce),
             takeover,
+            inspector,
             ttl,
         }
     }
@@ -137,7 +140,9 @@ impl ZooKeeper {
                         &self.node_id,
                         &mut self.takeover,
                         session.client.ttl(),
-                    )?;
+                        self.inspector.as_ref(),
+                    )
+                    .await?;
                 }
                 Some(stat)
             }

@@ -316,13 +316,13 @@ pub(super) async fn stored_keys(
         .chain(own)
         .collect();
     let id = config.node_id.as_deref().unwrap_or(node);
-    let mut registry: Box<dyn Backend> = backend(config, id, node, None);
+    let mut registry: Box<dyn Backend> = backend(config, id, node, None, None);
     Ok(registry.read_node(&roots, wanted).await?)
 }
 
 pub(super) async fn override_store(config: &Config) -> Result<Box<dyn OverrideStore>, String> {
     // Overrides do not depend on the node.
-    let mut registry: Box<dyn Backend> = backend(config, "", "", None);
+    let mut registry: Box<dyn Backend> = backend(config, "", "", None, None);
     Ok(registry.override_store().await?)
 }
 

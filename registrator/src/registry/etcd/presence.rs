@@ -1,8 +1,8 @@
 //! The presence key names the process that is a node's active agent. A restarted agent replaces its predecessor's key,
 //! and a second agent stands by. Every write is guarded by this key, so a replaced agent cannot write.
 //!
-//! Whether the other agent is alive is read from the process table if both share a machine and PID namespace, and
-//! otherwise from whether its lease is still renewed.
+//! Whether the other agent is alive is read from the process table if both share a machine and PID namespace.
+//! Otherwise the engine may know its container, and the last resort is whether its lease is still renewed.
 //!
 //! An agent without an engine cannot stand in for one that has an engine, because it would delete the containers' records.
 
@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::CALL_TIMEOUT;
 use crate::registry::RegistryError;
-use crate::registry::identity::{Identity, PREFIX};
+use crate::registry::identity::{Identity, Inspector, PREFIX};
 
 /// 300 ms between polls of a lease, whose TTL has a resolution of one second.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -30,12 +30,18 @@ pub(crate) struct Presence {
     identity: Identity,
     /// Whether to replace a running agent. Cleared after one use.
     takeover: bool,
+    inspector: Option<Inspector>,
+    has_reported_wait: bool,
 }
 
 impl Presence {
     /// The presence of this process for `node_id`.
     #[must_use]
-    pub(crate) fn new(node_id: &str, nonce: u64, takeover: bool, lacks_engine: bool) -> Self {
+    pub(crate) fn new(
+        (node_id, nonce, takeover): (&str, u64, bool),
+        lacks_engine: bool,
+        inspector: Option<Inspector>,
+    ) -> Self {
         let mut identity = Identity::current(nonce);
         identity.lacks_engine = lacks_engine;
         Self {
@@ -43,6 +49,8 @@ impl Presence {
             status_key: agent::registrator_key(node_id),
             identity,
             takeover,
+            inspector,
+            has_reported_wait: false,
         }
     }
 
@@ -150,6 +158,10 @@ impl Presence {
         }
         let mut lowest = i64::MAX;
         loop {
+            let (own, inspector) = (&self.identity, self.inspector.as_ref());
+            if other.has_ended_with_container(own, inspector).await {
+                return Ok(());
+            }
             let mut leases = client.lease_client();
             let found = match timeout(CALL_TIMEOUT, leases.time_to_live(lease, None)).await {
                 Ok(Ok(found)) => found,
@@ -162,6 +174,14 @@ impl Presence {
             }
             if found.ttl() > lowest {
                 return node_taken();
+            }
+            if !std::mem::replace(&mut self.has_reported_wait, true) {
+                tracing::info!(
+                    "waiting for up to half a TTL to see whether process {} on {} still renews this node's lease; \
+                     --takeover skips this wait",
+                    other.pid,
+                    other.host
+                );
             }
             lowest = found.ttl();
             sleep(POLL_INTERVAL).await;
