@@ -15,6 +15,7 @@ mod numbers;
 pub mod output;
 pub mod own_containers;
 pub mod plan;
+pub mod process_check;
 pub(crate) mod program;
 pub(crate) mod quiet;
 pub(crate) mod rehearsal;

@@ -13,6 +13,7 @@ mod limits;
 mod mistakes;
 mod own_proxy;
 mod pace;
+mod processes;
 mod rejected;
 mod reloads;
 mod signals;

@@ -28,6 +28,7 @@ use crate::decide::agent::{Fault, Output};
 use crate::decide::for_each;
 use crate::decide::output::render;
 use crate::decide::plan::Manifest;
+use crate::decide::process_check::ProcessCheck;
 use crate::decide::rehearsal;
 use crate::render::engine::Globals;
 use crate::render::tree::Scope;
@@ -180,7 +181,12 @@ pub(crate) async fn snapshot(
         }
     };
     let problem = match tokio::time::timeout(config.startup_timeout, complete).await {
-        Ok(Some(snapshot)) => return Ok(snapshot),
+        Ok(Some(snapshot)) => {
+            // The agent makes the same check before it renders.
+            let mut processes = ProcessCheck::new(agent::process::boot_id(), &snapshot);
+            processes.check(&snapshot, place::is_present);
+            return Ok(processes.keys(&snapshot).unwrap_or(snapshot));
+        }
         Ok(None) => "the backend has stopped".to_owned(),
         Err(_) => source.status().borrow().error.clone().unwrap_or_default(),
     };

@@ -19,6 +19,7 @@ pub(crate) mod instances;
 mod jobs;
 mod listeners;
 pub(crate) mod preview;
+mod process_check;
 mod publish;
 pub(crate) mod redact_output;
 mod render_timer;
@@ -54,6 +55,7 @@ pub(crate) use self::host::{globals, time_limit, unix_time};
 use self::instances::Instances;
 use self::jobs::{Jobs, StepResult};
 use self::listeners::RelayWatch;
+use self::process_check::Processes;
 use self::requests::Requests;
 use self::saved_keys::Saved;
 pub(crate) use self::settings::load;
@@ -98,6 +100,8 @@ struct Runner {
     settings_problem: Option<String>,
     /// The saved keys of the built-in service.
     saved: Option<Saved>,
+    /// `None` without custom templates, and until the store has been read.
+    processes: Option<Processes>,
     supervised: Supervised,
     certificates: CertificateWatch,
     relay: RelayWatch,
@@ -152,6 +156,7 @@ impl Runner {
         let relay = RelayWatch::start(&config);
         Self {
             saved: exec.as_ref().and_then(|_| Saved::open(&config)),
+            processes: None,
             additions: AdditionWatch::start(&config),
             old_workers: None,
             trial: Trial::new(seed(started_unix), orders),
@@ -210,6 +215,7 @@ impl Runner {
         });
         self.old_workers = built_in.map(|_| *old_workers.borrow());
         let halted = loop {
+            let check_at = self.check_processes_when_due();
             let trial_at = self.advance_trial(&mut effects);
             let start_at = self.start_service(&mut effects);
             self.perform(&mut effects);
@@ -222,7 +228,7 @@ impl Runner {
                 .map(|deadline| self.started + deadline);
             let is_debouncing = self.jobs.running_steps() == 0 && self.machine.is_debouncing();
             idle::allow(deadline.filter(|_| is_debouncing).map(Instant::into_std));
-            let deadline = [publish_at, start_at, trial_at, deadline]
+            let deadline = [publish_at, start_at, trial_at, check_at, deadline]
                 .into_iter()
                 .flatten()
                 .min();
@@ -325,6 +331,7 @@ impl Runner {
                     saved.note(event.changes());
                 }
                 self.update_stand_in(Some(event.snapshot()));
+                self.follow_processes(&event);
                 self.machine
                     .observe(self.now(), Input::Store(event), effects);
                 self.expand_or_start(effects);

@@ -158,6 +158,8 @@ pub struct Machine {
     /// True once the resources were loaded.
     loaded: bool,
     snapshot: Option<Snapshot>,
+    /// The keys that are rendered instead of `snapshot`; see `decide/process_check.rs`.
+    checked: Option<Snapshot>,
     /// The snapshot lacks newly requested key ranges, so new and edited resources wait for the next one.
     is_partial: bool,
     manifest: Manifest,
@@ -181,6 +183,7 @@ impl Machine {
             broken: BTreeMap::new(),
             loaded: false,
             snapshot: None,
+            checked: None,
             is_partial: false,
             manifest,
             passes: 0,
@@ -573,7 +576,8 @@ impl Machine {
             if self.paused.contains(&name) || (any_isolated && self.must_wait(&name)) {
                 continue;
             }
-            let keys = self.exec.stand_in_for(&name).or(self.snapshot.as_ref());
+            let keys = self.exec.stand_in_for(&name).or(self.checked.as_ref());
+            let keys = keys.or(self.snapshot.as_ref());
             let (Some(reconciler), Some(snapshot)) = (self.reconcilers.get_mut(&name), keys) else {
                 continue;
             };

@@ -29,6 +29,14 @@ impl Machine {
         }
     }
 
+    /// Renders from these keys; with `None`, from the store's again. `ended` are the records that have just gone down.
+    pub fn set_checked(&mut self, now: Duration, keys: Option<Snapshot>, ended: &[Change]) {
+        self.checked = keys;
+        for reconciler in self.reconcilers.values_mut() {
+            reconciler.on_key_changed(now, ended);
+        }
+    }
+
     /// Call this when the operator's additions to a resource have changed.
     pub(crate) fn additions_changed(&mut self, now: Duration, name: &str) {
         if let Some(reconciler) = self.reconcilers.get_mut(name) {

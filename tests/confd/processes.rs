@@ -1,0 +1,96 @@
+//! A custom template drops an instance whose process has ended, although no registrator deletes its record.
+
+use std::process::Command;
+
+use agent::process::run_name;
+use end_to_end::process::Process;
+use end_to_end::programs;
+use serde_json::{Value, json};
+
+use super::init::{record, run};
+use super::{Fixture, MUSTER, muster};
+
+/// The ports of the instances that are up, through each function that lists instances.
+const TEMPLATES: [(&str, &str); 3] = [
+    (
+        "services.tera",
+        "{% for instance in services(name='web', state='up') %}{{ instance.port }};{% endfor %}",
+    ),
+    (
+        "routes.tera",
+        "{% for route in routes() %}{% for server in route.servers %}\
+         {% if server.serves %}{{ server.hostport | split(pat=':') | last }};{% endif %}{% endfor %}{% endfor %}",
+    ),
+    (
+        "service.ctmpl",
+        "{{ range service \"web\" }}{{ .Port }};{{ end }}",
+    ),
+];
+
+/// Port 1 belongs to the returned process, and port 2 to a process in another PID namespace.
+fn two_instances() -> (Fixture, Process) {
+    let fixture = Fixture::new(muster());
+    let process = Process::spawn("a container's process", Command::new("sleep").arg("1d"));
+    let visible = run_name(process.pid().cast_signed()).expect("it runs");
+    for (port, run) in [
+        (1, visible.clone()),
+        (2, visible.replace("pid:[", "pid:[1")),
+    ] {
+        let (id, mut value) = (
+            format!("i{port}"),
+            record(port).parse::<Value>().expect("JSON"),
+        );
+        (value["id"], value["instance"]) = (json!(id), json!(id));
+        value["routes"] = json!([{"host": "web.example", "path": "/"}]);
+        value["container"] = json!({"id": id, "name": id, "image": "", "port": port, "started_at": "", "process": run});
+        fixture.put(&format!("/services/web/{id}"), &value.to_string());
+    }
+    for (name, text) in TEMPLATES {
+        let (confdir, dest) = (&fixture.confdir, fixture.confdir.output(name));
+        confdir.write(&format!("templates/{name}"), text);
+        let mut resource = json!({"src": name, "dest": dest, "keys": ["/services/"]});
+        if name == "service.ctmpl" {
+            resource["engine"] = json!("consul-template");
+        }
+        confdir.write(&format!("conf.d/{name}.yaml"), &resource.to_string());
+    }
+    (fixture, process)
+}
+
+fn lists(fixture: &Fixture, ports: &str) {
+    for (name, _) in TEMPLATES {
+        fixture.confdir.becomes(name, ports);
+    }
+}
+
+#[test]
+fn an_instance_goes_when_its_process_ends_also_without_the_store() {
+    let (mut fixture, mut process) = two_instances();
+    let mut agent = fixture.agent().started();
+    lists(&fixture, "1;2;");
+    fixture.store.kill();
+    process.kill();
+    lists(&fixture, "2;");
+    agent.stop();
+
+    fixture.store.restart();
+    let endpoint = fixture.store.endpoint();
+    let render = format!("muster confd render services.tera --confdir . --endpoints {endpoint}");
+    assert_eq!(run(fixture.confdir.path(), &render), (0, "2;".to_owned()));
+}
+
+#[test]
+fn a_hidden_process_counts_as_running() {
+    let (fixture, _process) = two_instances();
+    // As with systemd's `ProtectProc=invisible`.
+    let hide = "mount -t proc -o hidepid=2,gid=65533 proc /proc && exec setpriv --bounding-set -sys_ptrace \"$@\"";
+    let mut confd = programs::as_root("unshare");
+    confd.args(["--mount", "sh", "-c", hide, "sh", MUSTER]);
+    confd.args(["confd", "--onetime", "--endpoints"]);
+    confd.arg(fixture.store.endpoint());
+    confd.arg("--confdir").arg(fixture.confdir.path());
+    confd.arg("--state-dir").arg(fixture.confdir.path());
+    let output = confd.output().expect("confd runs");
+    assert!(output.status.success(), "{output:?}");
+    lists(&fixture, "1;2;");
+}
