@@ -21,7 +21,7 @@ NEXTEST := dev/scripts/nextest.sh
 PEER_TESTS := test(/^dns::.*(nginx_follows_instances_by_itself|go_resolves|coredns_forwards)/) \
 	| test(/^routes::.+::(peer_|newest_|envoy_checks_|a_browser_logs_in_|traefik_gives_|both_providers_|the_layout_passes_on_)/)
 # These repeat another test for longer, in `make torture`.
-SOAK_TESTS := test(beside_bad_ones_for_long) | test(routes::reloads::five_hundred_)
+SOAK_TESTS := test(beside_bad_ones_for_long) | test(routes::reloads::five_hundred_) | test(examples::twenty_engine_restarts_)
 # They need the program of that release.
 RELEASED_FLEET_TESTS := (test(::a_released_fleet_) - test(fleet::kept::)) | test(packaging::upgrade::)
 # They need the optimised binary.

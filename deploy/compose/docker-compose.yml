@@ -31,9 +31,10 @@ services:
     image: ${MUSTER_IMAGE:-muster:latest}
     command:
       - registrator
-      - --endpoints=http://store:2379
       # Register container addresses, which are reachable on shared networks.
       - --internal
+      # Of a container's networks, prefer the one that the proxies of nginx.yml and haproxy.yml are on.
+      - --network=${COMPOSE_PROJECT_NAME:-compose}_default
       # Selects containers by an expression; see docs/reference/labels.md.
       - --filter=${FILTER:-true}
       - --listen=127.0.0.1:9101
@@ -41,6 +42,8 @@ services:
     group_add:
       - "${DOCKER_GID:?set it to the group id of the engine's socket: stat -c %g /var/run/docker.sock}"
     environment:
+      # A variable, so that `docker-compose exec registrator muster explain NAME` finds the store too.
+      MUSTER_ENDPOINTS: http://store:2379
       DOCKER_HOST: unix:///host${DOCKER_SOCKET:-/run/docker.sock}
     volumes:
       # Mount the socket's folder, as both /run and /var/run. A socket mounted as a file goes stale when a restarting
@@ -48,6 +51,7 @@ services:
       # equivalent to root on this host, so the folder adds no privilege.
       - ${DOCKER_FOLDER:-/run}:/host${DOCKER_FOLDER:-/run}:ro
       - ${DOCKER_FOLDER:-/run}:/host/var/run:ro
+    depends_on: [store]
     restart: unless-stopped
     stop_grace_period: 30s
     read_only: true

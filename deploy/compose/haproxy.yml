@@ -15,12 +15,13 @@ services:
     image: ${MUSTER_IMAGE:-muster:latest}
     command:
       - confd
-      - --endpoints=http://store:2379
       - --confdir=/etc/confd
       - --state-dir=/run/muster/state
       - --status-name=haproxy
       - --listen=127.0.0.1:9102
       - --stale-max=30s
+    environment:
+      MUSTER_ENDPOINTS: http://store:2379
     pid: service:haproxy-pod
     volumes:
       - haproxy:/run/muster

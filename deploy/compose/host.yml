@@ -26,6 +26,9 @@ services:
       - --initial-cluster=${CLUSTER:?set it to the list of all members, such as a=http://10.0.0.1:2380,b=…,c=…}
       - --initial-cluster-token=muster
       - --auto-compaction-retention=1h
+    environment:
+      # For commands such as `docker-compose exec store muster services`.
+      MUSTER_ENDPOINTS: ${ENDPOINTS}
     volumes:
       - store:/var/lib/muster
     restart: unless-stopped
@@ -41,13 +44,13 @@ services:
     network_mode: host
     command:
       - registrator
-      - --endpoints=${ENDPOINTS:?set it to the client URLs of all members}
       - --node=${NODE}
       - --ip=${ADDRESS}
       - --listen=${ADDRESS}:${REGISTRATOR_PORT:-9101}
     group_add:
       - "${DOCKER_GID:?set it to the group id of the engine's socket: stat -c %g /var/run/docker.sock}"
     environment:
+      MUSTER_ENDPOINTS: ${ENDPOINTS:?set it to the client URLs of all members}
       DOCKER_HOST: unix:///host${DOCKER_SOCKET:-/run/docker.sock}
     volumes:
       # Mount the socket's folder, as both /run and /var/run. A socket mounted as a file goes stale when a restarting

@@ -19,12 +19,13 @@ services:
     image: ${MUSTER_IMAGE:-muster:latest}
     command:
       - confd
-      - --endpoints=http://store:2379
       - --confdir=/etc/confd
       - --state-dir=/run/muster/state
       - --status-name=nginx
       - --listen=127.0.0.1:9102
       - --stale-max=30s
+    environment:
+      MUSTER_ENDPOINTS: http://store:2379
     pid: service:nginx-pod
     volumes:
       - nginx:/run/muster

@@ -85,12 +85,21 @@ impl Site {
     fn copy_files(&self, proxy: &str, way: &str, template: &str) {
         let confdir = &self.fixture.confdir;
         let name = format!("templates/{proxy}-{template}");
-        confdir.write(&name, &block(&name).replace("web", &self.service));
+        // The held requests must outlast a busy machine.
+        let text = block(&name).replace("timeout server 1m", "timeout server 10m");
+        confdir.write(&name, &text.replace("web", &self.service));
         let resource = block(&format!("conf.d/{proxy}-{way}.yaml"));
         confdir.write(
             "conf.d/app.yaml",
             &resource.replace("services.tera", template),
         );
+        if proxy == "nginx" {
+            let name = "templates/settings-nginx.tera";
+            confdir.write(name, &block(name));
+            let reload = resource.lines().find(|line| line.starts_with("reload:"));
+            let settings = block("conf.d/settings-nginx.yaml") + reload.unwrap_or_default();
+            confdir.write("conf.d/settings.yaml", &settings);
+        }
         std::fs::set_permissions(confdir.path(), Permissions::from_mode(0o755)).expect("readable");
     }
 
@@ -254,13 +263,15 @@ fn meet_every_event(proxy: &str, way: &str, template: &str, store_kind: StoreKin
     site.drain_under_posts(address, &first);
     serves(&[&second]);
 
-    fixture.put("/proxy/timeout", "5\";\n}");
-    fixture.await_status(r#""step":"render""#);
-    serves(&[&second]);
-    fixture.put("/proxy/timeout", "600");
-
+    // A bad setting does not freeze the addresses.
+    if proxy == "nginx" {
+        fixture.put("/proxy/timeout", "5\";\n}");
+        fixture.await_status(r#""step":"render""#);
+        serves(&[&second]);
+    }
     second.docker(&["kill"]);
     serves(&[]);
+    fixture.put("/proxy/timeout", "600");
     let status = http::get(address, "/").map(|response| response.status);
     assert_eq!(status, Ok(if proxy == "nginx" { 502 } else { 503 }));
 

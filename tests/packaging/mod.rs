@@ -7,6 +7,7 @@ mod booted;
 mod compose;
 mod dashboards;
 mod demo;
+mod examples;
 mod images;
 mod kubernetes;
 mod leftovers;
