@@ -66,8 +66,9 @@ fn failure(case: &str, endpoint: &str, line_break: &str) -> Option<String> {
 #[test]
 fn each_mistake_is_named() {
     let store = Store::start(StoreKind::Muster(MUSTER.into()));
+    let tagged = record(1).replace(r#""tags":["#, r#""tags":["v2","#);
     for (key, value) in [
-        ("/services/web/a", &*record(1)),
+        ("/services/web/a", &*tagged),
         ("/services/shop-80/a", "127.0.0.1:1"),
         ("/app/color", "blue"),
         ("shop/color", "red"),
