@@ -312,3 +312,22 @@ fn as_pid_1_confd_supervises_a_service_and_reaps_orphans() {
     assert!(process.wait_exit(wait::LONG).success());
     mentions("start\ntold of second\nend\n");
 }
+
+#[test]
+fn a_start_script_whose_service_does_not_run_yet_is_told_to_skip_the_reload() {
+    let confdir = Confdir::new();
+    confdir.add("app", "/app", "text", "reload_cmd: 'false'");
+    let state = tempfile::tempdir().unwrap();
+    let run = |flags: &[&str]| {
+        let mut command = Command::new(MUSTER);
+        command.args(["confd", "-onetime", "-backend", "env"]);
+        command.arg("-confdir").arg(confdir.path());
+        command.arg("--state-dir").arg(state.path());
+        command.args(flags).output().unwrap()
+    };
+    let failed = run(&[]);
+    let log = String::from_utf8_lossy(&failed.stderr);
+    assert_eq!(failed.status.code(), Some(1), "{log}");
+    assert!(log.contains("add --sync-only"), "{log}");
+    assert!(run(&["-sync-only"]).status.success());
+}

@@ -17,7 +17,7 @@ use crate::cli::verb;
 use crate::daemon::run::{self, Agent};
 use crate::daemon::status::Status;
 use crate::daemon::systemd;
-use crate::decide::agent::Phase;
+use crate::decide::agent::{Phase, Step};
 use crate::decide::child::Settings;
 use crate::deliver::supervisor::{self, Inbox, SupervisorCommand};
 use crate::settings::built_in::supervise;
@@ -327,6 +327,14 @@ async fn run_once(agent: &Agent, timeout: Duration, connect_timeout: Duration) -
                     let hint = stale.problem.hint.as_deref();
                     tracing::error!(resource = resource.name, hint, "{}", stale.problem.message);
                 }
+            }
+            // Start scripts repeat `confd -onetime` until it succeeds, which relies on the original forgetting the reload.
+            let status = status.borrow();
+            let mut failures = status.resources.iter().flat_map(|resource| &resource.stale);
+            if failures.any(|stale| stale.step == Step::Reload.as_str()) {
+                tracing::warn!(
+                    "the next run tries the reload again; if the service starts only after this command, add --sync-only"
+                );
             }
             ExitCode::FAILURE
         }
