@@ -36,11 +36,9 @@ impl Inspector {
             .connect_once()
             .await
             .map_err(|reason| format!("ask the engine at {}: {reason}", config.docker_host))?;
-        let node = config
-            .node
-            .clone()
-            .or(name)
-            .ok_or("the engine does not know its host's name: set --node")?;
+        let node = config.node.clone().or(name).ok_or(
+            "GET /info did not return the host's name: if a socket proxy forbids that path, allow it; or set --node",
+        )?;
         Ok(Self {
             engine,
             rules: rules(config, &node),
