@@ -259,7 +259,7 @@ pub(super) fn driver(listed: &super::wire::ListedNetwork, network: &Network) -> 
     }
 }
 
-/// Docker and Podman both list `rootless` among their security options.
+/// Docker lists `rootless` among its security options. Podman 4.3 has only a field of its own.
 pub(super) fn isolation(info: &Info) -> Option<Isolation> {
     let mut options = info.security_options.iter().flatten();
     let system = info.operating_system.as_deref().unwrap_or_default();
@@ -267,7 +267,7 @@ pub(super) fn isolation(info: &Info) -> Option<Isolation> {
         return Some(Isolation::Desktop);
     }
     let is_rootless = options.any(|option| option.split(',').next() == Some("name=rootless"));
-    is_rootless.then_some(Isolation::Rootless)
+    (is_rootless || info.rootless == Some(true)).then_some(Isolation::Rootless)
 }
 
 /// Converts a list entry; `None` when the engine left out its id.

@@ -328,7 +328,8 @@ fn the_engine_tells_whether_it_is_rootless_or_docker_desktop() {
             r#"{"SecurityOptions":["name=seccomp,profile=default"]}"#,
             None,
         ),
-        (r#"{"SecurityOptions":null}"#, None),
+        (r#"{"Rootless":true}"#, Some(Isolation::Rootless)),
+        (r#"{"SecurityOptions":null,"Rootless":false}"#, None),
     ] {
         assert_eq!(
             isolation(&serde_json::from_str(info).unwrap()),

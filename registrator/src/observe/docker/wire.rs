@@ -187,4 +187,5 @@ pub(super) struct Info {
     pub(super) operating_system: Option<String>,
     /// Such as `name=seccomp,profile=default`.
     pub(super) security_options: Option<Vec<String>>,
+    pub(super) rootless: Option<bool>,
 }
