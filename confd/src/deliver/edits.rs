@@ -13,6 +13,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use crate::decide::resource::Resource;
 use crate::deliver::state::StateFile;
 use crate::render::hash::ContentHash;
+use crate::render::relayed::Way;
 
 /// Beyond this number, the oldest copy is deleted. Edits by hand are rare, and each is logged.
 const COPIES_MAX: usize = 20;
@@ -47,6 +48,9 @@ impl Edits {
 
     /// Keeps the resource's edited files, then calls `write`, which replaces or removes them.
     pub(crate) fn overwrite<T>(&self, resource: &Resource, write: impl FnOnce() -> T) -> T {
+        if is_built_in(resource) {
+            return write();
+        }
         for part in resource.parts() {
             // The manifest has only one hash for all files of a set.
             let inherited = self
@@ -115,6 +119,11 @@ impl Edits {
     }
 }
 
+/// The guard of the built-in proxy edits that proxy's file whenever a container ends.
+fn is_built_in(resource: &Resource) -> bool {
+    matches!(resource.reach, Way::Sockets(_))
+}
+
 /// `None` unless the path leads to a readable regular file.
 fn read(path: &Path) -> Option<Vec<u8>> {
     path.is_file().then(|| fs::read(path).ok())?
@@ -126,6 +135,22 @@ mod tests {
 
     use super::*;
     use crate::decide::resource;
+
+    #[test]
+    fn the_edits_of_the_guard_are_not_kept() {
+        let home = tempfile::tempdir().unwrap();
+        let dest = home.path().join("nginx.cfg");
+        let text = format!("{{src: a.tera, dest: {}, keys: [/a]}}", dest.display());
+        let mut resource = resource::parse("a.yaml", &text, &Default::default()).unwrap();
+        resource.reach = Way::Sockets(home.path().into());
+        let edits = Edits::open(Some(home.path()));
+        for _ in 0..2 {
+            fs::write(&dest, "marked by the guard").unwrap();
+            let write = || fs::write(&dest, "rendered");
+            edits.overwrite(&resource, write).unwrap();
+        }
+        assert!(!home.path().join("edited").exists());
+    }
 
     #[test]
     fn only_the_newest_copies_stay_and_they_are_private() {
