@@ -34,6 +34,11 @@ fn verbs_report_the_current_and_the_planned_state() {
         status == 2 && text.contains(&format!("+ {key} = {{")),
         "{status}: {text}"
     );
+    let (text, status) = asked(&fixture, &["explain", name]);
+    assert!(
+        status == 0 && text.contains("warning: no registrator of the node here"),
+        "{status}: {text}"
+    );
     let _agent = fixture.agent().started();
     fixture.service.becomes(&[&container]);
     // Others' containers may come and go; this one is as it should be.
@@ -60,6 +65,22 @@ fn verbs_report_the_current_and_the_planned_state() {
         status == 1 && text.contains("did you mean name?"),
         "{status}: {text}"
     );
+    // A guess is a warning of each verb, and fails none.
+    let guessed = fixture.web_with(|spec| spec.label("muster_tags", "a"));
+    fixture.service.becomes(&[&container, &guessed]);
+    for words in [
+        &["explain", guessed.id()][..],
+        &["lint", guessed.id()],
+        &["doctor"],
+    ] {
+        let (text, status) = asked(&fixture, words);
+        assert!(
+            status == 0 && text.contains("set the label muster.tags instead"),
+            "{words:?}: {status}: {text}"
+        );
+    }
+    drop(guessed);
+    fixture.service.becomes(&[&container]);
     let (text, status) = asked(&fixture, &["list"]);
     assert!(status == 0 && text.contains(&key), "{status}: {text}");
     let (text, status) = asked(&fixture, &["doctor"]);

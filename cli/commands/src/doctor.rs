@@ -229,9 +229,8 @@ async fn check(args: &Args) -> Vec<Finding> {
     found.extend(proxies::check(globals).await);
     found.extend(exposure::published_ports(&routed, &args.docker_host).await);
     found.extend(bridges);
-    found.extend(guesses::check(&args.docker_host, globals, &merged).await);
-    found.extend(merged);
-    found.extend(notes);
+    let guesses = guesses::check(&args.docker_host, globals, &merged).await;
+    found.extend([merged, notes, guesses].concat());
     let lacks_space = |one: &Finding| {
         ["quota", "alarm", "disk"]
             .iter()

@@ -64,6 +64,19 @@ pub(super) async fn refusal(config: &Config, node: &str, container: &str) -> Opt
         .map(|one| one.reason)
 }
 
+/// Warns if the store knows no agent for the node. A command then evaluates containers with its own flags.
+pub(super) async fn missing(config: &Config, node: &str) -> Option<String> {
+    let id = config.node_id.as_deref().unwrap_or(node);
+    let keys = [format!("/muster/agents/{id}"), agent::registrator_key(id)];
+    let found = values(&store(config).await.ok()?, &keys).await.ok()?;
+    found.is_empty().then(|| {
+        format!(
+            "no registrator of the node {id} is connected to this store, so the lines below assume this command's flags; start \
+             the registrator and read its log, or pass its --node and --endpoints"
+        )
+    })
+}
+
 async fn published(config: &Config, node: &str) -> Option<Registrator> {
     let key = agent::registrator_key(node);
     let stored = values(&store(config).await.ok()?, [&key]).await.ok()?;

@@ -28,6 +28,12 @@ pub(super) async fn explain(config: &Config, name: &str, json: bool) -> VerbResu
     let stored = ready.and(stored);
     let current = stored.as_ref().cloned().unwrap_or_default();
     let mut explanation = Explanation::new(&container.name, &container.id, &evaluation, &current);
+    // A stored key shows that an agent runs, or did until just now, whatever its id is.
+    let is_stored = (evaluation.wanted.keys()).any(|key| current.contains_key(key));
+    if stored.is_ok() && !is_stored {
+        let missing = Box::pin(running_agent::missing(config, &inspector.rules.node));
+        explanation.warnings.extend(missing.await);
+    }
     let advisor = Advisor::new(config, &inspector).await;
     explanation.warnings.extend(advisor.warnings(&container));
     explanation.registry_unread = stored.is_err();
