@@ -126,10 +126,8 @@ fn report(found: &BTreeMap<String, Vec<String>>, remarks: &Remarks, json: bool) 
         ));
     }
     let clean = found.values().all(Vec::is_empty);
-    if clean && !remarks.advice.is_empty() {
-        text.push_str("no label is invalid\n");
-    } else if clean {
-        let scope = if warnings.is_empty() {
+    if clean {
+        let scope = if warnings.is_empty() && remarks.advice.is_empty() {
             ""
         } else {
             " in the labels"
