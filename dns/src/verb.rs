@@ -67,7 +67,7 @@ pub async fn explain(registry: &RegistryArgs, name: &str) -> ExitCode {
             }
         }
         Err(reason) => Failure::new(format!("read the registry: {reason}"))
-            .hint("set the store's address with --endpoints http://host:2379")
+            .hint("check that the store runs, or set its address with --endpoints http://host:2379")
             .report(),
     }
 }

@@ -69,7 +69,8 @@ fn explain_shows_the_record_the_file_and_on_request_the_connection() {
     let steps = [&record, &file, "add --connect"];
     shows(&no_engine, "explain web", 0, &steps);
     shows(&engine, &format!("explain {ID}"), 0, &steps);
-    shows(&no_engine, "explain web-1", 1, &["`muster explain web`"]);
+    let steps = ["`muster explain web`", "not looked up", "missing.sock"];
+    shows(&no_engine, "explain web-1", 1, &steps);
     listener.set_nonblocking(true).unwrap();
     assert_eq!(listener.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
 
@@ -90,7 +91,10 @@ fn explain_shows_the_record_the_file_and_on_request_the_connection() {
 #[test]
 fn an_unreachable_store_is_not_reported_as_not_registered() {
     let engine = FakeEngine::start();
-    engine.put(container(ID, "web-1", "10.0.0.7", None));
+    // Its port is not published, which is right for an agent with --internal.
+    let mut web = container(ID, "web-1", "10.0.0.7", None);
+    web["Config"]["Labels"] = json!({"muster.name": "web"});
+    engine.put(web);
     let closed = format!("http://127.0.0.1:{}", port::free());
     for verb in ["explain", "drain", "undrain"] {
         let line = format!("{verb} {ID}");
@@ -100,4 +104,16 @@ fn an_unreachable_store_is_not_reported_as_not_registered() {
         assert!(text.contains("MUSTER_ENDPOINTS"), "{text}");
         assert!(!text.contains("not registered"), "{text}");
     }
+}
+
+#[test]
+fn the_registrator_s_doctor_names_an_invalid_label() {
+    let engine = FakeEngine::start();
+    let mut web = container(ID, "web-1", "10.0.0.7", None);
+    web["Config"]["Labels"] = json!({"muster.nmae": "web"});
+    engine.put(web);
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
+    let doctor = muster(&store.endpoint(), &engine.address(), "registrator doctor");
+    let (_, text) = run(doctor);
+    assert!(text.contains("did you mean name?"), "{text}");
 }

@@ -10,6 +10,8 @@ use serde::Serialize;
 
 use crate::rules::desired::{Evaluation, Outcome};
 
+const NOT_STORED: &str = "not in the store";
+
 /// The hint for a command that cannot read the store.
 pub const STORE_HINT: &str =
     "check the store's address (--endpoints or MUSTER_ENDPOINTS), and the login if it needs one";
@@ -188,12 +190,18 @@ impl Explanation {
                     (_, true) => "in the store",
                     (Some(_), false) => "has another value in the store",
                     (None, _) if self.registry_unread => "unknown",
-                    (None, _) => "not in the store",
+                    (None, _) => NOT_STORED,
                 };
                 line(4, &format!("key {}: {state}", key.key));
                 line(6, &key.wanted);
                 if let (Some(stored), false) = (&key.stored, key.same) {
                     line(6, &format!("stored: {stored}"));
+                }
+                if state == NOT_STORED {
+                    line(
+                        6,
+                        "hint: if it stays missing, check that the registrator runs, and read its log",
+                    );
                 }
             }
         }

@@ -18,6 +18,7 @@ pub(super) struct Supervised {
     link: Option<Link>,
     /// Shows the failure to `muster health`.
     mark: Option<Mark>,
+    has_logged_wait: bool,
 }
 
 impl Supervised {
@@ -25,6 +26,7 @@ impl Supervised {
         Self {
             link: link.cloned(),
             mark: None,
+            has_logged_wait: false,
         }
     }
 
@@ -61,6 +63,11 @@ impl Runner {
         }
         if self.now() < NEW_FILES_WAIT {
             return Some(self.started + NEW_FILES_WAIT);
+        }
+        if !std::mem::replace(&mut self.supervised.has_logged_wait, true) {
+            tracing::info!(
+                "the program has not been started: it waits until each resource has a file, either new or kept in the state folder"
+            );
         }
         let files = self.machine.last_good_files()?;
         let unclaimed = files.unclaimed.iter().filter(|dest| dest.exists());

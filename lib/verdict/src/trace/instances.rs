@@ -160,6 +160,10 @@ impl Trace {
     pub fn files(&mut self, instances: &[Instance], confds: &[Confd]) {
         if instances.iter().all(|instance| instance.record.is_none()) {
             let text = "not checked: confd reports only on records of the layout `native`";
+            if instances.iter().any(|instance| instance.is_read_by(confds)) {
+                let hint = "services(), routes() and `service` skip such entries; for them, start the registrator with --layout native";
+                return self.note_with_hint("file", text.to_owned(), hint);
+            }
             return self.note("file", text);
         }
         if !instances.iter().any(|instance| instance.is_read_by(confds)) {
@@ -192,10 +196,16 @@ impl Trace {
 
     /// Reports a resource whose last pass has failed, and returns whether it has.
     fn stale_file(&mut self, confd: &Confd, resource: &Resource) -> bool {
+        let (node, name) = (&confd.node, &resource.name);
         let Some(failure) = &resource.failure else {
+            if resource.state == "waiting" {
+                let text =
+                    format!("{node}/{name} waits for its keys, or its program has not started");
+                let hint = "under --exec, the program waits for all files; `muster agents` shows the one that fails";
+                self.note_with_hint("file", text, hint);
+            }
             return false;
         };
-        let (node, name) = (&confd.node, &resource.name);
         self.note_with_hint(
             "file",
             format!(

@@ -92,3 +92,24 @@ fn each_file_says_what_it_does_with_the_record() {
         assert!(!trace.has_failed, "{}", trace.text);
     }
 }
+
+#[test]
+fn a_program_that_waits_for_another_file_is_named() {
+    let mut confd = confd(&json!({"app": {"prefixes": ["/services/"]}}), &Value::Null);
+    confd.resources[0].state = "waiting".to_owned();
+    let mut trace = Trace::default();
+    trace.files(&[instance("10.0.0.1:80", None)], &[confd]);
+    assert!(trace.text.contains("has not started"), "{}", trace.text);
+}
+
+#[test]
+fn a_plain_entry_that_a_template_cannot_read_names_the_layout() {
+    let plain = Instance {
+        record: None,
+        ..instance("10.0.0.1:80", None)
+    };
+    let confd = confd(&json!({"app": {"prefixes": ["/services/"]}}), &Value::Null);
+    let mut trace = Trace::default();
+    trace.files(&[plain], &[confd]);
+    assert!(trace.text.contains("--layout native"), "{}", trace.text);
+}

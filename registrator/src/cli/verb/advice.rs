@@ -37,11 +37,15 @@ pub(super) struct Advisor {
     records: Vec<Record>,
     /// The node names of the confds that render instances.
     readers: BTreeSet<String>,
+    /// The agent may run with other flags than `rules` has.
+    has_unknown_flags: bool,
 }
 
 impl Advisor {
     pub(super) async fn new(config: &Config, inspector: &Inspector) -> Self {
-        let (isolation, containers, readers) = tokio::join!(
+        let flags = running_agent::has_unknown_flags(config, &inspector.rules.node);
+        let (has_unknown_flags, isolation, containers, readers) = tokio::join!(
+            timeout(LOOKUP_TIMEOUT, Box::pin(flags)),
             timeout(LOOKUP_TIMEOUT, Box::pin(inspector.engine.isolation())),
             timeout(LOOKUP_TIMEOUT, Box::pin(inspector.containers())),
             timeout(LOOKUP_TIMEOUT, Box::pin(readers(config))),
@@ -55,13 +59,19 @@ impl Advisor {
             records: advice::healthy_records(&containers, &rules),
             isolation: isolation.ok().flatten(),
             readers: readers.ok().flatten().unwrap_or_default(),
+            has_unknown_flags: has_unknown_flags.unwrap_or(true),
             containers,
             rules,
         }
     }
 
     pub(super) fn warnings(&self, container: &Container) -> Vec<String> {
-        let listeners = container.process.as_deref().and_then(tcp_listeners);
+        let mut listeners = container.process.as_deref().and_then(tcp_listeners);
+        // On the host's network, the listeners of all other programs are visible too.
+        if let (Some(listeners), Some(own)) = (&mut listeners, &container.listening) {
+            let ports = || own.iter().chain(&container.exposed);
+            listeners.retain(|at| ports().any(|port| port.number == at.port()));
+        }
         self.warnings_with(container, listeners.as_deref())
     }
 
@@ -78,8 +88,17 @@ impl Advisor {
             records: &self.records,
             proxies: &self.proxies(),
         };
-        let evaluation = evaluate(container, &self.rules, State::Up, "");
-        let found = advice::warnings(container, &self.rules, &evaluation, surroundings);
+        let under = |rules: &Rules| {
+            let evaluation = evaluate(container, rules, State::Up, "");
+            advice::warnings(container, rules, &evaluation, surroundings)
+        };
+        let mut found = under(&self.rules);
+        if self.has_unknown_flags && !found.is_empty() {
+            let mut rules = self.rules.clone();
+            (rules.internal, rules.service_checks) = (true, true);
+            let regardless = under(&rules);
+            found.retain(|warning| regardless.contains(warning));
+        }
         found.into_iter().map(|warning| warning.text).collect()
     }
 
@@ -98,10 +117,17 @@ impl Advisor {
     }
 
     /// The warnings about all containers. Each comes once, after the names of its containers.
-    fn summary(&self) -> Vec<String> {
+    fn summary(&self, with_invalid_labels: bool) -> Vec<String> {
         let mut found: Vec<(String, Vec<&str>)> = Vec::new();
         for container in &self.containers {
-            for text in self.warnings(container) {
+            let mut texts = self.warnings(container);
+            if with_invalid_labels {
+                let evaluation = evaluate(container, &self.rules, State::Up, "");
+                let of_ports = (evaluation.verdicts.into_iter()).flat_map(|port| port.warnings);
+                let invalid: BTreeSet<String> = of_ports.chain(evaluation.warnings).collect();
+                texts.extend(invalid);
+            }
+            for text in texts {
                 match found.iter_mut().find(|(known, _)| *known == text) {
                     Some((_, names)) => names.push(&container.name),
                     None => found.push((text, vec![&container.name])),
@@ -110,7 +136,8 @@ impl Advisor {
         }
         // This warning needs no published port.
         let lacks_address = advice::lacks_host_address(&self.rules, &self.containers)
-            .filter(|text| !self.rules.internal && found.iter().all(|(known, _)| known != text));
+            .filter(|_| !self.rules.internal && !self.has_unknown_flags)
+            .filter(|text| found.iter().all(|(known, _)| known != text));
         let lines = found.into_iter().map(|(text, mut names)| {
             names.sort_unstable();
             let more = match names.len().saturating_sub(NAMED_MAX) {
@@ -197,11 +224,15 @@ fn planned_container(service: &Service) -> Container {
 }
 
 /// The warnings about the containers of every engine that answers.
-pub(super) async fn of_engines(config: &Config) -> Vec<String> {
+pub(super) async fn of_engines(config: &Config, with_invalid_labels: bool) -> Vec<String> {
     let mut found = Vec::new();
     for config in config.per_engine() {
         if let Ok(inspector) = Inspector::new(&config).await {
-            found.extend(Advisor::new(&config, &inspector).await.summary());
+            found.extend(
+                Advisor::new(&config, &inspector)
+                    .await
+                    .summary(with_invalid_labels),
+            );
         }
     }
     found
@@ -213,7 +244,8 @@ pub async fn of_host(args: &Args) -> Vec<String> {
         return Vec::new();
     };
     match running_agent::settings(args, &config).await {
-        Some((config, _)) => of_engines(&config).await,
+        // That command has the invalid labels from the agent's status.
+        Some((config, _)) => of_engines(&config, false).await,
         None => Vec::new(),
     }
 }

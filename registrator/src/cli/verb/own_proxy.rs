@@ -107,6 +107,9 @@ async fn trace(args: &Args, question: &Question<'_>) -> Option<Trace> {
         trace_withheld(&mut trace, &*store, name).await;
         if instances.is_empty() {
             trace_container_name(&mut trace, &all, name);
+            if let Err(reason) = Box::pin(Inspector::new(&config)).await {
+                trace.note("container", format!("not looked up: {reason}"));
+            }
         }
     }
     if instances.is_empty() {

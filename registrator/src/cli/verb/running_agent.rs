@@ -77,6 +77,12 @@ pub(super) async fn missing(config: &Config, node: &str) -> Option<String> {
     })
 }
 
+/// Whether the agent's flags may differ from `config`, because no status of the agent can be read.
+pub(super) async fn has_unknown_flags(config: &Config, node: &str) -> bool {
+    let id = config.node_id.as_deref().unwrap_or(node);
+    config.registry == Registry::Etcd && published(config, id).await.is_none()
+}
+
 async fn published(config: &Config, node: &str) -> Option<Registrator> {
     let key = agent::registrator_key(node);
     let stored = values(&store(config).await.ok()?, [&key]).await.ok()?;
