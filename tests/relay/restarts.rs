@@ -91,9 +91,11 @@ fn the_records_of_a_worker_and_its_sidecars_outlast_its_slow_start() {
 
 #[test]
 fn the_records_last_while_a_muster_that_was_told_to_stop_waits_for_its_store() {
+    // Python and muster must both start before the first renewal, also on a busy machine.
+    let ttl = 2 * TTL;
     let [h1, mut h2] = hosts(&[]);
     h1.await_votes("h1=voter h2=copy");
-    let key = leased(&h1, "h2", &h2.endpoint, TTL);
+    let key = leased(&h1, "h2", &h2.endpoint, ttl);
     h2.kill();
     let mut python = Command::new("python3");
     python
@@ -104,7 +106,7 @@ fn the_records_last_while_a_muster_that_was_told_to_stop_waits_for_its_store() {
     let muster = h2.spawn(&[]);
     disk.wait_line("delayed", wait::LONG);
     muster.signal(Signal::TERM);
-    await_expiry(&h1, &leased(&h1, "h1", &h1.endpoint, TTL + TTL / 2));
+    await_expiry(&h1, &leased(&h1, "h1", &h1.endpoint, ttl + TTL / 2));
     assert_ne!(h1.get(&key), "");
 }
 

@@ -28,7 +28,11 @@ impl Nodes {
     fn new(server: &ZooKeeper, fixture: &Fixture) -> Self {
         let runtime = Runtime::new().unwrap();
         let address = server.address().to_string();
-        let client = runtime.block_on(Client::connect(&address, &Options::default()));
+        let options = Options {
+            ttl: wait::LONG,
+            ..Options::default()
+        };
+        let client = runtime.block_on(Client::connect(&address, &options));
         Self {
             client: client.unwrap(),
             runtime,
@@ -75,9 +79,14 @@ fn config(fixture: &Fixture, server: &ZooKeeper) -> Config {
 #[test]
 fn nodes_come_and_go_with_containers_and_stay_with_their_server() {
     let fixture = Fixture::new();
-    let mut server = ZooKeeper::start();
+    // The sessions must outlast the start of a JVM on a busy machine.
+    let mut server = ZooKeeper::start_with("maxSessionTimeout=60000\n");
     let nodes = Nodes::new(&server, &fixture);
-    let agent = Running::start(config(&fixture, &server)).ready();
+    let config = Config {
+        ttl_seconds: 60,
+        ..config(&fixture, &server)
+    };
+    let agent = Running::start(config).ready();
     let labels = ["--label=SERVICE_TAGS=a,b", "--label=SERVICE_REGION=us2"];
     let first = fixture.container(&labels, EXITS_ON_TERM);
     let second = fixture.container(&[], EXITS_ON_TERM);

@@ -26,12 +26,22 @@ impl ZooKeeper {
     #[track_caller]
     #[must_use]
     pub fn start() -> Self {
+        Self::start_with("")
+    }
+
+    /// The same with further lines for `zoo.cfg`.
+    ///
+    /// # Panics
+    /// When it does not get ready.
+    #[track_caller]
+    #[must_use]
+    pub fn start_with(lines: &str) -> Self {
         let folder = tempfile::tempdir().expect("temporary folder");
         let port = port::free();
         let data = folder.path().join("data");
         let settings = format!(
             "tickTime={TICK_MS}\ndataDir={}\nclientPort={port}\nclientPortAddress=127.0.0.1\n\
-             admin.enableServer=false\n4lw.commands.whitelist=ruok,srvr\n",
+             admin.enableServer=false\n4lw.commands.whitelist=ruok,srvr\n{lines}",
             data.display()
         );
         std::fs::create_dir(&data).expect("its data folder");
