@@ -31,7 +31,7 @@ use backend::{OpenedSession, Outcome, Session};
 use bridge::Bridge;
 pub(crate) use error::RegistryError;
 pub(crate) use etcd::{Etcd, LockTable, Presence};
-pub(crate) use identity::{Inspector, PREFIX as PRESENCE_PREFIX};
+pub(crate) use identity::{ContainerLookup, PREFIX as PRESENCE_PREFIX};
 pub(crate) use override_store::OverrideStore;
 pub(crate) use owners::RouteOwners;
 pub(crate) use upstreams::UpstreamIds;

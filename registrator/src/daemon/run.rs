@@ -28,8 +28,8 @@ use crate::observe::probe;
 use crate::registry::consul::{ConsulKv, ConsulServices};
 use crate::registry::zookeeper::ZooKeeper;
 use crate::registry::{
-    Announcer, Backend, Epoch, Etcd, Inspector, Presence, Registry, RouteOwners, SessionExpiry,
-    UpstreamIds,
+    Announcer, Backend, ContainerLookup, Epoch, Etcd, Presence, Registry, RouteOwners,
+    SessionExpiry, UpstreamIds,
 };
 use crate::rules::desired::{Demand, Preference, Rules};
 use crate::settings::config::{self, Config, StopPolicy};
@@ -260,7 +260,7 @@ async fn run(
             latest_owners.clone(),
         )
     });
-    let backend = backend(&config, id, &node, owners, Some(inspector(&engine)));
+    let backend = backend(&config, id, &node, owners, Some(container_lookup(&engine)));
     let announce = Announcer::new(
         publish.subscribe(),
         config.publish_status,
@@ -325,9 +325,9 @@ async fn run(
 }
 
 /// Lets a registry ask the engine about the container of an earlier agent.
-fn inspector(engine: &Engine) -> Inspector {
+fn container_lookup(engine: &Engine) -> ContainerLookup {
     let engine = engine.clone();
-    Inspector(std::sync::Arc::new(move |id| {
+    ContainerLookup(std::sync::Arc::new(move |id| {
         let engine = engine.clone();
         Box::pin(async move {
             let answered = async {
@@ -351,7 +351,7 @@ pub(crate) fn backend(
     id: &str,
     node: &str,
     owners: Option<RouteOwners>,
-    inspector: Option<Inspector>,
+    lookup: Option<ContainerLookup>,
 ) -> Box<dyn Backend> {
     let upstreams = config.cleanup.then(|| UpstreamIds::for_node(node));
     let ttl = Duration::from_secs(u64::try_from(config.ttl_seconds).unwrap_or(0));
@@ -360,8 +360,7 @@ pub(crate) fn backend(
             let lease = lease_id(&format!("registrator/{id}"), config.ttl_seconds);
             let connector = Connector::new(config.store.clone());
             let lacks_engine = config.docker_host == crate::observe::docker::NO_ENGINE;
-            let presence =
-                Presence::new((id, rand_seed(), config.takeover), lacks_engine, inspector);
+            let presence = Presence::new((id, rand_seed(), config.takeover), lacks_engine, lookup);
             let etcd = Etcd::new(connector, (lease, config.ttl_seconds), presence, owners);
             let layouts = config.rules.layouts.iter();
             let etcd = etcd.with_permanent(layouts.filter_map(Layout::permanent_entry).collect());
@@ -382,12 +381,12 @@ pub(crate) fn backend(
                 .map(|own| own.root().to_owned());
             let node = (id, rand_seed(), config.takeover);
             let roots = layouts.chain(own).collect();
-            let keys = ConsulKv::new(options.clone(), node, ttl, roots, inspector);
+            let keys = ConsulKv::new(options.clone(), node, ttl, roots, lookup);
             Box::new(keys.with_upstreams(upstreams).with_owners(owners))
         }
         config::Registry::ZooKeeper(options) => {
             let node = (id, rand_seed(), config.takeover);
-            Box::new(ZooKeeper::new(options.clone(), node, ttl, inspector))
+            Box::new(ZooKeeper::new(options.clone(), node, ttl, lookup))
         }
     }
 }

@@ -21,13 +21,13 @@ type Inspected = Result<Option<(Run, Option<i64>)>, String>;
 
 /// Asks the engine about the container with an id.
 #[derive(Clone)]
-pub(crate) struct Inspector(
+pub(crate) struct ContainerLookup(
     pub(crate) Arc<dyn Fn(String) -> BoxFuture<'static, Inspected> + Send + Sync>,
 );
 
-impl std::fmt::Debug for Inspector {
+impl std::fmt::Debug for ContainerLookup {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("Inspector")
+        formatter.write_str("ContainerLookup")
     }
 }
 
@@ -92,9 +92,9 @@ impl Identity {
     pub(super) async fn has_ended_with_container(
         &self,
         own: &Self,
-        inspector: Option<&Inspector>,
+        lookup: Option<&ContainerLookup>,
     ) -> bool {
-        let (Some(container), Some(Inspector(inspect))) = (&self.container, inspector) else {
+        let (Some(container), Some(ContainerLookup(inspect))) = (&self.container, lookup) else {
             return false;
         };
         match inspect(container.id.clone()).await {
@@ -127,7 +127,7 @@ impl Identity {
         node: &str,
         takeover: &mut bool,
         ttl: Duration,
-        inspector: Option<&Inspector>,
+        lookup: Option<&ContainerLookup>,
     ) -> Result<(), RegistryError> {
         if std::mem::take(takeover) {
             tracing::warn!("taking over from process {} on {}", other.pid, other.host);
@@ -135,7 +135,7 @@ impl Identity {
         }
         let has_exited = match other.has_exited(self) {
             Some(has_exited) => has_exited,
-            None => other.has_ended_with_container(self, inspector).await,
+            None => other.has_ended_with_container(self, lookup).await,
         };
         if has_exited {
             return Ok(());
@@ -212,8 +212,8 @@ mod tests {
         }
     }
 
-    fn engine() -> Inspector {
-        Inspector(Arc::new(|id| {
+    fn engine() -> ContainerLookup {
+        ContainerLookup(Arc::new(|id| {
             let (run, started_nanos) = match id.as_str() {
                 "restarted" => (Run::Running, 20),
                 "running" => (Run::Running, 5),

@@ -18,7 +18,7 @@ use zookeeper::{Acl, Client, CreateMode, Error, Stat, State};
 
 use super::backend::{Backend, OpenedSession, Outcome, Session};
 use super::bridge::until_replaced;
-use super::identity::{Identity, Inspector, PREFIX};
+use super::identity::{ContainerLookup, Identity, PREFIX};
 use super::{CALL_TIMEOUT, OverrideStore, RegistryError, SessionExpiry};
 use crate::decide::agent::{Input, Token};
 use crate::decide::plan::{StoredKey, Txn, Write};
@@ -54,7 +54,7 @@ pub(crate) struct ZooKeeper {
     identity: Identity,
     /// Whether to replace a running agent. Cleared after one use.
     takeover: bool,
-    inspector: Option<Inspector>,
+    lookup: Option<ContainerLookup>,
     ttl: Duration,
 }
 
@@ -65,14 +65,14 @@ impl ZooKeeper {
         options: Options,
         (node_id, nonce, takeover): (&str, u64, bool),
         ttl: Duration,
-        inspector: Option<Inspector>,
+        lookup: Option<ContainerLookup>,
     ) -> Self {
         Self {
             options,
             node_id: node_id.to_owned(),
             identity: Identity::current(nonce),
             takeover,
-            inspector,
+            lookup,
             ttl,
         }
     }
@@ -140,7 +140,7 @@ impl ZooKeeper {
                         &self.node_id,
                         &mut self.takeover,
                         session.client.ttl(),
-                        self.inspector.as_ref(),
+                        self.lookup.as_ref(),
                     )
                     .await?;
                 }

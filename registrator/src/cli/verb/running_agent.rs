@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use super::front_ends;
 use super::inspector::{Inspector, override_store, store, values};
 use crate::daemon::local_proxy::{node_names, node_of_proxy};
-use crate::registry::RegistryError;
+use crate::registry::{PRESENCE_PREFIX, RegistryError};
 use crate::rules::desired::Demand;
 use crate::settings::config::{Args, Config, Registry, apply};
 
@@ -67,7 +67,7 @@ pub(super) async fn refusal(config: &Config, node: &str, container: &str) -> Opt
 /// Warns if the store knows no agent for the node. A command then evaluates containers with its own flags.
 pub(super) async fn missing(config: &Config, node: &str) -> Option<String> {
     let id = config.node_id.as_deref().unwrap_or(node);
-    let keys = [format!("/muster/agents/{id}"), agent::registrator_key(id)];
+    let keys = [format!("{PRESENCE_PREFIX}{id}"), agent::registrator_key(id)];
     let found = values(&store(config).await.ok()?, &keys).await.ok()?;
     found.is_empty().then(|| {
         format!(

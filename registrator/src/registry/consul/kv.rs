@@ -26,7 +26,7 @@ use crate::decide::agent::{Input, Token};
 use crate::decide::plan::{StoredKey, Txn, Write};
 use crate::registry::backend::{Backend, OpenedSession, Outcome, Session};
 use crate::registry::bridge::until_replaced;
-use crate::registry::identity::{Identity, Inspector, PREFIX};
+use crate::registry::identity::{ContainerLookup, Identity, PREFIX};
 use crate::registry::override_store::{self, keep_alive_with_overrides, keys_denied};
 use crate::registry::{OverrideStore, RegistryError, RouteOwners, SessionExpiry, UpstreamIds};
 
@@ -43,7 +43,7 @@ pub(crate) struct ConsulKv {
     identity: Identity,
     /// Whether to replace a running agent. Cleared after one use.
     takeover: bool,
-    inspector: Option<Inspector>,
+    lookup: Option<ContainerLookup>,
     ttl: Duration,
     /// Prefixes of our keys.
     roots: Vec<String>,
@@ -60,14 +60,14 @@ impl ConsulKv {
         (node_id, nonce, takeover): (&str, u64, bool),
         ttl: Duration,
         roots: Vec<String>,
-        inspector: Option<Inspector>,
+        lookup: Option<ContainerLookup>,
     ) -> Self {
         Self {
             options,
             node_id: node_id.to_owned(),
             identity: Identity::current(nonce),
             takeover,
-            inspector,
+            lookup,
             ttl: ttl.max(TTL_MIN),
             roots,
             upstreams: None,
@@ -97,15 +97,9 @@ impl ConsulKv {
             Some(found) => {
                 let other: Option<Identity> = serde_json::from_slice(&found.value()).ok();
                 if let Some(other) = other.filter(|other| *other != self.identity) {
-                    let (own, inspector) = (&self.identity, self.inspector.as_ref());
-                    own.may_replace(
-                        &other,
-                        &self.node_id,
-                        &mut self.takeover,
-                        self.ttl,
-                        inspector,
-                    )
-                    .await?;
+                    let (own, lookup) = (&self.identity, self.lookup.as_ref());
+                    own.may_replace(&other, &self.node_id, &mut self.takeover, self.ttl, lookup)
+                        .await?;
                 }
                 (found.session.clone(), found.modify_index)
             }

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::CALL_TIMEOUT;
 use crate::registry::RegistryError;
-use crate::registry::identity::{Identity, Inspector, PREFIX};
+use crate::registry::identity::{ContainerLookup, Identity, PREFIX};
 
 /// 300 ms between polls of a lease, whose TTL has a resolution of one second.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -30,7 +30,7 @@ pub(crate) struct Presence {
     identity: Identity,
     /// Whether to replace a running agent. Cleared after one use.
     takeover: bool,
-    inspector: Option<Inspector>,
+    lookup: Option<ContainerLookup>,
     has_reported_wait: bool,
 }
 
@@ -40,7 +40,7 @@ impl Presence {
     pub(crate) fn new(
         (node_id, nonce, takeover): (&str, u64, bool),
         lacks_engine: bool,
-        inspector: Option<Inspector>,
+        lookup: Option<ContainerLookup>,
     ) -> Self {
         let mut identity = Identity::current(nonce);
         identity.lacks_engine = lacks_engine;
@@ -49,7 +49,7 @@ impl Presence {
             status_key: agent::registrator_key(node_id),
             identity,
             takeover,
-            inspector,
+            lookup,
             has_reported_wait: false,
         }
     }
@@ -158,8 +158,8 @@ impl Presence {
         }
         let mut lowest = i64::MAX;
         loop {
-            let (own, inspector) = (&self.identity, self.inspector.as_ref());
-            if other.has_ended_with_container(own, inspector).await {
+            let (own, lookup) = (&self.identity, self.lookup.as_ref());
+            if other.has_ended_with_container(own, lookup).await {
                 return Ok(());
             }
             let mut leases = client.lease_client();
