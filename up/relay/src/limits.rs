@@ -26,6 +26,9 @@ pub(crate) const DIAL_PAUSE: (Duration, Duration) =
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a receiver waits for its table to name an instance that a caller knows already.
 pub(crate) const UNKNOWN_WAIT: Duration = Duration::from_secs(2);
+/// How long a new listener waits for the table to name its host. The leader's round that brings the table may first wait
+/// 2 s for a silent host.
+pub(crate) const NEW_HOST_WAIT: Duration = Duration::from_secs(3);
 /// For a receiver's answer, which takes at most the two times above and [`ADMISSION_WAIT`].
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
 /// For all instances that a connection is offered to.

@@ -16,11 +16,11 @@ use socket2::{Domain, SockAddr, SockRef, Type};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::Notify;
 use tokio::task::{JoinHandle, spawn_local};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use transport::Socket;
 
 use crate::budget::File;
-use crate::limits::{LINGER, TICK};
+use crate::limits::{LINGER, NEW_HOST_WAIT, TICK};
 use crate::link_socket::LinkSocket;
 use crate::sender::{ListenerState, Sender};
 
@@ -136,12 +136,14 @@ impl Listeners {
         }
     }
 
-    /// Closes the listeners that have lingered long enough, or all.
+    /// Closes the listeners that have lingered long enough, or all. Those of a removed host do not linger, because they
+    /// would still refuse connections for a moment if it joined again.
     pub(crate) fn expire(&mut self, all: bool) {
-        let is_over = |left: Instant| left.elapsed() >= LINGER;
-        let expired = self
-            .all
-            .extract_if(.., |_, entry| all || entry.left.is_some_and(is_over));
+        let is_over = |entry: &Entry| {
+            let is_late = |left: Instant| left.elapsed() >= LINGER;
+            (entry.left).is_some_and(|left| is_late(left) || entry.port.has_lost_host(&self.sender))
+        };
+        let expired = self.all.extract_if(.., |_, entry| all || is_over(entry));
         let mut has_changed = false;
         for (address, entry) in expired {
             entry.task.abort();
@@ -204,6 +206,10 @@ impl Port {
             sleep(TICK).await;
             self.listen(&sender, None);
         }
+        // confd may hear of a new host before the table has it. Connections wait in the backlog meanwhile.
+        if let Some(target) = self.state.target() {
+            let _ = timeout(NEW_HOST_WAIT, sender.until_listed(&target.host)).await;
+        }
         loop {
             let socket = self.socket.borrow().clone();
             let mut has_refused = false;
@@ -234,6 +240,12 @@ impl Port {
             }
             self.listen(&sender, None);
         }
+    }
+
+    /// Whether it refuses connections, and its host is not in the table.
+    fn has_lost_host(&self, sender: &Sender) -> bool {
+        self.socket.borrow().is_none()
+            && (self.state.target()).is_some_and(|target| sender.peer(&target.host).is_none())
     }
 
     /// A proxy that has not reloaded yet may know no other instance than one that has left.

@@ -129,6 +129,15 @@ impl Sender {
         }
     }
 
+    /// Waits until the table has the host.
+    pub(crate) async fn until_listed(&self, host: &str) {
+        let mut hosts = self.hosts.clone();
+        // Fails only when the relay ends.
+        let _ = hosts
+            .wait_for(|hosts| hosts.others.contains_key(host))
+            .await;
+    }
+
     pub(crate) fn peer(&self, host: &str) -> Option<Rc<Peer>> {
         let peers = self.peers.borrow();
         let mut all = peers.iter().rev();
