@@ -31,9 +31,7 @@ impl Backoff {
     /// Returns the next delay. `refused` means that a retry will probably be rejected too. The random `jitter` in
     /// `0..1` shortens the delay by up to half, so members do not dial in lockstep.
     pub(super) fn next(&mut self, refused: bool, jitter: f64) -> Duration {
-        // A peer that is just exiting may still accept a connection and close it, which looks like a rejection.
-        let is_lasting = refused && self.0 >= FIRST;
-        let pause = if is_lasting { REFUSED } else { self.0 };
+        let pause = if refused { REFUSED } else { self.0 };
         self.0 = (self.0 * 2).min(LONGEST);
         pause.mul_f64(1.0 - jitter / 2.0)
     }
@@ -55,11 +53,11 @@ mod tests {
     }
 
     #[test]
-    fn a_rejection_just_after_a_loss_is_retried_soon() {
+    fn the_first_pauses_after_a_loss_are_short() {
         let mut backoff = Backoff::after_loss();
         let pauses: Vec<u128> = (0..5)
-            .map(|_| backoff.next(true, 0.0).as_millis())
+            .map(|_| backoff.next(false, 0.0).as_millis())
             .collect();
-        assert_eq!(pauses, [2, 4, 8, 16, 5_000]);
+        assert_eq!(pauses, [2, 4, 8, 16, 32]);
     }
 }

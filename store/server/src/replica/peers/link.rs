@@ -57,6 +57,11 @@ impl LinkError {
     fn is_port_closed(&self) -> bool {
         matches!(self, Self::Connect { source, .. } if source.kind() == io::ErrorKind::ConnectionRefused)
     }
+
+    /// Whether the peer has given a reason. One that is exiting closes the connection without a reply, and may be back at once.
+    fn is_rejection(&self) -> bool {
+        matches!(self, Self::Refused { source, .. } if *source != HandshakeError::Unknown)
+    }
 }
 
 pub(super) struct Link {
@@ -117,7 +122,7 @@ impl Link {
             if closed_ports >= peer.urls.len() && !self.server.has_stream(peer.id) {
                 self.inbox.push(DriverMessage::PeerDown(peer.id));
             }
-            let refused = matches!(error, LinkError::Refused { .. });
+            let refused = error.is_rejection();
             self.report(&error);
             if let LinkError::Refused {
                 source: HandshakeError::Removed(_),

@@ -198,6 +198,20 @@ fn a_peer_that_comes_back_is_connected_again() {
     assert_eq!(received, [Some(append(2, 1, 5))]);
 }
 
+/// A member does that while it exits, and needs its leader again a moment later.
+#[test]
+fn a_peer_that_closes_connections_without_a_reply_is_dialled_again_soon() {
+    let two = listener();
+    let here = end(id(7, 1), listener(), 2, &two);
+    std::thread::spawn(move || {
+        for mut stream in two.incoming().flatten() {
+            let _ = stream.read_exact(&mut [0; hello::HELLO_BYTES]);
+        }
+    });
+    // With the pause after a rejection, these would take longer than the wait.
+    here.wait("dials", |counters| counters.sent_failures.get() >= 10);
+}
+
 #[test]
 fn a_peer_that_has_exited_is_reported_as_down() {
     let (here, mut there) = pair(id(7, 2));
