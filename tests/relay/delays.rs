@@ -38,6 +38,18 @@ fn upgrade(host: &mut Host) {
     host.start();
 }
 
+fn hosts_of(host: &Host) -> Hosts {
+    serde_json::from_slice(&std::fs::read(folder(host).join(HOSTS_FILE)).unwrap()).unwrap()
+}
+
+/// Replaces the table of hosts, and has the relay read it.
+fn set_hosts(host: &Host, hosts: &Hosts) {
+    let staged = folder(host).join("hosts.test");
+    std::fs::write(&staged, serde_json::to_vec(hosts).unwrap()).unwrap();
+    std::fs::rename(staged, folder(host).join(HOSTS_FILE)).unwrap();
+    state(host);
+}
+
 fn signal_relay(pid: i32, signal: Signal) {
     let pid = rustix::process::Pid::from_raw(pid).unwrap();
     rustix::process::kill_process(pid, signal).unwrap();
@@ -57,6 +69,31 @@ fn the_earlier_relay_stays_while_only_it_reaches_a_host() {
     await_other_relay(&h1, pid);
     Session::open(address).unwrap().close();
     await_exit(pid);
+}
+
+/// As after a return from etcd. No host accepts the earlier relay's key.
+#[test]
+fn the_earlier_relay_does_not_stay_if_its_host_has_joined_with_a_new_key() {
+    let [h1, mut h2] = pair();
+    let mut away = Host::new("w");
+    away.join(&h1.invite(&["--worker"]));
+    let target = register(&h1, &record("w", loopback()));
+    away.stop();
+    let pid = state(&h2).pid;
+    h2.stop();
+    h1.ask(&["hosts", "remove", "h2"]);
+    for name in ["fleet", "store"] {
+        let _ = std::fs::remove_dir_all(h2.data().join(name));
+    }
+    let token = h1.invite(&[]);
+    let mut hosts = hosts_of(&h2);
+    hosts.others.clear();
+    set_hosts(&h2, &hosts);
+    listen(&h2, &[&target]);
+    h2.join(&token);
+    await_other_relay(&h2, pid);
+    let output = h2.process.as_ref().unwrap().tail();
+    assert!(!output.contains("the earlier relay stays"), "{output}");
 }
 
 #[test]
@@ -345,16 +382,9 @@ fn a_connection_waits_for_a_host_that_is_not_in_the_table_yet() {
     let [h1, _h2] = pair();
     let target = register(&h1, &record("h2", echo_at(loopback(), b'a')));
     Session::await_open(listen(&h1, &[&target]));
-    let (file, socket) = (folder(&h1).join(HOSTS_FILE), folder(&h1).join("early"));
-    let both: Hosts = serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap();
+    let (both, socket) = (hosts_of(&h1), folder(&h1).join("early"));
     let mut alone = both.clone();
     alone.others.clear();
-    let set_hosts = |hosts: &Hosts| {
-        let staged = file.with_extension("test");
-        std::fs::write(&staged, serde_json::to_vec(hosts).unwrap()).unwrap();
-        std::fs::rename(staged, &file).unwrap();
-        state(&h1);
-    };
     let set_listeners = |table: &Listeners| {
         write_table(&h1, "early", table);
         state(&h1);
@@ -376,15 +406,15 @@ fn a_connection_waits_for_a_host_that_is_not_in_the_table_yet() {
         });
     };
 
-    set_hosts(&alone);
+    set_hosts(&h1, &alone);
     for case in ["a new host", "a host that was removed and joins again"] {
         set_listeners(&table);
         let (mut early, mut name) = (UnixStream::connect(&socket).expect(case), [0]);
-        set_hosts(&both);
+        set_hosts(&h1, &both);
         early.read_exact(&mut name).expect(case);
         assert_eq!(&name, b"a", "{case}");
 
-        set_hosts(&alone);
+        set_hosts(&h1, &alone);
         await_error(ErrorKind::ConnectionRefused);
         set_listeners(&Listeners::default());
         await_error(ErrorKind::NotFound);

@@ -54,6 +54,8 @@ pub struct Args {
 struct Relay {
     folder: Arc<Folder>,
     build: String,
+    /// The id of this host's key, with which `build` ends in a fleet.
+    id: String,
     table: Table,
     hosts: watch::Sender<Hosts>,
     instances: Rc<Instances>,
@@ -98,6 +100,7 @@ impl Relay {
             false => (read(CERTIFICATE_FILE)?, read(KEY_FILE)?),
         };
         let identity = Rc::new(Identity::new(&certificate, &key)?);
+        let id = identity.id.clone();
         let (budget, hosts) = (Budget::new(files_max), watch::Sender::default());
         let instances = Rc::new(Instances::new(Rc::clone(&budget)));
         let sender = Rc::new(Sender::new(
@@ -116,6 +119,7 @@ impl Relay {
         Ok(Self {
             folder: Arc::new(Folder::open(&args.data_dir)?),
             build: args.build.clone(),
+            id,
             table: Table::default(),
             hosts,
             stand_ins: StandIns::new(Rc::clone(&instances), Rc::clone(&sender.budget)),
@@ -174,6 +178,8 @@ impl Relay {
         // The next steps look at the result.
         let _ = timeout(DIAL_TIMEOUT, settle).await;
         match timeout(DIAL_TIMEOUT, control::sync(&self.folder)).await {
+            // The host has joined with a new key, and the other hosts refuse the earlier one.
+            Ok(Ok(earlier)) if !earlier.build.ends_with(&self.id) => true,
             Ok(Ok(earlier)) => peers.iter().all(|(name, peer)| {
                 peer.has_live_connection() || earlier.unreached.contains_key(name)
             }),
