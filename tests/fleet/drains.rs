@@ -81,6 +81,25 @@ fn a_drained_host_is_shown_and_its_overrides_are_removed_with_it() {
     assert_eq!(overrides(&h1), others);
 }
 
+/// A drain would wait for its proxy, and `doctor` would report its containers as missing.
+#[test]
+fn the_statuses_of_a_host_s_agents_are_removed_with_it() {
+    let [h1, _h2] = fleet_of();
+    let keys = |names: &str| -> Vec<String> {
+        let names = names.split(' ');
+        names.map(|name| format!("/muster/status/{name}")).collect()
+    };
+    let own = keys("confd/h2/proxy dns/h2/53 registrator/h2 registrator/h2/expected");
+    let others = keys("confd/h22/proxy registrator/h22 registrator/h22/expected");
+    for key in own.iter().chain(&others) {
+        h1.put(key, "{}");
+    }
+    h1.ask(&["hosts", "remove", "h2"]);
+    let left = h1.try_run(&["ctl", "get", "--prefix", "--keys-only", "/muster/status/"]);
+    let left = left.unwrap();
+    assert_eq!(left.split_whitespace().collect::<Vec<_>>(), others);
+}
+
 #[test]
 fn a_drained_host_is_no_warning() {
     let mut host = Host::new("h1");

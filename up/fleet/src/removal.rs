@@ -4,6 +4,7 @@
 //! They are listed in a key of their own. A time would depend on clocks, and an earlier version would drop a new field
 //! of the invitation.
 
+use catalog::agent;
 use catalog::fleet::{Host, Role, VERSION};
 use catalog::overrides::reservation;
 use catalog::overrides::{self, Target};
@@ -38,12 +39,14 @@ pub(crate) fn older_invitations<'a>(stored: &'a Stored, name: &str) -> &'a [Stri
 }
 
 /// The writes of one transaction. They also delete the host's overrides, which would apply to the next host of its name.
+/// They delete the statuses of its agents, or a drain would wait for its proxy and `doctor` would report its containers as missing.
 /// Its reservations stay, as holders do: a worker is removed and joins again to get another invitation.
 pub(crate) fn writes(stored: &Stored, host: &Host) -> Vec<TxnOp> {
     let (own, name) = (key(&host.name), &host.name);
     let mut deleted = vec![
         host.key(),
         keys::status_key(name),
+        agent::registrator_key(name),
         Target::Node(name.clone()).key(),
     ];
     let ids = Vec::from_iter(stored.invitations.iter().map(|one| one.id.clone()));
@@ -57,6 +60,12 @@ pub(crate) fn writes(stored: &Stored, host: &Host) -> Vec<TxnOp> {
     kept.sort_by_key(|key| std::cmp::Reverse(stored.changed_at(key)));
     deleted.extend(kept.into_iter().skip(REMOVALS_MAX - 1));
     let mut writes = Vec::from_iter(deleted.iter().map(|key| keys::delete(keys::single(key))));
+    let statuses = [
+        agent::registrator_key(name) + "/",
+        agent::confd_key(name, ""),
+        agent::dns_key(name, ""),
+    ];
+    writes.extend(statuses.map(|prefix| keys::delete(keys::below(&prefix))));
     let containers = format!("{}container/{name}/", overrides::PREFIX);
     let (all, spared) = (
         keys::below(&containers),
