@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use catalog::relay::{Address, HOSTS_FILE, Hosts, Listener, Listeners};
+use catalog::relay::{HOSTS_FILE, Hosts};
 use end_to_end::process::{Signal, kill_by_pid};
 use end_to_end::wait;
 use rustix::fs::{CWD, FileType, Mode};
@@ -16,7 +16,7 @@ use transport::socket_table::tcp_listeners;
 use super::life::{await_exit, await_held, await_other_relay, other_build, sockets};
 use super::{
     Host, Session, await_refused, echo_at, echo_through, folder, listen, loopback, pair, record,
-    register, state, write_table,
+    register, replace_file, state,
 };
 
 /// Longer than the 2.5 s for a dial and the 3 s of silence together.
@@ -44,9 +44,7 @@ fn hosts_of(host: &Host) -> Hosts {
 
 /// Replaces the table of hosts, and has the relay read it.
 fn set_hosts(host: &Host, hosts: &Hosts) {
-    let staged = folder(host).join("hosts.test");
-    std::fs::write(&staged, serde_json::to_vec(hosts).unwrap()).unwrap();
-    std::fs::rename(staged, folder(host).join(HOSTS_FILE)).unwrap();
+    replace_file(host, HOSTS_FILE, &serde_json::json!(hosts));
     state(host);
 }
 
@@ -382,44 +380,19 @@ fn a_connection_waits_for_a_host_that_is_not_in_the_table_yet() {
     let [h1, _h2] = pair();
     let target = register(&h1, &record("h2", echo_at(loopback(), b'a')));
     Session::await_open(listen(&h1, &[&target]));
-    let (both, socket) = (hosts_of(&h1), folder(&h1).join("early"));
+    let both = hosts_of(&h1);
     let mut alone = both.clone();
     alone.others.clear();
-    let set_listeners = |table: &Listeners| {
-        write_table(&h1, "early", table);
-        state(&h1);
-    };
-    let mut table = Listeners::default();
-    table.listeners.push(Listener {
-        address: Address::Unix(socket.clone()),
-        destination: target.into(),
-        group: None,
-        has_alternative: false,
-    });
-    // Less than the 30 s for which other listeners linger.
-    let await_error = |kind: ErrorKind| {
-        wait::until(&kind.to_string(), 2 * DELAY, || {
-            match UnixStream::connect(&socket) {
-                Err(error) if error.kind() == kind => Ok(()),
-                other => Err(format!("{other:?}")),
-            }
-        });
-    };
 
     set_hosts(&h1, &alone);
-    for case in ["a new host", "a host that was removed and joins again"] {
-        set_listeners(&table);
-        let (mut early, mut name) = (UnixStream::connect(&socket).expect(case), [0]);
-        set_hosts(&h1, &both);
-        early.read_exact(&mut name).expect(case);
-        assert_eq!(&name, b"a", "{case}");
+    let address = listen(&h1, &[&target]);
+    let (mut early, mut name) = (TcpStream::connect(address).unwrap(), [0]);
+    set_hosts(&h1, &both);
+    early.read_exact(&mut name).unwrap();
+    assert_eq!(&name, b"a");
 
-        set_hosts(&h1, &alone);
-        await_error(ErrorKind::ConnectionRefused);
-        set_listeners(&Listeners::default());
-        await_error(ErrorKind::NotFound);
-    }
+    set_hosts(&h1, &alone);
+    await_refused(address);
     // The wait ends for a host that never comes.
-    set_listeners(&table);
-    await_error(ErrorKind::ConnectionRefused);
+    await_refused(listen(&h1, &[&target]));
 }

@@ -97,9 +97,14 @@ pub(crate) fn listen(host: &Host, targets: &[&Target]) -> SocketAddr {
 /// Waits for the host's relay, and replaces one of its tables.
 fn write_table(host: &Host, name: &str, table: &Listeners) {
     state(host);
-    let file = folder(host).join(listeners_file("test", name));
-    std::fs::write(file.with_extension("new"), json!(table).to_string()).expect("a table");
-    std::fs::rename(file.with_extension("new"), file).expect("a table");
+    replace_file(host, &listeners_file("test", name), &json!(table));
+}
+
+/// Replaces a file in the relay's folder in one step.
+fn replace_file(host: &Host, name: &str, content: &serde_json::Value) {
+    let file = folder(host).join(name);
+    std::fs::write(file.with_extension("test"), content.to_string()).expect("a table");
+    std::fs::rename(file.with_extension("test"), file).expect("a table");
 }
 
 /// Starts a server that sends its `name` and then echoes.

@@ -136,14 +136,12 @@ impl Listeners {
         }
     }
 
-    /// Closes the listeners that have lingered long enough, or all. Those of a removed host do not linger, because they
-    /// would still refuse connections for a moment if it joined again.
+    /// Closes the listeners that have lingered long enough, or all.
     pub(crate) fn expire(&mut self, all: bool) {
-        let is_over = |entry: &Entry| {
-            let is_late = |left: Instant| left.elapsed() >= LINGER;
-            (entry.left).is_some_and(|left| is_late(left) || entry.port.has_lost_host(&self.sender))
-        };
-        let expired = self.all.extract_if(.., |_, entry| all || is_over(entry));
+        let is_over = |left: Instant| left.elapsed() >= LINGER;
+        let expired = self
+            .all
+            .extract_if(.., |_, entry| all || entry.left.is_some_and(is_over));
         let mut has_changed = false;
         for (address, entry) in expired {
             entry.task.abort();
@@ -240,12 +238,6 @@ impl Port {
             }
             self.listen(&sender, None);
         }
-    }
-
-    /// Whether it refuses connections, and its host is not in the table.
-    fn has_lost_host(&self, sender: &Sender) -> bool {
-        self.socket.borrow().is_none()
-            && (self.state.target()).is_some_and(|target| sender.peer(&target.host).is_none())
     }
 
     /// A proxy that has not reloaded yet may know no other instance than one that has left.
