@@ -1,15 +1,17 @@
-//! [pure] Whether a container that is not ready visibly works, as during an upgrade of its data.
-//! One that is stuck often writes to its log too: it reports errors, or the command's own requests.
+//! [pure] Decides whether a container that is not ready is visibly working, as during an upgrade of its data. New log lines alone
+//! do not prove work: a stuck container often logs errors, or the command's test requests.
 
 use std::time::Duration;
 
-/// The lines of a sample. A worker's stack trace follows the line that reports its end.
+/// The number of log lines in a sample. A sample must still contain the line that reports a worker's end when a long stack trace
+/// follows that line.
 pub(crate) const LOG_LINES: usize = 200;
-/// Only the last lines say whether it works: a long run of progress may contain a word of [`COMPLAINTS`].
+/// Only this many of the last log lines decide whether the container is working, because a long report of progress may contain a
+/// word of [`COMPLAINTS`] by chance.
 const RECENT_LINES: usize = 20;
-/// More than a log file or an idle database writes between two samples.
+/// The growth of written bytes that counts as work. A log file or an idle database writes less between two samples.
 const WRITTEN_BYTES_MIN: u64 = 64 << 10;
-/// A quarter of a core; health checks take less.
+/// More than a quarter of a core counts as work. Health checks use less.
 const CPU_DIVISOR: u32 = 4;
 const COMPLAINTS: [&str; 11] = [
     "cannot",
@@ -25,20 +27,20 @@ const COMPLAINTS: [&str; 11] = [
     "waiting",
 ];
 
-/// A supervisor such as gunicorn logs one of these when it replaces a worker that hangs.
+/// A supervisor such as gunicorn logs any of these words when replacing a worker process that hangs.
 const WORKER_ENDS: [&str; 3] = ["TIMEOUT", "SIGKILL", "SIGABRT"];
 
-/// One sample. The figures count from the container's start.
+/// A sample of a container's activity. The CPU time and the written bytes count from the container's start.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Activity {
-    /// The last lines, each after its time.
+    /// The last lines of the log. Each line begins with a timestamp.
     pub(crate) log: String,
     pub(crate) cpu: Duration,
     pub(crate) written_bytes: u64,
 }
 
 impl Activity {
-    /// Whether a worker was ended since the `earlier` sample. The start of the next one is no work on the data.
+    /// Whether a worker process was killed since the `earlier` sample. The start of the next worker is not work on the data.
     pub(crate) fn has_lost_worker(&self, earlier: &Self) -> bool {
         let lines = self.log.lines().filter(|line| !earlier.log.contains(line));
         lines
@@ -50,7 +52,7 @@ impl Activity {
         self.written_bytes.saturating_sub(earlier.written_bytes) >= WRITTEN_BYTES_MIN
     }
 
-    /// `span` is the time since the `earlier` sample.
+    /// Whether the container has worked since the `earlier` sample, which was taken `span` ago.
     pub(crate) fn shows_work(&self, earlier: &Self, span: Duration) -> bool {
         let is_request = |line: &&str| words(line).any(|word| ["GET", "HEAD"].contains(&word));
         let mut lines = self

@@ -1,5 +1,5 @@
-//! [pure] How a service and its callers did before an update. The update compares the new version with this.
-//! A restore point stores it, so a new field needs a default.
+//! [pure] How a service and its callers behaved before an update. The update compares the new version with this baseline. A
+//! restore point stores the baseline, so a new field needs a default.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,34 +15,35 @@ use crate::errors::{InstanceKey, Routed};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Baseline {
-    /// Those of the old containers.
+    /// The routes of the old containers.
     pub(crate) routes: Vec<Route>,
-    /// The registered ports on which they listened.
+    /// The registered ports on which the old containers listened.
     pub(crate) open_ports: BTreeSet<u16>,
-    /// The same for all their fixed ports.
+    /// All fixed ports on which the old containers listened, registered or not.
     #[serde(default)]
     pub(crate) listening: BTreeSet<u16>,
-    /// Their requests since the proxies started.
+    /// The number of requests to the old containers since the proxies started.
     pub(crate) requests: u64,
-    /// Their requests within the last minute, or while the baseline was measured.
+    /// The requests to the old containers within the last minute, or while the baseline was measured.
     pub(crate) recent: Tally,
-    /// The same for each routed instance that may call the service.
+    /// The requests within the same period to each routed instance that may call the service.
     pub(crate) callers: BTreeMap<InstanceKey, Tally>,
-    /// The routes that a proxy rejected, by the name of their lock.
+    /// The lock names of the routes that a proxy rejected.
     pub(crate) rejected: BTreeSet<String>,
     pub(crate) answers: Answers,
     /// Like `answers`, but only a status below 400 passes.
     #[serde(default)]
     pub(crate) successes: Answers,
-    /// What their clients got in the last minute. Empty if they served none in the last seconds: a visitor may have left.
+    /// The responses that the old containers' clients got in the last minute. Empty if the old containers served no request in
+    /// the last seconds, because the only visitor may have left.
     #[serde(default)]
     pub(crate) clients: Responses,
-    /// The callers' counts when the update began.
+    /// The callers' request counts when the update began.
     #[serde(skip)]
     pub(crate) caller_totals: Routed,
 }
 
-/// Whether the command's own requests passed, by service and by [`Target::name`].
+/// Whether the test requests passed, by service and by [`Target::name`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Answers(BTreeMap<String, BTreeMap<String, bool>>);
 
@@ -70,7 +71,7 @@ impl Baseline {
         }
     }
 
-    /// A target of the service itself, which must not turn from a success to 400.
+    /// Returns a copy of a target of the updated service, on which status 400 fails if the old version answered with a success.
     pub(crate) fn sharpen(&self, target: &Target) -> Target {
         Target {
             has_succeeded: self.successes.expects(target),
@@ -106,12 +107,13 @@ impl Baseline {
 }
 
 impl Answers {
-    /// A target counts as answering only if it does so in all containers.
+    /// A target counts as answering only if the test request passed in all containers.
     pub(crate) fn of(responses: &[Response]) -> Self {
         Self::passing(responses, |(target, result)| target.fault(result).is_none())
     }
 
-    /// Leaves out routes with a wildcard. The command makes up their `Host`, which a good version may reject.
+    /// Records which targets answered with a status below 400. A route with a wildcard never counts, because the command invents
+    /// the `Host` for such a route, and a good version may reject that name.
     pub(crate) fn successes(responses: &[Response]) -> Self {
         Self::passing(responses, |(target, result)| {
             matches!(result, Ok(..400)) && !target.name.contains('*')
@@ -127,7 +129,8 @@ impl Answers {
         all
     }
 
-    /// Whether it must pass now. A new health check must, if the command could reach the service at all.
+    /// Whether the target must pass now, because it passed before the update. A new health check must pass too, if the command
+    /// could reach the service at all.
     pub(crate) fn expects(&self, target: &Target) -> bool {
         let found = self
             .0
@@ -139,7 +142,7 @@ impl Answers {
         }
     }
 
-    /// The services that answered.
+    /// The services for which any test request passed.
     pub(crate) fn services(&self) -> impl Iterator<Item = &str> {
         let answering = self
             .0

@@ -1,4 +1,4 @@
-//! [pure] Which services may call the one that is updated, and which of them are requested, reloaded or restarted.
+//! [pure] Which services may call the updated service, and which of these callers get test requests, a reload or a restart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -11,10 +11,10 @@ use super::options::Peer;
 use super::probe::{Probe, Target, host_of};
 use crate::deploy::decide::project::Project;
 
-/// Each costs a proxy two requests a second.
+/// The limit for tested routes outside the project. Each route costs a proxy two requests a second.
 const DISTANT_ROUTES_MAX: usize = 16;
 
-/// The service that is updated.
+/// The service that is being updated.
 #[derive(Clone, Copy)]
 pub(crate) struct Callee<'a> {
     pub(crate) project: &'a Project,
@@ -26,14 +26,14 @@ pub(crate) struct Callee<'a> {
 pub(crate) struct Fleet {
     pub(crate) records: Vec<Record>,
     pub(crate) front_ends: Vec<FrontEnd>,
-    /// By the name of the host.
+    /// The address of each host, by the host's name.
     pub(crate) addresses: BTreeMap<String, IpAddr>,
     /// The services that are known to call through a link.
     pub(crate) link_users: BTreeSet<String>,
 }
 
 impl Callee<'_> {
-    /// Gives a routed service of the project its role. `pending` are the services that the run has yet to update.
+    /// Sets the role of `peer`, a routed service of the project. `pending` names the services that the run has yet to update.
     pub(crate) fn classify(
         self,
         peer: &mut Peer,
@@ -43,13 +43,13 @@ impl Callee<'_> {
     ) {
         let is_called = !self.has_route || self.project.has_dependents(self.name) || has_downtime;
         peer.is_dependent = self.project.needs(&peer.service).contains(self.name);
-        // A link finds the new containers by itself, so a restart would only keep a bad version longer.
+        // A link finds the new containers without a restart of the caller. A restart would only delay the rollback of a bad version.
         peer.is_direct_caller = peer.is_dependent || (is_called && !is_linked);
         peer.is_pending =
             pending.contains(peer.service.as_str()) && (peer.is_direct_caller || !is_linked);
     }
 
-    /// Whether a proxy in the `other` service may have its address.
+    /// Whether a proxy in the `other` service may have the updated service's address.
     pub(crate) fn may_be_behind(self, other: &str) -> bool {
         let Self {
             project,
@@ -63,7 +63,8 @@ impl Callee<'_> {
 }
 
 impl Fleet {
-    /// The routes of other projects and hosts. The command may not reach their containers, so it asks the nearest proxy.
+    /// The targets for the routes of other projects and hosts. The command may be unable to reach the containers behind these
+    /// routes, so the test requests go to the nearest proxy.
     pub(crate) fn targets(&self, node: &str, project: &str) -> Vec<Target> {
         let is_own = |record: &&Record| {
             record.node == node
@@ -91,7 +92,7 @@ impl Fleet {
         let (listeners, mut targets) = (self.listeners(node), Vec::new());
         for (record, route) in routes.take(DISTANT_ROUTES_MAX) {
             targets.extend(listeners.iter().map(|&(address, is_tls)| Target {
-                // No service of Compose has a slash in its name.
+                // The slash prevents a clash with the project's services, because Compose allows no slash in a service's name.
                 service: format!("/{}", record.name),
                 container: record.name.clone(),
                 name: format!(
@@ -109,7 +110,8 @@ impl Fleet {
         targets
     }
 
-    /// The addresses of one proxy, each with whether it has TLS. A route may only redirect on one of them.
+    /// The addresses of the nearest proxy, each with whether the address uses TLS. Both HTTP and HTTPS are tested, because a
+    /// route may answer with a mere redirect on either.
     fn listeners(&self, node: &str) -> Vec<(SocketAddr, bool)> {
         let reachable = self.front_ends.iter().filter_map(|one| {
             let host = one.name.split('/').next()?;
@@ -135,7 +137,7 @@ impl Fleet {
     }
 }
 
-/// The command that reloads the nginx among these processes, with the program and the files that its master was given.
+/// Builds the command that reloads the nginx among `processes`. The command uses the same binary and paths as nginx's master process.
 pub(crate) fn nginx_reload(processes: &[String]) -> Option<Vec<&str>> {
     let mut lines = processes.iter();
     let (_, line) = lines.find_map(|line| line.split_once("nginx: master process "))?;
@@ -147,7 +149,8 @@ pub(crate) fn nginx_reload(processes: &[String]) -> Option<Vec<&str>> {
     Some(start.chain(["-s", "reload"]).collect())
 }
 
-/// The services to restart for a failing one, in order: first those through which it reaches the ones in `moved`.
+/// The services to restart, in order, when the service `name` fails. The services through which `name` reaches a service in
+/// `moved` come first, and `name` comes last.
 pub(crate) fn restart_chain<'a>(
     project: &'a Project,
     name: &'a str,
@@ -162,7 +165,8 @@ pub(crate) fn restart_chain<'a>(
     project.in_order(between.chain([name]).collect(), |_| 0)
 }
 
-/// The services with a route that has failed within the last `span` and never passed. `None` while that is unclear for one.
+/// The services with a route that has never passed and has kept failing within the last `span`, each with a description. Returns
+/// `None` while any route has neither passed nor failed for long enough.
 pub(crate) fn failing(probes: &[Probe], span: Duration) -> Option<BTreeMap<String, String>> {
     let open = probes.iter().filter(|probe| probe.passed.is_none());
     open.map(|probe| Some((probe.target.service.clone(), probe.failure_within(span)?)))
@@ -185,7 +189,7 @@ mod tests {
     #[test]
     fn a_caller_is_declared_or_assumed() {
         let project = &project();
-        // Whether it is restarted, may fix an error by its own update, and is reloaded.
+        // The expected values say whether `other` is restarted, may fix an error by its own update, and is reloaded.
         for (name, other, has_downtime, is_linked, expected) in [
             ("db", "web", true, true, [true, true, true]),
             ("api", "blog", false, false, [true, true, true]),

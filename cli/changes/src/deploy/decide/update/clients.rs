@@ -1,4 +1,5 @@
-//! [pure] What the clients of a container get, as the proxies count it. This evidence comes before the command's own requests.
+//! [pure] The responses that a container's clients get, as the proxies count them. This evidence takes precedence over the
+//! command's test requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,10 +10,11 @@ use serde::{Deserialize, Serialize};
 use super::probe::Probe;
 use crate::errors::ERRORS_MIN;
 
-/// Ends the name of a container's request queue.
+/// The name of a container's request queue is the container's name with this suffix.
 const QUEUE_SUFFIX: &str = "-stand-in";
 const WINDOW: Duration = Duration::from_secs(60);
-/// Where this many random arrivals are expected, one or none come once in 12,000 times.
+/// The number of expected successes whose absence counts as evidence. If 12 random arrivals are expected, fewer than two arrive
+/// only once in 12,000 cases.
 const EXPECTED_MIN: u32 = 12;
 /// Real traffic comes in bursts, so a shorter pause proves nothing.
 const PAUSE_MIN: Duration = Duration::from_secs(10);
@@ -20,24 +22,24 @@ const PAUSE_MIN: Duration = Duration::from_secs(10);
 /// The responses of the last minute.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Responses {
-    /// Those below 400.
+    /// The responses with a status below 400.
     pub(crate) served: u64,
-    /// Those with 4xx.
+    /// The responses with 4xx, without the abandoned requests.
     pub(crate) refused: u64,
     /// The requests whose clients gave up waiting.
     pub(crate) abandoned: u64,
     pub(crate) errors: u64,
 }
 
-/// The proxies' counts, as they apply to the containers of this host.
+/// The proxies' request counts, as they apply to the containers of this host.
 pub(crate) struct Counts<'a> {
     pub(crate) summary: &'a Summary,
     pub(crate) host: &'a str,
-    /// The ids of this run's request queues. A request that has waited is counted for its queue, not for the container.
+    /// The ids of this run's request queues. The proxies count a request that has waited for the queue, not for the container.
     pub(crate) queues: &'a BTreeSet<String>,
 }
 
-/// When each container last served a client, by name, with its count at the last observation.
+/// By container name: the number of served requests at the last observation, and when that number last rose.
 #[derive(Default)]
 pub(crate) struct LastServed(BTreeMap<String, (u64, Option<Duration>)>);
 
@@ -67,9 +69,9 @@ impl Responses {
         self.served + self.refused + self.abandoned + self.errors
     }
 
-    /// Whether a new version has answered with 4xx for `elapsed`, where the old one served clients as `usual`. If so, returns
-    /// the time after which that is certain. A scanner adds 4xx too, but the usual clients are then still served. So the
-    /// evidence is that their successes are missing.
+    /// Checks whether the new version has answered with 4xx for `elapsed`, although the old version served clients as in `usual`.
+    /// If so, returns the time after which that failure is certain. A scanner adds 4xx too, but the usual clients are then still
+    /// served. The evidence is therefore that the usual successes are missing.
     pub(crate) fn refuses_clients(self, usual: Self, elapsed: Duration) -> Option<Duration> {
         let expected = usual.served * elapsed.min(WINDOW).as_secs() / WINDOW.as_secs();
         let serves_few = self.served * 10 < expected.max(EXPECTED_MIN.into()).min(self.refused);
@@ -78,7 +80,8 @@ impl Responses {
             .filter(|_| serves_few && self.refused >= ERRORS_MIN)
     }
 
-    /// How long these clients may go without a success by chance; `None` if they are too few to be missed.
+    /// The longest time without a success that chance can explain at this rate of requests. `None` if the successes are too few
+    /// for their absence to prove anything.
     pub(crate) fn longest_pause(self) -> Option<Duration> {
         let served_per_minute = u32::try_from(self.served).unwrap_or(u32::MAX);
         let is_busy = served_per_minute >= EXPECTED_MIN && self.served * 2 >= self.requests();
@@ -91,7 +94,8 @@ impl Counts<'_> {
         self.sum(|instance| instance.container_id == id)
     }
 
-    /// The responses that a container has given to requests that had waited. Failures may be the queue's own, and are left out.
+    /// The container's responses to requests that had waited in the request queue. Failures are left out, because the queue may
+    /// have caused them.
     pub(crate) fn of_queue(&self, container: &str) -> Responses {
         let all = self.sum(|instance| self.queued_for(instance) == Some(container));
         Responses {
@@ -101,7 +105,7 @@ impl Counts<'_> {
         }
     }
 
-    /// The served requests of each container that has traffic, by name.
+    /// The number of served requests of each container that has traffic, by the container's name.
     pub(crate) fn served(&self) -> BTreeMap<String, u64> {
         let mut served = BTreeMap::new();
         for (instance, counted) in self.instances() {
@@ -137,8 +141,8 @@ impl Counts<'_> {
 }
 
 impl LastServed {
-    /// Lets a served client count as a passed request wherever the command's own got no response. In a busy container, those
-    /// wait behind the clients' requests. `served` is [`Counts::served`].
+    /// Counts a served client as a passed test request wherever the last test request got no response. In a busy container, the
+    /// test requests wait behind the clients' requests. `served` is [`Counts::served`].
     pub(crate) fn credit(
         &mut self,
         now: Duration,
@@ -199,10 +203,10 @@ mod tests {
             ((180, 0), (0, 30), Some(10)),
             ((180, 0), (1, 30), Some(10)),
             ((24, 0), (0, 5), Some(30)),
-            // A scanner has arrived, or was there before.
+            // A scanner has arrived, or was already there before the update.
             ((180, 0), (25, 900), None),
             ((180, 900), (0, 150), None),
-            // The old version had too few clients to miss them.
+            // The old version had so few clients that their absence proves nothing.
             ((8, 0), (0, 900), None),
             ((180, 0), (0, 4), None),
         ] {

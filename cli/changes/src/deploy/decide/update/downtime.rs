@@ -1,5 +1,5 @@
 //! [pure] Which clients wait while a service has no container: the instances that get a request queue, the length of their drain,
-//! and what the command says of it.
+//! and the messages about the downtime.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,12 +13,13 @@ use syntax::duration::format;
 use super::drain::{DRAIN_DEFAULT, Limits};
 use crate::deploy::decide::project::Project;
 
-/// 30 s: most clients and proxies give up after a minute.
+/// How long a request waits in the queue by default. 30 s, because most clients and proxies give up after a minute.
 const WAIT_DEFAULT: Duration = Duration::from_secs(30);
-/// The drain may take a sixth of the time that a request can wait: a WebSocket never ends, and the stop and the start follow.
+/// The drain may take a sixth of the time that a request can wait. A WebSocket never ends, and the stop and the start need the
+/// rest of that time.
 const DRAIN_SHARE: u32 = 6;
 
-/// The services outside the group of `name` that depend on a member of it, as an inner proxy does.
+/// The services outside the group of `name` that depend on a member of the group, as an inner proxy does.
 pub(crate) fn dependents<'a>(project: &'a Project, name: &str) -> Vec<&'a str> {
     let group = project.group(name);
     let depends = |other: &&str| {
@@ -32,15 +33,16 @@ pub(crate) fn dependents<'a>(project: &'a Project, name: &str) -> Vec<&'a str> {
         .collect()
 }
 
-/// Whether it is a container or a static instance that gets new connections.
+/// Whether the record belongs to a container or a static instance that gets new TCP connections.
 pub(crate) fn serves(record: &Record) -> bool {
     record.takes_traffic() && record.proto == Proto::Tcp && !record.is_stand_in()
 }
 
-/// Those of the `leaving` records whose clients none of the `others` takes. Replicas share the first one's queue.
+/// The `leaving` records whose clients no record in `others` takes over. Of several replicas, only the first is returned, because
+/// replicas share a request queue.
 pub(crate) fn unserved<'a>(leaving: &'a [Record], others: &[Record]) -> Vec<&'a Record> {
     let replaces = |other: &Record, one: &Record| {
-        // Unrelated projects share a name if it comes from their image.
+        // Compare the routes too, because unrelated projects share a service name if that name comes from the image.
         let has = |route: &Route| {
             other
                 .routes
@@ -62,7 +64,7 @@ pub(crate) fn compose_service(record: &Record) -> Option<&str> {
     record.container.as_ref()?.service.as_deref()
 }
 
-/// The flags that limit waits, if they are given.
+/// The values of the flags that limit waits. A flag that was not given is `None`.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct WaitFlags {
     pub(crate) gap_wait: Option<Duration>,
@@ -71,7 +73,8 @@ pub(crate) struct WaitFlags {
 }
 
 impl WaitFlags {
-    /// How long a request may wait. A long drain must not use that time up.
+    /// How long a request may wait in the queue. The default grows with the drain's limits, so that a long drain does not use up
+    /// the waiting time.
     pub(crate) fn queue_limit(self) -> Duration {
         let drain = self.drain_timeout.max(self.link_wait).unwrap_or_default();
         self.gap_wait
@@ -88,7 +91,8 @@ impl WaitFlags {
         Limits::new(self.drain_timeout.unwrap_or(DRAIN_DEFAULT), self.link_wait)
     }
 
-    /// For a drain during which new requests wait. An idle connection never makes them wait for long.
+    /// The limits for a drain during which new requests wait in the queue. An idle connection delays these requests only briefly,
+    /// even with `--link-wait`.
     pub(crate) fn brief_drain(self) -> Limits {
         let brief = self.step_limit().min(DRAIN_DEFAULT);
         let limits = Limits::new(self.drain_timeout.unwrap_or(brief), self.link_wait);
@@ -100,7 +104,7 @@ impl WaitFlags {
     }
 }
 
-/// The plan's advice for a service such as a database, which routed services may call without saying so.
+/// The plan's advice for a service such as a database, which routed services may call without declaring that in `depends_on`.
 pub(crate) fn undeclared_callers(
     project: &Project,
     name: &str,
@@ -123,7 +127,8 @@ pub(crate) fn undeclared_callers(
     })
 }
 
-/// The plan's line; `None` for a service without known clients. `wait` is the limit, or the reason why nothing can wait.
+/// The plan's line about the downtime, or `None` for a service without known clients. `wait` is the waiting limit, or the reason
+/// why no request can wait.
 pub(crate) fn describe(
     project: &Project,
     name: &str,
@@ -138,7 +143,7 @@ pub(crate) fn describe(
     if !routed.is_empty() {
         waiting.push(format!("requests to the routes of {}", routed.join(", ")));
     }
-    // A link leads only to a service that a label names.
+    // A link can lead only to a service that has the label `muster.name`.
     if members
         .clone()
         .any(|one| one.labels.contains_key("muster.name"))
@@ -169,7 +174,7 @@ pub(crate) fn describe(
     })
 }
 
-/// The warning for downtime that has `lasted` longer than requests wait.
+/// The warning for downtime that has `lasted` longer than the `limit` for waiting requests.
 pub(crate) fn overrun(lasted: Duration, limit: Duration) -> Option<String> {
     (lasted > limit).then(|| {
         format!(

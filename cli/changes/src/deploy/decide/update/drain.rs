@@ -1,4 +1,4 @@
-//! [pure] How long the command waits for each thing that `catalog::drain` reports as left of a drain.
+//! [pure] How long the command waits for each unfinished part of a drain that `catalog::drain` reports.
 
 use std::time::Duration;
 
@@ -7,28 +7,28 @@ use catalog::record::State;
 
 use super::observation::{ContainerState, Observation};
 
-/// 90 s, as for `drain`. The status of a dead proxy expires before that.
+/// 90 s, as for `muster drain`. The status of a dead proxy expires within that time.
 pub(crate) const DRAIN_DEFAULT: Duration = Duration::from_secs(90);
 
-/// A response that has paused for this long is an idle stream, as for a link.
+/// A response that has paused for this long counts as an idle stream. Links use the same limit.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Limits {
-    /// For the proxies and the links to confirm the drain.
+    /// How long the proxies and the links may take to confirm the drain.
     pub(crate) confirmation: Duration,
-    /// For requests in flight.
+    /// How long requests in flight may take to finish.
     pub(crate) requests: Duration,
-    /// For connections through links that carry a call.
+    /// How long to wait for connections through links that carry a call.
     pub(crate) calls: Duration,
-    /// For those that carry none.
+    /// How long to wait for connections through links that carry no call.
     pub(crate) idle: Duration,
 }
 
 #[derive(Default)]
 pub(crate) struct Drain {
     limits: Limits,
-    /// Since this time, no proxy has sent a new request.
+    /// When the drain was confirmed. No proxy has sent a new request since then.
     confirmed_at: Option<Duration>,
 }
 
@@ -37,27 +37,28 @@ pub(crate) struct Drain {
 pub(crate) struct Connection {
     /// How long ago the proxy last sent data.
     pub(crate) sent: Duration,
-    /// The same for the container; `None` if it has sent nothing.
+    /// How long ago the container last sent data. `None` if the container has sent nothing.
     pub(crate) received: Option<Duration>,
-    /// Whether the proxy has sent only a single piece. The times are too coarse to order that and a quick response.
+    /// Whether the proxy has sent only a single piece of data. Any data from the container is then a response, even if the
+    /// kernel's times are too coarse to order the request and a quick response.
     pub(crate) has_sent_once: bool,
     /// Whether data waits for a slow reader, in either direction.
     pub(crate) has_backlog: bool,
 }
 
-/// The state of a drain. Each text says what is left.
+/// The state of a drain. Each text says what is unfinished.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Progress {
     Ended,
     Waiting(String),
     /// Requests have outlasted their limit, or only idle streams are left.
     Overdue(String),
-    /// A proxy may still know only the drained containers.
+    /// The drain was not confirmed in time, so a proxy may still know only the drained containers.
     Unconfirmed(String),
 }
 
 impl Limits {
-    /// From `--drain-timeout` and `--link-wait`.
+    /// `requests` is the value of `--drain-timeout`, and `link_wait` is the value of `--link-wait`.
     pub(crate) fn new(requests: Duration, link_wait: Option<Duration>) -> Self {
         Self {
             confirmation: DRAIN_DEFAULT,
@@ -69,8 +70,9 @@ impl Limits {
 }
 
 impl Connection {
-    /// Whether it is a WebSocket or an event stream on which nothing happens. A slow request differs in that the proxy has sent
-    /// last. So has it after the reply to a ping, but that cannot be a request once the drain is confirmed.
+    /// Whether the connection is a WebSocket or an event stream on which nothing happens. During a slow request, in contrast, the
+    /// proxy was the last to send. The proxy is also the last to send when a client replies to a ping. But data that follows a
+    /// ping during the confirmed drain (`drained_for`) cannot be a new request.
     fn is_idle_stream(self, drained_for: Duration) -> bool {
         self.received.is_some_and(|received| {
             let is_answered = received < self.sent || self.has_sent_once || received < drained_for;
@@ -87,7 +89,7 @@ impl Drain {
         }
     }
 
-    /// The drain of the old containers, `elapsed` after its start.
+    /// Evaluates the drain of the old containers, which began `elapsed` ago.
     pub(crate) fn evaluate(&mut self, observation: &Observation, elapsed: Duration) -> Progress {
         let limits = self.limits;
         if let Some(reason) = unconfirmed(observation) {
@@ -128,7 +130,7 @@ impl Drain {
     }
 }
 
-/// Says who may still send new requests to the old containers.
+/// Says why the old containers may still get new requests.
 fn unconfirmed(observation: &Observation) -> Option<String> {
     let mut old = observation.old.iter();
     if let Some(state) = old.find(|state| state.records.contains(&Some(State::Up))) {
@@ -148,7 +150,7 @@ fn unconfirmed(observation: &Observation) -> Option<String> {
 }
 
 fn has_only_idle_streams(observation: &Observation, drained_for: Duration) -> bool {
-    // With TLS or HTTP/2, a container also sends data of the protocol while a request waits.
+    // With TLS or HTTP/2, a container also sends protocol data while a request waits, so a slow request would look like a stream.
     let mut routes = observation.old.iter().flat_map(ContainerState::routes);
     let connections = &observation.connections;
     routes.all(|route| !route.options.https && !route.options.http2)

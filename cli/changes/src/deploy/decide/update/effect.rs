@@ -1,5 +1,5 @@
-//! [pure] What the state machine of an update is told, and what it asks the shell to do.
-//! The shell performs the effects of a step in order. The result of the last one is the next input.
+//! [pure] The inputs of an update's state machine, and the effects that the machine asks the shell to perform. The shell performs
+//! the effects of a step in order. The result of the last effect is the next input.
 
 use std::time::Duration;
 
@@ -11,30 +11,29 @@ use super::options::Peer;
 
 #[derive(Debug)]
 pub(crate) enum Input {
-    /// Begins an update.
     Start,
-    /// Begins with the rollback that a killed run has left.
+    /// Continues the rollback that a killed run has left unfinished. This input replaces `Start`.
     ResumeRollback,
     /// The last effect has been performed.
     Done,
-    /// The last effect has failed because of the containers or the file.
+    /// The last effect has failed because of the containers or the Compose file.
     Failed(Failure),
-    /// No restore point is saved if the old image is gone.
+    /// The result of [`Effect::SaveRestorePoint`]. No restore point is saved if the old image is gone.
     Saved {
         has_restore_point: bool,
     },
-    /// The new containers have been started. This may be the first input.
+    /// The new containers have been started. This is the first input if the containers were already running.
     Created {
         peers: Vec<Peer>,
         has_data: bool,
         restarts: u64,
     },
     Observed(Box<Observation>),
-    /// Ctrl-C. This input has no effects; the machine acts on it with the next input.
+    /// The user has pressed Ctrl-C. This input has no effects; the machine reacts when the next input arrives.
     Interrupted,
-    /// A caller was restarted, perhaps for another service's update. This input has no effects either.
+    /// A caller was restarted, perhaps for another service's update. This input has no effects.
     CallerRestarted,
-    /// Ends a pending update.
+    /// Accepts the new version of a pending update.
     Finish,
     /// Rolls a pending update back.
     RollBack(Failure),
@@ -51,12 +50,12 @@ pub(crate) enum Effect {
         old: Stage,
         new: Stage,
     },
-    /// Starts the new containers beside the old ones, without traffic. Answers with [`Input::Created`] or [`Input::Failed`].
+    /// Starts the new containers beside the old containers, without traffic. Answers with [`Input::Created`] or [`Input::Failed`].
     StartBeside,
     /// Answers with [`Input::Saved`] or [`Input::Failed`].
     SaveRestorePoint,
     DiscardRestorePoint,
-    /// Queues new requests, and drains the containers that run.
+    /// Queues new requests, and drains the running containers.
     QueueRequests,
     ReleaseRequests,
     /// Lets Compose replace the old containers. Answers like [`Self::StartBeside`].
@@ -66,54 +65,55 @@ pub(crate) enum Effect {
     RestartCaller(String),
     StopOld,
     RemoveOld,
-    /// Starts these stopped containers of the old version, without traffic. May fail.
+    /// Starts the named containers of the old version again, without traffic, and sets the new version's stage to `new`. May
+    /// answer with [`Input::Failed`].
     RestartOld {
         names: Vec<String>,
         new: Stage,
     },
-    /// Creates the old containers from the restore point, without starting them. May fail.
+    /// Creates the old containers from the restore point, without starting them. May answer with [`Input::Failed`].
     RecreateOld,
-    /// Removes the new containers, and starts the recreated ones without traffic. May fail.
+    /// Removes the new containers, and starts the recreated containers without traffic. May answer with [`Input::Failed`].
     StartRecreated,
     AdmitRecreated,
-    /// Gives new containers without data only a second to stop.
+    /// Gives a new container only a second to stop, unless the container has a volume or a stop timeout.
     StopNewQuickly,
     RemoveNew,
-    /// Ends the standby that would apply to the new containers after a killed run.
+    /// Deletes the override that would put the new containers on standby if this run were killed.
     ClearUnproven,
     ShowNewLogs,
     ShowOldLogs,
-    /// Leaves the containers to the registrator, and releases the requests that still wait.
+    /// Removes the stages, so that only the registrator controls the containers' records. Releases the requests that still wait.
     Close,
     End(Outcome),
 }
 
-/// The containers that an observation has as its `old` and `new` ones.
+/// Selects the containers that an observation lists as `old` and `new`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Focus {
-    /// Both versions, with their callers and the command's own requests.
+    /// Both versions, with their callers and the results of the test requests.
     Update,
     /// Both versions during a rollback.
     Rollback,
-    /// As `new`, the containers of the old version that a rollback has started.
+    /// `new` lists the containers of the old version that a rollback has started.
     Returning,
-    /// As `old`, the containers of the new version that a rollback drains.
+    /// `old` lists the containers of the new version that a rollback is draining.
     Leaving,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
     Finished,
-    /// The new version serves, and can still be rolled back. It waits for the update of a caller, or else for those of the
-    /// other services with its image.
+    /// The new version serves, and can still be rolled back. The result depends on the update of a caller if `awaits_caller` is
+    /// set, and otherwise on the updates of the other services with the same image.
     Pending {
         awaits_caller: bool,
     },
-    /// The old version stays, or is back.
+    /// The old version has kept running, or was restored.
     RolledBack(Failure),
-    /// The new version has failed, and nothing could take its place.
+    /// The new version has failed, and was not replaced by the old version.
     Failed(Failure),
-    /// The new version keeps running, because a rollback might damage its data. The next run resumes the update.
+    /// The new version keeps running, because a rollback might damage the service's data. The next run resumes the update.
     Left(Failure),
 }
 

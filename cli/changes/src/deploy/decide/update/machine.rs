@@ -1,15 +1,15 @@
-//! [pure] The update of one service, as a state machine. `effect.rs` lists its inputs and effects.
+//! [pure] The update of one service, as a state machine. `effect.rs` lists the inputs and effects.
 //!
 //! ```text
 //! phase   Creating → Starting → Joining → Monitoring → DrainingOld → MonitoringAlone → finished
 //! old     serving    serving    serving   standby      draining      stopped           removed
 //! new     held       held       serving   serving      serving       serving           serving
 //! ```
-//! On standby, the old containers take the requests of a new one that crashes. A caller with a pool or a cached address may
-//! not reach the new version before the old one stops, so the result comes after that.
+//! On standby, the old containers take the requests of a new container that crashes. A caller with a connection pool or a cached
+//! address may not reach the new version before the old version stops, so the result is decided after that stop.
 //!
-//! With `stop-first`, `Saving` and `Queueing` come first, and `MonitoringAlone` follows `Joining`. A failure in any phase leads
-//! to the phases in `machine/rollback.rs`.
+//! With `stop-first`, `Saving` and `Queueing` come first, and `MonitoringAlone` follows `Joining`. A failure of the new version
+//! in any phase is handled in `machine/rollback.rs`.
 
 mod monitor;
 mod peers;
@@ -33,9 +33,10 @@ use super::options::Options;
 use super::readiness::Startup;
 use crate::errors::{Routed, SETTLE};
 
-/// 5 s without requests, as for `drain --unless-last`: many programs listen first and then fail to reach their database.
+/// How long new containers must run before they take traffic from old containers. 5 s, as for `drain --unless-last`: many
+/// programs listen first and then fail to reach their database.
 pub(crate) const STEADY: Duration = Duration::from_secs(5);
-/// A reason to wait is repeated no more often, although its counts change.
+/// The minimum time between two `waiting:` lines. The counts in a reason change with almost every observation.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,14 +53,15 @@ enum Phase {
     RollingBack(Rollback),
 }
 
-/// What follows from an observation of the new version, unless it has failed or must be observed further.
+/// A decision that follows from an observation of the new version. A failure is an `Err` instead, and `None` means that the
+/// observations continue.
 enum Decision {
     Passed,
-    /// Passed, if the update of a pending peer fixes this error.
+    /// The new version has passed, provided that the update of a pending peer fixes the error with this description.
     Provisional(String),
-    /// The monitoring goes on after the restart of this service.
+    /// The caller with this name must be restarted. The monitoring continues afterwards.
     Restart(String),
-    /// It is not ready, and must not be stopped: it may be upgrading its data.
+    /// The new version is not ready, but must not be stopped, because it may be upgrading its data.
     Leave(Failure),
 }
 
@@ -68,41 +70,43 @@ pub(crate) struct Update {
     options: Options,
     before: Baseline,
     phase: Phase,
-    /// When the phase began. All times count from the start of the new containers.
+    /// When the current phase began. All times count from the start of the new containers.
     since: Duration,
-    /// The least length of the phase.
+    /// The minimum length of the current phase.
     span: Duration,
-    /// The part of it in which the callers' errors do not count.
+    /// The time at the beginning of the phase during which the callers' errors do not count.
     grace: Duration,
-    /// The new version's counts when it became ready. Earlier errors are the proxy's own.
+    /// The new version's request counts when the version became ready. Earlier errors came from the proxy.
     unready: Tally,
-    /// Those of the instances on other hosts before its first request.
+    /// The request counts of other hosts' instances, taken before the new version got its first request.
     siblings: Tally,
     startup: Startup,
-    /// When the new version got its traffic.
+    /// When the new version began to get traffic.
     serves_since: Duration,
-    /// The old version's requests at that time.
+    /// The old version's request count at `serves_since`.
     old_requests: u64,
     last_served: LastServed,
     drain: Drain,
-    /// Whether it serves, and no route still lacks its backend. Until then it may be upgrading its data.
+    /// Whether the new version has begun to serve, and no test request still shows a missing backend. Until then, the new version
+    /// may be upgrading its data.
     has_started: bool,
-    /// The new version's counts when the phase began.
+    /// The new version's request counts when the current phase began.
     earlier: Tally,
-    /// The callers' counts at the end of the grace, and a few seconds ago. The latter keeps a long phase from diluting errors.
+    /// The callers' request counts at the end of `grace`, and a few seconds ago (at `callers_at`). The second sample keeps the
+    /// successes of a long phase from diluting recent errors.
     callers: [Routed; 2],
     callers_at: Duration,
-    /// Whether a caller had a request while the new version was monitored.
+    /// Whether any caller got a request while the new version was monitored.
     was_called: bool,
-    /// Whether a first start has needed a restart.
+    /// Whether a container was restarted during the service's first start.
     has_crashed: bool,
     has_released_requests: bool,
     is_interrupted: bool,
     restarted: BTreeSet<String>,
-    /// The last reason to wait, and when it was printed.
+    /// The last reason for waiting that was printed, and the time of that line.
     awaited: (String, Duration),
     rollback: rollback::Facts,
-    /// Those of the current step.
+    /// The effects that the current step has produced so far.
     effects: Vec<Effect>,
 }
 
@@ -151,7 +155,7 @@ impl Update {
         &self.before
     }
 
-    /// Whether observations should show if the new containers work on their data.
+    /// Whether observations should include activity samples, which show if the new containers are working on their data.
     pub(crate) const fn wants_activity(&self) -> bool {
         !self.has_started
     }
@@ -193,7 +197,8 @@ impl Update {
         }
     }
 
-    /// The stages come first, so that a line about a new phase is true when it is printed.
+    /// Sets the stages of the current phase, and asks for the next observation. The stages precede the step's other effects, so
+    /// that a line about a new phase is already true when printed.
     fn observe_again(&mut self) {
         let (old, new) = match self.phase {
             Phase::Joining => (Stage::Serving, Stage::Serving),
@@ -244,7 +249,8 @@ impl Update {
         }
     }
 
-    /// Ends the update without a result. The next run finds it as a killed one would have left it.
+    /// Ends the update without a result, and leaves the new version running. The next run finds the same state as after a killed
+    /// run. A first start fails instead.
     fn leave(&mut self, failure: Failure) {
         if self.options.is_first {
             return self.fail(failure);
@@ -283,7 +289,7 @@ impl Update {
         self.effects.push(Effect::Say(line.into()));
     }
 
-    /// Prints the reason once a wait is longer than usual: agents report every 3 s.
+    /// Prints the reason for a wait that takes longer than usual. A short wait is normal, because agents report every 3 s.
     fn wait(&mut self, now: Duration, reason: String) {
         let (last, told_at) = &self.awaited;
         let is_due = last.is_empty() || (*last != reason && now >= *told_at + REPEAT_INTERVAL);
@@ -300,7 +306,7 @@ impl Update {
     }
 }
 
-/// Adds to a failure which version runs now.
+/// Appends `outcome`, which says which version runs now, to the failure's message. Adds a hint if the failure has none.
 pub(crate) fn with_outcome(failure: Failure, outcome: &str) -> Failure {
     let hint = failure.hint.unwrap_or_else(|| "correct the image or the file, and deploy again; `docker compose up` would start this version".to_owned());
     Failure::new(format!("{}; {outcome}", failure.message)).hint(hint)

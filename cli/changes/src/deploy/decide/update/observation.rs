@@ -1,5 +1,5 @@
-//! [pure] One observation of a service during its update, and the failures of the new version that show in it.
-//! `machine.rs` decides what follows from them.
+//! [pure] An observation of a service during an update, and the failures of the new version that a single observation can show.
+//! `machine.rs` decides how to react to these failures.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,54 +17,55 @@ use super::drain::Connection;
 use super::probe::{Probe, Target};
 use crate::errors::{ERRORS_MIN, InstanceKey, Requests, Routed, is_worse};
 
-/// The time to become ready, unless a health check needs more.
+/// How long a container may take to become ready, unless a health check needs more time.
 const READY_DEFAULT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ContainerState {
     pub(crate) name: String,
-    /// How it ended, as in "exited with status 1".
+    /// How the container ended, as in "exited with status 1". `None` while the container runs.
     pub(crate) end: Option<String>,
     pub(crate) has_completed: bool,
-    /// Whether it has ended, and its restart policy starts it again.
+    /// Whether the container has ended, and its restart policy will start it again.
     pub(crate) is_restarting: bool,
     pub(crate) restarts: u64,
-    /// The result of the engine's check, while it runs.
+    /// The result of the engine's health check, while the container runs.
     pub(crate) health: Option<State>,
-    /// The time after its start by which all its checks have a result.
+    /// How long after the container's start all health checks have a result.
     pub(crate) check_time: Duration,
     /// Each registered port with its routes.
     pub(crate) ports: BTreeMap<u16, Vec<Route>>,
     pub(crate) open_ports: BTreeSet<u16>,
-    /// All fixed ports on which it listens, registered or not.
+    /// All fixed ports on which the container listens, registered or not.
     pub(crate) listening: BTreeSet<u16>,
-    /// It then gets its routes only once it listens.
+    /// A container on the host's network gets its routes only after it has begun to listen.
     pub(crate) is_on_host_network: bool,
-    /// Whether its health check has passed for the command.
+    /// Whether the command has run the container's health check itself, and the check has passed.
     pub(crate) is_checked: bool,
-    /// Its main process, if that is visible.
+    /// The container's main process, if the command can see that process.
     pub(crate) process: Option<String>,
-    /// Present now and then while it starts on a writable volume.
+    /// A sample of the container's activity. Only some observations have a sample, and only while a container with a writable
+    /// volume is starting.
     pub(crate) activity: Option<Activity>,
     pub(crate) targets: Vec<Target>,
-    /// Why it lacks a route that it asks for.
+    /// Why the container lacks a route that its labels ask for.
     pub(crate) unrouted: Option<String>,
-    /// The services that own one of its routes and have no instance.
+    /// The services that own a route of this container and have no instance.
     pub(crate) absent_owners: BTreeSet<String>,
-    /// The state in the store of each record that it should have.
+    /// The state in the store of each record that the container should have. `None` stands for a missing record.
     pub(crate) records: Vec<Option<State>>,
-    /// The agent's reason for a missing record.
+    /// The registrator's reason for a missing record.
     pub(crate) withheld: Option<String>,
-    /// Whether a grant names one of its services.
+    /// Whether a grant names any of the container's services.
     pub(crate) is_linked: bool,
-    /// The label `muster.drain.delay`.
+    /// The value of the label `muster.drain.delay`.
     pub(crate) drain_delay: Duration,
     pub(crate) tally: Tally,
-    /// These include the requests that have waited for it.
+    /// The container's responses, including the responses to requests that waited in the request queue.
     pub(crate) responses: Responses,
-    /// The number of those requests, which `tally` lacks.
+    /// The number of requests that waited in the request queue. `tally` does not include these requests.
     pub(crate) queued: u64,
-    /// Whether one of its routed ports has a connection.
+    /// Whether any routed port of the container has an open connection.
     pub(crate) is_called: bool,
 }
 
@@ -72,26 +73,28 @@ pub(crate) struct ContainerState {
 pub(crate) struct Observation {
     pub(crate) old: Vec<ContainerState>,
     pub(crate) new: Vec<ContainerState>,
-    /// What is left of the drain of the old containers.
+    /// What the drain of the old containers is still waiting for.
     pub(crate) waits: Vec<Wait>,
     pub(crate) caveats: Vec<Caveat>,
     /// The requests to the old containers within the last minute.
     pub(crate) recent: Tally,
     /// Why some or all requests are not counted.
     pub(crate) uncounted: Option<String>,
-    /// The routes that a proxy rejects, by the name of their lock, with the reason.
+    /// The reason for each route that a proxy rejects, by the name of the route's lock.
     pub(crate) rejected: BTreeMap<String, String>,
     /// Whether an instance outside this update is up.
     pub(crate) has_others: bool,
-    /// The routed instances that may call the service: those of its project, and of the whole fleet if it is behind a link.
+    /// The routed instances that may call the service. These are the instances of the same project, or of the whole fleet if the
+    /// service is behind a link.
     pub(crate) callers: Routed,
-    /// The requests of the instances that serve its routes on other hosts.
+    /// The request counts of the instances that serve the same routes on other hosts.
     pub(crate) siblings: Requests,
     /// See [`super::clients::Counts::served`].
     pub(crate) served: BTreeMap<String, u64>,
-    /// All connections to the routed ports of the old containers, while requests delay their drain. Empty if any is not visible.
+    /// All connections to the routed ports of the old containers, while requests in flight delay the drain. Empty if the command
+    /// cannot see every connection.
     pub(crate) connections: Vec<Connection>,
-    /// The command's own requests, to the new containers and to the project's other routed ones.
+    /// The results of the test requests to the new containers and to the other routed services.
     pub(crate) probes: Vec<Probe>,
 }
 
@@ -100,7 +103,8 @@ impl ContainerState {
         self.ports.values().flatten()
     }
 
-    /// Why it cannot take requests yet. It must listen on its routed ports, and on those that were `open` before.
+    /// Says why the container cannot take requests yet. The container must be healthy, and must listen on its routed ports and on
+    /// the registered ports that were `open` before the update.
     pub(crate) fn unready(&self, open: &BTreeSet<u16>) -> Option<String> {
         let is_healthy = self.health == Some(State::Up)
             || (self.is_checked && self.health == Some(State::Starting));
@@ -129,7 +133,7 @@ impl ContainerState {
         ))
     }
 
-    /// Why it has no route at all, although it asks for one.
+    /// Says why the container has no route at all, although its labels ask for a route.
     pub(crate) fn missing_route(&self) -> Option<String> {
         let reason = self
             .unrouted
@@ -138,7 +142,8 @@ impl ContainerState {
         Some(format!("{} gets no route: {reason}", self.name))
     }
 
-    /// Describes a route that serves no client, because it is held for a service that is gone. Those of `known` do not count.
+    /// Describes a route that serves no client, because the route is reserved for a service that has no instance. The routes in
+    /// `known` are ignored.
     pub(crate) fn held_route(&self, known: &[Route]) -> Option<String> {
         self.routes().find_map(|route| {
             let owner = (route.owned_by.as_ref()).filter(|owner| self.absent_owners.contains(*owner))?;
@@ -147,7 +152,7 @@ impl ContainerState {
         })
     }
 
-    /// Why it lacks a healthy record. One that an operator has drained counts as healthy.
+    /// Says why the container lacks a healthy record. A record that an operator has drained counts as healthy.
     pub(crate) fn unregistered(&self) -> Option<String> {
         let is_out =
             |state: &Option<State>| matches!(state, None | Some(State::Starting | State::Down));
@@ -184,7 +189,7 @@ impl Observation {
         self.new.iter().flat_map(ContainerState::routes)
     }
 
-    /// What a baseline measures: the callers, and the old containers as one more instance with the empty key.
+    /// The request counts that a baseline measures: an entry for each caller, and the sum of the old containers under the empty key.
     pub(crate) fn routed(&self) -> Routed {
         let (mut all, total, recent) = (self.callers.clone(), sum(&self.old), self.recent);
         all.instances
@@ -192,7 +197,7 @@ impl Observation {
         all
     }
 
-    /// How long the new containers may take to become ready. `timeout` is the flag.
+    /// How long the new containers may take to become ready. `timeout` is the value of `--timeout`.
     pub(crate) fn ready_limit(&self, timeout: Option<Duration>) -> Duration {
         let checks = self.new.iter().map(|one| one.check_time);
         timeout.unwrap_or_else(|| checks.fold(READY_DEFAULT, Duration::max))
@@ -203,7 +208,7 @@ impl Observation {
         delays.max().unwrap_or_default()
     }
 
-    /// A route that the old version serves and the new one would not.
+    /// Returns a failure if the old version serves a route that the new version would not serve.
     pub(crate) fn lost_route(&self, before: &Baseline, may_drop: bool) -> Option<Failure> {
         let mut served = (before.routes.iter())
             .filter(|route| !route.options.is_closed() && route.owned_by.is_none());
@@ -237,13 +242,13 @@ impl Observation {
         })
     }
 
-    /// Whether the old version has had several requests since the update began.
+    /// Whether the old version has had at least [`ERRORS_MIN`] requests since the update began.
     pub(crate) fn has_clients(&self, before: &Baseline) -> bool {
         sum(&self.old).requests >= before.requests + ERRORS_MIN
     }
 
-    /// Describes a new version that hangs, where the old one served most of a steady stream. A request that hangs is not
-    /// counted until it ends.
+    /// Describes a new version that hangs, provided that the old version had steady traffic and served at least half of those
+    /// requests. The proxies do not count a hanging request until the request ends.
     pub(crate) fn stall(&self, before: &Baseline) -> Option<String> {
         let old = responses(&self.old);
         let was_busy = self.has_clients(before) && old.served * 2 >= old.requests();
@@ -297,7 +302,7 @@ pub(crate) fn responses(containers: &[ContainerState]) -> Responses {
     all.fold(Responses::default(), Responses::plus)
 }
 
-/// Describes the new version's share of 5xx if it is clearly above that of the old one.
+/// Describes the new version's share of 5xx responses if that share is clearly above the old version's.
 pub(crate) fn regression(new: &Tally, old: &Tally, is_last: bool) -> Option<String> {
     is_worse(new, old, is_last).then(|| {
         format!(

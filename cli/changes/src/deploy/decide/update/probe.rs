@@ -1,5 +1,6 @@
-//! [pure] The command's own requests to a container: what is requested, and what the results mean.
-//! They go straight to the container, so they also check one that has no traffic, and no protection of its route hides it.
+//! [pure] The test requests that the command sends to a container: what is requested, and what the results mean. Test requests go
+//! straight to the container. They can therefore check a container that has no traffic, and basic auth, forward auth or an IP
+//! allowlist on the route cannot hide a failure.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -9,21 +10,22 @@ use catalog::route::{ANY_HOST, Route};
 
 use crate::deploy::decide::container::Container;
 
-/// A route fails once its requests have failed for this long in a row. One that fails now and then does not get that far.
+/// A route fails once the test requests have failed for this long without a pass. Occasional failures do not reach this limit.
 const FAILING_MIN: Duration = Duration::from_secs(2);
-/// For each container: more routes rarely show more, and each costs it a request per second.
+/// The limit of targets for each container. More routes rarely reveal more failures, and each target costs the container a
+/// request per second.
 const TARGETS_MAX: usize = 16;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Target {
-    /// In the Compose project.
+    /// The service's name in the Compose project.
     pub(crate) service: String,
     pub(crate) container: String,
-    /// Such as "the route shop.test". The same for every version of the service.
+    /// A description such as "the route shop.test", which is the same for every version of the service.
     pub(crate) name: String,
-    /// Whether it is a health check in Traefik's labels, and no route.
+    /// Whether the target is a health check from Traefik's labels, rather than a route.
     pub(crate) is_check: bool,
-    /// Whether the old version answered below 400. A 400 then means that the new one rejects the `Host` or the protocol.
+    /// Whether the old version answered below 400. A 400 then means that the new version rejects the `Host` or the protocol.
     pub(crate) has_succeeded: bool,
     pub(crate) address: SocketAddr,
     pub(crate) is_tls: bool,
@@ -31,25 +33,26 @@ pub(crate) struct Target {
     pub(crate) path: String,
 }
 
-/// The status of one request, or why it got none.
+/// A target with the status of a single request, or with the reason why the request got no response.
 pub(crate) type Response = (Target, Result<u16, String>);
 
-/// The results for one target. All times are ages at the moment of the observation.
+/// The results of the test requests to a target. All times are ages at the moment of the observation.
 #[derive(Clone, Debug)]
 pub(crate) struct Probe {
     pub(crate) target: Target,
     /// The start of the last request that passed.
     pub(crate) passed: Option<Duration>,
-    /// The starts and ends of the requests that have failed since, oldest first.
+    /// The start and the end of each request that has failed since the last pass, oldest first.
     pub(crate) failures: Vec<(Duration, Duration)>,
     /// The last failure, as in "answers 502".
     pub(crate) reason: String,
-    /// That of the last request.
+    /// The status of the last request. `None` if that request got no response, or if no request has ended yet.
     pub(crate) status: Option<u16>,
 }
 
 impl Target {
-    /// `records` are those that the container gets. Routes for HTTP/2 are left out, since many such servers refuse a GET.
+    /// The targets of a container, given the `records` that the container gets. Routes for HTTP/2 are left out, because many such
+    /// servers refuse a GET.
     pub(crate) fn all_of<'a>(
         container: &Container,
         records: impl Iterator<Item = &'a Record>,
@@ -112,7 +115,7 @@ impl Target {
 }
 
 impl Probe {
-    /// Why it has not passed yet, or not at the last attempt.
+    /// Says why the target is not ready: no request has ended yet, or the last request has failed.
     pub(crate) fn unready(&self) -> Option<String> {
         match (self.passed, self.failures.is_empty()) {
             (Some(_), true) => None,
@@ -134,7 +137,7 @@ impl Probe {
     }
 }
 
-/// A `Host` that matches a route.
+/// A value for the `Host` header that matches the route.
 pub(crate) fn host_of(route: &Route) -> String {
     match route.host.as_str() {
         ANY_HOST => "localhost".to_owned(),

@@ -1,5 +1,5 @@
-//! [pure] When containers are ready, and how long the command waits for that.
-//! The same rules apply to both orders, to a first start and to a rollback.
+//! [pure] When containers are ready, and how long the command waits for readiness. The same rules apply to start-first and
+//! stop-first updates, to a first start and to a rollback.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,13 +13,14 @@ use super::observation::{ContainerState, Observation};
 use super::options::Options;
 use super::probe::Probe;
 
-/// For a fault that time rarely cures. The old version is then back before the waiting requests give up.
+/// The limit for an error that waiting rarely fixes. With 15 s, the old version is back before the queued requests time out.
 const FAULT_LIMIT: Duration = Duration::from_secs(15);
-/// Work that has shown no sign for this long has ended.
+/// A container that has shown no sign of work for this long counts as no longer working.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// A script must get an answer at some time. The container is left running then.
+/// The limit for a container that keeps working, because a script that runs the command must get a result eventually. At the
+/// limit, the container is left running.
 const WORK_LIMIT: Duration = Duration::from_secs(1800);
-/// Every program works in its first seconds.
+/// Activity during this time after the start proves nothing, because every program is busy in its first seconds.
 const LAUNCH: Duration = Duration::from_secs(5);
 
 pub(crate) const ACCEPT_4XX: &str = "if the 4xx is intended, as with a new login, deploy once with deploy.update_config.monitor: 1ms";
@@ -31,14 +32,15 @@ pub(crate) struct Obstacle(pub(crate) Kind, pub(crate) String);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Slow,
-    /// A routed port on which no earlier version has listened.
+    /// The container does not listen on a routed port, and no earlier version listened on a registered port.
     NewPort,
-    /// An unregistered port of the old version. The new one may have dropped it on purpose.
+    /// The container does not listen on an unregistered port of the old version. The new version may have dropped that port on
+    /// purpose.
     FormerPort,
     NoRoute,
-    /// The application runs, and answers with an error of its own. Some do that while they start.
+    /// The application runs, and itself answers with an error. Some applications do so while starting.
     Error,
-    /// It answers 400 where the old version succeeded.
+    /// The new version answers 400 where the old version succeeded.
     BadRequest,
 }
 
@@ -47,28 +49,29 @@ pub(crate) enum Patience {
     Wait(String),
     GoOn(String),
     GiveUp(Failure),
-    /// The wait is over, but a stop might damage data.
+    /// The time limit has passed, but stopping the container might damage data.
     Leave(Failure),
 }
 
-/// The course of a start. All times count from its beginning.
+/// The progress of the containers' start. All times count from the beginning of the start.
 #[derive(Default)]
 pub(crate) struct Startup {
-    /// The last one of each container, by name.
+    /// The last activity sample of each container and the time of that sample, by the container's name.
     samples: BTreeMap<String, (Duration, Activity)>,
     worked_at: Option<Duration>,
-    /// Whether it has replaced a worker that hung. From then on, only writes count as work.
+    /// Whether a container has replaced a worker process that hung. From then on, only disk writes count as work.
     has_lost_worker: bool,
-    /// An application that answers all the command's requests itself has opened its data.
+    /// Whether the application itself has answered all test requests. Such an application has opened its data, and is no longer
+    /// upgrading that data.
     has_answered: bool,
-    /// Whether its work has extended the wait.
+    /// Whether the containers' work has extended the wait beyond the usual limit.
     was_extended: bool,
-    /// The kind of the present obstacle, and when it appeared.
+    /// The kind of the current obstacle, and when that kind first appeared.
     obstacle: Option<(Kind, Duration)>,
 }
 
 impl Obstacle {
-    /// `probes` are the command's requests to the new containers.
+    /// Finds the first reason why the new containers are not ready. `probes` are the test requests to these containers.
     pub(crate) fn of(
         observation: &Observation,
         before: &Baseline,
@@ -91,7 +94,8 @@ impl Obstacle {
             .or_else(|| Self::of_former_port(observation, before))
     }
 
-    /// The containers' routes may change for as long as this returns a value.
+    /// Finds an obstacle in the containers' own state: a missing route, a closed port or a health check that has not passed. The
+    /// containers' routes may still change while there is such an obstacle.
     pub(crate) fn of_containers(observation: &Observation, before: &Baseline) -> Option<Self> {
         let of = |one: &ContainerState| {
             if let Some(text) = one.missing_route() {
@@ -118,7 +122,8 @@ impl Obstacle {
             .find_map(of)
     }
 
-    /// Applies only if no other port shows that the program has started.
+    /// Finds a port of the old version on which no new container listens. Returns `None` if another port shows that the program
+    /// has started.
     fn of_former_port(observation: &Observation, before: &Baseline) -> Option<Self> {
         let new = &observation.new;
         let is_silent = new
@@ -158,12 +163,13 @@ impl Startup {
         }
     }
 
-    /// Whether it works on its data beyond a usual launch.
+    /// Whether a container is working on its data, beyond the activity of a usual launch.
     pub(crate) fn is_working(&self, now: Duration) -> bool {
         self.has_worked_after(LAUNCH, now)
     }
 
-    /// A health check often fails for as long as an upgrade lasts.
+    /// Whether a container is working on its data, or has started too recently to tell. A failing health check is tolerated
+    /// meanwhile, because such a check often fails for as long as a data upgrade lasts.
     pub(crate) fn may_be_working(&self, now: Duration) -> bool {
         self.is_working(now) || (!self.has_answered && now < FAULT_LIMIT)
     }
@@ -175,7 +181,8 @@ impl Startup {
                 .is_some_and(|at| at >= time && now - at < PAUSE_MAX)
     }
 
-    /// For containers that need no monitoring period: unchanged, restarted or restored ones. Returns the reason to wait.
+    /// Evaluates containers that need no monitoring period, because they are unchanged, restarted or restored. Returns the reason
+    /// to wait, or `None` once the containers are ready.
     pub(crate) fn evaluate_known(
         &mut self,
         now: Duration,
@@ -215,7 +222,7 @@ impl Startup {
         }
     }
 
-    /// The limit counts from the time `since`.
+    /// Decides whether to keep waiting for the obstacle to end. The time limit counts from `since`.
     pub(crate) fn evaluate(
         &mut self,
         (since, now): (Duration, Duration),
@@ -265,7 +272,8 @@ impl Startup {
     }
 }
 
-/// A server in front of a program that is still starting answers with one of the others.
+/// Whether the status comes from the application itself. A server in front of an application that is still starting answers with
+/// 502, 503 or 504.
 pub(crate) fn is_own_answer(status: u16) -> bool {
     !matches!(status, 502..=504)
 }

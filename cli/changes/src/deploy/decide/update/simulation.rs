@@ -14,7 +14,7 @@ fn random_scenario(seed: u64, flaws: &[Flaw]) -> Scenario {
     let requests_per_minute = random.pick(&[0, 3, 30, 180, 1200]);
     let old = App {
         start_ms: random.pick(&[0, 2_000, 10_000, 25_000]),
-        // One worker at up to 75 % load.
+        // A single worker process, at up to 75 % load.
         request_ms: if requests_per_minute <= 180 {
             random.pick(&[0, 250])
         } else {
@@ -62,7 +62,7 @@ fn busy(flaw: Flaw) -> Scenario {
     }
 }
 
-/// The outcome decides the exit status. It must say which version has the clients afterwards.
+/// Asserts that the outcome names the version that has the clients afterwards, because the outcome decides the exit status.
 #[track_caller]
 fn assert_consistent(world: &World, outcome: &Outcome) {
     let expected = if matches!(outcome, Outcome::RolledBack(_)) {
@@ -137,7 +137,7 @@ fn an_interruption_at_any_step_leaves_the_version_that_the_outcome_names() {
             assert_consistent(&world, &outcome);
             if scenario.new.flaw == Flaw::None {
                 assert_eq!(world.lost, 0, "{world}");
-                // The old version may not read what the new one has written.
+                // The old version may be unable to read what the new version has written.
                 let must_stay = scenario.is_stop_first && scenario.has_data && world.has_new_served;
                 assert!(!must_stay || world.running() == ["new"], "{world}");
             }

@@ -1,5 +1,5 @@
-//! The rules of an update against a model of a service, whose agent and proxy follow the stages at once.
-//! Each test spoils the model in one way.
+//! Tests the rules of an update against a model of a service, whose registrator and proxy follow the stages at once. Each test
+//! breaks the model in a different way.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ pub(super) fn state(name: &str, stage: Stage) -> ContainerState {
     }
 }
 
-/// A failure ends the update at once, as with `failure_action: pause`. `simulation.rs` covers the rollbacks.
+/// With these options, a failure ends the update at once, as with `failure_action: pause`. `simulation.rs` covers the rollbacks.
 pub(super) fn options() -> Options {
     Options {
         is_stop_first: true,
@@ -45,7 +45,8 @@ pub(super) fn options() -> Options {
     }
 }
 
-/// Observes once a second. Returns the changes of stages with their times, then the decisions and the progress.
+/// Runs an update with an observation every second. The first line of the result has the changes of stages and the decisions,
+/// each with a time. The lines that the update prints follow.
 fn transcript(options: Options, spoil: impl Fn(u64, &mut Observation)) -> String {
     let observe = |second, (old, new), is_stopped: bool| {
         let mut observation = Observation {
@@ -131,7 +132,7 @@ pub(super) fn check(spoil: impl Fn(u64, &mut Observation), parts: &[&str]) {
     check_with(options(), spoil, parts);
 }
 
-/// Requests to a service, which fail in the seconds of `failing`.
+/// The results at `second` of the test requests to a service. The requests fail during the seconds in `failing`.
 pub(crate) fn probe(service: &str, second: u64, failing: &std::ops::Range<u64>) -> Probe {
     let age = |then: u64| Duration::from_secs(second - then);
     let has_failed = failing.contains(&second);
@@ -259,7 +260,7 @@ fn a_caller_that_fails_after_the_stop_is_restarted_once() {
         (14..19, false, "16 restart web, 26 passed"),
         (14..99, false, "16 restart web, 23 failed: web answers 500"),
         (14..99, true, "16 restart web, 23 provisional"),
-        // The old version still runs, so no lost address explains this.
+        // The old version still runs, so a stale address cannot explain the caller's failure.
         (8..99, false, "10 failed: web answers 500"),
     ] {
         let peers = vec![Peer {
@@ -327,7 +328,7 @@ fn caller(total: Tally, recent: Tally) -> Routed {
     }
 }
 
-/// A service without a route whose caller serves ten requests a second, and fails in the seconds of `failing`.
+/// Models a service without a route. The service's caller gets ten requests a second, which fail during the seconds in `failing`.
 fn linked(is_pooled: bool, failing: std::ops::Range<u64>) -> impl Fn(u64, &mut Observation) {
     move |second, seen| {
         for one in seen.old.iter_mut().chain(&mut seen.new) {
@@ -390,7 +391,7 @@ fn only_a_call_delays_the_stop_and_the_callers_errors_count_meanwhile() {
 
 #[test]
 fn the_errors_of_a_failing_old_version_are_not_held_against_its_repair() {
-    // The pool stays with the old version until its stop.
+    // The caller's connection pool uses the old version until that version stops.
     check(linked(true, 0..18), &["24 passed"]);
 }
 
@@ -429,7 +430,7 @@ fn after_a_gap_the_callers_have_half_of_the_watch_to_recover() {
 fn an_old_version_without_a_record_is_stopped_because_pools_may_still_call_it() {
     let unhealthy = |second, seen: &mut Observation| {
         let is_stopped = seen.old[0].end.is_some();
-        // Its links count no connections, and the errors begin when the pool loses it.
+        // The links count no connections to the old version, and the errors begin when the pool loses that version.
         linked(false, if is_stopped { 0..99 } else { 0..0 })(second, seen);
         (seen.old[0].is_linked, seen.old[0].records) = (true, vec![None]);
     };

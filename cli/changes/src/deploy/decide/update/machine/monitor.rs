@@ -17,10 +17,10 @@ use crate::deploy::decide::update::probe::Probe;
 use crate::deploy::decide::update::readiness::{ACCEPT_4XX, is_own_answer};
 use crate::errors::{SETTLE, difference, is_shared};
 
-/// The callers' errors do not count this long after the old version's stop, which may have cut some requests.
+/// The callers' errors do not count for this long after the old version's stop, because the stop may have cut off some requests.
 const STOP_GRACE: Duration = Duration::from_secs(1);
 
-/// A version that has answered neither a client nor the command for this long may have begun to hang.
+/// A version that has answered neither a client nor a test request for this long may have begun to hang.
 const SILENCE_MAX: Duration = Duration::from_secs(7);
 
 const STALL_HINT: &str =
@@ -72,7 +72,7 @@ impl Update {
         }
     }
 
-    /// Describes a new version that seems to answer the old one's clients with 4xx. It fails once that is certain.
+    /// Describes a new version that seems to answer the old version's clients with 4xx. Returns an error once that is certain.
     fn suspect_refusal(
         &self,
         now: Duration,
@@ -102,12 +102,12 @@ impl Update {
         Err(Failure::new(text).hint(format!("correct the image or the file; {ACCEPT_4XX}")))
     }
 
-    /// Whether a new version that has replaced the old one seems to leave its clients waiting. It fails once that is certain.
+    /// Whether the new version of a stop-first update seems to leave clients waiting. Returns an error once that is certain.
     fn suspect_hang(&self, now: Duration, observation: &Observation) -> Result<bool, Failure> {
         let is_checked = self.options.is_stop_first && !self.options.monitor.is_zero();
         let pause = self.before.clients.longest_pause().filter(|_| is_checked);
         match observation.unserved().zip(pause) {
-            // One observation may show only the connection of the command's own request.
+            // Wait beyond the phase's span, because a single observation may show only the connection of a test request.
             Some((text, pause)) if now - self.since >= pause.max(self.span + STEADY) => {
                 Err(Failure::new(text).hint(STALL_HINT))
             }
@@ -138,7 +138,8 @@ impl Update {
             difference(observation.siblings.total, self.siblings),
         ];
         let is_usual = siblings.into_iter().any(|theirs| is_shared(all, theirs));
-        // A first version may fail until a later one of the run has started. The run's final check evaluates it.
+        // A first version may answer with errors until the run has started a later service. The run's final check evaluates these
+        // errors.
         let worse = |tally, is_last| {
             regression(tally, &self.before.recent, is_last)
                 .filter(|_| !self.options.is_first && !is_usual)
@@ -178,7 +179,7 @@ impl Update {
             Some(text) => return Err(Failure::new(text).hint(STALL_HINT)),
             None => {}
         }
-        // The standby hides a version that drops connections.
+        // If the new version drops connections, the old version on standby answers instead and hides the failure.
         let was_hidden = sum(&observation.new).requests == 0
             && sum(&observation.old).requests > self.old_requests;
         let span = if was_hidden {
@@ -220,7 +221,7 @@ impl Update {
             Wait::Connections { host, .. } => Some(host.as_str()),
             _ => None,
         }));
-        // Links count only the connections to a drained record, and an unhealthy container has none.
+        // Links count only the connections to a drained record, and an unhealthy container has no record.
         let is_uncounted = |one: &ContainerState| one.is_linked && one.unregistered().is_some();
         let has_callers = !hosts.is_empty()
             || observation.old.iter().any(is_uncounted)
@@ -254,7 +255,7 @@ impl Update {
         let (elapsed, mut probes) = (now - self.since, observation.probes.iter());
         let is_unclear = probes.any(|probe| match self.peer_of(&probe.target) {
             None => !probe.has_passed_within(elapsed.min(SILENCE_MAX)),
-            // Before the stop, a pending peer may fail without consequences.
+            // Until the old version has stopped, the failures of a pending peer do not count.
             Some(peer) if peer.is_pending && self.phase != Phase::MonitoringAlone => false,
             Some(_) => !probe.has_passed_within(elapsed.saturating_sub(self.grace)),
         });

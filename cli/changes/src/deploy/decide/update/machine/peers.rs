@@ -15,7 +15,8 @@ use crate::errors::{InstanceKey, SETTLE, is_worse};
 const CALLER_HINT: &str = "if that has another cause, deploy again; deploy.update_config.monitor: 1ms accepts a version unwatched";
 
 impl Update {
-    /// Looks for a fault of the routed instances that may call the service, from the moment when it gets their calls.
+    /// Looks for failures of the routed instances that may call the service. Only failures since the new version began to get
+    /// calls count.
     pub(super) fn evaluate_callers(
         &mut self,
         now: Duration,
@@ -73,7 +74,8 @@ impl Update {
                     self.excuse_callers(now);
                     return Ok(Some(Decision::Restart(service)));
                 }
-                // No port shows the start of a program that listens on a Unix socket, or before its upgrade.
+                // The new version may still be starting. No port shows that for a program that listens on a Unix socket, or that
+                // listens before upgrading its data.
                 _ if is_alone && !self.has_started && self.startup.is_working(now) => {
                     self.excuse_callers(now);
                     return self.await_ready(now, observation, text);
@@ -88,7 +90,8 @@ impl Update {
         Ok(pending.filter(|_| is_alone).map(Decision::Provisional))
     }
 
-    /// Warns of the callers' errors during the whole update. Those before the new version serves do not count against it.
+    /// Returns a warning about the callers' errors during the whole update. Errors from before the new version served are
+    /// included here, but do not cause a rollback.
     pub(super) fn harm_to_callers(&self, observation: &Observation) -> Option<String> {
         let (earlier, callers) = (&self.before.caller_totals, &observation.callers);
         let is_unusual = |(key, tally): &(&InstanceKey, Tally)| {
@@ -118,7 +121,7 @@ impl Update {
         Some(text)
     }
 
-    /// Whether they serve, and the services that depend on them answer.
+    /// Whether the new containers serve, and the services that depend on the updated service answer the test requests.
     pub(super) fn is_reached(&self, observation: &Observation) -> bool {
         let is_awaited = |probe: &Probe| {
             self.peer_of(&probe.target)
@@ -128,7 +131,8 @@ impl Update {
         self.is_serving() && !observation.probes.iter().any(is_awaited)
     }
 
-    /// Whether the command sends its requests to a target now. A caller's would only fail during the downtime.
+    /// Whether the command should send test requests to `target` now. A caller gets none while the new version starts, because
+    /// those requests would only fail during the downtime.
     pub(crate) fn wants(&self, target: &Target, observation: &Observation) -> bool {
         let (is_expected, is_starting) = (
             self.before.answers.expects(target),
@@ -140,7 +144,7 @@ impl Update {
         }
     }
 
-    /// Forgets the callers' errors, as after the restart of one, and gives them time to recover.
+    /// Forgets the callers' errors so far, as after the restart of a caller, and gives the callers time to recover.
     pub(super) fn excuse_callers(&mut self, now: Duration) {
         if self.is_serving() {
             self.grace = now - self.since + self.recovery();
@@ -161,7 +165,7 @@ impl Update {
         probes.filter(|probe| self.peer_of(&probe.target).is_none())
     }
 
-    /// After downtime, the callers get half of the monitoring period to connect again.
+    /// How long the callers may take to connect again after downtime: half of the monitoring period, and at least [`SETTLE`].
     pub(super) fn recovery(&self) -> Duration {
         SETTLE.max(self.options.monitor / 2)
     }

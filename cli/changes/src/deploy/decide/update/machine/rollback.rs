@@ -1,5 +1,6 @@
-//! [pure] The phases of a rollback, after a failure and after a killed run alike.
-//! No container that may have requests is removed before another one can take them, and nothing of the rejected file runs.
+//! [pure] The phases of a rollback, which are the same after a failure and after a killed run. A container that may have requests
+//! is not removed before another container can take those requests. A rollback runs nothing from the rejected Compose file, not
+//! even a hook.
 //!
 //! ```text
 //! start-first   Inspecting → (RestartingOld → AwaitingOld) → ShiftingBack → DrainingNew
@@ -37,7 +38,7 @@ pub(super) enum Rollback {
 /// What the phases of a rollback pass on to each other.
 #[derive(Default)]
 pub(super) struct Facts {
-    /// `None` if a killed run has left the rollback.
+    /// The failure that caused the rollback. `None` if this run continues the rollback of a killed run.
     cause: Option<Failure>,
     /// Whether the new containers get requests.
     has_traffic: bool,
@@ -96,7 +97,7 @@ impl Update {
     pub(super) fn continue_rollback(&mut self, now: Duration, phase: Rollback, input: Input) {
         match (phase, input) {
             (_, Input::Observed(observation)) => self.follow_rollback(now, phase, &observation),
-            // The next phase shows whether the old version has returned.
+            // The next phase finds out whether the old version runs again.
             (Rollback::RestartingOld, Input::Failed(_)) => self.shift_back(now),
             (Rollback::RestartingOld, _) => self.turn_to(
                 now,
@@ -152,7 +153,7 @@ impl Update {
         );
     }
 
-    /// Waits until the containers that the rollback has started are as ready as they were before the update.
+    /// Waits until the containers that the rollback has started are as ready as the old version was before the update.
     fn await_old(&mut self, now: Duration, phase: Rollback, observation: &Observation) {
         let options = Options {
             timeout: self.options.timeout,
@@ -174,7 +175,7 @@ impl Update {
         }
         self.rollback.has_restarted_old = readiness.is_ok();
         self.note_unready(readiness.err());
-        // They get the traffic even if they are not ready, since nothing else would answer.
+        // The recreated containers get the traffic even if they are not ready, because no other container would answer.
         self.effects.push(Effect::AdmitRecreated);
         self.turn_to(
             now,
@@ -211,7 +212,7 @@ impl Update {
         } else if !self.rollback.has_traffic {
             self.remove_new();
         } else if !any_serves(&observation.old) && any_serves(&observation.new) {
-            // Nothing else would answer.
+            // Only the new version can answer requests.
             self.keep(
                 Outcome::Failed,
                 "the new version stays, because the old one is not healthy",
@@ -222,7 +223,8 @@ impl Update {
         }
     }
 
-    /// Whether the records of the old version are still drained. Restarted containers must also pass their checks again.
+    /// Whether the old version must still wait for traffic, because a record is still drained, or because a restarted container
+    /// has not passed its checks again.
     fn lacks_traffic(
         &self,
         now: Duration,
@@ -235,7 +237,7 @@ impl Update {
         );
         let mut running = old.iter().filter(|state| state.crash().is_none());
         running.any(|state| {
-            // An operator's drain does not end.
+            // Wait only briefly for a drained record, because a drain that an operator has set does not end.
             (state.records.contains(&Some(State::Draining)) && elapsed < SETTLE)
                 || (self.rollback.has_restarted_old
                     && state.unregistered().is_some()
@@ -243,14 +245,15 @@ impl Update {
         })
     }
 
-    /// A pool would go on calling the failed version, so its drain does not wait for connections through links.
+    /// Starts the drain of the failed version. The drain does not wait for connections through links, because a connection pool
+    /// would keep calling that version.
     fn withdraw_new(&mut self, now: Duration, observation: &Observation) {
         let old_routes: Vec<_> = observation
             .old
             .iter()
             .flat_map(ContainerState::routes)
             .collect();
-        // A draining record would keep its options on the route.
+        // A draining record would still apply the failed version's options to the route, so changed routes lose their records.
         let is_same = observation
             .new_routes()
             .all(|route| old_routes.contains(&route));
@@ -283,10 +286,10 @@ impl Update {
         for caveat in &observation.caveats {
             self.say(caveat.to_string());
         }
-        // Some readers of the registry confirm nothing.
+        // Pause in any case, because some readers of the registry do not confirm a drain.
         let pause = self.span.saturating_sub(elapsed) + observation.drain_delay();
         self.effects.push(Effect::Sleep(pause));
-        // Its calls fail until it ends, and many programs ignore SIGTERM as process 1.
+        // Calls through links fail until the failed version has stopped, and many programs ignore SIGTERM as process 1.
         if self.rollback.is_only_linked {
             self.effects.push(Effect::StopNewQuickly);
         }
@@ -336,7 +339,8 @@ impl Update {
         self.end_rollback(Outcome::RolledBack, &text);
     }
 
-    /// `text` says which version runs. After a killed run it is only printed, so that it does not keep a repair out.
+    /// Ends the rollback. `text` says which version runs now. The rollback of a killed run only prints `text` and reports no
+    /// failure, because a failure would block the deployment of a fix.
     fn end_rollback(&mut self, outcome: fn(Failure) -> Outcome, text: &str) {
         match self.rollback.cause.take() {
             Some(cause) => self.end(outcome(with_outcome(cause, text))),
@@ -369,7 +373,7 @@ impl Update {
     }
 }
 
-/// Describes a returning container that has exited for good, or again after a restart.
+/// Describes a container that the rollback has started, and that has exited for good or keeps exiting after restarts.
 fn lasting_crash(observation: &Observation) -> Option<Failure> {
     let mut states = observation.new.iter();
     let crashed =

@@ -47,7 +47,7 @@ impl Update {
                 "the command was interrupted before any container was replaced",
             ));
         }
-        // The watchdog of an earlier run would restore the old version.
+        // If the restore point stayed, the watchdog of an earlier run would restore the old version.
         if !self.options.rolls_back {
             self.effects.push(Effect::DiscardRestorePoint);
         }
@@ -63,7 +63,7 @@ impl Update {
         self.end(Outcome::RolledBack(failure));
     }
 
-    /// Describes a restart during a first start, as when the service's database is late.
+    /// Describes a restart during a first start. Such a restart is allowed, because the service's database may be late, for example.
     pub(super) fn allowed_restart(&mut self, observation: &Observation) -> Option<String> {
         if !self.options.is_first {
             return None;
@@ -71,7 +71,7 @@ impl Update {
         let restarts = observation.new.iter().map(|one| one.restarts).sum();
         let is_new = restarts > std::mem::replace(&mut self.options.restarts, restarts);
         let found = observation.new.iter().find(|one| {
-            // The engine calls a container unhealthy from its exit until its restart.
+            // The engine reports a container as unhealthy between an exit and the restart.
             one.is_restarting || (one.restarts > 0 && (is_new || one.health == Some(State::Down)))
         })?;
         self.has_crashed = true;
@@ -92,7 +92,7 @@ impl Update {
         {
             return Err(fault);
         }
-        // No earlier answer says what a first version should answer, so only a missing backend counts.
+        // A first version has no earlier responses to compare with, so only a missing backend (502 or 504) counts.
         let counts = |probe: &&Probe| {
             !self.options.is_first
                 || probe.failures.is_empty()
@@ -137,7 +137,8 @@ impl Update {
             self.enter(Phase::MonitoringAlone, monitor, now, observation);
             self.grace = self.recovery();
         } else {
-            // By default, the monitoring after the old version's stop is the second half.
+            // With direct callers, the monitoring continues after the old version's stop. By default, each of the two parts takes
+            // half of the monitoring period.
             let has_callers = self.options.peers.iter().any(|peer| peer.is_direct_caller);
             let span = if has_callers {
                 self.options.monitor_alone

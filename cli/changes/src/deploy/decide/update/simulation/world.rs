@@ -1,4 +1,5 @@
-//! A host with one service: its two versions, a proxy with a request queue, clients, and the command's own requests.
+//! A simulated host with a single service: the old and the new version, a proxy with a request queue, clients, and the command's
+//! test requests.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -22,7 +23,7 @@ const PROBE_TIMEOUT_MS: u64 = 5_000;
 /// The old version serves for a minute before the update.
 const HISTORY_MS: u64 = 60_000;
 
-/// SplitMix64.
+/// The random number generator SplitMix64.
 pub(super) struct Random(pub(super) u64);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,20 +31,20 @@ pub(super) enum Flaw {
     #[default]
     None,
     NeverListens,
-    /// This and the next count from the moment when it listens.
+    /// The times of `ExitsAfterMs` and `HangsAfterMs` count from the moment when the application begins to listen.
     ExitsAfterMs(u64),
     HangsAfterMs(u64),
     Answers(u16),
-    /// The command's own requests succeed.
+    /// Clients get this status, but the test requests succeed.
     AnswersClients(u16),
-    /// The same, but its clients get no response.
+    /// Clients get no response, but the test requests succeed.
     HangsForClients,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct App {
     pub(super) start_ms: u64,
-    /// It works on one request at a time.
+    /// The duration of a request. The application handles a single request at a time.
     pub(super) request_ms: u64,
     pub(super) error_percent: u64,
     pub(super) flaw: Flaw,
@@ -56,31 +57,31 @@ pub(super) struct Scenario {
     pub(super) new: App,
     pub(super) is_stop_first: bool,
     pub(super) has_data: bool,
-    /// Whether the old version crashes on the data of the new one.
+    /// Whether the old version crashes on the data that the new version has written.
     pub(super) spoils_data: bool,
     /// Whether a later update to the same image fails.
     pub(super) shares_bad_image: bool,
     pub(super) is_unmonitored: bool,
-    /// `failure_action: pause`.
+    /// Whether the service has `failure_action: pause`.
     pub(super) is_paused: bool,
     pub(super) requests_per_minute: u64,
-    /// Requests for missing pages, which begin with the update.
+    /// The rate of a scanner's requests for missing pages. These requests begin with the update.
     pub(super) scans_per_minute: u64,
     /// The step of the machine before which the user presses Ctrl-C.
     pub(super) interrupt_at: Option<usize>,
 }
 
-/// All times are milliseconds.
+/// The container of a version. All times are in milliseconds.
 struct Server {
     name: &'static str,
     app: App,
-    /// `None` while it is stopped.
+    /// When the application begins to listen. `None` while the container is stopped.
     listens_at: Option<u64>,
     stage: Stage,
     busy_until: u64,
-    /// The end and the status of each client's request.
+    /// The end time and the status of each client's request.
     responses: VecDeque<(u64, u16)>,
-    /// The start, the end and the result of each of the command's requests.
+    /// The start time, the end time and the result of each test request.
     probes: Vec<(u64, u64, Result<u16, String>)>,
 }
 
@@ -94,10 +95,10 @@ pub(super) struct World {
     queue: Option<Vec<u16>>,
     pub(super) has_restore_point: bool,
     pub(super) has_new_served: bool,
-    /// The requests that reached no container.
+    /// The number of requests that reached no container.
     pub(super) lost: u64,
     pub(super) steps: usize,
-    /// Without those that repeat at every observation.
+    /// The effects performed so far, except `Stage` and `Observe`, which repeat at every observation.
     pub(super) effects: Vec<Effect>,
 }
 
@@ -142,7 +143,7 @@ impl Server {
         self.runs(now) && self.listens_at <= Some(now)
     }
 
-    /// Returns the end of a request.
+    /// Accepts a request, and returns the time at which the request ends.
     fn work(&mut self, now: u64) -> u64 {
         self.busy_until = self.busy_until.max(now) + self.app.request_ms;
         match (self.app.flaw, self.listens_at) {
@@ -177,7 +178,7 @@ impl Server {
         observed
     }
 
-    /// Sends the command's next request if it is due, and returns the results so far.
+    /// Sends the next test request if that request is due, and returns the results so far.
     fn probe(&mut self, now: u64, target: Target) -> Probe {
         let pause = |result| {
             if target.fault(result).is_some() {
