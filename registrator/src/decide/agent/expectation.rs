@@ -1,5 +1,6 @@
-//! What the agent expects of one container. The rule is in [`Expectation::ending`]: a container that has worked is expected
-//! to keep working, until an operator stops, drains or removes it. Its exit status only explains the warning.
+//! What the agent expects of a single container. The rule is in [`Expectation::ending`]: a container that has worked is expected
+//! to keep working, until an operator stops, drains or removes the container. The exit status of a service only explains the
+//! warning, but a job that exits with 0 has finished.
 
 use std::sync::Arc;
 
@@ -19,39 +20,42 @@ use crate::rules::routes::Claims;
 use crate::rules::setup::{Exit, Restart};
 use crate::rules::signal;
 
-/// The digits of a container's id that the engine shows.
+/// The number of digits of a container's id that the engine shows.
 pub(super) const ID_CHARS: usize = 12;
 
-/// Podman sends no event for `podman stop`. These statuses are usual after it: success, that of a Go program that has got
-/// SIGTERM, and death by SIGINT, SIGKILL or SIGTERM.
+/// Podman sends no event for `podman stop`, so these exit statuses count as a stop. They are the usual results of that command:
+/// success, the status of a Go program after SIGTERM, and death by SIGINT, SIGKILL or SIGTERM.
 const PODMAN_STOP_STATUSES: [i64; 5] = [0, 2, 130, 137, 143];
 
 #[derive(Debug, Default)]
 pub(super) struct Expectation {
-    /// The part that outlives the agent. Each status shares it.
+    /// The part of the expectation that is saved for the agent's next start. The agent's status reports share this value.
     pub(super) saved: Arc<Expected>,
     pub(super) kind: Kind,
-    /// Whether it has worked, or has replaced a container that had.
+    /// Whether the container has worked, or has replaced a container that had worked. A container has worked once it has run for
+    /// some seconds or, as a site, has listened (see `ports.rs`); has passed a health check; or has started with a restart
+    /// policy. Only [`Self::yield_to`] clears this flag.
     pub(super) has_worked: bool,
-    /// Whether the agent could see if it listens. Its ports are no longer registered once it is told to stop.
+    /// Whether the agent was ever able to see if the container listens. This is remembered, because the container's ports are no
+    /// longer registered after a request to stop.
     pub(super) was_checked: bool,
     pub(super) stop: Option<Stop>,
-    /// Whether an event has reported the end of its last run. A container that is cut off by a shutdown has none.
+    /// Whether an event has reported the end of the container's last run. No such event arrives if a shutdown cuts the container off.
     pub(super) was_seen_exiting: bool,
-    /// `None` while it runs.
+    /// Why the container does not work. `None` while the container runs, unless it is stopping or in a crash loop.
     pub(super) down: Option<Down>,
     pub(super) ports: Ports,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Nothing is expected of it, as of a build step, a shell or `docker compose run`.
+    /// The agent expects nothing of the container. Examples are a build step, a shell and `docker compose run`.
     Unwatched,
-    /// Like the next, but only an exposed port suggests a service. A job or a shell from a service's image has that too.
+    /// Like `ServiceOrJob`, but only an exposed port suggests a service. A job or a shell from a service's image has such a port too.
     Exposed,
-    /// It may be a job, which is done when it exits with 0.
+    /// The container may be a job, which has finished when it exits with status 0.
     ServiceOrJob,
-    /// It has a route, a published port, or a policy that always restarts it.
+    /// The container has a route, a published port, or the policy to always restart.
     #[default]
     Service,
 }
@@ -59,7 +63,8 @@ pub(super) enum Kind {
 /// A request to stop the container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stop {
-    /// An engine that shuts down sends the same events as for an operator, but accepts no new connection by then.
+    /// The request may come from an operator or from the engine's shutdown. The events are the same in both cases, but an engine
+    /// that is shutting down no longer accepts new connections.
     Unconfirmed {
         at_nanos: i64,
     },
@@ -70,18 +75,18 @@ pub(super) enum Stop {
 pub(super) struct Down {
     pub(super) state: ContainerState,
     pub(super) reason: String,
-    /// `None` in a crash loop.
+    /// When the container went down, in milliseconds of wall time. `None` in a crash loop.
     pub(super) since_ms: Option<u64>,
-    /// Whether it has done its job.
+    /// Whether the container is a job that has finished successfully.
     pub(super) is_finished: bool,
-    /// `None` if it was gone when the agent started.
+    /// `None` if the container was already removed when the agent started.
     pub(super) profile: Option<Box<Profile>>,
 }
 
 impl Expectation {
     pub(super) fn new(container: &Container, rules: &Rules) -> Self {
         let label = |name: &str| container.labels.get(&format!("com.docker.compose.{name}"));
-        // An image that Compose has built has the labels for project and service too, but not this one.
+        // An image that Compose has built has the labels for project and service too. Only a container of Compose has `oneoff`.
         let is_one_off = label("oneoff").map(|value| value == "True");
         let compose = label("project").zip(label("service"));
         let is_site = Claims::from_container(container, &rules.context).wants_route;
@@ -121,7 +126,7 @@ impl Expectation {
         }
     }
 
-    /// `None` while it runs.
+    /// Classifies why the container is down. Returns `None` if the container is not down.
     pub(super) fn ending(&self) -> Option<Ending> {
         let down = self.down.as_ref()?;
         let is_on_purpose = self.stop.is_some() || self.saved.is_drained;
@@ -139,7 +144,8 @@ impl Expectation {
         })
     }
 
-    /// Whether the expectation lasts. A drain only suspends it, and an unconfirmed stop may turn out to be a shutdown.
+    /// Whether the container is still expected to work. A drain only suspends the expectation, and an unconfirmed stop may turn
+    /// out to be the engine's shutdown, so neither makes this false.
     pub(super) fn is_expected(&self) -> bool {
         let has_ended = self.down.as_ref().is_some_and(|down| match down.state {
             ContainerState::Gone if !self.saved.is_auto_removed => true,
@@ -165,7 +171,7 @@ impl Expectation {
         self.profile().and_then(Profile::link).is_some()
     }
 
-    /// Whether it was removed, or has done its job.
+    /// Whether the container was removed, or is a job that has finished. A link never counts as a finished job.
     pub(super) fn is_over(&self) -> bool {
         match self.ending() {
             Some(Ending::Removed) => true,
@@ -174,7 +180,7 @@ impl Expectation {
         }
     }
 
-    /// Changes the saved part. It stays shared if the change makes no difference.
+    /// Changes the saved part of the expectation. A shared value is replaced only if the change makes a difference.
     pub(super) fn update(&mut self, change: impl FnOnce(&mut Expected)) {
         if let Some(unshared) = Arc::get_mut(&mut self.saved) {
             return change(unshared);
@@ -186,7 +192,8 @@ impl Expectation {
         }
     }
 
-    /// Keeps the earlier services and routes if there is no instance, as in a container that does not run.
+    /// Updates the container's name, services and routes. Keeps the earlier services and routes if `instances` is empty, as for a
+    /// container that does not run.
     pub(super) fn set_instances(&mut self, name: &str, instances: Vec<Withheld>) {
         let is_watched = self.kind != Kind::Unwatched;
         self.update(|saved| {
@@ -202,7 +209,7 @@ impl Expectation {
         });
     }
 
-    /// Takes an event of its container. A replay does no harm, because it also repeats all later events.
+    /// Applies an event of this container. A replayed event does no harm, because the replay also repeats all later events.
     pub(super) fn notice(&mut self, now: Now, event: &Event) {
         match event.action {
             Action::Start => {
@@ -210,7 +217,8 @@ impl Expectation {
                 self.update(|saved| saved.end = None);
             }
             Action::Stop => self.request_stop(now),
-            // `docker kill` is a crash. But if the engine removes the container, `docker rm --force` has the same events.
+            // `docker kill` counts as a crash. The exception is a container that the engine removes on exit, because
+            // `docker kill` then has the same events as `docker rm --force`.
             Action::Kill {
                 signal: signal::KILL,
             } if !self.saved.is_auto_removed => {}
@@ -250,7 +258,7 @@ impl Expectation {
         down
     }
 
-    /// Takes a container that has exited and is not restarted, or has never started.
+    /// Records that the container has exited and will not be restarted. `exit` is `None` if the container has never started.
     pub(super) fn exited(&mut self, now: Now, exit: Option<&Exit>) {
         if let Some(exit) = exit.filter(|_| self.was_seen_exiting && self.saved.end.is_none()) {
             self.guess_podman_stop(exit.status);
@@ -286,7 +294,7 @@ impl Expectation {
         }
     }
 
-    /// Names a cause that no later inspection can tell.
+    /// Records a cause of the container's end that a later inspection could not reveal.
     pub(super) fn set_end(&mut self, reason: &str) {
         self.update(|saved| saved.end = Some(reason.to_owned()));
         if let Some(down) = &mut self.down {
@@ -294,7 +302,8 @@ impl Expectation {
         }
     }
 
-    /// A drain of a container that is gone ends the expectation, because no `undrain` can bring that container back.
+    /// Applies the operator's drains. The drain of a removed container ends the expectation for good, because no `undrain` can
+    /// bring that container back.
     pub(super) fn follow_drains(&mut self, rules: &Rules) {
         let saved = &self.saved;
         let is_own_drain = |(target, value): (&Target, &Override)| {
@@ -320,7 +329,8 @@ impl Expectation {
         }
     }
 
-    /// Gives up what a successor has taken over: some routes, or everything. Returns whether it has given up anything.
+    /// Gives up what `successor` has taken over from this container: some routes, or the whole expectation. Returns whether the
+    /// successor has taken over anything.
     pub(super) fn yield_to(&mut self, successor: &Expected) -> bool {
         let is_same = self.saved.is_same_service(successor);
         let is_taken = |route: &_| (is_same || successor.is_site) && successor.has_route(route);
@@ -335,7 +345,7 @@ impl Expectation {
         has_yielded
     }
 
-    /// The entry for the report, without its users.
+    /// The container's entry for the agent's report, with `users` left empty. Returns `None` if the container is not down.
     pub(super) fn outage(&self) -> Option<Outage> {
         let (down, ending) = self.down.as_ref().zip(self.ending())?;
         let has_routes = !matches!(ending, Ending::Finished | Ending::Unknown);

@@ -1,5 +1,6 @@
-//! The agent's [`Expectation`] of each container, running or not. A new container takes over from those that it replaces, and
-//! a new agent from the list that the last one has saved. `calls.rs` reports the containers that do not work.
+//! The agent's [`Expectation`] of each container, running or not. A new container inherits the expectations of the containers
+//! that it replaces, and a new agent continues with the list that the previous agent has saved. `calls.rs` reports the containers
+//! that do not work.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -20,14 +21,15 @@ use crate::rules::desired::Rules;
 use crate::rules::setup::Restart;
 use crate::rules::signal;
 
-/// Beyond this many containers that are down, those that are over go, unless their routes may still be held.
+/// If more containers than this are down, the agent forgets the oldest removed containers and finished jobs. A container whose
+/// routes may still be held is kept.
 const RECENT_MAX: usize = 32;
-/// Twice the default hold of a route.
+/// How long after a container went down its routes may still be held (reserved). This is twice the default hold of a route.
 const HELD_MS: u64 = 600_000;
-/// A container counts as the replacement of one that an operator has stopped at most this long before.
+/// A new container counts as the replacement of a container that an operator stopped at most this long ago.
 const REPLACEMENT_MS: u64 = 300_000;
 
-/// By the container's id. At most [`ENTRIES_MAX`] of them are down.
+/// The expectations by container id. At most [`ENTRIES_MAX`] of the containers are down.
 #[derive(Debug, Default)]
 pub(super) struct Expectations {
     pub(super) by_id: BTreeMap<Arc<str>, Box<Expectation>>,
@@ -35,7 +37,7 @@ pub(super) struct Expectations {
 }
 
 impl Expectations {
-    /// Takes a container with its `next` evaluation.
+    /// Creates or updates the expectation of an inspected container. `next` is the container's new evaluation.
     pub(super) fn follow(
         &mut self,
         now: Now,
@@ -60,7 +62,7 @@ impl Expectations {
             return;
         };
         let has_run = container.run != Run::Stopped || tracked.runs.started_nanos > 0;
-        // Nothing can show whether a site works if its process is not visible.
+        // A running site whose process is not visible counts as having worked, because the agent cannot check the ports.
         own.has_worked |= (container.setup.restart != Restart::Never && has_run)
             || (own.saved.is_site && tracked.is_running() && container.process.is_none());
         if !own.saved.was_healthy && tracked.is_running() && is_healthy(container, next) {
@@ -75,7 +77,7 @@ impl Expectations {
         }
     }
 
-    /// Passes the expectation of the containers that do not work to a new one that has their service or their routes.
+    /// Lets the `new` container inherit the expectation of each container that is down and has the same service or the same routes.
     fn take_over(&mut self, now: Now, new: &mut Expectation) {
         let recent_ms = millis(now.wall_nanos).map(|ms| ms.saturating_sub(REPLACEMENT_MS));
         let others = self.by_id.values_mut();
@@ -91,7 +93,8 @@ impl Expectations {
         }
     }
 
-    /// Takes a container that does not run, and that no event has named. It is expected only if it replaces a removed one.
+    /// Adds a container that does not run, and that no event has named. Such a container is expected to work only if it replaces
+    /// a removed container.
     pub(super) fn add_stopped(&mut self, now: Now, container: &Container, rules: &Rules) {
         if container.run != Run::Stopped || self.by_id.contains_key(container.id.as_str()) {
             return;
@@ -120,7 +123,7 @@ impl Expectations {
         }
     }
 
-    /// Continues where the last agent has left off. Call this once the running containers are known.
+    /// Restores the expectations that the previous agent has saved. Call this once the running containers are known.
     pub(super) fn recall(&mut self, now: Now, recalled: Recalled, rules: &Rules) {
         let mut current = std::mem::take(&mut self.by_id);
         for saved in recalled.expected {
@@ -142,7 +145,7 @@ impl Expectations {
                 Expectation::new(container, rules)
             });
             own.has_worked = true;
-            // The list of version 0.5 has only ids.
+            // The list that version 0.5 saved has only ids.
             if !saved.name.is_empty() {
                 own.saved = Arc::new(saved);
             }
@@ -152,7 +155,7 @@ impl Expectations {
             for event in recalled.events.iter().filter(|event| *event.id == *id) {
                 own.notice(now, event);
             }
-            // The engine that has sent these events is still running.
+            // The engine that sent these events is still running, so a stop among the events was not a shutdown.
             own.stop = own.stop.map(|_| Stop::ByOperator);
             if let Some(container) = found {
                 own = stopped(now, own, container, rules);
@@ -176,7 +179,7 @@ impl Expectations {
         self.is_recalled = true;
     }
 
-    /// Takes an event. The agent may have forgotten its container already.
+    /// Applies an event to the expectation of the event's container. The agent may have forgotten that container already.
     pub(super) fn notice(&mut self, now: Now, event: &Event, rules: &Rules) {
         if event.action == Action::Destroy {
             self.removed(now, &event.id, rules);
@@ -191,7 +194,7 @@ impl Expectations {
         };
         own.removed(now);
         own.follow_drains(rules);
-        // No one can start it again, so a replica that runs takes its place.
+        // A removed container cannot be started again, so a running replica takes over the expectation.
         if own.ending() == Some(Ending::Failed) {
             let others = self.by_id.values_mut();
             for other in
@@ -204,7 +207,8 @@ impl Expectations {
         self.make_room(now);
     }
 
-    /// The engine has accepted a new connection, so the stops that were seen before that attempt were no shutdown.
+    /// Confirms the stops that were seen before the connection attempt at `attempt_nanos`. The engine has accepted that
+    /// connection, so these stops came from an operator and not from a shutdown.
     pub(super) fn engine_accepted(&mut self, attempt_nanos: i64) {
         for own in self.by_id.values_mut() {
             if matches!(own.stop, Some(Stop::Unconfirmed { at_nanos }) if at_nanos <= attempt_nanos)
@@ -214,7 +218,8 @@ impl Expectations {
         }
     }
 
-    /// The containers that the engine has stopped at its shutdown must come back with it.
+    /// Treats all unconfirmed stops as part of the engine's shutdown. These containers are expected to run again when the engine
+    /// is back.
     pub(super) fn engine_ended(&mut self) {
         for own in self
             .by_id
@@ -232,7 +237,7 @@ impl Expectations {
             .for_each(|own| own.follow_drains(rules));
     }
 
-    /// The containers that do not run: first those that have failed, and among equals the newest first.
+    /// The containers that are down. Failed containers come first, and each group begins with the container that went down last.
     pub(super) fn down(&self) -> Vec<&Expectation> {
         let mut all: Vec<_> = self
             .by_id
@@ -250,11 +255,11 @@ impl Expectations {
         all
     }
 
-    /// What the next agent must know; `None` until this one has read what the last one has left.
+    /// The expectations to save for the next agent. `None` until this agent has read the list that the previous agent saved.
     pub(super) fn to_save(&self) -> Option<Vec<Arc<Expected>>> {
         let expected = self.by_id.values().filter(|own| own.is_expected());
         let saved = expected.map(|own| match &own.down {
-            // The engine may forget how it has ended.
+            // Save the reason too, because the engine may forget how the container ended.
             Some(down)
                 if own.stop.is_none()
                     && matches!(down.state, ContainerState::Exited | ContainerState::Gone) =>
@@ -269,7 +274,8 @@ impl Expectations {
         self.is_recalled.then(|| saved.collect())
     }
 
-    /// Forgets the oldest of the most harmless containers that are down.
+    /// Limits the number of remembered containers that are down. Removed containers and finished jobs are forgotten first,
+    /// beginning with the oldest.
     fn make_room(&mut self, now: Now) {
         let held_ms = millis(now.wall_nanos).map(|ms| ms.saturating_sub(HELD_MS));
         let mut down = self.down();
@@ -311,7 +317,7 @@ fn follow_run(own: &mut Expectation, now: Now, tracked: &Tracked, container: &Co
     let signal = tracked.exit_deadline_ms().and(tracked.last_signal);
     let signal = signal.filter(|signal| signal.time_nanos > tracked.runs.started_nanos);
     if tracked.is_running() && signal.is_none() {
-        // It may have outlived a stop signal.
+        // The container may have survived a stop signal.
         (own.stop, own.down) = (None, None);
         if own.saved.end.is_some() {
             own.update(|saved| saved.end = None);
@@ -323,7 +329,7 @@ fn follow_run(own: &mut Expectation, now: Now, tracked: &Tracked, container: &Co
         return;
     }
     let is_stop_signal = |signal| signal != signal::KILL || container.stop_signal == signal::KILL;
-    // After the engine's end, these are what is left of its shutdown.
+    // After the engine's shutdown, a stop or a signal is left over from that shutdown, and is not an operator's request.
     if own.saved.end.is_none()
         && (tracked.runs.was_stopped || signal.is_some_and(|sent| is_stop_signal(sent.signal)))
     {
@@ -346,7 +352,7 @@ fn follow_run(own: &mut Expectation, now: Now, tracked: &Tracked, container: &Co
         (Run::Paused, _) | (_, Some(Halted::Paused)) => {
             own.set_down(now, ContainerState::Paused, "is paused");
         }
-        // The event has had its status.
+        // Keep the reason that the exit event has set, because that reason includes the exit status.
         (_, Some(_))
             if own
                 .down
