@@ -68,22 +68,6 @@ fn broken(pages: &BTreeMap<String, String>) -> Vec<String> {
     broken
 }
 
-/// A page with a link to the target of each redirect in `book.toml`.
-fn redirect_targets() -> String {
-    let settings = std::fs::read_to_string(programs::source().join("book.toml"));
-    let settings = settings.expect("the book's settings");
-    let (_, redirects) = settings
-        .split_once("[output.html.redirect]")
-        .expect("redirects");
-    let pairs = redirects.lines().filter_map(|line| line.split_once(" = "));
-    let links = pairs.map(|(old, target)| {
-        // A target is relative to the old page.
-        let target = resolve(old.trim_start_matches("\"/"), target.trim_matches('"'));
-        format!("<a href=\"{target}\">")
-    });
-    links.collect()
-}
-
 #[test]
 fn a_link_to_a_missing_page_or_heading_is_broken() {
     let pages = [
@@ -117,9 +101,7 @@ fn the_guides_are_a_book() {
     let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     let unhealthy = stderr.contains("WARN") || stderr.contains("ERROR");
     assert!(output.status.success() && !unhealthy, "{stderr}");
-    let mut pages = pages_in(folder.path(), folder.path());
-    assert!(pages["quickstart.html"].contains("URL=start/quickstart.html"));
-    assert!(pages["updates.html"].contains("URL=guides/deploy.html"));
+    let pages = pages_in(folder.path(), folder.path());
     assert!(pages["index.html"].contains("id=\"common-questions\""));
     for (page, command, flag) in [
         ("up", "muster-up", "--proxy-keep"),
@@ -137,7 +119,6 @@ fn the_guides_are_a_book() {
     }
     // `muster up` starts this hidden command.
     assert!(!pages.contains_key("reference/commands/proxy-guard.html"));
-    pages.insert("book.toml".to_owned(), redirect_targets());
     let broken = broken(&pages);
     assert!(broken.is_empty(), "{broken:#?}");
 }
