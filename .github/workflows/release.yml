@@ -1,4 +1,5 @@
 # Checks a tag and runs the tests, then makes the release and the images for amd64 and arm64, and attests and publishes them.
+# After a full release, it publishes the manual on GitHub Pages.
 name: release
 
 on:
@@ -120,3 +121,46 @@ jobs:
         with:
           subject-name: ${{ steps.images.outputs.name }}
           subject-digest: ${{ steps.images.outputs.digest-nginx }}
+
+  # This job follows `publish`, so it cannot block the release, and its artifact is not among the files that `publish` collects.
+  book:
+    needs: [tag, publish]
+    if: needs.tag.outputs.prerelease == 'false'
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: read
+      pages: read
+    outputs:
+      has-pages: ${{ steps.site.outcome == 'success' }}
+    steps:
+      - uses: actions/checkout@v7
+      # Fails if the repository has not enabled Pages. The manual is then skipped, and the workflow still succeeds.
+      - id: site
+        uses: actions/configure-pages@v6
+        continue-on-error: true
+      - if: steps.site.outcome == 'success'
+        run: make book
+        env:
+          # The 404 page needs the site's path to find its styles and links.
+          MDBOOK_OUTPUT__HTML__SITE_URL: ${{ steps.site.outputs.base_path }}/
+      - if: steps.site.outcome == 'success'
+        uses: actions/upload-pages-artifact@v5
+        with:
+          path: target/book/
+
+  # A separate job, so that the build and its dependencies run without the right to deploy.
+  pages:
+    needs: book
+    if: needs.book.outputs.has-pages == 'true'
+    runs-on: ubuntu-24.04
+    permissions:
+      pages: write
+      # Pages verifies the deployment's origin with the identity of this workflow.
+      id-token: write
+    environment:
+      name: github-pages
+      url: ${{ steps.deployment.outputs.page_url }}
+    concurrency: pages
+    steps:
+      - id: deployment
+        uses: actions/deploy-pages@v5

@@ -178,6 +178,30 @@ fn the_release_workflow_attests_only_where_github_allows_it() {
 }
 
 #[test]
+fn the_release_workflow_publishes_the_book_only_after_a_full_release() {
+    let jobs = &workflow("release.yml")["jobs"];
+    let (book, pages) = (&jobs["book"], &jobs["pages"]);
+    assert_eq!(book["needs"][1], "publish");
+    assert_eq!(book["if"], "needs.tag.outputs.prerelease == 'false'");
+    assert_eq!(pages["needs"], "book");
+
+    let steps = book["steps"].as_sequence().unwrap();
+    let builds = |step: &serde_yaml::Value| step["run"] == "make book";
+    let uploads = |step: &serde_yaml::Value| step["with"]["path"] == "target/book/";
+    assert!(steps.iter().position(builds).unwrap() < steps.iter().position(uploads).unwrap());
+    let settings = std::fs::read_to_string(programs::source().join("book.toml")).unwrap();
+    assert!(settings.contains("build-dir = \"target/book\""));
+
+    for (_, access) in book["permissions"].as_mapping().unwrap() {
+        assert_eq!(access.as_str(), Some("read"));
+    }
+    assert_eq!(pages["permissions"].as_mapping().unwrap().len(), 2);
+    for permission in ["pages", "id-token"] {
+        assert_eq!(pages["permissions"][permission], "write");
+    }
+}
+
+#[test]
 fn the_files_of_a_release_name_the_images_that_the_workflow_publishes() {
     let workflow = programs::source().join(".github/workflows/release.yml");
     let workflow = std::fs::read_to_string(workflow).unwrap();
