@@ -1,7 +1,8 @@
 //! Renders the template examples of the manual against the sample data in `docs/reference/functions.md`.
 //!
 //! An example is a row of a table with a column such as "Tera example", or a `jinja` or `gotmpl` block that is followed by a `text`
-//! block with its output. A new function, filter or test needs a row on that page.
+//! block with its output. A new function, filter or test needs a row on that page. A recipe's block such as `jinja server.tera` is a
+//! file that the examples can include.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -99,6 +100,17 @@ fn block_examples(page: &str) -> Vec<Example> {
     examples
 }
 
+/// The recipes' blocks that have a file name in their info string.
+fn included_files() -> Sources {
+    let mut files = Sources::new();
+    for (info, text) in blocks(RECIPES) {
+        if let Some(name) = info.strip_prefix("jinja ") {
+            files.insert(name.to_owned(), text.as_bytes().to_vec());
+        }
+    }
+    files
+}
+
 /// The first code span of a table cell.
 fn code(cell: &str) -> String {
     cell.split('`').nth(1).expect(cell).replace("\\|", "|")
@@ -164,10 +176,11 @@ fn render(example: &Example) -> String {
         host: Arc::new(SampleHost),
         ..Globals::default()
     };
-    let sources = Sources::from([
+    let mut sources = Sources::from([
         ("example".to_owned(), example.template.clone().into_bytes()),
         ("part.tmpl".to_owned(), b"{{.}}!".to_vec()),
     ]);
+    sources.extend(included_files());
     let result = for_file("example", Some(example.engine))
         .compile("example", &sources, &CompileOptions { trim_blocks: true })
         .and_then(|template| template.render(reader, &globals).result);
@@ -180,7 +193,7 @@ fn render(example: &Example) -> String {
 #[test]
 fn every_example_gives_its_output() {
     let (recipes, guide) = (block_examples(RECIPES), block_examples(GUIDE));
-    let templates = RECIPES.matches("```jinja").count() + RECIPES.matches("```gotmpl").count();
+    let templates = RECIPES.matches("```jinja\n").count() + RECIPES.matches("```gotmpl").count();
     assert_eq!(recipes.len(), templates, "a recipe shows no output");
     assert!(!guide.is_empty());
     let mut failures = Vec::new();
