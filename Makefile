@@ -186,7 +186,7 @@ fuzz-keep: ## merge the fuzzer's new inputs into dev/fuzz/corpus
 ## Earlier releases
 
 .PHONY: compatible
-compatible: ## run the releases' tests against this program (FROM=0.5, FILTER=confd::)
+compatible: ## run the releases' tests against this program (FROM=0.6, FILTER=confd::)
 	@$(DEPS) test-all long
 	$(WITH_DOCKER) dev/scripts/compatible.sh $(or $(FROM),all) $(FILTER)
 

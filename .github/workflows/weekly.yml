@@ -27,6 +27,7 @@ jobs:
           - make podman
           # Each run has a new seed, which it prints.
           - make build random PROGRAM=target/release/muster MINUTES=60 SEED=$RANDOM MUSTER_TEST_ENGINE=current
+          - make compatible FROM=615a3b4
           - make compatible FROM=efe5979
           - make compatible FROM=544432e
           - make compatible FROM=b24c510

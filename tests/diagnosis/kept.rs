@@ -20,6 +20,11 @@ fn the_first_list_of_expectations_does_so_too() {
     open_folder_of("c96a181");
 }
 
+#[test]
+fn the_expectations_of_version_0_6_do_so_too() {
+    open_folder_of("615a3b4");
+}
+
 fn open_folder_of(commit: &str) {
     let (engine, mut node) = (FakeEngine::start(), Node::new("h1", Some("nginx")));
     let docker_host = format!("--docker-host={}", engine.address());

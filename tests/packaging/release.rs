@@ -57,6 +57,7 @@ fn a_release_is_found_by_its_version() {
         output_of(bash.current_dir(programs::source()))
     };
     for (name, start) in [
+        ("0.6", "615a3b4a"),
         ("0.5", "efe5979a"),
         ("0.5.0", "efe5979a"),
         ("v0.4.0", "544432ee"),

@@ -5,7 +5,7 @@
 
 use catalog::certificate::Stored;
 use catalog::certificate::order::{Account, Order};
-use certs::{Bundle, SealingKey};
+use certs::{Bundle, SealingKey, Supply};
 use serde_json::{Value, json};
 
 fn key() -> SealingKey {
@@ -23,6 +23,25 @@ fn a_certificate_of_version_1_opens() {
 fn a_sealing_key_gives_the_same_local_ca_as_in_version_1() {
     let authority = certs::authority::certificate(&key(), &[]).unwrap();
     assert_eq!(authority, include_str!("kept/1/authority.pem"));
+}
+
+/// Hosts of two versions must serve the same bytes. The file has the id and the chain of each certificate that version 0.6 signed
+/// at that time, and an id also covers the private key.
+#[test]
+fn the_local_ca_signs_the_same_certificates_as_in_version_1() {
+    let now = 1_800_000_000;
+    let supply = Supply::new(Some(key()), Vec::new());
+    let signed = supply.sign(&["*.kept.test", "kept.localhost"], now);
+    let signed = signed.unwrap().unwrap();
+    let issuer = include_str!("kept/1/authority.pem");
+    let exported = certs::authority::exported(&key(), issuer, "mqtt.test", now).unwrap();
+    let of_proxy = signed.leaves.iter().chain([&signed.stand_in]);
+    let bundles = of_proxy.map(|bundle| &**bundle).chain([&exported]);
+    let lines = bundles.flat_map(|bundle| [&*bundle.id, "\n", &bundle.chain]);
+    assert_eq!(
+        lines.collect::<String>(),
+        include_str!("kept/1/local-certificates.txt")
+    );
 }
 
 #[test]

@@ -125,6 +125,18 @@ fn every_method_signs_and_checks() {
     }
 }
 
+/// A store of version 0.6 issued the tokens in `testdata/`, with a TTL of a hundred years.
+#[test]
+fn tokens_of_an_earlier_release_stay_valid() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/clients/auth/jwt/testdata");
+    for method in ["ES256", "ES384", "ES512", "EdDSA", "PS256", "RS256"] {
+        let public_key = folder.join(format!("{method}.pub"));
+        let tokens = JwtTokens::load(&config(method, Some(public_key), None)).unwrap();
+        let token = std::fs::read_to_string(folder.join(format!("{method}.token"))).unwrap();
+        assert_eq!(tokens.check(token.trim()), Ok(user("root", 4)), "{method}");
+    }
+}
+
 #[test]
 fn foreign_expired_and_odd_tokens_are_refused() {
     let folder = keys();
