@@ -380,8 +380,9 @@ impl Lookup<'_> {
     /// The distinct values of the instances' `txt` attribute.
     fn txt(&self, service: &Service, selection: &Selection) -> Records {
         let texts = selection.texts(service).iter().take(self.records_max());
-        let pieces = |text: &str| TXT::from_bytes(text.as_bytes().chunks(TEXT_BYTES_MAX).collect());
-        Records::new(texts.map(|text| RData::TXT(pieces(text))).collect())
+        // A text of over 64 KiB fits into no DNS message.
+        let pieces = |text: &String| TXT::try_new(text.as_bytes().chunks(TEXT_BYTES_MAX)).ok();
+        Records::new(texts.filter_map(pieces).map(RData::TXT).collect())
     }
 
     fn records_max(&self) -> usize {

@@ -214,7 +214,7 @@ impl Key {
         let mut tries = (0..8).map(|at| key.derive(&format!("{purpose} {at}")));
         let secret = tries.find_map(|bytes| SigningKey::from_slice(&bytes).ok());
         let secret = secret.ok_or_else(|| failed("the sealing key gives no signing key"))?;
-        let point = secret.verifying_key().to_encoded_point(false);
+        let point = secret.verifying_key().to_sec1_point(false);
         let der = secret.to_pkcs8_der().map_err(failed)?;
         Ok(Self {
             public: point.as_bytes().to_vec(),
@@ -265,7 +265,7 @@ mod tests {
         let mut roots = rustls::RootCertStore::empty();
         let root = Leaf::from_pem(authority).unwrap();
         roots.add(root.der.into()).unwrap();
-        let provider = rustls::crypto::ring::default_provider();
+        let provider = transport::tls::crypto_provider();
         let verifier = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.into());
         let now = UnixTime::since_unix_epoch(Duration::from_secs(now.cast_unsigned()));
         let (leaf, name) = (bundle.leaf.der.into(), host.try_into().unwrap());

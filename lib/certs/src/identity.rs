@@ -171,7 +171,7 @@ fn configs(
     certificate: &CertificateDer<'static>,
     key: PrivateKeyDer<'static>,
 ) -> Result<(ServerConfig, ClientConfig), rustls::Error> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(transport::tls::crypto_provider());
     let verifier = Arc::new(KeyVerifier(provider.signature_verification_algorithms));
     let versions = &[&rustls::version::TLS13];
     let mut server = ServerConfig::builder_with_provider(Arc::clone(&provider))

@@ -65,7 +65,9 @@ impl Gate {
         let chain = vec![CertificateDer::from_pem_file(&identity.certificate).unwrap()];
         let key = PrivateKeyDer::from_pem_file(&identity.key).unwrap();
         let server = Arc::new(
-            ServerConfig::builder()
+            ServerConfig::builder_with_provider(transport::tls::crypto_provider().into())
+                .with_safe_default_protocol_versions()
+                .expect("TLS versions")
                 .with_no_client_auth()
                 .with_single_cert(chain, key)
                 .unwrap(),
@@ -75,7 +77,9 @@ impl Gate {
             .add(CertificateDer::from_pem_file(pebble.api_ca()).unwrap())
             .unwrap();
         let client = Arc::new(
-            ClientConfig::builder()
+            ClientConfig::builder_with_provider(transport::tls::crypto_provider().into())
+                .with_safe_default_protocol_versions()
+                .expect("TLS versions")
                 .with_root_certificates(roots)
                 .with_no_client_auth(),
         );

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use certs::Leaf;
+use transport::tls::crypto_provider;
 use transport::tls::rustls::RootCertStore;
 use transport::tls::rustls::client::verify_server_cert_signed_by_trust_anchor;
-use transport::tls::rustls::crypto::ring::default_provider;
 use transport::tls::rustls::pki_types::pem::PemObject as _;
 use transport::tls::rustls::pki_types::{CertificateDer, UnixTime};
 use transport::tls::rustls::server::ParsedCertificate;
@@ -38,7 +38,7 @@ impl Trust {
         // The result does not depend on this host's clock.
         let middle = leaf.not_before.midpoint(leaf.not_after).unsigned_abs();
         let time = UnixTime::since_unix_epoch(Duration::from_secs(middle));
-        let algorithms = default_provider().signature_verification_algorithms.all;
+        let algorithms = crypto_provider().signature_verification_algorithms.all;
         let der = CertificateDer::from(&leaf.der[..]);
         ParsedCertificate::try_from(&der).is_ok_and(|own| {
             verify_server_cert_signed_by_trust_anchor(&own, &self.roots, &issuers, time, algorithms)

@@ -15,9 +15,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tokio_rustls::rustls::{ServerConfig, crypto};
+use transport::tls::crypto_provider;
 
 use super::{Fixture, HTML};
 
@@ -129,7 +130,7 @@ impl Relay {
 fn acceptor(pair: &Pair) -> TlsAcceptor {
     let certificate = CertificateDer::from_pem_file(&pair.certificate).unwrap();
     let key = PrivateKeyDer::from_pem_file(&pair.key).unwrap();
-    let mut config = ServerConfig::builder_with_provider(crypto::ring::default_provider().into())
+    let mut config = ServerConfig::builder_with_provider(crypto_provider().into())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

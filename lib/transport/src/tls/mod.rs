@@ -20,7 +20,7 @@ pub use self::address::{AddressMismatch, check_address};
 pub use self::allow::Allowed;
 pub use self::error::TlsError;
 pub use self::material::{Expiry, FileKind, Material, for_http2};
-pub use self::policy::{Policy, PolicyError};
+pub use self::policy::{Policy, PolicyError, crypto_provider};
 pub use self::reloader::TlsReloader;
 pub use self::self_signed::{SelfSigned, SelfSignedPaths};
 pub use self::settings::{CertificateFiles, Settings};

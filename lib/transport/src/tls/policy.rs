@@ -157,7 +157,7 @@ impl Policy {
 
     /// Returns a provider limited to the chosen suites. As in Go, TLS 1.3 suites are always enabled.
     pub(super) fn provider(&self) -> Arc<CryptoProvider> {
-        let mut provider = ring::default_provider();
+        let mut provider = crypto_provider();
         if !self.suites.is_empty() {
             provider
                 .cipher_suites
@@ -165,6 +165,16 @@ impl Policy {
         }
         Arc::new(provider)
     }
+}
+
+/// The algorithms of all TLS in muster.
+#[must_use]
+#[expect(
+    deprecated,
+    reason = "ring lacks a post-quantum key exchange, but the alternative, aws-lc, is a far larger C build"
+)]
+pub fn crypto_provider() -> CryptoProvider {
+    ring::default_provider()
 }
 
 fn suite(name: &str) -> Result<CipherSuite, PolicyError> {
@@ -188,7 +198,7 @@ mod tests {
 
     #[test]
     fn every_suite_that_has_a_name_exists() {
-        let offered = ring::default_provider().cipher_suites;
+        let offered = crypto_provider().cipher_suites;
         for (name, suite) in SUITES {
             assert!(offered.iter().any(|known| known.suite() == suite), "{name}");
         }

@@ -48,6 +48,8 @@ pub enum JwtError {
     Mismatch,
     #[error("load the JWT keys: no key is given")]
     Missing,
+    #[error("load the JWT keys: an RSA key must have 1024 to 8192 bits")]
+    RsaSize,
 }
 
 impl JwtError {
@@ -68,6 +70,7 @@ impl JwtError {
             Self::Missing => {
                 "set priv-key=FILE, or pub-key=FILE to verify externally issued tokens".to_owned()
             }
+            Self::RsaSize => "make a new key: openssl genrsa -out FILE 2048".to_owned(),
         }
     }
 }

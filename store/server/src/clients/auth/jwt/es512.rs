@@ -45,7 +45,7 @@ impl Es512 {
             })
         });
         let (signing_key, configured) = (signing_key.transpose()?, configured.transpose()?);
-        let point = |key: &VerifyingKey| key.to_encoded_point(false);
+        let point = |key: &VerifyingKey| key.to_sec1_point(false);
         let verifying_key = match (signing_key.as_ref().map(VerifyingKey::from), configured) {
             (Some(own), Some(configured)) if point(&own) != point(&configured) => {
                 return Err(JwtError::Mismatch);

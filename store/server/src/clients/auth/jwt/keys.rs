@@ -1,18 +1,22 @@
 //! Loads JWT keys from files.
 //! Signs and verifies tokens with them.
 
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use jsonwebtoken::jwk::Jwk;
-use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use jsonwebtoken::jwk::{AlgorithmParameters, Jwk};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, EncodingKey, Header, Validation};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::JwtError;
 use super::es512::{self, Es512};
 use crate::config::auth::JwtConfig;
+
+/// With a modulus of another size, the `rsa` crate would sign tokens and then refuse each of them.
+const RSA_BYTES: RangeInclusive<usize> = 128..=1024;
 
 /// The keys for one signing method.
 pub(super) enum Keys {
@@ -55,6 +59,13 @@ impl Keys {
             }
             _ => None,
         };
+        if method.family() == AlgorithmFamily::Rsa {
+            let of_public = |key| Jwk::from_decoding_key(key, None).ok();
+            let mut all = (public.iter().map(of_public)).chain(derived.clone().map(Some));
+            if !all.all(|jwk| jwk.as_ref().is_some_and(has_usable_size)) {
+                return Err(JwtError::RsaSize);
+            }
+        }
         let verifying_key = match (public, derived) {
             (Some(public), Some(derived)) => {
                 let same = Jwk::from_decoding_key(&public, Some(method))
@@ -116,6 +127,14 @@ const fn is_shared(method: Algorithm) -> bool {
     )
 }
 
+fn has_usable_size(key: &Jwk) -> bool {
+    let AlgorithmParameters::RSA(parameters) = &key.algorithm else {
+        return false;
+    };
+    let modulus = URL_SAFE_NO_PAD.decode(&parameters.n);
+    modulus.is_ok_and(|modulus| RSA_BYTES.contains(&modulus.len()))
+}
+
 /// Reads a key from its file.
 pub(super) fn key<K>(
     config: &JwtConfig,
@@ -145,7 +164,7 @@ fn private_key(method: Algorithm, bytes: &[u8]) -> jsonwebtoken::errors::Result<
         A::ES256 => curve_key(P256, bytes),
         A::ES384 => curve_key(P384, bytes),
         A::EdDSA => EncodingKey::from_ed_pem(bytes),
-        _ => Ok(EncodingKey::from_secret(bytes)),
+        _ => EncodingKey::from_secret(bytes),
     }
 }
 

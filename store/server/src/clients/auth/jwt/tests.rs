@@ -60,6 +60,10 @@ fn keys() -> tempfile::TempDir {
             "ec521",
             "genpkey -algorithm EC -pkeyopt ec_paramgen_curve:P-521",
         ),
+        (
+            "short",
+            "genpkey -algorithm RSA -pkeyopt rsa_keygen_bits:512",
+        ),
         ("ed", "genpkey -algorithm ed25519"),
         // The older forms: SEC 1 with its parameters before it, PKCS#1.
         ("sec256", "ecparam -name prime256v1 -genkey"),
@@ -229,6 +233,14 @@ fn keys_that_do_not_fit_are_refused_with_a_reason() {
             file("sec256.pub"),
             file("ec256.pem"),
             "does not match the public key",
+        ),
+        ("RS256", None, file("short.pem"), "1024 to 8192 bits"),
+        ("PS256", file("short.pub"), None, "1024 to 8192 bits"),
+        (
+            "RS256",
+            file("short.pub"),
+            file("short.pem"),
+            "1024 to 8192 bits",
         ),
         ("ES512", None, None, "no key is given"),
         (
