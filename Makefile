@@ -270,17 +270,15 @@ image-nginx: ## build the image muster:nginx for `up --proxy` (BASE=nginx:stable
 	@$(DEPS) build docker
 	$(WITH_DOCKER) dev/scripts/image.sh --base $(or $(BASE),nginx:stable)
 
-DENY := $(CACHE)/bin/cargo-deny --workspace --locked check
-
 .PHONY: licences
 licences: ## check the licences and sources of the dependencies (deny.toml)
 	@$(DEPS) deny
-	@$(PHASE) "licences and sources" $(DENY) licenses sources
+	@$(PHASE) "licences and sources" $(CACHE)/bin/cargo-deny --workspace --locked check licenses sources
 
 .PHONY: advisories
-advisories: ## check the dependencies for known vulnerabilities; needs the internet
-	@$(DEPS) deny
-	$(DENY) advisories
+advisories: ## check the dependencies for known vulnerabilities (offline: ADVISORY_DB=CLONE)
+	@$(DEPS) deny git
+	@dev/scripts/advisories.sh "$(ADVISORY_DB)"
 
 .PHONY: reproduce
 reproduce: ## rebuild the release in a second clone, and compare the checksums
