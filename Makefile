@@ -30,8 +30,8 @@ IMAGE_TESTS := test(packaging::published::)
 # last one needs Go.
 NOT_LONG := $(PEER_TESTS) | $(SOAK_TESTS) | $(RELEASED_FLEET_TESTS) | $(IMAGE_TESTS) | test(random::a_fleet) \
 	| test(=packaging::demo::program) | (package(gotemplate) & test(differential::))
-# The random test of a fleet applies these faults to real members too, and the simulator checks their histories. So they run
-# only in the weekly `make long`.
+# The random test of a fleet applies these faults to real members too, and the simulator checks their histories. So .ci/run
+# leaves them to `make store-faults`.
 STORE_FAULTS := test(/^cluster::faults::(members_|links_|a_member_)/)
 # They run in `make exotic` instead of .ci/run.
 EXOTIC_TESTS := $(shell sed -n 's/^\([a-z][^ ]*\).*/test(=\1) |/p' tests/exotic.txt) none()
@@ -123,6 +123,11 @@ test-rest: deps ## run the tests of .ci/run that `make test` leaves out
 .PHONY: exotic
 exotic: deps ## run the exotic cases and variations that .ci/run leaves out
 	@MUSTER_TESTS_ON_CURRENT='$(ENGINE_TESTS)' $(PHASE) "exotic cases" $(NEXTEST) --test all --run-ignored all -E '$(EXOTIC_TESTS)' $(FILTER)
+
+.PHONY: store-faults
+store-faults: ## run the store's six fault scenarios on real members; `make long` has them too
+	@$(DEPS) end-to-end
+	@$(PHASE) "the store's fault scenarios" $(NEXTEST) --test all --run-ignored all -E '$(STORE_FAULTS)'
 
 .PHONY: newcomer
 newcomer: ## run `make demo` and `make test` on a new Debian 12 and 13
@@ -240,7 +245,7 @@ instructions: ## compare the instruction counts of the hot paths (KEEP=1: record
 
 .PHONY: release-check
 release-check: ## run all checks before a release, beyond those of .ci/run
-	$(MAKE) --no-print-directory --keep-going --jobs 1 advisories exotic compatible upgrade-fleet peers systems arm64 release check-images
+	$(MAKE) --no-print-directory --keep-going --jobs 1 advisories exotic store-faults compatible upgrade-fleet peers systems arm64 release check-images
 
 # The test runs both image targets. It builds on a base made of this machine's files, and may have no network.
 .PHONY: check-images
