@@ -131,7 +131,7 @@ store-faults: ## run the store's six fault scenarios on real members; `make long
 
 .PHONY: newcomer
 newcomer: ## run `make demo` and `make test` on a new Debian 12 and 13
-	@$(DEPS) git debootstrap debian-keys slirp4netns
+	@$(DEPS) newcomer
 	for suite in $(or $(SUITES),bookworm trixie); do for user in root sudo; do dev/scripts/newcomer.sh $$suite $$user; done; done
 
 # With more tests at once, Podman can take longer to describe itself than muster waits.

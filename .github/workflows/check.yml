@@ -18,11 +18,11 @@ jobs:
   check:
     runs-on: ubuntu-24.04
     # The scripts install Debian's packages and start a Docker engine of their own, which keeps its data on the runner's disk.
-    # The tests' engines keep theirs in /tmp, and cannot use the container's overlay for it.
+    # The tests' engines keep theirs in /tmp and /var/tmp, and cannot use the container's overlay for it.
     # With cgroup v2, an engine in a private cgroup namespace cannot limit a container's memory.
     container:
       image: rust:1-bookworm
-      options: --privileged --cgroupns host --volume /var/lib/docker --volume /tmp
+      options: --privileged --cgroupns host --volume /var/lib/docker --volume /tmp --volume /var/tmp
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v7

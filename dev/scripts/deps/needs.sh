@@ -63,7 +63,8 @@ need_one() {
             program aarch64-linux-gnu-gcc gcc-aarch64-linux-gnu libc6-dev-arm64-cross
             program qemu-aarch64 qemu-user
             ;;
-        ci) need make lint deny test-all long engine valgrind ;;
+        newcomer) need git debootstrap debian-keys slirp4netns ;;
+        ci) need make lint deny test-all long engine valgrind newcomer ;;
 
         # Packages.
         chromium) program chromium chromium && program chromedriver chromium-driver ;;
