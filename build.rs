@@ -66,7 +66,17 @@ fn main() -> io::Result<()> {
         // See src/name_service.rs.
         println!("cargo::rustc-link-arg-bins=-Wl,--wrap=getaddrinfo");
     }
+    if is_dynamic_debug_build() {
+        // An unoptimised binary has half a million relocations, and the tests start it thousands of times.
+        println!("cargo::rustc-link-arg-bins=-no-pie");
+    }
     Ok(())
+}
+
+fn is_dynamic_debug_build() -> bool {
+    let features = std::env::var("CARGO_CFG_TARGET_FEATURE").unwrap_or_default();
+    std::env::var("PROFILE").is_ok_and(|profile| profile == "debug")
+        && !features.contains("crt-static")
 }
 
 fn collect(path: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {

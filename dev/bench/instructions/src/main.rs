@@ -63,7 +63,10 @@ fn main() -> ExitCode {
     match done {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("error: {}", agent::chain(&*error));
+            // `agent::chain` would add tokio and hyper to this build, which CI optimises only for the counts.
+            let causes = std::iter::successors(Some(&*error), |&cause| cause.source());
+            let causes: Vec<_> = causes.map(ToString::to_string).collect();
+            eprintln!("error: {}", causes.join(": "));
             ExitCode::FAILURE
         }
     }
