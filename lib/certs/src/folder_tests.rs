@@ -32,15 +32,21 @@ fn issue(issuer_name: &str, host: &str, days: std::ops::Range<i64>) -> Issued {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params
     };
-    let root =
-        CertifiedIssuer::self_signed(authority("Root X1"), KeyPair::generate().unwrap()).unwrap();
-    let issuer =
-        CertifiedIssuer::signed_by(authority(issuer_name), KeyPair::generate().unwrap(), &root)
-            .unwrap();
+    let root = CertifiedIssuer::self_signed(
+        authority("Root X1"),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+    )
+    .unwrap();
+    let issuer = CertifiedIssuer::signed_by(
+        authority(issuer_name),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        &root,
+    )
+    .unwrap();
     let mut params = CertificateParams::new([host.to_owned()]).unwrap();
     let time = |days| OffsetDateTime::from_unix_timestamp(NOW + days * DAY).unwrap();
     (params.not_before, params.not_after) = (time(days.start), time(days.end));
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     Issued {
         leaf: params.signed_by(&key, &issuer).unwrap().pem(),
         issuer: issuer.pem(),
@@ -69,7 +75,9 @@ fn every_layout_gives_the_certificate_with_its_full_chain() {
     let Issued { leaf, issuer, key } = issue("R11", HOST, -1..9);
     let (full, account) = (
         format!("{leaf}{issuer}"),
-        KeyPair::generate().unwrap().serialize_pem(),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+            .unwrap()
+            .serialize_pem(),
     );
     let entry = json!({"domain": {"main": HOST}, "certificate": STANDARD.encode(&full), "key": STANDARD.encode(&key), "Store": "default"});
     let traefik = json!({"le": {"Account": {"PrivateKey": "AAAA"}, "Certificates": [entry]}, "unused": {"Account": null, "Certificates": null}}).to_string();

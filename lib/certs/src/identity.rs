@@ -316,7 +316,7 @@ mod tests {
             ),
         ];
         for (change, is_accepted) in cases {
-            let key = rcgen::KeyPair::generate().unwrap();
+            let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
             let id = id_of_key(key.public_key_raw());
             let mut params = rcgen::CertificateParams::new(names_of(&id)).unwrap();
             params

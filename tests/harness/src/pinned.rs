@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 /// When the files cannot be made.
 #[must_use]
 pub fn member(data: &Path, name: &str, address: IpAddr) -> (String, Value) {
-    let key = KeyPair::generate().expect("a key");
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key");
     let bytes = key.der_bytes()[1..17].try_into().expect("16 bytes");
     let id = format!("{:032x}", u128::from_be_bytes(bytes));
     let names = ["", "*."].map(|start| format!("{start}{id}.fleet.invalid"));

@@ -317,7 +317,8 @@ impl Job {
             Some(key) => key,
             None => {
                 self.remove_record().await;
-                let key = KeyPair::generate().map_err(|error| key_fault(&error))?;
+                let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+                    .map_err(|error| key_fault(&error))?;
                 let sealed = sealing
                     .seal(&key.serialize_pem())
                     .map_err(|error| key_fault(&error))?;

@@ -85,7 +85,7 @@ impl SelfSigned {
         let now = OffsetDateTime::now_utc();
         params.not_before = now;
         params.not_after = now + Duration::days(365 * i64::from(self.years.max(1)));
-        let key = KeyPair::generate()?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
         let certificate = params.self_signed(&key)?;
         Ok((certificate.pem(), key.serialize_pem()))
     }
