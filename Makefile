@@ -209,7 +209,7 @@ upgrade-fleet: ## upgrade a fleet of version 0.5 host by host, under requests
 ## Benchmarks
 
 # Measures the program as it is published, unless MUSTER names another.
-BENCH := program=$(or $(MUSTER),$$(dev/scripts/dist.sh)) && cargo run --release -p bench -- --muster "$$program" \
+BENCH := program=$(or $(MUSTER),$$(dev/scripts/dist.sh)) && cargo run --profile profiling -p bench -- --muster "$$program" \
 	--etcd $(or $(ETCD),$(CACHE)/etcd-3.5.1/etcd) --json dev/bench/benchmarks.json
 
 .PHONY: bench
@@ -239,7 +239,7 @@ bench-fleet: ## measure a join beside Docker Swarm's, a fleet of 50 hosts, and g
 .PHONY: instructions
 instructions: ## compare the instruction counts of the hot paths (KEEP=1: record them)
 	@$(DEPS) build valgrind
-	cargo run --release -p instructions -- $(if $(KEEP),--keep)
+	cargo run --profile profiling -p instructions -- $(if $(KEEP),--keep)
 
 ## Releases and the manual
 

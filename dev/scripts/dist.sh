@@ -4,11 +4,14 @@
 #
 #   dev/scripts/dist.sh [TARGET]   for another architecture: rustup target add aarch64-unknown-linux-gnu, and its linker
 #                              (Debian: gcc-aarch64-linux-gnu libc6-dev-arm64-cross)
+#   dev/scripts/dist.sh --quick    with the profile `release`, which needs half the memory and gives a larger binary
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export PATH="${HOME:-/root}/.cargo/bin:$PATH"
 root=$PWD
 
+profile=dist
+if [ "${1-}" = --quick ]; then profile=release && shift; fi
 target=${1-$(rustc -vV | sed -n 's/^host: //p')}
 cargo_home=${CARGO_HOME:-$HOME/.cargo}
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || echo 0)}
@@ -43,5 +46,5 @@ export RUSTFLAGS=$flags
 unset CARGO_ENCODED_RUSTFLAGS
 # A separate target folder, because these flags would invalidate the regular builds.
 folder=${MUSTER_DIST_DIR:-$root/target/dist}
-cargo rustc --locked --quiet --profile dist -p muster --bin muster --target "$target" --target-dir "$folder" -- "${link[@]}" >&2
-echo "$folder/$target/dist/muster"
+cargo rustc --locked --profile $profile -p muster --bin muster --target "$target" --target-dir "$folder" -- "${link[@]}" >&2
+echo "$folder/$target/$profile/muster"

@@ -2,7 +2,7 @@
 # Makes the Debian package with dpkg-deb: the program, units, settings, manual pages, completions, templates and guides.
 # Prints its path. The same program and commit give the same bytes.
 #
-#   dev/scripts/package.sh                                        builds the program first, see dev/scripts/dist.sh
+#   dev/scripts/package.sh                                        builds the program first, with dev/scripts/dist.sh --quick
 #   dev/scripts/package.sh --binary FILE --out FOLDER [--fast]    packs an existing program; --fast does not compress
 #
 # DEBEMAIL and DEBFULLNAME name the maintainer, as for Debian's own tools. The default address is that of the commit's author.
@@ -25,7 +25,7 @@ command -v dpkg-deb >/dev/null || {
     exit 1
 }
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || echo 0)}
-[ -n "$binary" ] || binary=$(dev/scripts/dist.sh)
+[ -n "$binary" ] || binary=$(dev/scripts/dist.sh --quick)
 
 release=$(dev/scripts/version.sh)
 # Debian sorts 1.2.0~rc.1 before 1.2.0.
