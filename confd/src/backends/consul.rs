@@ -76,7 +76,7 @@ impl Consul {
     fn headers(&self) -> Result<HeaderMap, SourceError> {
         let mut headers = HeaderMap::new();
         let value = |text: &str| {
-            let value = HeaderValue::from_str(text);
+            let value = HeaderValue::from_bytes(text.as_bytes());
             value.map_err(|_| {
                 SourceError::new("Consul: the token or password is not a valid HTTP header value")
             })

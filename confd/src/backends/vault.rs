@@ -98,7 +98,7 @@ impl VaultReader {
         self.next += 1;
         let mut headers = HeaderMap::new();
         if let Some(namespace) = &options.namespace {
-            let namespace = HeaderValue::from_str(namespace);
+            let namespace = HeaderValue::from_bytes(namespace.as_bytes());
             let namespace = namespace.map_err(|_| {
                 SourceError::new("Vault: VAULT_NAMESPACE is not a valid HTTP header value")
                     .with_reason(Reason::Invalid)

@@ -70,7 +70,7 @@ impl Api {
         };
         let mut headers = HeaderMap::new();
         if let Some(token) = &options.token {
-            let token = HeaderValue::from_str(token).map_err(|_| {
+            let token = HeaderValue::from_bytes(token.as_bytes()).map_err(|_| {
                 RegistryError::Failed(
                     "Consul: the token is not a valid HTTP header value".to_owned(),
                 )

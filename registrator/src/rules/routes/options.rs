@@ -235,3 +235,14 @@ pub(super) fn target(text: &str) -> String {
         false => format!("//{text}"),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_network_with_leading_zeros_is_decimal() {
+        let options = allow("192.168.010.000/24").unwrap();
+        assert_eq!(options.allow, ["192.168.10.0/24"]);
+    }
+}
