@@ -4,7 +4,7 @@
 #
 #   dev/scripts/dist.sh [TARGET]   for another architecture: rustup target add aarch64-unknown-linux-gnu, and its linker
 #                              (Debian: gcc-aarch64-linux-gnu libc6-dev-arm64-cross)
-#   dev/scripts/dist.sh --quick    with the profile `release`, which needs half the memory and gives a larger binary
+#   dev/scripts/dist.sh --quick    with the profile `release`, which needs a third of the memory and gives a larger binary
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 export PATH="${HOME:-/root}/.cargo/bin:$PATH"
