@@ -4,7 +4,8 @@
 #   dev/scripts/advisories.sh          fetches the current database
 #   dev/scripts/advisories.sh FOLDER   uses a local git clone of rustsec/advisory-db, which may be bare, and leaves it unchanged
 set -euo pipefail
-copy=${1:+$(realpath --canonicalize-missing "$1")}
+# make passes a leading ~ on, unless the user's shell has expanded it.
+copy=${1:+$(realpath --canonicalize-missing "${1/#\~\//$HOME/}")}
 cd "$(dirname "$0")/../.."
 readonly DENY=("${MUSTER_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/muster}/bin/cargo-deny" --workspace --locked check)
 # The folder in which cargo-deny looks for the database. The digits are its hash of the database's URL.
@@ -15,7 +16,7 @@ readonly DATABASE=advisory-db-3157b0e258782691
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 # cargo-deny would accept any other repository, and find no advisory in it.
-if ! git clone --quiet "$copy" "$work/$DATABASE" || ! compgen -G "$work/$DATABASE/crates/*/RUSTSEC-*.md" >/dev/null; then
+if ! git clone --quiet "$copy" "$work/$DATABASE" 2>/dev/null || ! compgen -G "$work/$DATABASE/crates/*/RUSTSEC-*.md" >/dev/null; then
     echo "error: $copy is not a git clone of RustSec's database" >&2
     echo "hint: make one with git clone https://github.com/rustsec/advisory-db" >&2
     exit 1
