@@ -10,6 +10,7 @@ pub(crate) mod durability;
 pub(crate) mod election;
 #[cfg(test)]
 pub(crate) mod example;
+pub(crate) mod followed;
 pub(crate) mod joins;
 pub(crate) mod kept;
 pub(crate) mod liveness;

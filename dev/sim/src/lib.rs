@@ -12,6 +12,7 @@ mod host;
 mod invariants;
 mod net;
 mod plan;
+mod proxies;
 mod queue;
 mod rng;
 mod run;

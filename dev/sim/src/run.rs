@@ -5,7 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use crate::bugs::Bug;
-use crate::invariants::Violation;
+use crate::invariants::{Check, Violation};
+use crate::proxies;
 use crate::world::World;
 
 /// How to run a world.
@@ -21,10 +22,28 @@ pub struct Options {
     pub fleet: bool,
     /// Every world that can have agents has confds, and so changes of settings.
     pub agents: bool,
+    /// The world has no store, only a confd and its proxy. A bug of that world implies it.
+    pub proxies: bool,
+}
+
+impl Options {
+    /// The flag of `simulate` that selects this kind of world, after a space.
+    #[must_use]
+    pub const fn flag(self) -> &'static str {
+        if self.fleet {
+            " --fleet"
+        } else if self.agents {
+            " --agents"
+        } else if self.proxies {
+            " --proxies"
+        } else {
+            ""
+        }
+    }
 }
 
 /// The result of a run.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Outcome {
     /// The seed that repeats it.
     pub seed: u64,
@@ -76,13 +95,7 @@ impl Outcome {
             .bug
             .map_or_else(String::new, |bug| format!(" --bug {bug:?}"));
         let blind = if options.blind { " --blind" } else { "" };
-        let fleet = if options.fleet {
-            " --fleet"
-        } else if options.agents {
-            " --agents"
-        } else {
-            ""
-        };
+        let kind = options.flag();
         let (seed, steps) = (self.seed, self.steps);
         let seconds = self.simulated.as_secs_f64();
         let mut detail = violation.to_string();
@@ -92,7 +105,7 @@ impl Outcome {
         }
         Some(format!(
             "seed {seed} violated an invariant at step {steps}, after {seconds:.3} s: {detail}\n  \
-             replay: simulate --seed {seed}{fleet}{bug}{blind} --trace"
+             replay: simulate --seed {seed}{kind}{bug}{blind} --trace"
         ))
     }
 }
@@ -103,19 +116,23 @@ impl Outcome {
 /// can ask [`current_seed`].
 #[must_use]
 pub fn run(seed: u64, options: Options) -> Outcome {
-    let mut world = World::new(seed, options);
     CURRENT.set(seed);
-    let lived = catch_unwind(AssertUnwindSafe(|| world.live()));
-    let violation = match lived {
-        Ok(lived) => lived.err(),
-        Err(panic) => Some(Violation {
-            invariant: "no assertion fails",
-            detail: message(&*panic),
-        }),
-    };
+    if options.proxies {
+        let mut world = proxies::World::new(seed, options);
+        return Outcome {
+            seed,
+            violation: violation(|| world.live()),
+            steps: world.steps,
+            simulated: Duration::from_micros(world.now),
+            faults: world.faults,
+            placed: world.placed,
+            ..Outcome::default()
+        };
+    }
+    let mut world = World::new(seed, options);
     Outcome {
         seed,
-        violation,
+        violation: violation(|| world.live()),
         steps: world.steps,
         simulated: Duration::from_micros(world.now),
         members: world.plan.members,
@@ -132,6 +149,16 @@ pub fn run(seed: u64, options: Options) -> Outcome {
         placed: world.agents_placed(),
         settings: world.settings_changed(),
         joins: world.fleet.joins.admitted(),
+    }
+}
+
+fn violation(live: impl FnOnce() -> Check) -> Option<Violation> {
+    match catch_unwind(AssertUnwindSafe(live)) {
+        Ok(lived) => lived.err(),
+        Err(panic) => Some(Violation {
+            invariant: "no assertion fails",
+            detail: message(&*panic),
+        }),
     }
 }
 

@@ -39,6 +39,9 @@ struct Args {
     /// Give every world confds, and operators who change settings
     #[arg(long, conflicts_with = "fleet")]
     agents: bool,
+    /// Run a confd and its proxy without a store, while the proxy starts and stops and settings are invalid
+    #[arg(long, conflicts_with_all = ["fleet", "agents"])]
+    proxies: bool,
     /// Print a line per run
     #[arg(long)]
     verbose: bool,
@@ -56,17 +59,19 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let default_hook = std::panic::take_hook();
-    let fleet = if args.fleet {
-        " --fleet"
-    } else if args.agents {
-        " --agents"
-    } else {
-        ""
+    let options = Options {
+        bug,
+        trace: args.trace,
+        blind: args.blind,
+        fleet: args.fleet,
+        agents: args.agents,
+        proxies: args.proxies,
     };
+    let default_hook = std::panic::take_hook();
+    let kind = options.flag();
     std::panic::set_hook(Box::new(move |panic| {
         println!(
-            "seed {}: a panic\n  replay: simulate --seed {0}{fleet} --trace",
+            "seed {}: a panic\n  replay: simulate --seed {0}{kind} --trace",
             current_seed()
         );
         default_hook(panic);
@@ -74,13 +79,6 @@ fn main() -> ExitCode {
     if args.hunt {
         return hunt(args.seeds.unwrap_or(SEEDS));
     }
-    let options = Options {
-        bug,
-        trace: args.trace,
-        blind: args.blind,
-        fleet: args.fleet,
-        agents: args.agents,
-    };
     let began = Instant::now();
     let outcomes = match (args.seed, args.minutes) {
         (Some(seed), _) => vec![run(seed, options)],
