@@ -1,10 +1,11 @@
-//! A custom template drops an instance whose process has ended, although no registrator deletes its record.
+//! A custom template drops an instance whose process has ended, although no registrator deletes its record. As a container's
+//! first process, confd reaps orphans.
 
 use std::process::Command;
 
 use agent::process::run_name;
 use end_to_end::process::Process;
-use end_to_end::programs;
+use end_to_end::{programs, wait};
 use serde_json::{Value, json};
 
 use super::init::{record, run};
@@ -93,4 +94,29 @@ fn a_hidden_process_counts_as_running() {
     let output = confd.output().expect("confd runs");
     assert!(output.status.success(), "{output:?}");
     lists(&fixture, "1;2;");
+}
+
+#[test]
+fn as_the_first_process_confd_reaps_what_a_reload_command_leaves_behind() {
+    let fixture = Fixture::new(muster());
+    // The orphan logs its own id. It stays in /proc until it is reaped, which the second orphan waits for.
+    let script = "sh -c 'echo $$ > orphan' &\n\
+                  (until [ -s orphan ] && [ ! -e /proc/$(cat orphan) ]; do sleep 0.1; done; echo reaped > log) >/dev/null 2>&1 &\n\
+                  exec true\n";
+    fixture
+        .confdir
+        .write("reload", &format!("cd \"$(dirname \"$0\")\"\n{script}"));
+    let more = format!(
+        "reload_cmd: exec sh {}/reload",
+        fixture.confdir.path().display()
+    );
+    fixture.confdir.add("app", "/app", "text", &more);
+    let mut confd = programs::as_root("unshare");
+    confd.args(["--pid", "--mount-proc", "--kill-child", MUSTER]);
+    let _confd = Process::spawn("confd", confd.args(fixture.agent().command().get_args()));
+    wait::until("the orphan to be reaped", wait::LONG, || {
+        (fixture.log() == "reaped\n")
+            .then_some(())
+            .ok_or_else(String::new)
+    });
 }

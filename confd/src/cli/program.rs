@@ -89,7 +89,12 @@ pub async fn run(
         let serving = async {
             match child {
                 Some(child) => serve_with_exec(&agent, child, inbox, &mut signals).await,
-                None => serve(&agent, &mut signals).await,
+                None => tokio::select! {
+                    // Completes on a shutdown signal.
+                    () = serve(&agent, &mut signals) => {}
+                    // Never completes. A `reload_cmd` may leave a child behind.
+                    () = supervisor::reap_orphans() => {}
+                },
             }
         };
         tokio::select! {
