@@ -158,11 +158,12 @@ arm64: ## build for arm64, and test the disk formats and a route under qemu
 
 # Selects muster's features too, so that the build of the tests is reused.
 .PHONY: simulate
-simulate: ## simulate faults of stores and fleets (SEEDS=100)
+simulate: ## simulate faults of stores, fleets and proxies (SEEDS=100)
 	@$(DEPS) build
 	cargo build --quiet -p muster -p sim --bin simulate
 	target/debug/simulate --seeds $(or $(SEEDS),100)
 	target/debug/simulate --fleet --seeds $(or $(SEEDS),100)
+	target/debug/simulate --proxies --seeds $(or $(SEEDS),100)
 
 .PHONY: random
 random: ## run seeded operations and faults on a real fleet (SEED=1, MINUTES=10)

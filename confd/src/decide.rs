@@ -10,6 +10,7 @@ pub mod defaults;
 pub mod for_each;
 pub mod format;
 pub mod guard;
+mod held_back;
 pub mod listing;
 mod numbers;
 pub mod output;

@@ -40,7 +40,7 @@ impl Fixture {
     }
 
     #[track_caller]
-    fn prints(&self, words: &str, parts: &[&str]) {
+    pub(super) fn prints(&self, words: &str, parts: &[&str]) {
         let output = self.muster_command(words).output().expect("muster runs");
         let text = String::from_utf8_lossy(&output.stdout);
         assert!(parts.iter().all(|part| text.contains(part)), "{output:?}");
@@ -67,7 +67,7 @@ fn start(template: &str, more: &str) -> (Fixture, Agent, Agent) {
     });
     fixture.confdir.add("app", "/services/", template, more);
     let confd = fixture.agent().started();
-    fixture.await_status(r#""state":"current""#);
+    fixture.await_status(r#""succeeded":"#);
     (fixture, registrator, confd)
 }
 

@@ -213,11 +213,13 @@ fn resource(resource: &Resource, proxy: Option<agent::Proxy>) -> agent::Resource
             step: stale.step.to_owned(),
             message: agent::line(&stale.problem.message),
             since: Some(format_millis(stale.since_unix_ms)),
+            instances_current: stale.instances_current,
         }),
         (None, Some(fault)) => Some(Failure {
             step: "load".to_owned(),
             message: agent::line(&fault.message),
             since: None,
+            instances_current: false,
         }),
         (None, None) => None,
     };
@@ -295,6 +297,7 @@ mod tests {
         let mut stale = of("b", Phase::Working);
         stale.stale = Some(Stale {
             over_limit: false,
+            instances_current: false,
             is_advisory: false,
             step: "check",
             problem: Problem {

@@ -171,6 +171,7 @@ mod tests {
             succeeded_unix_ms: Some(1),
             stale: Some(status::Stale {
                 over_limit: false,
+                instances_current: false,
                 is_advisory: false,
                 step: "render",
                 problem: status::Problem {

@@ -4,6 +4,7 @@
 //! and the status server share one dedicated thread: a change passes through three tasks, and waking another thread for
 //! each would cost more than their work.
 
+mod absent_services;
 pub(crate) mod additions;
 mod certificates;
 mod config_watcher;
@@ -44,6 +45,7 @@ use store_client::mirror::{Event, FeedStatus, KeyRange};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+use self::absent_services::AbsentServices;
 use self::additions::AdditionWatch;
 use self::certificates::CertificateWatch;
 use self::config_watcher::ConfigWatcher;
@@ -103,6 +105,7 @@ struct Runner {
     /// `None` without custom templates, and until the store has been read.
     processes: Option<Processes>,
     supervised: Supervised,
+    absent_services: AbsentServices,
     certificates: CertificateWatch,
     relay: RelayWatch,
     additions: Option<AdditionWatch>,
@@ -161,6 +164,7 @@ impl Runner {
             old_workers: None,
             trial: Trial::new(seed(started_unix), orders),
             supervised: Supervised::new(exec.as_ref()),
+            absent_services: AbsentServices::default(),
             machine,
             jobs: Jobs::new(
                 Arc::new(disk::OsDisk),
@@ -246,6 +250,11 @@ impl Runner {
                     self.follow_service();
                     self.step(Input::Tick, &mut effects);
                 }
+                // A result stays in its task.
+                Some((driver, age)) = self.absent_services.appeared() => {
+                    self.machine.service_appeared(self.now(), &driver, age);
+                    self.step(Input::Tick, &mut effects);
+                }
                 // Only observes.
                 () = saved_keys::changed(&mut self.saved) => self.saved_changed(&mut effects),
                 // A change stays pending until received.
@@ -303,8 +312,10 @@ impl Runner {
     fn perform(&mut self, effects: &mut Vec<Effect>) {
         self.hold_restart();
         for effect in effects.drain(..) {
-            if let Effect::Render { name, snapshot, .. } = &effect {
-                self.save_keys(name, snapshot);
+            match &effect {
+                Effect::Render { name, snapshot, .. } => self.save_keys(name, snapshot),
+                Effect::AwaitService { driver } => self.absent_services.watch(driver.clone()),
+                _ => {}
             }
             self.jobs.perform(effect);
         }
@@ -378,6 +389,10 @@ impl Runner {
         let (snapshot, manifest) = (self.machine.snapshot(), self.machine.manifest());
         let compiled_resources = self.instances.expand(snapshot, manifest);
         self.jobs.load(&compiled_resources);
+        self.absent_services.retain(|driver| {
+            let mut all = self.jobs.compiled_resources();
+            all.any(|compiled| compiled.resource.reload.as_ref() == Some(driver))
+        });
         self.retain_listeners(&compiled_resources);
         self.ask_for_ports();
         self.list_settings();

@@ -140,6 +140,9 @@ pub struct Stale {
     /// The render exceeded a limit.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub over_limit: bool,
+    /// The file keeps its last accepted template and settings, and has the current instances.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub instances_current: bool,
     /// The failure does not count for `--stale-max`.
     #[serde(skip)]
     pub is_advisory: bool,
@@ -228,6 +231,18 @@ impl Status {
             Kind::Gauge,
             "1 while the last pass failed",
             per_resource(|r| u64::from(r.stale.is_some())),
+        );
+        text.labelled(
+            "confd_resource_settings_held_back",
+            Kind::Gauge,
+            "1 while a stale file has its last accepted settings and the current instances",
+            per_resource(|r| {
+                u64::from(
+                    r.stale
+                        .as_ref()
+                        .is_some_and(|stale| stale.instances_current),
+                )
+            }),
         );
         let stale = self.resources.iter().filter_map(|resource| {
             let step = resource.stale.as_ref()?.step;
@@ -355,6 +370,7 @@ mod tests {
             succeeded_unix_ms: Some(1_500),
             stale: Some(Stale {
                 over_limit: false,
+                instances_current: false,
                 is_advisory: false,
                 step: "check",
                 problem: Problem {

@@ -25,11 +25,12 @@ use store_client::mirror::{Event, Snapshot};
 pub use self::durations::Durations;
 pub use self::effect::Effect;
 use self::exec::Exec;
-pub use self::fault::Fault;
+pub use self::fault::{Absence, Fault};
 use self::groups::{Groups, Reload};
 pub use self::last_good::{LastGood, LastGoodFiles};
 pub(crate) use self::proposal::Values;
 use self::reconciler::{Next, Outcome, Peers, Reconciler};
+pub(crate) use self::report::ABSENT;
 pub use self::report::{Phase, Relaying, Report, Routing, Step};
 use crate::decide::plan::{Generation, Manifest};
 use crate::decide::resource::Resource;
@@ -148,7 +149,8 @@ pub enum Input {
 ///                                                   idle, retry with backoff                     idle, until something changes
 /// ```
 /// The old file stays in place until a checked new one replaces it. A pass is level-triggered: it renders the newest
-/// snapshot, compares the result with the current state and performs the missing steps.
+/// snapshot, compares the result with the current state and performs the missing steps. After a failure, a second pass keeps
+/// the instances current (`reconciler/fallback.rs`).
 #[derive(Debug)]
 pub struct Machine {
     options: Options,
@@ -269,6 +271,7 @@ impl Machine {
             .ok_or_else(|| format!("there is no resource {name:?}"))?;
         let pass = self.passes + 1;
         let (good, restore) = reconciler.start_rollback(pass, to, &self.manifest)?;
+        reconciler.forget_accepted();
         self.passes = pass;
         effects.push(restore);
         Ok(good)
@@ -422,6 +425,13 @@ impl Machine {
     ) {
         self.record_verification(now, name, pass, done, effects);
         let mut ended = vec![(name.to_owned(), pass)];
+        if matches!(done, Done::Reloaded(Err(fault)) if fault.absence.is_some())
+            && !self.options.once
+        {
+            let reconciler = self.reconcilers.get(name);
+            let driver = reconciler.and_then(|reconciler| reconciler.resource().reload.clone());
+            effects.extend(driver.map(|driver| Effect::AwaitService { driver }));
+        }
         if let Done::Reloaded(_) = done {
             ended.extend(self.groups.finish(name));
             let started = self
@@ -477,7 +487,7 @@ impl Machine {
             false => reconciler.on_abandoned_done(now, pass),
         };
         let Some(next) = next else { return };
-        for text in reconciler.culprits.take_news() {
+        for text in reconciler.take_news() {
             let name = name.clone();
             effects.push(Effect::Warn { name, text });
         }
@@ -583,13 +593,10 @@ impl Machine {
             };
             free -= 1;
             self.passes += 1;
-            reconciler.start_pass(now, self.passes, snapshot.revision());
-            effects.push(Effect::Render {
-                name,
-                pass: self.passes,
-                snapshot: snapshot.clone(),
-                left_out: Arc::new(reconciler.culprits.left_out()),
-            });
+            let fallback = reconciler.start_fallback(now, self.passes, snapshot);
+            effects.push(
+                fallback.unwrap_or_else(|| reconciler.start_pass(now, self.passes, snapshot)),
+            );
         }
     }
 }

@@ -52,6 +52,7 @@ pub(super) fn loaded(name: &str, words: &[&str]) -> LoadedResource {
             "reload" => text.push_str("reload_cmd: reload {{dest}}\n"),
             "shared" => text.push_str("reload_cmd: reload\n"),
             "waiting" => text.push_str("reload_cmd: pkill -HUP app; sleep 8\n"),
+            "driver" => text.push_str("reload: {driver: signal, pid_file: /pid}\n"),
             "verify" => text.push_str("verify_cmd: verify\n"),
             "forward" => text.push_str("rollback: false\n"),
             "hasty" => text.push_str("quiet_min: 0\n"),
@@ -159,6 +160,24 @@ impl Script {
                 self.keys.clear();
                 String::new()
             }
+            "appeared" => {
+                let driver = loaded("any", &["driver"]).resource.reload.clone().unwrap();
+                let age = rest
+                    .first()
+                    .map(|age| syntax::duration::parse(age).unwrap());
+                self.agent.service_appeared(self.now, &driver, age);
+                self.step(Input::Tick)
+            }
+            "propose" | "withdraw" => {
+                let values = if *verb == "propose" {
+                    Values::Proposed
+                } else {
+                    Values::Stored
+                };
+                let names = [rest[0].to_owned()];
+                self.agent.render_again(self.now, names.iter(), values);
+                String::new()
+            }
             "pause" => format!("at rest: {}\n", self.agent.pause(|_| true)),
             "last-good" => format!("{:?}\n", self.agent.last_good_files().unwrap().resources),
             "resources" => {
@@ -225,6 +244,9 @@ impl Script {
                     if let Some(fault) = &report.load_fault {
                         write!(out, " load({})", fault.message).unwrap();
                     }
+                    if report.has_current_instances {
+                        out.push_str(" instances-current");
+                    }
                     if report.would_change {
                         out.push_str(" would-change");
                     }
@@ -241,12 +263,20 @@ impl Script {
                 let result = |head: &str| match head {
                     "ok" | "created" => Ok(()),
                     "unheard" => Err(fault("away").unheard()),
+                    "absent" | "absent-fine" => Err(fault("absent").absent(head != "absent")),
+                    "other" => Err(fault("other")),
                     _ => Err(fault("boom")),
                 };
                 let done = match step {
                     "rendered" => {
                         let mut reads = ReadSet::default();
-                        rest[2..].iter().for_each(|path| reads.record_key(path));
+                        for path in &rest[2..] {
+                            if path.ends_with('/') {
+                                reads.record_tree(path);
+                            } else {
+                                reads.record_key(path);
+                            }
+                        }
                         let result = match head {
                             "fault" | "waits" => Err(fault("boom")),
                             text => Ok(Arc::from(text.as_bytes())),
@@ -295,9 +325,18 @@ impl Script {
                     name,
                     pass,
                     snapshot,
+                    accepted,
                     ..
                 } => {
-                    writeln!(out, "render {name} at revision {}", snapshot.revision()).unwrap();
+                    write!(out, "render {name} at revision {}", snapshot.revision()).unwrap();
+                    if let Some(version) = accepted {
+                        write!(out, " with version {version:?} and").unwrap();
+                        for (key, value) in snapshot.values() {
+                            write!(out, " {}={}", key.escape_ascii(), value.escape_ascii())
+                                .unwrap();
+                        }
+                    }
+                    out.push('\n');
                     self.passes.insert(name, pass);
                 }
                 Effect::Stage { name, text, .. } => {
@@ -341,7 +380,9 @@ impl Script {
                 Effect::Save { .. } => writeln!(out, "save").unwrap(),
                 Effect::Start => writeln!(out, "start").unwrap(),
                 Effect::Revive => writeln!(out, "revive").unwrap(),
-                Effect::Probe { .. } | Effect::Warn { .. } => panic!("no render has routes"),
+                Effect::AwaitService { .. } => writeln!(out, "await the service").unwrap(),
+                Effect::Warn { name, .. } => writeln!(out, "warn {name}").unwrap(),
+                Effect::Probe { .. } => panic!("no render has routes"),
             }
         }
         if let Some(due) = self.agent.next_deadline() {
@@ -635,6 +676,7 @@ impl World {
             Effect::Compare { .. }
             | Effect::Probe { .. }
             | Effect::Warn { .. }
+            | Effect::AwaitService { .. }
             | Effect::Revive
             | Effect::Start => {
                 panic!("not in this mode")

@@ -248,6 +248,7 @@ impl Participant {
             if !is_over {
                 return None;
             }
+            machine.keep_proposal();
             self.part = None;
         }
         let offer = self.offer.as_ref().filter(|offer| !offer.order.written)?;

@@ -50,6 +50,8 @@ pub struct Files {
     pub(crate) delay_max: Duration,
     /// The last pass has left an older file in use.
     pub(crate) is_stuck: bool,
+    /// That file has the current instances nevertheless.
+    pub(crate) has_current_instances: bool,
     /// It failed because the service does not run.
     pub(crate) is_down: bool,
     /// The records of a stuck `running` that the store no longer has at that address.
@@ -76,7 +78,8 @@ impl File {
 impl Files {
     /// Asks the keys, because a template that fails may never get to its records.
     pub(crate) fn find_deleted(&mut self, keys: &Snapshot) {
-        let Some(running) = self.running.as_ref().filter(|_| self.is_stuck) else {
+        let is_frozen = self.is_stuck && !self.has_current_instances;
+        let Some(running) = self.running.as_ref().filter(|_| is_frozen) else {
             return;
         };
         for (key, old) in &running.read.records {
@@ -192,6 +195,12 @@ impl Files {
         servers.retain(|address, mention| *mention == Mention::Server && !known.contains(address));
         servers.into_keys().take(GONE_MAX).collect()
     }
+}
+
+/// Whether a file that confd has not rendered gives addresses to a proxy.
+pub(crate) fn has_servers(on_disk: &[u8]) -> bool {
+    let mut mentions = mentions(on_disk).into_values();
+    mentions.any(|mention| mention == Mention::Server)
 }
 
 fn is_server(word: &str) -> bool {

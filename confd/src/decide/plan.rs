@@ -317,6 +317,22 @@ impl Manifest {
         true
     }
 
+    /// The content that the service was last confirmed to run on.
+    pub fn newest_target(&self, dest: &Path) -> Option<ContentHash> {
+        Some(self.record(dest)?.good.last()?.hash)
+    }
+
+    /// Like [`Self::confirm`], but other content stays marked bad.
+    pub fn confirm_fallback(&mut self, dest: &Path, content: ContentHash, revision: i64) -> bool {
+        let bad = self
+            .records
+            .get_mut(dest)
+            .and_then(|record| record.bad.take());
+        let is_new = self.confirm(dest, content, revision);
+        self.records.entry(dest.to_owned()).or_default().bad = bad;
+        is_new
+    }
+
     /// Removes content from the rollback targets, because no copy of it is kept.
     pub fn remove_target(&mut self, dest: &Path, content: ContentHash) {
         if let Some(record) = self.records.get_mut(dest) {

@@ -17,7 +17,7 @@ pub enum Driver {
         pid_file: PathBuf,
         /// Name without `SIG`.
         signal: String,
-        /// A missing PID file counts as success: a service that starts later reads the new file anyway.
+        /// A missing or empty PID file is no error. The reload is sent when the service appears.
         may_be_absent: bool,
     },
     /// `systemctl <action> <unit>`, and the unit must be active afterwards.
@@ -42,7 +42,7 @@ pub enum Driver {
     HaproxyMaster {
         /// The master's socket (`-S`).
         socket: PathBuf,
-        /// A missing socket counts as success.
+        /// A socket on which nothing listens is no error. The reload is sent when haproxy appears.
         may_be_absent: bool,
     },
     /// haproxy's runtime API for changes of server lines; anything else is a reload over the master socket or by
@@ -66,7 +66,7 @@ pub struct NginxSettings {
     /// Whether confd retires the old workers as soon as the new ones run, 100 ms before the master would, and runs the check only
     /// if they do not appear.
     pub is_fast: bool,
-    /// A missing or empty PID file counts as success, after the check.
+    /// A missing or empty PID file is no error. The file is checked at once, and the reload is sent when nginx appears.
     pub may_be_absent: bool,
 }
 

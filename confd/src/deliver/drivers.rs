@@ -3,6 +3,7 @@
 
 mod containers;
 mod exec;
+mod handlers;
 mod haproxy;
 mod http;
 mod in_flight;
@@ -11,6 +12,7 @@ mod peers;
 mod process;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 pub(crate) use self::containers::container_warnings;
 pub(crate) use self::exec::Running;
@@ -39,20 +41,25 @@ pub(crate) async fn reload(
     }
 }
 
-/// Whether the driver has `absent: fine`, and its service does not run.
-pub(crate) async fn is_absent(driver: &Driver) -> bool {
-    match driver {
-        Driver::Signal {
-            pid_file,
-            may_be_absent: true,
-            ..
-        } => process::is_blank(pid_file),
-        Driver::Nginx(settings) => settings.may_be_absent && process::is_blank(&settings.pid_file),
-        Driver::HaproxyMaster {
-            socket,
-            may_be_absent: true,
-        } => haproxy::is_absent(socket).await,
-        _ => false,
+/// Waits until the service that a reload has found absent runs. Returns its age if the reload would restart it.
+pub(crate) async fn await_service(driver: Driver) -> Option<Duration> {
+    loop {
+        tokio::time::sleep(ABSENT_POLL_INTERVAL).await;
+        match &driver {
+            Driver::Signal {
+                pid_file, signal, ..
+            } if !process::is_absent(pid_file) => {
+                signal_number(signal).filter(|signal| handlers::is_restart(*signal))?;
+                return process::age(process::read_pid(pid_file).ok()?);
+            }
+            Driver::Nginx(nginx) if !process::is_absent(&nginx.pid_file) => return None,
+            Driver::HaproxyMaster { socket, .. }
+            | Driver::HaproxyRuntime {
+                master: Some(socket),
+                ..
+            } if !haproxy::is_absent(socket).await => return None,
+            _ => {}
+        }
     }
 }
 
@@ -61,19 +68,25 @@ async fn perform(
     driver: &Driver,
     running: Option<Arc<[u8]>>,
 ) -> Result<(), Fault> {
+    let limit = resource.reload_cmd_timeout;
     match driver {
         Driver::Signal {
-            pid_file, signal, ..
-        } => process::signal(pid_file, signal).map(drop),
+            pid_file,
+            signal,
+            may_be_absent,
+        } => process::signal_when_ready(pid_file, signal, *may_be_absent, limit).await,
         Driver::Systemd { unit, action } => process::systemd(unit, action, resource).await,
         Driver::Docker {
             label,
             action,
             socket,
-        } => http::docker(label, action, socket).await,
+        } => http::docker(label, action, socket, limit).await,
         Driver::Http { url, method } => http::request(method, url).await.map(drop),
         Driver::Nginx(settings) => process::nginx(settings, resource).await,
-        Driver::HaproxyMaster { socket, .. } => haproxy::reload_master(socket).await,
+        Driver::HaproxyMaster {
+            socket,
+            may_be_absent,
+        } => haproxy::reload_master(socket, *may_be_absent).await,
         Driver::HaproxyRuntime { socket, master } => {
             let Err(reason) = haproxy::apply_at_runtime(resource, socket, running.as_deref()).await
             else {
@@ -81,10 +94,9 @@ async fn perform(
             };
             tracing::info!(resource = resource.name, "reload needed: {reason}");
             match (master, &resource.reload_cmd) {
-                (Some(master), _) => haproxy::reload_master(master).await,
+                (Some(master), _) => haproxy::reload_master(master, false).await,
                 (None, Some(command)) => {
                     let command = command::expand(command, &resource.dest, &resource.dest);
-                    let limit = resource.reload_cmd_timeout;
                     Ok(command::run("reload_cmd", &command, limit).await?)
                 }
                 // Unreachable: parsing rejects such a resource.
@@ -162,7 +174,10 @@ pub(crate) async fn fetch(url: &str) -> Result<String, Fault> {
 const DISPLAY_CHARS_MAX: usize = 80;
 
 /// Poll interval while a service reloads. 20 ms is about the time that new workers need to start.
-const POLL_INTERVAL: std::time::Duration = std::time::Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Poll interval for a service that does not run, which may last for days. For up to this long, the service runs on the file
+/// that it has read at its start.
+const ABSENT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 fn fault(message: impl Into<String>) -> Fault {
     Fault::new(message)

@@ -26,14 +26,8 @@ impl From<CommandError> for Fault {
 impl From<TemplateError> for Fault {
     fn from(error: TemplateError) -> Self {
         Self {
-            message: chain(&error),
-            hint: error.hint(),
-            location: Some(Box::new(error.location)),
-            is_inconclusive: false,
-            is_unheard: false,
-            is_over_limit: false,
-            is_advisory: false,
-            is_exit: false,
+            location: Some(Box::new(error.location.clone())),
+            ..Self::new(chain(&error)).maybe_hint(error.hint())
         }
     }
 }

@@ -2,6 +2,7 @@
 //! recorded. The functions match those of confd's key store, including edge cases.
 
 mod optional;
+mod scope;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,9 +11,11 @@ use bytes::Bytes;
 use catalog::record::Record;
 use catalog::route::lock;
 use catalog::table::Table;
-use store_client::mirror::{KeyRange, KeyState, Snapshot};
+use store_client::mirror::{KeyState, Snapshot};
 
 pub(crate) use self::optional::optional_path;
+pub use self::scope::{Scope, UNLISTED, UNREAD, unread_marker};
+use self::scope::{below, clean, overlap};
 use crate::render::engine::Host;
 use crate::render::glob::{Glob, GlobError};
 use crate::render::instances::InstancesRead;
@@ -22,163 +25,6 @@ use crate::render::reach::Reach;
 use crate::render::reads::{HttpsRead, ReadSet};
 use crate::render::relayed::Way;
 pub use crate::routing::Registration;
-
-/// Marker key: the snapshot has some named key spaces, but the default space has not been read yet. A named space is
-/// marked as read by a key equal to its name.
-pub const UNREAD: &str = "()";
-
-/// The marker key for a prefix that its backend has not delivered yet.
-pub fn unread_marker(key_prefix: &str) -> String {
-    format!("{UNREAD}{key_prefix}")
-}
-
-/// Value of an [`unread_marker`] marker: the path itself is known to hold no key, but the keys below it could not be listed.
-pub const UNLISTED: &str = "unlisted";
-
-/// Selects the keys that a resource can read and maps them to paths.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Scope {
-    /// The key space, which is prepended to every key; empty for the default space.
-    space: String,
-    /// Stripped from keys; empty or like `/production`, without a slash at the end.
-    prefix: String,
-    /// Paths relative to the prefix, like `/services`; the root is empty.
-    keys: Vec<String>,
-    /// The store ranges that cover `keys`.
-    ranges: Vec<KeyRange>,
-    /// Whether `keys` match as string prefixes, so that `/a` also matches `/ab`.
-    matches_prefixes: bool,
-}
-
-impl Scope {
-    /// Takes the resource's `prefix` and `keys`; no keys give an empty view. A key with a trailing slash selects only
-    /// the keys below it, so a user with read access to just that prefix can watch it.
-    pub fn new(prefix: &str, keys: &[String]) -> Self {
-        Self::in_space("", prefix, keys)
-    }
-
-    /// Like [`Scope::new`], in the key space `space`; empty for the default space.
-    pub fn in_space(space: &str, prefix: &str, keys: &[String]) -> Self {
-        let prefix = format!("{space}{}", clean(prefix));
-        let range = |key: &String| {
-            let slash = if key.ends_with('/') { "/" } else { "" };
-            KeyRange::tree(&format!("{prefix}{}{slash}", clean(key)))
-        };
-        Self {
-            space: space.to_owned(),
-            ranges: keys.iter().map(range).collect(),
-            keys: keys.iter().map(|key| clean(key)).collect(),
-            prefix,
-            matches_prefixes: false,
-        }
-    }
-
-    /// Like [`Scope::in_space`], but `keys` match as string prefixes, as in the original's env and file backends.
-    pub fn from_prefixes(space: &str, prefix: &str, keys: &[String]) -> Self {
-        let scope = Self::in_space(space, prefix, keys);
-        let ranges = scope.keys.iter().map(|key| {
-            let key_prefix = format!("{}{key}", scope.prefix);
-            KeyRange::prefix(
-                match key.is_empty() {
-                    true => format!("{key_prefix}/"),
-                    false => key_prefix,
-                }
-                .as_bytes(),
-            )
-        });
-        Self {
-            ranges: ranges.collect(),
-            matches_prefixes: true,
-            ..scope
-        }
-    }
-
-    /// The ranges of the store that the view needs.
-    pub fn ranges(&self) -> Vec<KeyRange> {
-        self.ranges.clone()
-    }
-
-    /// Whether the view may have keys below this path.
-    pub(crate) fn reaches_below(&self, path: &str) -> bool {
-        let wanted = KeyRange::prefix(format!("{}{path}/", self.prefix).as_bytes());
-        self.ranges.iter().any(|range| overlap(range, &wanted))
-    }
-
-    /// Whether the backends have been read completely, so that a key missing from the snapshot does not exist.
-    pub fn is_read(&self, snapshot: &Snapshot) -> bool {
-        self.may_render(snapshot) && self.missing(snapshot).next().is_none()
-    }
-
-    /// Like [`Scope::is_read`], but tolerates paths that could not be listed; see [`Scope::unlisted`].
-    pub fn may_render(&self, snapshot: &Snapshot) -> bool {
-        let exists = match self.space.is_empty() {
-            true => snapshot.get(UNREAD.as_bytes()).is_none(),
-            false => snapshot.get(self.space.as_bytes()).is_some(),
-        };
-        exists && self.missing(snapshot).all(|(_, is_unlisted)| is_unlisted)
-    }
-
-    /// The paths whose contents are unknown. A render that reads below one of them must be discarded.
-    pub fn unlisted(&self, snapshot: &Snapshot) -> Vec<String> {
-        // A path above the prefix hides the whole view.
-        let path = |(key, _): (String, bool)| {
-            key.strip_prefix(&self.prefix)
-                .unwrap_or_default()
-                .to_owned()
-        };
-        self.missing(snapshot).map(path).collect()
-    }
-
-    /// The unread prefixes in the view, each with whether only its listing is missing.
-    fn missing(&self, snapshot: &Snapshot) -> impl Iterator<Item = (String, bool)> {
-        let marks = format!("{}{UNREAD}", self.space);
-        let all = snapshot.prefix(marks.as_bytes()).map(|(mark, entry)| {
-            let key_prefix = String::from_utf8_lossy(&mark[marks.len()..]);
-            (
-                format!("{}{key_prefix}", self.space),
-                entry.value == UNLISTED,
-            )
-        });
-        Vec::from_iter(all).into_iter().filter(|(key_prefix, _)| {
-            let missing = KeyRange::prefix(key_prefix.as_bytes());
-            self.ranges.iter().any(|range| overlap(range, &missing))
-        })
-    }
-
-    /// Maps a store key to its path in the view; `None` if it is out of scope or not UTF-8.
-    pub fn path<'a>(&self, key: &'a [u8]) -> Option<&'a str> {
-        let path = std::str::from_utf8(key)
-            .ok()?
-            .strip_prefix(self.prefix.as_str())?;
-        let is_selected = |key: &String| match self.matches_prefixes {
-            true => path.starts_with(key.as_str()),
-            false => below(key, path).is_some(),
-        };
-        let is_visible = path.starts_with('/') && self.keys.iter().any(is_selected);
-        is_visible.then_some(path)
-    }
-}
-
-/// Whether two ranges overlap.
-fn overlap(one: &KeyRange, other: &KeyRange) -> bool {
-    let starts_before_end =
-        |a: &KeyRange, b: &KeyRange| b.end.as_ref().is_none_or(|end| a.start < *end);
-    starts_before_end(one, other) && starts_before_end(other, one)
-}
-
-/// Normalizes a path to one leading slash and no trailing slash; the root becomes empty.
-fn clean(path: &str) -> String {
-    path.split('/')
-        .filter(|name| !name.is_empty())
-        .flat_map(|name| ["/", name])
-        .collect()
-}
-
-/// Strips `directory` from `path`: empty for the directory itself, like `/x` below it, `None` outside it.
-fn below<'a>(directory: &str, path: &'a str) -> Option<&'a str> {
-    let rest = path.strip_prefix(directory)?;
-    (rest.is_empty() || rest.starts_with('/')).then_some(rest)
-}
 
 /// A key and its value.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -79,6 +79,14 @@ pub enum Bug {
     JoinUnguarded,
     /// A peer is reported as down when its connection is reset, without an attempt to reconnect.
     ResetIsCrash,
+    /// A reload counts as done if the proxy does not run, although the proxy may be starting.
+    AbsenceIsSuccess,
+    /// A proxy that does not run counts as having rejected each new file.
+    AbsenceIsRejection,
+    /// While a setting is invalid, instances leave the file, and none is added.
+    FallbackOnlyRemoves,
+    /// While a setting is invalid, new services and routes are rendered with the older keys.
+    FallbackHasNewServices,
 }
 
 impl Bug {
@@ -90,6 +98,17 @@ impl Bug {
                 | Self::LeaverDeletedAtOnce
                 | Self::GoneBeforeWrite
                 | Self::JoinUnguarded
+        )
+    }
+
+    /// Whether it is a mistake of the shell in `proxies/shell.rs`.
+    pub(crate) const fn is_of_proxies(self) -> bool {
+        matches!(
+            self,
+            Self::AbsenceIsSuccess
+                | Self::AbsenceIsRejection
+                | Self::FallbackOnlyRemoves
+                | Self::FallbackHasNewServices
         )
     }
 
@@ -108,7 +127,7 @@ impl Bug {
 }
 
 /// All of them.
-pub const ALL: [Bug; 34] = [
+pub const ALL: [Bug; 38] = [
     Bug::AckBeforeDurable,
     Bug::ThenBeforeSync,
     Bug::SyncCoversLater,
@@ -143,4 +162,8 @@ pub const ALL: [Bug; 34] = [
     Bug::GoneBeforeWrite,
     Bug::JoinUnguarded,
     Bug::ResetIsCrash,
+    Bug::AbsenceIsSuccess,
+    Bug::AbsenceIsRejection,
+    Bug::FallbackOnlyRemoves,
+    Bug::FallbackHasNewServices,
 ];

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use confd::decide::agent::{Done, Effect};
 
 use self::inputs::{Inputs, Setup, UPSTREAMS};
-use self::proxy::Proxy;
+use self::proxy::{Proxy, check_file};
 use self::shell::Shell;
 use crate::clock::Time;
 use crate::invariants::Check;
@@ -151,8 +151,12 @@ impl World {
             39 => self.start_confd(),
             _ => {}
         }
-        if self.inputs.is_valid() {
-            let serving = self.inputs.content().services();
+        // confd may accept a file in which a service has no instance. That service is new when it returns.
+        let on_disk = self.shell.disk.get(UPSTREAMS);
+        if self.inputs.are_upstreams_valid()
+            || on_disk.is_some_and(|file| check_file(file).is_err())
+        {
+            let serving = self.inputs.content.services();
             if let Some(known) = &mut self.known {
                 known.retain(|service| serving.contains(service));
             }
@@ -172,6 +176,7 @@ impl World {
         if self.proxy.appear(start) {
             self.trace(format_args!("the proxy is reachable"));
             self.note_event();
+            self.look_for_proxy();
         }
     }
 
@@ -180,13 +185,16 @@ impl World {
         let Some(on_disk) = self.shell.disk.get(UPSTREAMS) else {
             return Ok(());
         };
-        if self.shell.running_steps > 0 {
+        if !self.shell.is_at_rest() {
             return Ok(());
         }
-        let (file, current) = (Content::parse(on_disk), self.inputs.content());
+        let (file, current) = (Content::parse(on_disk), &self.inputs.content);
         let (calm, is_valid) = (self.now - self.disturbed_at, self.inputs.is_valid());
-        if is_valid && file == current && self.proxy.loaded() == Some(&self.shell.disk) {
+        if is_valid && file == *current && self.shell.is_confirmed() {
             self.known = Some(file.services());
+        } else if let Some(known) = self.known.as_mut().filter(|_| check_file(on_disk).is_err()) {
+            // Without a check or a running proxy, confd cannot know that this file is invalid.
+            known.retain(|service| file.services().contains(service));
         }
         // A confd that has started with the error has no accepted inputs, so its files are frozen.
         if self.known.is_none() && !is_valid {
@@ -203,7 +211,7 @@ impl World {
         };
         followed::dropped(&file, &self.shell.rendered)?;
         if calm >= RENDER_WITHIN && !is_valid {
-            followed::current(&file, &current, known)?;
+            followed::current(&file, current, known)?;
         }
         Ok(())
     }

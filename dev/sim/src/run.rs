@@ -117,7 +117,7 @@ impl Outcome {
 #[must_use]
 pub fn run(seed: u64, options: Options) -> Outcome {
     CURRENT.set(seed);
-    if options.proxies {
+    if options.proxies || options.bug.is_some_and(Bug::is_of_proxies) {
         let mut world = proxies::World::new(seed, options);
         return Outcome {
             seed,

@@ -23,6 +23,37 @@ fn a_hundred_seeds_of_fleets_pass() {
 }
 
 #[test]
+fn a_hundred_seeds_of_proxies_pass() {
+    simulate(&["--proxies"]);
+}
+
+#[test]
+fn each_invariant_of_a_proxy_finds_its_bug() {
+    for (bug, invariant) in [
+        (Bug::AbsenceIsSuccess, "a reload is due until it is done"),
+        (
+            Bug::AbsenceIsRejection,
+            "no dropped instance stays in the file",
+        ),
+        (Bug::FallbackOnlyRemoves, "a failure holds back no instance"),
+        (
+            Bug::FallbackHasNewServices,
+            "nothing new is published with older keys",
+        ),
+    ] {
+        let options = Options {
+            bug: Some(bug),
+            ..Options::default()
+        };
+        let mut violations = (1..=SEEDS_TO_FIND).filter_map(|seed| run(seed, options).violation);
+        assert!(
+            violations.any(|found| found.invariant == invariant),
+            "{bug:?}"
+        );
+    }
+}
+
+#[test]
 fn sound_worlds_keep_every_promise() {
     let mut registrations = 0;
     for seed in 1..=10 {

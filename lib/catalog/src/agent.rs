@@ -460,6 +460,9 @@ pub struct Failure {
     /// Start of the failure, RFC 3339; absent if the resource failed to load.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<String>,
+    /// The file keeps its last accepted template and settings, and has the current instances. Version 0.6 never sets it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub instances_current: bool,
 }
 
 impl Agent {

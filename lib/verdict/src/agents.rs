@@ -57,7 +57,12 @@ fn failing_file(
         // An operator has asked for the older file.
         return note(&format!("{name}: {message}"));
     }
-    let note = note(&format!("{name} fails to {step}: {message}"));
+    let mut note = note(&format!("{name} fails to {step}: {message}"));
+    let mut hint = "the proxy keeps its old addresses until you fix that error";
+    if failure.instances_current {
+        note.text += "; its instances are current";
+        hint = "new settings, services and routes wait until you fix that error, and a restart of confd would freeze the file";
+    }
     let listing = confd.listings.get(name);
     let kind = if resource.proxy.is_some() {
         // The findings of its routes have the same kind and subject, so they are one incident.
@@ -67,7 +72,6 @@ fn failing_file(
     } else {
         return note;
     };
-    let hint = "the proxy keeps its old addresses until you fix that error";
     Finding::warning(note.check, note.text, hint).about(kind, format!("{}/{name}", confd.node))
 }
 

@@ -381,6 +381,7 @@ mod tests {
             let stale = status::Stale {
                 step: "restore",
                 over_limit: false,
+                instances_current: false,
                 is_advisory: false,
                 problem: status::Problem {
                     message: "manual rollback".into(),

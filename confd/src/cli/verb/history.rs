@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::daemon::run::requests::{self, RollbackRequest};
 use crate::daemon::run::{copies, services};
-use crate::decide::agent::Fault;
+use crate::decide::agent::{Absence, Fault};
 use crate::decide::for_each;
 use crate::decide::plan::Manifest;
 use crate::deliver::disk::OsDisk;
@@ -218,10 +218,17 @@ async fn roll_back_offline(
         generation.hash,
         || {},
     )?;
-    services::reload(&compiled.resource, None).await.0?;
+    let is_absent = match services::reload(&compiled.resource, None).await.0 {
+        Ok(()) => false,
+        Err(fault) if fault.absence == Some(Absence::Accepted) => true,
+        Err(fault) => return Err(fault),
+    };
     services::verify(&compiled.resource).await.0?;
     manifest.roll_back(dest, bad, generation, true);
     manifest.set_bad_version(dest, compiled.version);
+    if is_absent {
+        manifest.mark_unconfirmed(dest);
+    }
     save(&manifest)?;
     Ok(format!("rolled back to generation {}", generation.number))
 }

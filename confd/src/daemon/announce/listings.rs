@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use catalog::agent::{CONTENTS_MAX, Listing};
 
 use crate::daemon::status::Status;
-use crate::decide::listing::{Files, Reload};
+use crate::decide::listing::{Files, Reload, has_servers};
 use crate::deliver::drivers;
 
 /// After a signal or a command, the old workers accept requests until the proxy has read its file. nginx needs about
@@ -78,10 +78,12 @@ impl Tracked {
         self.listing = listing;
         self.listing.contents = files.contents();
         if files.is_stuck
+            && !files.has_current_instances
             && files.running.is_none()
             && let Ok(Ok(on_disk)) = tokio::task::spawn_blocking(|| std::fs::read(dest)).await
         {
             self.listing.gone = files.gone_from(&on_disk);
+            self.listing.is_frozen_proxy |= has_servers(&on_disk);
         }
         let first = || match &files.reload {
             Reload::Driver(driver) if driver.is_for_proxy() => Count::DueAt(Instant::now()),

@@ -171,7 +171,8 @@ impl Runner {
         let (routing, before) = (report.routing?, watch.saved.clone());
         let tried = &routing.read.additions.good;
         if let Some((step, fault, _)) = report.stale {
-            (step == Step::Reload && !fault.is_unheard && !fault.is_inconclusive).then_some(())?;
+            let may_be_innocent = fault.is_unheard || fault.is_shared || fault.is_inconclusive;
+            (step == Step::Reload && !may_be_innocent).then_some(())?;
             let stamp = watch.found.borrow().0;
             if std::mem::replace(&mut watch.saved.refused_at, stamp) != stamp {
                 watch.saved.refused.clear();

@@ -1,8 +1,9 @@
 //! Runs the machine's effects without blocking the agent's task, and collects their results.
 //!
 //! Templates and file operations use the blocking pool; commands and drivers are spawned as tasks. Each pass keeps the
-//! version of the resource that it started with. `steps.rs` has one method per effect.
+//! version of the resource that it started with. `steps.rs` has one method per effect, and `log.rs` logs the results.
 
+mod log;
 mod steps;
 mod storage;
 
@@ -17,12 +18,12 @@ use self::storage::Storage;
 use super::listeners::Delivery;
 use super::redact_output::redact;
 use super::render_timer::{GRACE_MIN, PassTimer};
-use super::services::{ABSENT, ONLY_SIGNALLED, Outcome};
+use super::services::Outcome;
 use super::staging;
 use super::template_time::TemplateTimes;
 use super::versions::Versions;
 use super::writer::{Subject, Writer};
-use crate::decide::agent::{Done, Effect, Fault, Output, Replaced};
+use crate::decide::agent::{Done, Effect, Fault};
 use crate::decide::resource::Resource;
 use crate::deliver::disk::Disk;
 use crate::deliver::drivers::Includes;
@@ -60,6 +61,8 @@ struct Job {
     compiled: CompiledResource,
     /// Kept after the render only to redact secrets in printed diffs, or to search for rejected routes.
     snapshot: Option<Snapshot>,
+    /// For a fallback pass: the version and the keys that it renders. Their secrets may no longer be in the store.
+    accepted: Option<(CompiledResource, Snapshot)>,
     /// A search must see the additions that the render saw.
     globals: Arc<Globals>,
     /// Passes on to the next job.
@@ -235,8 +238,10 @@ impl Jobs {
         self.running_steps -= 1;
         self.record_render_time(&finished);
         if let Some(job) = self.jobs.get_mut(&finished.name) {
-            self.versions
-                .record_render(&finished.name, &finished.done, &mut job.compiled);
+            if job.accepted.is_none() {
+                self.versions
+                    .record_render(&finished.name, &finished.done, &mut job.compiled);
+            }
             if let Done::Rendered(output) | Done::RenderedOlder(output, _) = &mut finished.done
                 && let Some(routes) = &mut output.reads.routes
             {
@@ -263,7 +268,8 @@ impl Jobs {
                 pass,
                 snapshot,
                 left_out,
-            } => self.render(name, pass, snapshot, left_out),
+                accepted,
+            } => self.render(name, pass, snapshot, left_out, accepted),
             Effect::Probe {
                 name,
                 pass,
@@ -304,6 +310,8 @@ impl Jobs {
                 retained,
             } => self.save_copy(name, content, retained),
             Effect::Discard { name } => self.discard(&name),
+            // `absent_services.rs` performs it.
+            Effect::AwaitService { .. } => {}
             Effect::Start => self.start_service(),
             Effect::Revive => self.exec.iter().for_each(Link::revive),
             Effect::Save { manifest } => {
@@ -319,123 +327,15 @@ impl Jobs {
         if let Some(compiled) = self.versions.newest(&finished.name) {
             redact(&mut finished.done, &mut finished.output, compiled, keys);
         }
-    }
-
-    pub(super) fn log(&mut self, finished: &StepResult) {
-        let resource = &finished.name;
-        let is_only_answer = self.answer_checks.remove(&finished.pass);
-        let restored = match self.planned_restores.remove(&finished.pass) {
-            true => "rollback: restored an earlier file",
-            false => "the service rejected the new file: restored the last good one",
-        };
-        let (step, fault) = match &finished.done {
-            Done::Rendered(Output {
-                waits_for: Some(key),
-                ..
-            }) => {
-                tracing::warn!(%resource, "key {key} does not exist: the file stays as it is");
-                return;
-            }
-            Done::Rendered(Output {
-                result: Err(fault), ..
-            }) => ("render", fault),
-            Done::RenderedOlder(_, fault) => ("render", &**fault),
-            Done::Staged(Err(fault)) | Done::Compared(Err(fault)) => ("stage", fault),
-            Done::Checked(Err(fault)) => ("check", fault),
-            Done::Replaced(Err(fault)) => ("replace", fault),
-            Done::Reloaded(Err(fault)) => ("reload", fault),
-            Done::Verified(Err(fault)) => ("verify", fault),
-            Done::Restored(Err(fault)) | Done::Withdrawn(Err(fault)) => ("restore", fault),
-            Done::Rendered(output) => {
-                let before = self.notes.remove(resource).unwrap_or_default();
-                let notes: BTreeSet<String> = output.notes.iter().cloned().collect();
-                for note in notes.difference(&before) {
-                    tracing::warn!(%resource, "{note}");
-                }
-                self.notes
-                    .extend((!notes.is_empty()).then(|| (resource.clone(), notes)));
-                return;
-            }
-            Done::Replaced(Ok(Replaced { notes, .. })) => {
-                let dest = self
-                    .resource(resource)
-                    .map(|resource| resource.dest.display().to_string());
-                tracing::info!(%resource, dest, reload = self.missing_reload(resource), "file replaced");
-                for note in notes {
-                    tracing::warn!(%resource, "{note}");
-                }
-                return;
-            }
-            Done::Reloaded(Ok(())) if finished.output == ABSENT => return log_absence(resource),
-            Done::Reloaded(Ok(())) => {
-                tracing::info!(%resource, not_checked = self.not_checked(finished), "reloaded");
-                return self.log_reload_warnings(finished);
-            }
-            Done::Verified(Ok(())) if is_only_answer => {
-                tracing::info!(%resource, "the program answers");
-                return;
-            }
-            Done::Verified(Ok(())) => {
-                tracing::info!(%resource, "verified");
-                return;
-            }
-            Done::Superseded => {
-                let elapsed = finished.elapsed;
-                tracing::warn!(%resource, "cancelled a render after {elapsed:.1?} because its input has changed");
-                return;
-            }
-            Done::Withdrawn(Ok(())) => {
-                tracing::warn!(%resource, "the service rejected the new file: removed it, as there is no earlier one");
-                return;
-            }
-            Done::Restored(Ok(true)) => return,
-            Done::Restored(Ok(false)) => {
-                tracing::warn!(%resource, "{restored}");
-                return;
-            }
-            Done::Staged(Ok(_))
-            | Done::Checked(Ok(()))
-            | Done::Probed(_)
-            | Done::Compared(Ok(_))
-            | Done::Started => {
-                return;
-            }
-        };
-        let output = (!finished.output.is_empty()).then_some(finished.output.as_str());
-        tracing::error!(%resource, step, hint = fault.hint.as_deref(), output, "{}", fault.message);
-    }
-
-    /// What a successful reload leaves open.
-    fn not_checked(&self, finished: &StepResult) -> Option<&'static str> {
-        let resource = self.resource(&finished.name)?;
-        let only_signals = match &resource.reload {
-            Some(driver) => driver.only_signals(),
-            None if resource.has_reload() => !resource.has_reload_script(),
-            None => finished.output == ONLY_SIGNALLED,
-        };
-        (only_signals && !resource.is_verified())
-            .then_some("whether the service took the file after the signal")
-    }
-
-    /// A forgotten `reload` is no error, because many programs read their files again by themselves.
-    fn missing_reload(&self, name: &str) -> Option<&'static str> {
-        (!self.resource(name)?.has_reload() && self.exec.is_none()).then_some("none is configured")
-    }
-
-    fn log_reload_warnings(&mut self, finished: &StepResult) {
-        if finished.output.is_empty() && self.reload_warnings.is_empty() {
-            return;
+        let job = self.jobs.get(&finished.name);
+        if let Some((compiled, keys)) = job.and_then(|job| job.accepted.as_ref()) {
+            redact(
+                &mut finished.done,
+                &mut finished.output,
+                compiled,
+                Some(keys),
+            );
         }
-        let Some(group) = self.resource(&finished.name).and_then(|one| one.group()) else {
-            return;
-        };
-        let before = self.reload_warnings.remove(&group).unwrap_or_default();
-        let warnings: Vec<String> = finished.output.lines().map(str::to_owned).collect();
-        for warning in warnings.iter().filter(|one| !before.contains(one)) {
-            tracing::warn!(resource = %finished.name, "{warning}");
-        }
-        self.reload_warnings
-            .extend((!warnings.is_empty()).then_some((group, warnings)));
     }
 
     /// The warnings about the services of the current resources.
@@ -517,8 +417,4 @@ fn run_timed(name: String, pass: u64, work: impl FnOnce() -> (Done, Vec<Staged>)
         staged,
         elapsed: started.elapsed(),
     }
-}
-
-fn log_absence(resource: &str) {
-    tracing::info!(%resource, "{ABSENT}");
 }

@@ -130,7 +130,7 @@ impl Runner {
     /// Call this after each step of a pass.
     pub(super) fn follow_pass(&self, name: &str) {
         if let Some((delivery, is_applied)) =
-            (self.relay.delivery.as_ref()).zip(self.machine.is_applied(name))
+            (self.relay.delivery.as_ref()).zip(self.machine.runs_last_render(name))
         {
             delivery.relay.pass_ended(name, is_applied);
         }

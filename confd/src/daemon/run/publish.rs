@@ -133,6 +133,7 @@ impl Runner {
             stale: report.stale.map(|(step, fault, since)| status::Stale {
                 step: step.as_str(),
                 over_limit: fault.is_over_limit,
+                instances_current: report.has_current_instances,
                 is_advisory: fault.is_advisory,
                 problem: problem(fault),
                 since_unix_ms: unix_ms(since),

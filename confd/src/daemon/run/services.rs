@@ -34,8 +34,6 @@ async fn run(setting: &'static str, command: &str, limit: Duration) -> Outcome {
 
 /// The output of [`reload_exec`] if it could only send a signal.
 pub(super) const ONLY_SIGNALLED: &str = "only signalled";
-/// The output of [`reload`] if there was no service to reload.
-pub(super) const ABSENT: &str = "the service does not run, and will read the file when it starts";
 
 const DONE: Outcome = (Ok(()), String::new());
 
@@ -157,20 +155,10 @@ fn link_set(resource: &Resource, staged: &[Staged], folder: &Path) -> std::io::R
 /// Reloads the service; `running` is the content that it is confirmed to run on.
 pub(crate) async fn reload(resource: &Resource, running: Option<Arc<[u8]>>) -> Outcome {
     match (&resource.reload, &resource.reload_cmd) {
-        (Some(driver), _) => {
-            let is_absent = drivers::is_absent(driver).await;
-            // The driver for nginx also checks the file.
-            let result = match is_absent && !matches!(driver, Driver::Nginx(_)) {
-                true => Ok(()),
-                false => drivers::reload(resource, driver, running).await,
-            };
-            let output = if is_absent && result.is_ok() {
-                ABSENT
-            } else {
-                ""
-            };
-            (result, output.to_owned())
-        }
+        (Some(driver), _) => (
+            drivers::reload(resource, driver, running).await,
+            String::new(),
+        ),
         (None, Some(command)) => {
             // The staged file is in place by now, so both names mean the destination.
             let command = command::expand(command, &resource.dest, &resource.dest);
@@ -232,12 +220,9 @@ pub(super) async fn reload_exec(exec: Link, limit: Duration) -> Outcome {
     let result = proof.await;
     *turn = result.is_ok().then_some(started);
     // The proxy may have rejected another resource's file, so this content is tried again.
-    let is_unheard = has_waited || later_reloads.has_changed().unwrap_or_default();
+    let is_shared = has_waited || later_reloads.has_changed().unwrap_or_default();
     (
-        result.map_err(|fault| Fault {
-            is_unheard,
-            ..fault
-        }),
+        result.map_err(|fault| Fault { is_shared, ..fault }),
         String::new(),
     )
 }

@@ -10,7 +10,11 @@ use super::template_time::TemplateTimes;
 use crate::decide::agent::Done;
 use crate::deliver::disk::Disk;
 use crate::render::engine::Globals;
+use crate::render::hash::ContentHash;
 use crate::settings::confdir::{CompiledResource, CompiledResources};
+
+/// One version for each of the ten rollback targets, for the file in place, and for a failing edit.
+const EARLIER_MAX: usize = 12;
 
 /// The versions of all resources that parse.
 #[derive(Default)]
@@ -18,6 +22,8 @@ pub(super) struct Versions {
     newest: BTreeMap<String, CompiledResource>,
     /// The versions that last rendered successfully.
     active: BTreeMap<String, CompiledResource>,
+    /// The versions that a fallback pass may ask for, the most recently rendered one last.
+    earlier: BTreeMap<String, Vec<CompiledResource>>,
 }
 
 impl Versions {
@@ -30,6 +36,8 @@ impl Versions {
         self.newest
             .retain(|name, _| compiled_resources.contains_key(name));
         self.active
+            .retain(|name, _| compiled_resources.contains_key(name));
+        self.earlier
             .retain(|name, _| compiled_resources.contains_key(name));
         let valid = compiled_resources
             .iter()
@@ -54,6 +62,27 @@ impl Versions {
         active.filter(|compiled| newest != Some(compiled.version))
     }
 
+    /// An earlier version, for a fallback pass.
+    pub(super) fn accepted(
+        &mut self,
+        name: &str,
+        version: ContentHash,
+    ) -> Option<CompiledResource> {
+        let mut earlier = self.earlier.get(name)?.iter();
+        let found = earlier
+            .find(|compiled| compiled.version == version)?
+            .clone();
+        self.remember(name, &found);
+        Some(found)
+    }
+
+    fn remember(&mut self, name: &str, compiled: &CompiledResource) {
+        let earlier = self.earlier.entry(name.to_owned()).or_default();
+        earlier.retain(|known| known.version != compiled.version);
+        earlier.drain(..earlier.len().saturating_sub(EARLIER_MAX - 1));
+        earlier.push(compiled.clone());
+    }
+
     /// All versions whose keys must be watched.
     pub(super) fn all(&self) -> impl Iterator<Item = &CompiledResource> {
         let older = self.newest.keys().filter_map(|name| self.older(name));
@@ -65,6 +94,7 @@ impl Versions {
         match (done, self.active.get(name)) {
             (Done::Rendered(output), _) if output.result.is_ok() => {
                 self.active.insert(name.to_owned(), tried.clone());
+                self.remember(name, tried);
             }
             (Done::RenderedOlder(..), Some(older)) => *tried = older.clone(),
             _ => {}

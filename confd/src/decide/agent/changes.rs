@@ -6,6 +6,7 @@ use bytes::Bytes;
 use store_client::mirror::{Change, KeyState, Snapshot};
 
 use super::Machine;
+use crate::decide::reload::Driver;
 
 impl Machine {
     /// Makes each resource render again and compare the result with its file, as after `--interval`.
@@ -26,6 +27,16 @@ impl Machine {
     pub fn relay_changed(&mut self, now: Duration) {
         for reconciler in self.reconcilers.values_mut() {
             reconciler.on_relay_changed(now);
+        }
+    }
+
+    /// Answers [`super::Effect::AwaitService`]. `age` is that of a service that the reload would restart.
+    pub fn service_appeared(&mut self, now: Duration, driver: &Driver, age: Option<Duration>) {
+        let started = age.and_then(|age| now.checked_sub(age));
+        for reconciler in self.reconcilers.values_mut() {
+            if reconciler.resource().reload.as_ref() == Some(driver) {
+                reconciler.service_appeared(now, started);
+            }
         }
     }
 
@@ -57,6 +68,12 @@ impl Machine {
     pub fn is_applied(&self, name: &str) -> Option<bool> {
         let reconciler = self.reconcilers.get(name)?;
         (!reconciler.is_busy()).then(|| reconciler.is_applied())
+    }
+
+    /// Like [`Self::is_applied`], but the last render may be a fallback.
+    pub fn runs_last_render(&self, name: &str) -> Option<bool> {
+        let reconciler = self.reconcilers.get(name)?;
+        (!reconciler.is_busy()).then(|| reconciler.runs_last_render())
     }
 
     /// The keys of the current snapshot that are missing from `listing`, as deletions.

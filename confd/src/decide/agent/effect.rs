@@ -7,6 +7,7 @@ use std::sync::Arc;
 use store_client::mirror::Snapshot;
 
 use crate::decide::plan::Manifest;
+use crate::decide::reload::Driver;
 use crate::render::hash::ContentHash;
 use crate::render::left_out::LeftOut;
 
@@ -20,6 +21,8 @@ pub enum Effect {
         pass: u64,
         snapshot: Snapshot,
         left_out: Arc<LeftOut>,
+        /// Render this earlier version instead. The other steps of the pass use the version of the previous pass.
+        accepted: Option<ContentHash>,
     },
     /// Render the pass's snapshot without these routes and check the result. No staged file remains.
     Probe {
@@ -53,6 +56,8 @@ pub enum Effect {
         /// The content that the service was confirmed to run on before.
         running: Option<ContentHash>,
     },
+    /// Call [`super::Machine::service_appeared`] once the driver's service runs.
+    AwaitService { driver: Driver },
     /// Verify that the service runs on the file.
     Verify { name: String, pass: u64 },
     /// Verify that the `--exec` service works after its start. The result is `Done::Verified`.

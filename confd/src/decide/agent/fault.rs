@@ -16,12 +16,24 @@ pub struct Fault {
     pub is_inconclusive: bool,
     /// The service was not reached, so it has not seen the content.
     pub is_unheard: bool,
+    /// Set if that is because the service does not run, and the driver can tell when it appears.
+    pub absence: Option<Absence>,
+    /// The reload has overlapped with that of another resource, whose file may be the cause.
+    pub is_shared: bool,
     /// A render exceeded a limit or was cancelled.
     pub is_over_limit: bool,
     /// The `--exec` service has exited.
     pub is_exit: bool,
     /// The check may also fail for a service that works, so it withholds no readiness.
     pub is_advisory: bool,
+}
+
+/// What the resource makes of a service that does not run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Absence {
+    /// The driver has `absent: fine`.
+    Accepted,
+    Reported,
 }
 
 impl Fault {
@@ -32,6 +44,8 @@ impl Fault {
             location: None,
             is_inconclusive: false,
             is_unheard: false,
+            absence: None,
+            is_shared: false,
             is_over_limit: false,
             is_exit: false,
             is_advisory: false,
@@ -50,6 +64,20 @@ impl Fault {
         Self {
             is_unheard: true,
             ..self
+        }
+    }
+
+    /// Marks the error of a service that does not run.
+    #[must_use]
+    pub fn absent(self, is_accepted: bool) -> Self {
+        let absence = if is_accepted {
+            Absence::Accepted
+        } else {
+            Absence::Reported
+        };
+        Self {
+            absence: Some(absence),
+            ..self.unheard()
         }
     }
 

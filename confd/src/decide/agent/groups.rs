@@ -131,9 +131,13 @@ impl Machine {
     pub(super) fn start_group_reloads(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let reconcilers = &self.reconcilers;
         let expects_member = |group: &str, waits: &dyn Fn(&str) -> bool| {
-            reconcilers.iter().any(|(name, reconciler)| {
-                reconciler.group() == Some(group) && reconciler.may_reload_soon(now) && !waits(name)
-            })
+            let members = || {
+                let all = reconcilers.iter();
+                all.filter(|(_, reconciler)| reconciler.group() == Some(group))
+            };
+            // No other member starts beside an isolated pass.
+            !members().any(|(_, member)| member.is_isolated() && member.is_busy())
+                && members().any(|(name, member)| member.may_reload_soon(now) && !waits(name))
         };
         let earliest_reload = |group: &str| not_before(reconcilers, group);
         self.groups

@@ -168,6 +168,7 @@ impl Shop {
             Effect::Compare { .. }
             | Effect::Probe { .. }
             | Effect::Warn { .. }
+            | Effect::AwaitService { .. }
             | Effect::Revive
             | Effect::Start
             | Effect::Withdraw { .. } => {

@@ -59,6 +59,13 @@ impl Machine {
         self.passes
     }
 
+    /// Call this when the proposed values have been stored.
+    pub(crate) fn keep_proposal(&mut self) {
+        for reconciler in self.reconcilers.values_mut() {
+            reconciler.keep_proposal();
+        }
+    }
+
     /// The result of a resource's passes after number `pass`; `None` until one has ended. A resource that is gone has
     /// succeeded, as after the removal of a `for_each` file.
     pub(crate) fn result_after(&self, name: &str, pass: u64) -> Option<Result<(), String>> {
@@ -104,13 +111,20 @@ impl Machine {
         content: ContentHash,
         effects: &mut Vec<Effect>,
     ) -> bool {
-        let record = self
-            .reconcilers
-            .get(name)
-            .and_then(|one| self.manifest.record(&one.resource().dest));
+        let Some(reconciler) = self.reconcilers.get_mut(name) else {
+            return false;
+        };
+        let record = self.manifest.record(&reconciler.resource().dest);
         let number = record
             .and_then(|record| record.good.iter().find(|one| one.hash == content))
             .map(|one| one.number);
-        number.is_some() && self.start_rollback(name, number, effects).is_ok()
+        self.passes += 1;
+        let start = |_| {
+            reconciler
+                .start_rollback(self.passes, number, &self.manifest)
+                .ok()
+        };
+        let started = number.and_then(start);
+        started.map(|(_, restore)| effects.push(restore)).is_some()
     }
 }

@@ -4,8 +4,12 @@
 //! decides when a pass is due, `search.rs` looks for rejected routes, and `rollback.rs` handles content that the service rejects.
 //! `withdrawal.rs` does that for a file without earlier content, and `trial.rs` for a service that exits after the pass.
 //! `baseline.rs` undoes what proposed values have left in the manifest, and `overtaking.rs` lets a rollback pass a slow step.
+//! `absence.rs` keeps a reload due for a service that does not run, and `fallback.rs` keeps the instances current after a failure.
 
+mod absence;
 mod baseline;
+mod ending;
+mod fallback;
 mod group;
 mod overtaking;
 mod rollback;
@@ -24,9 +28,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::hash::fnv_1a;
-use store_client::mirror::ChangeKind;
+use store_client::mirror::{ChangeKind, Snapshot};
 
 use self::baseline::Baseline;
+use self::fallback::Fallback;
 pub(super) use self::group::Peers;
 use self::overtaking::Abandoned;
 use self::rollback::{Rollback, RollbackPolicy};
@@ -39,7 +44,7 @@ use self::trial::Trial;
 use self::version::Versions;
 use self::withdrawal::{FirstFile, Withdrawal};
 use super::report::Step;
-use super::{Done, Effect, Fault, LoadedResource, Options, Output};
+use super::{Done, Effect, LoadedResource, Options, Output};
 use crate::decide::culprits::{Culprits, Search};
 use crate::decide::plan::{Failures, Manifest, Plan};
 use crate::decide::resource::Resource;
@@ -75,6 +80,11 @@ pub(super) struct Reconciler {
     /// The next pass compares with the disk even if the content is settled or was rolled back.
     force_compare: bool,
     rollback_policy: RollbackPolicy,
+    /// The error with which the service has failed on the old content too, until it accepts any content.
+    old_content_error: Option<String>,
+    /// When the last reload found that the service does not run.
+    absent_at: Option<Duration>,
+    fallback: Fallback,
     first_file: FirstFile,
     trial: Option<Trial>,
     baseline: Option<Baseline>,
@@ -145,6 +155,9 @@ impl Reconciler {
             settled: None,
             force_compare: true,
             rollback_policy: RollbackPolicy::Allowed,
+            old_content_error: None,
+            absent_at: None,
+            fallback: Fallback::default(),
             first_file: FirstFile::No,
             trial: None,
             baseline: None,
@@ -184,11 +197,16 @@ impl Reconciler {
         if self.is_busy() || self.versions.waits_for_keys || is_finished {
             return None;
         }
-        self.schedule.due()
+        let not_before = self.schedule.not_before.unwrap_or_default();
+        let fallback = self.fallback.due().map(|due| due.max(not_before));
+        fallback.or(self.schedule.due())
     }
 
-    /// Starts a pass; the caller emits [`Effect::Render`].
-    pub(super) fn start_pass(&mut self, now: Duration, pass: u64, revision: i64) {
+    /// Starts an ordinary pass.
+    pub(super) fn start_pass(&mut self, now: Duration, pass: u64, keys: &Snapshot) -> Effect {
+        if self.schedule.is_resync_requested {
+            self.fallback.forget_rejection();
+        }
         if self.schedule.is_resync_due(now) {
             self.force_compare = true;
             self.culprits.expire();
@@ -199,7 +217,8 @@ impl Reconciler {
         };
         self.schedule.pass_started(now);
         self.pass = pass;
-        self.revision = revision;
+        self.revision = keys.revision();
+        self.fallback.observe_keys(keys);
         self.state = PassState::Rendering {
             since: now,
             candidate: self.versions.pending.clone(),
@@ -208,10 +227,37 @@ impl Reconciler {
         // Makes `on_key_changed` buffer changes during the first render too.
         self.reads.get_or_insert_default();
         self.status.counts.passes += 1;
+        Effect::Render {
+            name: self.name.clone(),
+            pass,
+            snapshot: keys.clone(),
+            left_out: Arc::new(self.culprits.left_out()),
+            accepted: None,
+        }
     }
 
-    /// Advances the pass with the result of its current step. The pass ends unless the handler starts another step.
+    /// Advances the pass with the result of its current step.
     pub(super) fn on_step_done(
+        &mut self,
+        now: Duration,
+        done: Done,
+        peers: Peers,
+        manifest: &mut Manifest,
+    ) -> Next {
+        if let Done::Reloaded(result) = &done {
+            let absence = result.as_ref().err().and_then(|fault| fault.absence);
+            self.absent_at = absence.map(|_| now);
+        }
+        let was_idle = matches!(self.state, PassState::Idle);
+        let next = self.advance(now, done, peers, manifest);
+        if !was_idle && matches!(self.state, PassState::Idle) {
+            self.end_pass(now, manifest);
+        }
+        next
+    }
+
+    /// The pass ends unless the handler starts another step.
+    fn advance(
         &mut self,
         now: Duration,
         done: Done,
@@ -301,8 +347,7 @@ impl Reconciler {
                 self.rollback_succeeded(now, rollback, manifest)
             }
             (ReloadingRestored(rollback), Done::Reloaded(Err(fault))) => {
-                self.keep_fatal_out(&rollback, manifest);
-                self.rollback_failed(now, rollback, fault, peers, manifest)
+                self.on_restored_unloaded(now, rollback, fault, peers, manifest)
             }
             (VerifyingRestored(rollback), Done::Verified(Err(fault))) => {
                 self.on_restored_unverified(now, rollback, fault, peers, manifest)
@@ -334,13 +379,17 @@ impl Reconciler {
         buffered: &[(String, ChangeKind)],
         manifest: &mut Manifest,
     ) -> Next {
-        let reads = self.reads.insert(output.reads);
         if buffered
             .iter()
-            .any(|(path, kind)| reads.matches(path, *kind))
+            .any(|(path, kind)| output.reads.matches(path, *kind))
         {
             self.schedule.debounce(now);
         }
+        if self.fallback.is_running() {
+            return self.on_fallback_rendered(now, output, manifest);
+        }
+        let reads = self.reads.insert(output.reads);
+        let instances = reads.instances.clone();
         let claimed = reads
             .routes
             .as_mut()
@@ -366,7 +415,8 @@ impl Reconciler {
             .widened(routes.map(|read| read.wider.clone()).unwrap_or_default());
         let hash = ContentHash::of(&text);
         self.schedule.attempt(Some(hash));
-        self.record_file(hash, &text);
+        self.fallback.content = Some(hash);
+        self.record_file(hash, &text, instances);
         if self.options.noop {
             let (name, pass) = self.enter(PassState::Comparing);
             return Next::Perform(Effect::Compare { name, pass, text });
@@ -379,6 +429,10 @@ impl Reconciler {
         }
         if manifest.is_bad(&self.resource().dest, hash) {
             return self.keep_rolled_back(now, hash, manifest);
+        }
+        if self.is_rejected(hash, manifest) {
+            self.end_rolled_back(now);
+            return Next::Nothing;
         }
         if self.settled == Some(hash) && !self.force_compare {
             self.succeed(now);
@@ -409,6 +463,7 @@ impl Reconciler {
     fn replace(&mut self, hash: ContentHash, manifest: &mut Manifest) -> Next {
         self.settled = None;
         self.exec.read_at_start = false;
+        self.fallback.is_current &= self.fallback.is_running();
         let running = self.running(manifest);
         let dest = &self.resource().dest;
         let applied = manifest.record(dest).and_then(|record| record.applied);
@@ -463,88 +518,5 @@ impl Reconciler {
         }
         let (name, pass) = self.enter(PassState::Verifying(hash));
         Next::Perform(Effect::Verify { name, pass })
-    }
-
-    /// Ends the pass: the content is on disk and the service, if any, runs on it.
-    fn settle(&mut self, now: Duration, hash: ContentHash, manifest: &mut Manifest) -> Next {
-        self.begin_trial(now, hash, manifest);
-        self.first_file = FirstFile::No;
-        self.settled = Some(hash);
-        self.force_compare = false;
-        self.rollback_policy = RollbackPolicy::Allowed;
-        self.exec.read_at_start = false;
-        self.succeed(now);
-        let dest = &self.resource().dest;
-        if self.resource().is_removed() {
-            manifest.remove(dest);
-            return Next::Save;
-        }
-        let is_new = manifest.confirm(dest, hash, self.revision);
-        if !self.has_service() {
-            manifest.remove_target(dest, hash);
-        }
-        let owner_changed = self.record_owner(manifest);
-        match () {
-            () if is_new && self.has_service() => Next::SaveCopyAndManifest(hash),
-            () if owner_changed => Next::Save,
-            () => Next::Nothing,
-        }
-    }
-
-    /// Records which `for_each` resource owns the file. Returns whether the manifest changed.
-    fn record_owner(&self, manifest: &mut Manifest) -> bool {
-        let Resource {
-            dest,
-            expanded_from,
-            ..
-        } = self.resource();
-        expanded_from
-            .as_ref()
-            .is_some_and(|owner| manifest.set_owner(dest, owner))
-    }
-
-    fn succeed(&mut self, now: Duration) {
-        self.status.outcome = Some(Outcome::Succeeded);
-        self.status.last_success = Some((now, self.revision));
-        self.status.succeeded_pass = self.pass;
-        self.end_without_failure(now);
-    }
-
-    fn fail(&mut self, now: Duration, step: Step, fault: Fault) -> Next {
-        self.end_with_failure();
-        self.status.mark_stale(now, step, fault);
-        if !self.options.once {
-            let delay = self.schedule.count_failure();
-            let reads_host = self.reads.as_ref().is_some_and(ReadSet::depends_on_host);
-            if step == Step::Render && !reads_host {
-                // The same keys would fail the same way: wait for a change, a new template or the resync.
-                self.schedule.plan_resync(now, &self.options);
-            } else {
-                self.schedule.retry_at = Some(now + delay);
-            }
-        }
-        match step {
-            Step::Check | Step::Replace => Next::Perform(Effect::Discard {
-                name: self.name.clone(),
-            }),
-            _ => Next::Nothing,
-        }
-    }
-
-    fn end_without_failure(&mut self, now: Duration) {
-        self.isolated = false;
-        self.status.stale = None;
-        self.status.file_applied();
-        self.culprits.accepted();
-        self.schedule.reset_backoff();
-        self.schedule.plan_resync(now, &self.options);
-    }
-
-    fn end_with_failure(&mut self) {
-        self.isolated = false;
-        // The next pass must look at the disk again.
-        self.settled = None;
-        self.status.counts.failed += 1;
-        self.status.outcome = Some(Outcome::Failed);
     }
 }

@@ -12,11 +12,14 @@ use crate::decide::reload::Driver;
 use crate::render::reads::RoutesRead;
 use crate::render::relayed::RelayRead;
 
+/// The note, and the line in the log, for a reload that is due.
+pub(crate) const ABSENT: &str = "the service does not run; confd reloads it when it appears";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Phase {
     /// The resource has never loaded successfully.
     Broken,
-    /// The keys have not been read yet, or the `--exec` service has not started.
+    /// The keys have not been read yet, or the service has not started.
     #[default]
     Waiting,
     /// Rendered, applied and reloaded.
@@ -121,6 +124,8 @@ pub struct Report {
     pub revision: i64,
     /// The last failed step, its error, and the time of the first failure. Cleared when a pass succeeds.
     pub stale: Option<(Step, Fault, Duration)>,
+    /// Despite that failure, the file has the current instances.
+    pub has_current_instances: bool,
     /// The reason why the newest version of the resource cannot be used.
     pub load_fault: Option<Fault>,
     /// Why the last pass ran.
@@ -176,6 +181,7 @@ impl Report {
             dest: None,
             revision: 0,
             stale: None,
+            has_current_instances: false,
             load_fault: Some(fault),
             trigger: String::new(),
             attempts: 0,

@@ -97,17 +97,26 @@ pub(super) async fn await_master(socket: &Path) -> Result<Processes, Fault> {
     }
 }
 
-/// A haproxy that has stopped leaves its socket behind. One that re-executes refuses connections only for a moment.
+/// Whether nothing listens. A haproxy that has stopped leaves its socket behind.
 pub(super) async fn is_absent(socket: &Path) -> bool {
     let is_refused = |error: std::io::Error| error.kind() == std::io::ErrorKind::ConnectionRefused;
-    !socket.exists()
-        || (await_master(socket).await.is_err()
-            && UnixStream::connect(socket).await.is_err_and(is_refused))
+    !socket.exists() || UnixStream::connect(socket).await.is_err_and(is_refused)
+}
+
+/// A master that re-executes refuses connections for a moment, so only a failure of [`await_master`] shows an absence.
+async fn running_master(socket: &Path, may_be_absent: bool) -> Result<Processes, Fault> {
+    match await_master(socket).await {
+        Err(fault) if is_absent(socket).await => Err(fault.absent(may_be_absent)),
+        found => found.map_err(Fault::unheard),
+    }
 }
 
 /// Reloads through the master and waits for its verdict or for new workers. The caller applies the timeout.
-pub(super) async fn reload_master(socket: &Path) -> Result<(), Fault> {
-    let before = await_master(socket).await.map_err(Fault::unheard)?;
+pub(super) async fn reload_master(socket: &Path, may_be_absent: bool) -> Result<(), Fault> {
+    if may_be_absent && !socket.exists() {
+        return Err(fault("haproxy is not running").absent(true));
+    }
+    let before = running_master(socket, may_be_absent).await?;
     let order = async || {
         let response = send_within(socket, "reload", Duration::MAX).await;
         Ok::<_, Fault>(parse_verdict(&response.map_err(Fault::unheard)?))
@@ -132,7 +141,14 @@ pub(super) async fn reload_master(socket: &Path) -> Result<(), Fault> {
             Verdict::Unknown => {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 // The socket is unavailable while the master re-executes.
-                let response = send_command(socket, "show proc").await.unwrap_or_default();
+                let response = match send_command(socket, "show proc").await {
+                    Err(_) if is_absent(socket).await => {
+                        // A haproxy that was stopped meanwhile has rejected nothing.
+                        running_master(socket, may_be_absent).await?;
+                        continue;
+                    }
+                    response => response.unwrap_or_default(),
+                };
                 found = infer_verdict(&before, &parse_processes(&response));
                 idle_polls += usize::from(!response.is_empty());
             }
@@ -297,7 +313,7 @@ mod tests {
         ] {
             let socket = home.path().join(name);
             let server = answering(&socket, answers);
-            let result = reload_master(&socket).await;
+            let result = reload_master(&socket, false).await;
             server.join().unwrap();
             assert_eq!(
                 result.err().map(|fault| fault.message).as_deref(),
@@ -305,7 +321,9 @@ mod tests {
                 "{name}"
             );
         }
-        let missing = reload_master(&home.path().join("none")).await.unwrap_err();
+        let missing = reload_master(&home.path().join("none"), false)
+            .await
+            .unwrap_err();
         assert!(missing.is_unheard);
         assert!(missing.hint.unwrap().contains("haproxy is running"));
     }
@@ -318,7 +336,7 @@ mod tests {
         answers.insert(1, ("reload", ""));
         answers.extend([("reload", ""), ("show proc", "# workers\n2 worker 0\n")]);
         let server = answering(&socket, answers);
-        let reloaded = tokio::time::timeout(RESPONSE_TIMEOUT, reload_master(&socket)).await;
+        let reloaded = tokio::time::timeout(RESPONSE_TIMEOUT, reload_master(&socket, false)).await;
         server.join().unwrap();
         assert_eq!(reloaded, Ok(Ok(())));
     }

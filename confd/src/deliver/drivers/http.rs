@@ -1,7 +1,7 @@
 //! Reload drivers that use HTTP: a request to the service itself, or to the Docker engine to signal containers.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use http_client::{Client, RequestError, Response, TlsFiles};
 use hyper::body::Bytes;
@@ -10,7 +10,8 @@ use hyper::{Method, Uri};
 use syntax::percent;
 use transport::dial::{Destination, Target};
 
-use super::{fault, fault_with_hint};
+use super::handlers::await_handler;
+use super::{fault, fault_with_hint, signal_number};
 use crate::decide::agent::Fault;
 use crate::decide::reload::DockerAction;
 use crate::decide::resource::socket_file;
@@ -80,7 +81,12 @@ fn unix_target(socket: &Path, authority: &str) -> Target {
 
 /// Signals or restarts every running container with the label. Finding none is not an error: a container that starts
 /// later reads the new file anyway.
-pub(super) async fn docker(label: &str, action: &DockerAction, socket: &Path) -> Result<(), Fault> {
+pub(super) async fn docker(
+    label: &str,
+    action: &DockerAction,
+    socket: &Path,
+    timeout: Duration,
+) -> Result<(), Fault> {
     let failed = |cause: String| {
         fault_with_hint(
             format!("Docker at {}: {cause}", socket.display()),
@@ -95,16 +101,26 @@ pub(super) async fn docker(label: &str, action: &DockerAction, socket: &Path) ->
     .map_err(failed)?;
     let call =
         async |method: &'static str, path: String| send(&client, method, &path, failed).await;
-    let list = call("GET", list_path(label)).await?;
+    let list = call("GET", list_path(label, true)).await?;
     let found: Vec<serde_json::Value> = serde_json::from_slice(&list.body)
         .map_err(|_| failed(format!("status {}: {}", list.status, list.excerpt())))?;
-    if found.is_empty() {
-        tracing::warn!("no running container has the label {label}");
-    }
+    let mut has_running = false;
     for container in found {
         let id = container["Id"].as_str().unwrap_or_default();
+        // The list lags behind a start, whose process may have read the old file already. An inspection waits for the start.
+        let inspected = get_json(&client, format!("/containers/{id}/json")).await;
+        let state = &inspected.unwrap_or_default()["State"];
+        if state["Status"].as_str().or(container["State"].as_str()) != Some("running") {
+            continue;
+        }
+        has_running = true;
         let path = match action {
-            DockerAction::Signal(signal) => format!("/containers/{id}/kill?signal=SIG{signal}"),
+            DockerAction::Signal(signal) => {
+                if let (Some(number), Some(age)) = (signal_number(signal), age(state)) {
+                    await_handler(number, age, timeout, || signal_masks(&client, id)).await;
+                }
+                format!("/containers/{id}/kill?signal=SIG{signal}")
+            }
             DockerAction::Restart => format!("/containers/{id}/restart"),
         };
         let response = call("POST", path).await?;
@@ -117,13 +133,41 @@ pub(super) async fn docker(label: &str, action: &DockerAction, socket: &Path) ->
             )));
         }
     }
+    if !has_running {
+        tracing::warn!("no running container has the label {label}");
+    }
     Ok(())
 }
 
-/// The request for the running containers with the label.
-fn list_path(label: &str) -> String {
-    let filters = serde_json::json!({"label": [label], "status": ["running"]}).to_string();
-    format!("/containers/json?filters={}", percent::component(&filters))
+async fn get_json(client: &Client, path: String) -> Option<serde_json::Value> {
+    let response = send(client, "GET", &path, fault).await.ok()?;
+    serde_json::from_slice(&response.body).ok()
+}
+
+/// The time since the start of the container with this state.
+fn age(state: &serde_json::Value) -> Option<Duration> {
+    let started: jiff::Timestamp = state["StartedAt"].as_str()?.parse().ok()?;
+    let since_epoch = Duration::from_millis(started.as_millisecond().try_into().ok()?);
+    Some(
+        (SystemTime::UNIX_EPOCH + since_epoch)
+            .elapsed()
+            .unwrap_or_default(),
+    )
+}
+
+/// The caught and the blocked signals of all processes in a container.
+async fn signal_masks(client: &Client, id: &str) -> Option<Vec<String>> {
+    let arguments = percent::component("-o pid,caught,blocked");
+    let mut table = get_json(client, format!("/containers/{id}/top?ps_args={arguments}")).await?;
+    let rows: Vec<Vec<String>> = serde_json::from_value(table.get_mut("Processes")?.take()).ok()?;
+    let masks = rows.into_iter().flat_map(|row| row.into_iter().skip(1));
+    Some(masks.collect())
+}
+
+/// The request for the containers with the label.
+fn list_path(label: &str, with_stopped: bool) -> String {
+    let filters = percent::component(&serde_json::json!({"label": [label]}).to_string());
+    format!("/containers/json?all={with_stopped}&filters={filters}")
 }
 
 /// The engine's descriptions of the running containers with the label; `None` if one of its answers is not there
@@ -139,7 +183,7 @@ pub(crate) async fn inspect(
         serde_json::from_slice::<serde_json::Value>(&response.body).ok()
     };
     let mut found = Vec::new();
-    for container in get(list_path(label)).await?.as_array()? {
+    for container in get(list_path(label, false)).await?.as_array()? {
         let id = container["Id"].as_str()?;
         found.push(get(format!("/containers/{id}/json")).await?);
     }
@@ -259,28 +303,48 @@ mod tests {
         let listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
         let server = std::thread::spawn(move || {
             let accept = || listener.accept().unwrap().0;
-            let list = r#"[{"Id": "abc"}, {"Id": "def"}]"#;
+            let list = r#"[{"Id": "abc", "State": "running"}, {"Id": "def", "State": "created"}, {"Id": "ghi"}]"#;
+            let started = jiff::Timestamp::now().to_string();
+            let young = serde_json::json!({"State": {"Status": "running", "StartedAt": started}});
             let answers = [
                 (200, list),
+                (403, "a proxy forbids the inspection"),
                 (204, ""),
+                (200, &young.to_string()),
+                (
+                    200,
+                    r#"{"Processes": [["7", "0000000000010002", "0000000000000000"]]}"#,
+                ),
+                (
+                    200,
+                    r#"{"Processes": [["7", "0000000000010003", "0000000000000000"]]}"#,
+                ),
                 (409, "it is not running"),
+                (200, r#"{"State": {"Status": "exited"}}"#),
                 (200, "[]"),
                 (200, list),
+                (200, &young.to_string()),
                 (500, r#"{"message": "no"}"#),
             ];
             serving(accept, &answers)
         });
         let hup = DockerAction::Signal("HUP".to_owned());
-        docker("role=lb", &hup, &socket).await.unwrap();
-        docker("role=lb", &hup, &socket).await.unwrap();
-        let error = docker("role=lb", &DockerAction::Restart, &socket)
+        docker("role=lb", &hup, &socket, RESPONSE_TIMEOUT)
+            .await
+            .unwrap();
+        docker("role=lb", &hup, &socket, RESPONSE_TIMEOUT)
+            .await
+            .unwrap();
+        let error = docker("role=lb", &DockerAction::Restart, &socket, RESPONSE_TIMEOUT)
             .await
             .unwrap_err();
         assert!(error.message.contains("status 500"), "{}", error.message);
         let asked = server.join().unwrap();
         assert!(asked[0].contains("%22label%22%3A%5B%22role%3Dlb%22%5D"));
-        assert_eq!(asked[1], "POST /containers/abc/kill?signal=SIGHUP HTTP/1.1");
-        assert_eq!(asked[2], "POST /containers/def/kill?signal=SIGHUP HTTP/1.1");
-        assert_eq!(asked[5], "POST /containers/abc/restart HTTP/1.1");
+        assert_eq!(asked[2], "POST /containers/abc/kill?signal=SIGHUP HTTP/1.1");
+        // The container that has just started gets its signal once it has a handler.
+        assert!(asked[5].starts_with("GET /containers/def/top?"));
+        assert_eq!(asked[6], "POST /containers/def/kill?signal=SIGHUP HTTP/1.1");
+        assert_eq!(asked[11], "POST /containers/abc/restart HTTP/1.1");
     }
 }

@@ -8,6 +8,7 @@ use agent::process::{Stat, all_pids, listed_children};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::time::Instant;
 
+use super::handlers::{START_MAX, await_handler, masks_of};
 use super::{POLL_INTERVAL, fault, fault_with_hint};
 use crate::decide::agent::Fault;
 use crate::decide::reload::NginxSettings;
@@ -47,8 +48,44 @@ pub(crate) fn signal_number(name: &str) -> Option<Signal> {
     })
 }
 
+/// Sends a signal to the process named in the PID file, once that process can handle it.
+pub(super) async fn signal_when_ready(
+    pid_file: &Path,
+    name: &str,
+    may_be_absent: bool,
+    timeout: Duration,
+) -> Result<(), Fault> {
+    if let (Ok(pid), Some(number)) = (read_pid(pid_file), signal_number(name))
+        && let Some(age) = age(pid)
+    {
+        await_handler(number, age, timeout, || async move { masks_of(pid) }).await;
+    }
+    let was_blank = is_blank(pid_file);
+    match signal(pid_file, name) {
+        Err(fault) if was_blank || is_absent(pid_file) => {
+            Err(fault.absent(may_be_absent && (was_blank || is_blank(pid_file))))
+        }
+        result => result.map(drop),
+    }
+}
+
+/// Whether the PID file names no running process. Invalid content does not count: it is an error of its own.
+pub(super) fn is_absent(pid_file: &Path) -> bool {
+    let has_ended = |pid: Pid| {
+        test_kill_process(pid) == Err(rustix::io::Errno::SRCH)
+            || Stat::of(pid.as_raw_nonzero().get()).is_some_and(|stat| stat.has_ended)
+    };
+    is_blank(pid_file) || read_pid(pid_file).is_ok_and(has_ended)
+}
+
+/// The time since a running process has started.
+pub(super) fn age(pid: Pid) -> Option<Duration> {
+    let stat = Stat::of(pid.as_raw_nonzero().get()).filter(|stat| !stat.has_ended)?;
+    Some(stat.started_at()?.elapsed().unwrap_or_default())
+}
+
 /// Sends a signal to the process named in the PID file.
-pub(super) fn signal(pid_file: &Path, signal: &str) -> Result<Pid, Fault> {
+fn signal(pid_file: &Path, signal: &str) -> Result<Pid, Fault> {
     let pid = read_pid(pid_file).map_err(Fault::unheard)?;
     let signal = signal_number(signal).ok_or_else(|| fault(format!("unknown signal {signal}")))?;
     kill_process(pid, signal).map_err(|error| {
@@ -66,7 +103,7 @@ pub(super) fn signal(pid_file: &Path, signal: &str) -> Result<Pid, Fault> {
 }
 
 /// Whether the PID file is missing or empty. `nginx -t` creates an empty one.
-pub(super) fn is_blank(pid_file: &Path) -> bool {
+fn is_blank(pid_file: &Path) -> bool {
     !pid_file.exists() || std::fs::metadata(pid_file).is_ok_and(|file| file.len() == 0)
 }
 
@@ -103,16 +140,12 @@ pub(super) async fn systemd(unit: &str, action: &str, resource: &Resource) -> Re
 pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Result<(), Fault> {
     let mut check = (!settings.command.is_empty()).then(|| format!("{} -t", settings.command));
     let limit = resource.check_cmd_timeout;
-    let is_absent = settings.may_be_absent && is_blank(&settings.pid_file);
-    if let Some(check) = check.take_if(|_| !settings.is_fast || is_absent) {
+    if let Some(check) = check.take_if(|_| !settings.is_fast || is_accepted_absence(settings)) {
         command::run("nginx -t", &check, limit).await?;
-    }
-    if is_absent {
-        return Ok(());
     }
     let mut master = running_master(settings).await?;
     let mut others = BTreeSet::new();
-    let mut before = children(master, &mut others).await;
+    let mut before = first_workers(master, &mut others).await;
     signal(&settings.pid_file, "HUP")?;
     let started = Instant::now();
     let (mut idle_since, mut ticks) = (started, idle_ticks(master));
@@ -129,9 +162,13 @@ pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Resu
             // nginx was restarted, possibly with the earlier file.
             master = new;
             others.clear();
-            before = children(master, &mut others).await;
+            before = first_workers(master, &mut others).await;
             signal(&settings.pid_file, "HUP")?;
             continue;
+        }
+        if !settings.is_fast && is_absent(&settings.pid_file) {
+            // An nginx that was stopped meanwhile has rejected nothing.
+            running_master(settings).await?;
         }
         let earlier = std::mem::replace(&mut ticks, idle_ticks(master));
         if ticks.is_none() || ticks != earlier {
@@ -169,6 +206,24 @@ pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Resu
     ))
 }
 
+/// Lists the master's children. nginx writes its PID file before it starts its first workers. A signal in between would be
+/// lost, and those workers would look like the result of the reload.
+async fn first_workers(master: Pid, others: &mut BTreeSet<u32>) -> Vec<Child> {
+    let (mut idle_since, mut ticks) = (Instant::now(), idle_ticks(master));
+    loop {
+        let found = children(master, others).await;
+        let earlier = std::mem::replace(&mut ticks, idle_ticks(master));
+        if ticks.is_none() || ticks != earlier {
+            idle_since = Instant::now();
+        }
+        let is_starting = age(master).is_some_and(|age| age < START_MAX);
+        if !found.is_empty() || !is_starting || idle_since.elapsed() >= OVERLAP {
+            return found;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// Waits while the master reads its file, for at most [`BUSY_WAIT_MAX`]. Listing its workers costs ten times as much as
 /// this, and a long reload needs no answer to the millisecond.
 async fn await_idle(master: Pid, started: Instant) {
@@ -194,20 +249,25 @@ async fn running_master(settings: &NginxSettings) -> Result<Pid, Fault> {
     let end = Instant::now() + RESTART_TIMEOUT;
     loop {
         match nginx_master(&settings.pid_file) {
+            Ok(master) => return Ok(master),
+            Err(fault) if is_accepted_absence(settings) => return Err(fault.absent(true)),
             Err(_) if settings.is_fast && Instant::now() < end => {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
-            found => return found.map_err(Fault::unheard),
+            Err(fault) if is_absent(&settings.pid_file) => return Err(fault.absent(false)),
+            // nginx may have appeared just now.
+            Err(_) => return nginx_master(&settings.pid_file).map_err(Fault::unheard),
         }
     }
 }
 
+fn is_accepted_absence(settings: &NginxSettings) -> bool {
+    settings.may_be_absent && is_blank(&settings.pid_file)
+}
+
 pub(crate) fn nginx_master(pid_file: &Path) -> Result<Pid, Fault> {
-    if !is_blank(pid_file) {
-        let master = read_pid(pid_file)?;
-        if test_kill_process(master) != Err(rustix::io::Errno::SRCH) {
-            return Ok(master);
-        }
+    if !is_absent(pid_file) {
+        return read_pid(pid_file);
     }
     Err(fault_with_hint(
         format!(

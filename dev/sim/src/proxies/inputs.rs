@@ -105,6 +105,8 @@ impl Setup {
 pub(super) struct Inputs {
     keys: BTreeMap<Bytes, KeyState>,
     revision: i64,
+    /// What a file should list at the last revision.
+    pub(super) content: Content,
     /// The changes since [`Self::commit`].
     changes: Vec<Change>,
     /// The hosts of each service's next instance.
@@ -126,6 +128,7 @@ impl Inputs {
         let mut inputs = Self {
             keys: BTreeMap::new(),
             revision: 1,
+            content: Content::default(),
             changes: Vec::new(),
             routes: BTreeMap::new(),
             serial: 0,
@@ -149,7 +152,11 @@ impl Inputs {
     }
 
     pub(super) fn is_valid(&self) -> bool {
-        self.edition < EDITIONS.len() - 1 && SETTINGS.iter().all(|key| !self.is_invalid(key))
+        self.are_upstreams_valid() && !self.is_invalid(SETTINGS[1])
+    }
+
+    pub(super) fn are_upstreams_valid(&self) -> bool {
+        self.edition < EDITIONS.len() - 1 && !self.is_invalid(SETTINGS[0])
     }
 
     fn is_invalid(&self, key: &str) -> bool {
@@ -157,15 +164,16 @@ impl Inputs {
         INVALID_VALUES.iter().any(|invalid| value == invalid)
     }
 
-    /// What a file should list now.
-    pub(super) fn content(&self) -> Content {
-        Content::of(self.keys.iter())
+    pub(super) fn records(&self) -> impl Iterator<Item = (&Bytes, &KeyState)> {
+        let keys = self.keys.iter();
+        keys.filter(|(key, _)| key.starts_with(b"/services/"))
     }
 
     /// Ends the revision, and returns its keys and changes.
     pub(super) fn commit(&mut self) -> (Snapshot, Vec<Change>) {
         let entries = self.keys.clone().into_iter().collect();
         self.revision += 1;
+        self.content = Content::of(self.keys.iter());
         let snapshot = Snapshot::from_entries(self.revision - 1, entries);
         (snapshot, std::mem::take(&mut self.changes))
     }

@@ -5,14 +5,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use confd::decide::agent::{Done, Effect, Fault, Input, Machine, Options, Replaced};
+use catalog::record::Record;
+use confd::decide::agent::{Done, Effect, Fault, Input, Machine, Options, Phase, Replaced};
 use confd::decide::output::render;
 use confd::decide::plan::Manifest;
+use confd::decide::reload::Driver;
 use confd::render::engine::Globals;
 use confd::render::hash::ContentHash;
 use store_client::mirror::{Event as StoreEvent, Snapshot};
 
-use super::inputs::{Inputs, Reload, UPSTREAMS};
+use super::inputs::{Inputs, Reload, TIMEOUTS, UPSTREAMS};
 use super::proxy::check_file;
 use super::{Event, World};
 use crate::bugs::Bug;
@@ -29,10 +31,12 @@ pub(super) struct Shell {
     pub(super) disk: Files,
     staged: Files,
     copies: BTreeMap<ContentHash, Arc<[u8]>>,
-    pub(super) running_steps: usize,
+    running_steps: usize,
     /// The instances that the last render of [`UPSTREAMS`] was given.
     pub(super) rendered: Content,
     wake_at: Time,
+    /// Set while the machine waits for the proxy to appear.
+    awaited: Option<Driver>,
 }
 
 impl Shell {
@@ -55,7 +59,22 @@ impl Shell {
             running_steps: 0,
             rendered: Content::default(),
             wake_at: 0,
+            awaited: None,
         }
+    }
+
+    /// Whether no pass is running. A pass may wait for a shared reload.
+    pub(super) fn is_at_rest(&self) -> bool {
+        let is_idle = |name| self.machine.is_applied(name).is_some();
+        self.running_steps == 0 && [UPSTREAMS, TIMEOUTS].into_iter().all(is_idle)
+    }
+
+    /// Whether the running confd reports both files as loaded.
+    pub(super) fn is_confirmed(&self) -> bool {
+        let reports = self.machine.reports();
+        reports
+            .values()
+            .all(|report| report.phase == Phase::Current)
     }
 
     fn save(&mut self, manifest: Option<&Manifest>) {
@@ -81,7 +100,7 @@ impl World {
         self.queue.retain(|_, event| !is_step(event));
         let shell = &mut self.shell;
         shell.machine = Machine::new(shell.options.clone(), shell.saved.clone());
-        (shell.running_steps, self.known) = (0, None);
+        (shell.running_steps, shell.awaited, self.known) = (0, None, None);
         self.load();
         self.change_keys(|_, _| {});
     }
@@ -103,7 +122,21 @@ impl World {
         self.step(Input::Store(StoreEvent::Advanced { snapshot, changes }));
     }
 
+    /// The shell's next look comes a moment after the proxy has become reachable.
+    pub(super) fn look_for_proxy(&mut self) {
+        let delay = self.rng.between(MS, 50 * MS);
+        self.after(delay, Event::Tick);
+    }
+
     pub(super) fn tick(&mut self) {
+        if let Some(driver) = self
+            .shell
+            .awaited
+            .take_if(|_| self.proxy.loaded().is_some())
+        {
+            let now = Duration::from_micros(self.now);
+            self.shell.machine.service_appeared(now, &driver, None);
+        }
         self.step(Input::Tick);
     }
 
@@ -121,6 +154,10 @@ impl World {
                 Effect::Save { manifest } => self.shell.save(Some(&manifest)),
                 Effect::SaveCopy { name, .. } => _ = self.shell.copy(&name),
                 Effect::Discard { name } => _ = self.shell.staged.remove(&name),
+                Effect::AwaitService { driver } => {
+                    self.shell.awaited = Some(driver);
+                    self.look_for_proxy();
+                }
                 Effect::Warn { name, text } => self.trace(format_args!("{name}: {text}")),
                 effect => {
                     self.shell.running_steps += 1;
@@ -144,9 +181,10 @@ impl World {
                 name,
                 pass,
                 snapshot,
+                accepted,
                 ..
             } => {
-                let done = self.render(&name, snapshot);
+                let done = self.render(&name, snapshot, accepted);
                 (name, pass, done)
             }
             Effect::Stage { name, pass, text } => {
@@ -165,7 +203,7 @@ impl World {
                 first,
             } => {
                 shell.save(manifest.as_deref());
-                let original = shell.copy(&name).filter(|_| first);
+                let original = first.then(|| shell.copy(&name)).flatten();
                 let content = shell.staged[&name].clone();
                 followed::protected(&Content::parse(&content))?;
                 let replaced = Replaced {
@@ -177,7 +215,7 @@ impl World {
                 (name, pass, Done::Replaced(Ok(replaced)))
             }
             Effect::Reload { name, pass, .. } => {
-                let result = self.reload();
+                let result = self.reload(&name);
                 (name, pass, Done::Reloaded(result))
             }
             Effect::Verify { name, pass } => {
@@ -218,19 +256,41 @@ impl World {
         Ok(())
     }
 
-    fn render(&mut self, name: &str, snapshot: Snapshot) -> Done {
-        let [upstreams, timeouts] = self.inputs.resources().map(|(_, compiled)| compiled);
+    fn render(
+        &mut self,
+        name: &str,
+        mut snapshot: Snapshot,
+        accepted: Option<ContentHash>,
+    ) -> Done {
+        let [newest, timeouts] = self.inputs.resources().map(|(_, compiled)| compiled);
+        let mut editions = self.inputs.editions.iter();
         let compiled = if name == UPSTREAMS {
             self.shell.rendered = Content::of(snapshot.iter());
-            upstreams
+            let edition = editions.find(|edition| Some(edition.version) == accepted);
+            edition.unwrap_or(newest)
         } else {
             timeouts
         };
+        let on_disk = String::from_utf8_lossy(self.shell.disk.get(name).map_or(&[], |file| file));
+        for (key, entry) in self.inputs.records().filter(|_| accepted.is_some()) {
+            let is_listed = |record: Record| on_disk.contains(&format!(" {} ", record.address));
+            match self.options.bug {
+                Some(Bug::FallbackHasNewServices) => {
+                    _ = snapshot.insert(key.clone(), entry.clone())
+                }
+                Some(Bug::FallbackOnlyRemoves)
+                    if !Record::from_json(&entry.value).is_ok_and(is_listed) =>
+                {
+                    snapshot.remove(key);
+                }
+                _ => {}
+            }
+        }
         let (resource, template) = (&compiled.resource, &*compiled.template);
         Done::Rendered(render(resource, template, &snapshot, &Globals::default()))
     }
 
-    fn reload(&mut self) -> Result<(), Fault> {
+    fn reload(&mut self, name: &str) -> Result<(), Fault> {
         let disk = &self.shell.disk;
         if self.setup.reload == Reload::Nginx {
             self.proxy.check(disk).map_err(Fault::new)?;
@@ -238,12 +298,14 @@ impl World {
         if self.proxy.loaded().is_some() {
             return self.proxy.reload(disk).map_err(Fault::new);
         }
-        let _: Option<Bug> = None;
         let fault = Fault::new("the proxy does not run");
-        match (self.setup.reload, self.setup.absent) {
-            (Reload::Command, _) => Err(fault),
-            (_, "fine") => Ok(()),
-            _ => Err(fault.unheard()),
+        let content = disk.get(name).map(|file| ContentHash::of(file));
+        let is_known = content.is_some_and(|content| self.shell.copies.contains_key(&content));
+        match self.options.bug {
+            Some(Bug::AbsenceIsSuccess) => Ok(()),
+            Some(Bug::AbsenceIsRejection) if !is_known => Err(fault),
+            _ if self.setup.reload == Reload::Command => Err(fault),
+            _ => Err(fault.absent(self.setup.absent == "fine")),
         }
     }
 }

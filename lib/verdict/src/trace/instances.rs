@@ -206,13 +206,18 @@ impl Trace {
             }
             return false;
         };
+        let hint = if failure.instances_current {
+            "the file's instances are current, but a new service or route waits until that is fixed"
+        } else {
+            "the file is not updated until that is fixed; confd's log has the whole error"
+        };
         self.note_with_hint(
             "file",
             format!(
                 "{node}/{name} fails to {}: {}",
                 failure.step, failure.message
             ),
-            "the file is not updated until that is fixed; confd's log has the whole error",
+            hint,
         );
         true
     }

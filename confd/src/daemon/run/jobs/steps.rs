@@ -35,16 +35,28 @@ impl Jobs {
         pass: u64,
         snapshot: Snapshot,
         left_out: Arc<LeftOut>,
+        accepted: Option<ContentHash>,
     ) {
-        let Some(compiled) = self.versions.newest(&name).cloned() else {
+        let (compiled, delivered) = match accepted {
+            Some(version) => (
+                self.versions.accepted(&name, version),
+                self.jobs.get(&name).map(|last| &last.compiled),
+            ),
+            None => (
+                self.versions.newest(&name).cloned(),
+                self.versions.newest(&name),
+            ),
+        };
+        let (Some(compiled), Some(delivered)) = (compiled, delivered) else {
             return self.fail_without_pass(name, pass, rendered);
         };
         let kept =
             (self.jobs.get(&name)).map_or_else(Kept::between_renders, |last| last.kept.clone());
         let job = Job {
             kept: kept.clone(),
-            compiled: compiled.clone(),
+            compiled: delivered.clone(),
             snapshot: Some(snapshot.clone()),
+            accepted: accepted.map(|_| (compiled.clone(), snapshot.clone())),
             globals: self.globals.clone(),
             side_files: Default::default(),
             staged: Vec::new(),
@@ -55,7 +67,11 @@ impl Jobs {
             return self.run_inline(name, pass, || (done, Vec::new()));
         }
         let (globals, times) = (self.globals_with(&name, left_out), self.times.clone());
-        let older = self.versions.older(&name).cloned();
+        let older = self
+            .versions
+            .older(&name)
+            .filter(|_| accepted.is_none())
+            .cloned();
         let disk = self.storage.disk.clone();
         // The relay may be slow to answer.
         let may_block = compiled.resource.reach != Way::Direct;
@@ -75,7 +91,8 @@ impl Jobs {
                 false => (done, Vec::new()),
             }
         };
-        if self.renders_inline.contains(&name) && !may_block {
+        // The time of a failed render says nothing about that of its fallback.
+        if self.renders_inline.contains(&name) && !may_block && accepted.is_none() {
             let timer = PassTimer::new(INLINE_RENDER_TIMEOUT);
             timer.mark_outdated();
             let result = run_timed(name.clone(), pass, || render(timer.clone()));

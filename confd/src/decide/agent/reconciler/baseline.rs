@@ -30,6 +30,8 @@ impl Reconciler {
         now: Duration,
         manifest: &Manifest,
     ) {
+        self.fallback.forget_rejection();
+        self.fallback.is_suspended = true;
         let record = manifest.record(&self.resource().dest);
         let mut record = record.cloned().unwrap_or_default();
         if self.awaits_retry(manifest).is_some() {
@@ -48,9 +50,14 @@ impl Reconciler {
 
     /// Call this when the proposed values are taken back.
     pub(in crate::decide::agent) fn expect_baseline(&mut self) {
+        self.fallback.end_proposal(false);
         if let Some(baseline) = &mut self.baseline {
             baseline.last_pass = Some(self.pass);
         }
+    }
+
+    pub(in crate::decide::agent) fn keep_proposal(&mut self) {
+        self.fallback.end_proposal(true);
     }
 
     /// Handles the first render of the stored keys. If that content had been rolled back, returns the step that repeats this.

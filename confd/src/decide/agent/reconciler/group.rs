@@ -66,9 +66,7 @@ impl Reconciler {
 
     /// Ends the pass without an outcome and repeats it at once, apart from the rest of the group.
     pub(super) fn retry_isolated(&mut self, now: Duration) {
-        self.status.counts.failed += 1;
-        self.settled = None;
         self.isolated = true;
-        self.schedule.make_urgent(now);
+        self.repeat_pass(now);
     }
 }

@@ -69,6 +69,7 @@ impl Reconciler {
 
     /// Call this before a rollback takes the place of the running pass.
     pub(super) fn abandon_step(&mut self) {
+        self.fallback.abandon();
         if !matches!(self.state, PassState::Idle) {
             self.abandoned = Some(Abandoned {
                 pass: self.pass,

@@ -1,14 +1,15 @@
 //! Rolls back content that the service rejected.
 //!
-//! If the old content reloads and verifies, the new content is marked bad and is not applied again. If the service
-//! rejects both, the service itself is failing, and the new content is retried. So is content that did not reach it.
+//! If the old content reloads and verifies, the new content is marked bad and is not applied again. If both fail, the service
+//! itself is failing or does not run. The new content then returns at once, and stays for as long as the error is the same.
 
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::fallback::Failure;
 use super::{Next, PassState, Peers, Reconciler};
-use crate::decide::agent::{Effect, Fault, Step};
+use crate::decide::agent::{Absence, Effect, Fault, Step};
 use crate::decide::plan::{Generation, Manifest, Record};
 use crate::render::hash::ContentHash;
 
@@ -67,6 +68,7 @@ impl Reconciler {
         let (bad, good) = manifest.plan_rollback(&self.resource().dest, to)?;
         self.pass = pass;
         self.trial = None;
+        self.fallback.abandon();
         self.schedule.retry_at = None;
         self.status.trigger = "a rollback was requested".to_owned();
         self.status.stale = None;
@@ -79,10 +81,21 @@ impl Reconciler {
         now: Duration,
         bad: ContentHash,
         step: Step,
-        fault: Fault,
+        mut fault: Fault,
         peers: Peers,
-        manifest: &Manifest,
+        manifest: &mut Manifest,
     ) -> Next {
+        if fault.is_unheard {
+            return self.on_unheard(now, bad, fault, manifest);
+        }
+        let is_skipped = self.rollback_policy == RollbackPolicy::SkipOnce;
+        if let Some(old_error) = &self.old_content_error
+            && (is_skipped || is_same_error(old_error, &fault.message))
+        {
+            fault.message += &format!("; with the old content: {old_error}");
+            self.rollback_policy.update(RollbackPolicy::Allowed);
+            return self.fail(now, step, fault);
+        }
         if fault.is_exit && self.rollback_policy == RollbackPolicy::Suspended {
             self.rollback_policy = RollbackPolicy::Allowed;
         }
@@ -111,8 +124,9 @@ impl Reconciler {
     ) -> Next {
         let recheck = mem::take(&mut self.force_compare) || self.running(manifest).is_none();
         let dest = &self.resource().dest;
+        let is_left_to_fallback = self.has_newer_file(manifest) && self.can_fall_back(manifest);
         match manifest.last_good(dest, bad) {
-            Some(good) if recheck => {
+            Some(good) if recheck && !is_left_to_fallback => {
                 Next::Perform(self.restore(bad, good, Cause::Recheck, manifest))
             }
             None if manifest.record(dest).is_some_and(Record::awaits_removal) => {
@@ -174,6 +188,34 @@ impl Reconciler {
         self.reload_restored(now)
     }
 
+    /// Handles a failed reload of the old content. A driver that now finds no service has got past the step that failed
+    /// before, so the rejection stands, and only this reload stays due.
+    pub(super) fn on_restored_unloaded(
+        &mut self,
+        now: Duration,
+        rollback: Rollback,
+        second: Fault,
+        peers: Peers,
+        manifest: &mut Manifest,
+    ) -> Next {
+        let is_decided = match &rollback.cause {
+            _ if second.absence == Some(Absence::Accepted) => true,
+            Cause::Rejected { fault, .. } => second.is_unheard && !fault.is_exit,
+            Cause::Recheck => second.is_unheard,
+            Cause::Manual => false,
+        };
+        if !is_decided {
+            self.keep_fatal_out(&rollback, manifest);
+            return self.rollback_failed(now, rollback, second, peers, manifest);
+        }
+        let next = self.rollback_succeeded(now, rollback, manifest);
+        manifest.mark_unconfirmed(&self.resource().dest);
+        if second.absence.is_none() && !self.options.once {
+            self.schedule.retry_at = Some(now + self.schedule.count_failure());
+        }
+        next
+    }
+
     /// Verifies the old content too. Otherwise a temporarily broken `verify_cmd` would mark the new content bad permanently.
     pub(super) fn verify_restored(
         &mut self,
@@ -195,18 +237,19 @@ impl Reconciler {
         Rollback { bad, good, cause }: Rollback,
         manifest: &mut Manifest,
     ) -> Next {
+        self.old_content_error = None;
         match cause {
-            // The service was away, or any file of the group may have caused the failure. So this one is not marked bad.
+            // Any file of the service may have caused the failure, so this one is not marked bad.
             Cause::Rejected { step, fault, peers }
-                if fault.is_unheard || (peers != Peers::Uninvolved && !self.isolated) =>
+                if fault.is_shared || (peers != Peers::Uninvolved && !self.isolated) =>
             {
                 let dest = &self.resource().dest;
                 manifest.roll_back(dest, bad, good, true);
                 manifest.clear_bad(dest);
-                if fault.is_unheard {
+                if fault.is_shared {
                     self.fail(now, step, fault);
                 } else {
-                    self.status.mark_stale(now, step, fault);
+                    self.mark_stale(now, step, fault);
                     self.retry_isolated(now);
                 }
                 return Next::Save;
@@ -227,7 +270,7 @@ impl Reconciler {
 
     /// A failed reload of the old content does not excuse the content on which the service has exited. Only that reload is
     /// repeated. A resource's own reload can fail only while the service runs.
-    pub(super) fn keep_fatal_out(&self, rollback: &Rollback, manifest: &mut Manifest) {
+    fn keep_fatal_out(&self, rollback: &Rollback, manifest: &mut Manifest) {
         let is_fatal = matches!(&rollback.cause, Cause::Rejected { fault, peers: Peers::Uninvolved, .. } if fault.is_exit);
         if is_fatal && self.resource().has_reload() {
             self.mark_bad(rollback.bad, rollback.good, false, manifest);
@@ -261,6 +304,10 @@ impl Reconciler {
         peers: Peers,
         manifest: &mut Manifest,
     ) -> Next {
+        // `trial.rs` paces the attempts after an exit, and `muster config` gives up its values.
+        let returns_at_once = matches!(&cause, Cause::Rejected { fault, .. } if !fault.is_exit)
+            && !second.is_exit
+            && !self.fallback.is_suspended;
         let (step, mut fault) = match cause {
             Cause::Recheck => return self.fail(now, Step::Reload, second),
             Cause::Rejected { step, fault, .. } => (step, fault),
@@ -271,13 +318,21 @@ impl Reconciler {
                 (Step::Restore, manual_fault())
             }
         };
-        self.rollback_policy.update(match peers {
-            // Another resource's new file may have caused both failures.
-            Peers::Applying => RollbackPolicy::Allowed,
-            Peers::Uninvolved | Peers::Involved => RollbackPolicy::SkipOnce,
-        });
         fault.message += &format!("; with the old content: {}", second.message);
-        self.fail(now, step, fault)
+        // Another resource's new file may have caused both failures.
+        let is_ambiguous = peers == Peers::Applying;
+        if !is_ambiguous {
+            self.rollback_policy.update(RollbackPolicy::SkipOnce);
+        }
+        if !returns_at_once {
+            return self.fail(now, step, fault);
+        }
+        self.old_content_error = Some(second.message).filter(|_| !is_ambiguous);
+        self.isolated = is_ambiguous;
+        self.schedule.not_before = None;
+        self.mark_stale(now, step, fault);
+        self.repeat_pass(now);
+        Next::Nothing
     }
 
     /// Records the rollback and the resource version that produced `bad`. If `restorable`, `bad` stays in the history.
@@ -300,12 +355,13 @@ impl Reconciler {
                 .to_owned()
         });
         self.status.counts.rolled_back += 1;
-        self.status.mark_stale(now, step, fault);
+        self.mark_stale(now, step, fault);
     }
 
     /// Ends the pass with the old content in place and no retry scheduled.
     pub(super) fn end_rolled_back(&mut self, now: Duration) {
         self.end_with_failure();
+        self.fallback.failure = Some(Failure::RolledBack);
         self.exec.has_rolled_back = true;
         self.exec.file_ready = true;
         self.status.stale.get_or_insert_with(|| {
@@ -317,6 +373,12 @@ impl Reconciler {
         });
         self.schedule.plan_resync(now, &self.options);
     }
+}
+
+/// Ignores digits, because a message may have the time or a process ID.
+fn is_same_error(first: &str, second: &str) -> bool {
+    let letters = |text| str::chars(text).filter(|letter| !letter.is_ascii_digit());
+    letters(first).eq(letters(second))
 }
 
 /// The reason that the status shows for a manual rollback.

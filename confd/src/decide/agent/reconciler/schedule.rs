@@ -22,6 +22,8 @@ const RETRY_MAX: Duration = Duration::from_secs(30);
 pub(in crate::decide::agent) struct Schedule {
     /// A pass has been due since this time, regardless of the quiet period.
     urgent_since: Option<Duration>,
+    /// Why, unless the resource was loaded.
+    urgent_cause: Option<&'static str>,
     quiet: QuietPeriod,
     /// For the built-in proxy, unless its user has asked for a least delay.
     pub(super) turnover: Option<Turnover>,
@@ -36,7 +38,7 @@ pub(in crate::decide::agent) struct Schedule {
     pub(super) retry_at: Option<Duration>,
     resync_at: Option<Duration>,
     /// Unlike `resync_at`, this outlasts the end of a running pass.
-    is_resync_requested: bool,
+    pub(super) is_resync_requested: bool,
     /// End of `min_reload_interval` after the last reload of this resource or its group.
     pub(in crate::decide::agent) not_before: Option<Duration>,
 }
@@ -45,6 +47,7 @@ impl Schedule {
     pub(super) fn new(now: Duration, resource: &Resource, seed: u64, failures: Failures) -> Self {
         Self {
             urgent_since: Some(now),
+            urgent_cause: None,
             quiet: QuietPeriod::new(resource.quiet_first, resource.quiet_min, resource.quiet_max),
             turnover: turnover(resource),
             first_change: None,
@@ -86,7 +89,10 @@ impl Schedule {
         let due = |at: Option<Duration>| at.is_some_and(|at| at <= now);
         match &self.first_change {
             _ if self.is_resync_requested => "a resync was requested".to_owned(),
-            _ if self.is_urgent() => "the resource or its template was loaded".to_owned(),
+            _ if self.is_urgent() => {
+                let loaded = "the resource or its template was loaded";
+                self.urgent_cause.unwrap_or(loaded).to_owned()
+            }
             Some((path, revision)) => format!("{path} changed at revision {revision}"),
             None if due(self.retry_at) => "the previous pass failed".to_owned(),
             None if due(self.quiet_end()) => "keys changed during the previous pass".to_owned(),
@@ -100,7 +106,7 @@ impl Schedule {
         self.turnover.iter_mut().for_each(|one| one.fire(now));
         self.splay.randomize();
         self.first_change = None;
-        self.urgent_since = None;
+        (self.urgent_since, self.urgent_cause) = (None, None);
         self.retry_at = None;
         self.resync_at = None;
         self.is_resync_requested = false;
@@ -108,6 +114,12 @@ impl Schedule {
 
     pub(in crate::decide::agent) fn make_urgent(&mut self, now: Duration) {
         self.urgent_since = Some(now);
+    }
+
+    /// Like [`Self::make_urgent`], for a pass that finishes the work of an earlier one.
+    pub(super) fn repeat(&mut self, now: Duration, cause: &'static str) {
+        self.urgent_cause = Some(cause);
+        self.make_urgent(now);
     }
 
     pub(super) fn is_urgent(&self) -> bool {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Next, PassState, Peers, Reconciler};
-use crate::decide::agent::{Effect, Fault, Step};
+use crate::decide::agent::{Absence, Effect, Fault, Step};
 use crate::decide::culprits::{Search, Verdict};
 use crate::decide::plan::Manifest;
 use crate::render::hash::ContentHash;
@@ -50,9 +50,10 @@ impl Reconciler {
         hash: ContentHash,
         fault: Fault,
         peers: Peers,
-        manifest: &Manifest,
+        manifest: &mut Manifest,
     ) -> Next {
-        let may_search = self.checks_on_reload() && !fault.is_inconclusive;
+        let is_accepted = fault.absence == Some(Absence::Accepted);
+        let may_search = self.checks_on_reload() && !fault.is_inconclusive && !is_accepted;
         match may_search.then(|| self.new_search(false)).flatten() {
             Some(search) => self.probe(search, Occasion::ReloadFailed(hash, fault, peers)),
             None => self.on_rejected(now, hash, Step::Reload, fault, peers, manifest),
@@ -65,7 +66,7 @@ impl Reconciler {
         mut search: Box<Search>,
         occasion: Occasion,
         result: Result<(), Fault>,
-        manifest: &Manifest,
+        manifest: &mut Manifest,
     ) -> Next {
         let verdict = match result {
             Err(fault) if fault.is_inconclusive => Some(Verdict::Undecided),
@@ -93,7 +94,9 @@ impl Reconciler {
 
     fn new_search(&self, is_rejected: bool) -> Option<Box<Search>> {
         let is_serving = !self.exec.state.is_pending();
-        self.culprits.search(is_rejected, is_serving).map(Box::new)
+        let search = self.culprits.search(is_rejected, is_serving);
+        // The routes of a fallback were accepted before.
+        search.filter(|_| !self.fallback.is_running()).map(Box::new)
     }
 
     fn probe(&mut self, search: Box<Search>, occasion: Occasion) -> Next {

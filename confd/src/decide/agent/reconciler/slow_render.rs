@@ -26,9 +26,9 @@ impl Reconciler {
         let PassState::Rendering { buffered, .. } = &self.state else {
             return false;
         };
-        !buffered.is_empty()
-            || self.schedule.is_debouncing()
-            || self.schedule.is_urgent()
-            || self.versions.removed
+        let is_outdated =
+            !buffered.is_empty() || self.schedule.is_debouncing() || self.schedule.is_urgent();
+        // The failed render before a fallback is often quick, so under steady change a slow fallback would never finish.
+        (is_outdated && !self.fallback.is_running()) || self.versions.removed
     }
 }

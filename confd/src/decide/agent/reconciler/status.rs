@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use super::Reconciler;
 use crate::decide::agent::Fault;
-use crate::decide::agent::report::{Counts, Phase, Relaying, Report, Routing, Step};
+use crate::decide::agent::report::{ABSENT, Counts, Phase, Relaying, Report, Routing, Step};
 use crate::decide::bundle;
 use crate::decide::culprits::{describe, wider_reason};
+use crate::decide::held_back::SERVICES_ROOT;
 use crate::decide::listing::{File, Files, Reload};
 use crate::decide::plan::Manifest;
 use crate::render::additions::{SUSPECT, suspect};
 use crate::render::hash::ContentHash;
+use crate::render::instances::InstancesRead;
 use crate::render::relayed::Way;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,11 +63,12 @@ impl Status {
 
 impl Reconciler {
     /// Keeps the render if it has read records.
-    pub(super) fn record_file(&mut self, hash: ContentHash, text: &Arc<[u8]>) {
-        let read = self
-            .reads
-            .as_ref()
-            .and_then(|reads| reads.instances.clone());
+    pub(super) fn record_file(
+        &mut self,
+        hash: ContentHash,
+        text: &Arc<[u8]>,
+        read: Option<Arc<InstancesRead>>,
+    ) {
         self.status.rendered = read.map(|read| {
             Arc::new(File {
                 hash,
@@ -77,8 +80,15 @@ impl Reconciler {
 
     fn files(&self, manifest: &Manifest) -> Option<Files> {
         let (status, resource) = (&self.status, self.resource());
-        status.rendered.as_ref().or(status.running.as_ref())?;
         let fault = status.stale.as_ref().map(|(_, fault, _)| fault);
+        // A template that has failed since confd's start may never get to its records.
+        let may_be_frozen = matches!(status.stale, Some((Step::Render, ..)))
+            && status.last_success.is_none()
+            && !resource.reach.is_built_in()
+            && self.versions.scope.reaches_below(SERVICES_ROOT);
+        if status.rendered.is_none() && status.running.is_none() && !may_be_frozen {
+            return None;
+        }
         // A rollback can go back further than the last success.
         let is_loaded = |file: &Arc<File>| {
             fault.is_none() || self.running(manifest).is_none_or(|hash| hash == file.hash)
@@ -95,7 +105,8 @@ impl Reconciler {
             delay_max: (resource.quiet_max.saturating_add(resource.splay))
                 .max(resource.min_reload_interval),
             is_stuck: fault.is_some() || status.is_kept,
-            is_down: fault.is_some_and(|fault| fault.is_unheard),
+            has_current_instances: self.fallback.is_current,
+            is_down: (self.fallback.fault.as_ref().or(fault)).is_some_and(|fault| fault.is_unheard),
             ..Files::default()
         })
     }
@@ -107,7 +118,20 @@ impl Reconciler {
             && manifest.set_failures(&self.resource().dest, self.schedule.failures())
     }
 
-    /// Whether the service runs on the last render.
+    /// The warnings that have not been logged yet.
+    pub(in crate::decide::agent) fn take_news(&mut self) -> Vec<String> {
+        let routes = self.culprits.take_news().into_iter();
+        routes.chain(self.fallback.take_news()).collect()
+    }
+
+    /// Whether the service runs on the last render, which may be a fallback.
+    pub(in crate::decide::agent) fn runs_last_render(&self) -> bool {
+        let fallback = &self.fallback;
+        let is_settled = !self.is_busy() && fallback.due().is_none() && fallback.fault.is_none();
+        self.is_applied() || (is_settled && fallback.is_current)
+    }
+
+    /// Whether the service runs on the last render of an ordinary pass.
     pub(in crate::decide::agent) fn is_applied(&self) -> bool {
         !self.is_busy() && !self.has_searched && self.status.stale.is_none()
     }
@@ -117,7 +141,9 @@ impl Reconciler {
         let has_succeeded = self.status.succeeded_pass > pass;
         match &self.status.stale {
             Some((_, fault, _)) => {
-                (has_succeeded || (self.pass > pass && !self.is_busy())).then_some(Err(fault))
+                let has_ended =
+                    self.pass > pass && !self.is_busy() && self.fallback.due().is_none();
+                (has_succeeded || has_ended).then_some(Err(fault))
             }
             None => has_succeeded.then_some(Ok(())),
         }
@@ -146,6 +172,7 @@ impl Reconciler {
             () if status.stale.is_some() && rolled_back => Phase::RolledBack,
             () if status.stale.is_some() => Phase::Retrying,
             () if self.exec.state.is_pending() && self.settled.is_none() => Phase::Waiting,
+            () if self.absent_at.is_some() && !self.options.once => Phase::Waiting,
             () => Phase::Current,
         };
         let revision = match (phase, status.last_success) {
@@ -153,11 +180,9 @@ impl Reconciler {
             (_, Some((_, revision))) => revision,
             _ => 0,
         };
-        let routes = self
-            .reads
-            .as_ref()
-            .and_then(|reads| reads.routes.as_deref().cloned());
-        let relay = self.reads.as_ref().and_then(|reads| reads.relay.clone());
+        let reads = self.shown_reads();
+        let routes = reads.and_then(|reads| reads.routes.as_deref().cloned());
+        let relay = reads.and_then(|reads| reads.relay.clone());
         let mut left_out = self.culprits.reasons();
         for (name, cause) in routes.iter().flat_map(|read| &read.wider) {
             left_out.insert(name.clone(), wider_reason(cause));
@@ -171,11 +196,15 @@ impl Reconciler {
         }
         left_out.retain(|name, _| !name.starts_with(SUSPECT));
         let rejections = left_out.iter().map(|(name, reason)| describe(name, reason));
+        let mut notes = status.notes.clone();
+        notes.extend(rejections.chain(self.fallback.notes()));
+        notes.extend(self.absent_at.map(|_| ABSENT.to_owned()));
         Report {
             phase,
             dest: Some(self.resource().dest.clone()),
             revision,
             stale: status.stale.clone(),
+            has_current_instances: self.fallback.is_current,
             load_fault: self.versions.fault.clone(),
             trigger: status.trigger.clone(),
             attempts: schedule.failures().failed,
@@ -185,17 +214,17 @@ impl Reconciler {
             reloaded: record.and_then(|record| Some(record.reloaded?.to_string())),
             generation: record.map_or(0, |record| record.generation),
             counts: status.counts,
-            notes: status.notes.iter().cloned().chain(rejections).collect(),
+            notes,
             routing: routes.map(|read| Routing {
                 read,
                 left_out,
                 additions,
-                is_applied: self.is_applied(),
+                is_applied: self.runs_last_render(),
                 driver: self.resource().reload.clone(),
             }),
             relaying: relay.map(|read| Relaying {
                 read,
-                is_applied: self.is_applied(),
+                is_applied: self.runs_last_render(),
                 driver: self.resource().reload.clone(),
             }),
             files: self.files(manifest),

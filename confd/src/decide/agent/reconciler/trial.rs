@@ -260,6 +260,7 @@ impl Reconciler {
 
     pub(in crate::decide::agent) fn start_retry(&mut self, now: Duration, manifest: &mut Manifest) {
         manifest.clear_bad(&self.resource().dest);
+        self.fallback.forget_rejection();
         if let Some(trial) = &mut self.trial {
             (trial.retry, trial.since) = (Retry::Running, None);
             self.schedule.retry_at = Some(now);
@@ -300,6 +301,7 @@ impl Reconciler {
         self.schedule.retry_at = Some(now + RETRY_MIN * (1 << trial.rounds));
         trial.rounds = (trial.rounds + 1).min(DOUBLINGS_MAX);
         trial.retry = Retry::No;
+        self.fallback.forget_rejection();
         fault.message += ", also with the old content";
         self.status.mark_stale(now, Step::Reload, fault);
     }

@@ -32,7 +32,8 @@ impl Reconciler {
             // The running render may be the first with the lock's route, so its reads decide.
             let is_undecided =
                 matches!(self.state, PassState::Rendering { .. }) && path.starts_with(lock::PREFIX);
-            if is_undecided || !reads.matches(path, kind) {
+            let mut all_reads = std::iter::once(reads).chain(&self.fallback.reads);
+            if is_undecided || !all_reads.any(|reads| reads.matches(path, kind)) {
                 let PassState::Rendering { buffered, .. } = &mut self.state else {
                     continue;
                 };
@@ -52,7 +53,7 @@ impl Reconciler {
     /// Schedules a pass if the template gets certificates, or may turn out to.
     pub(in crate::decide::agent) fn on_certificates_changed(&mut self, now: Duration) {
         let is_rendering = matches!(self.state, PassState::Rendering { .. });
-        if is_rendering || self.reads.as_ref().is_some_and(ReadSet::has_certificates) {
+        if is_rendering || self.shown_reads().is_some_and(ReadSet::has_certificates) {
             self.schedule.debounce(now);
         }
     }

@@ -95,6 +95,7 @@ impl Reconciler {
         }
         let resource = &loaded.resource;
         manifest.clear_bad(&resource.dest);
+        self.fallback.forget_rejection();
         let scope = resource.scope();
         // Keys outside the old scope may have changed during the render. A deleted `for_each` item reads no keys.
         if scope != versions.scope && !resource.deleted {

@@ -39,7 +39,7 @@ pub(super) struct Withdrawal {
 impl Reconciler {
     /// A failed verification is no reason: it would fail without the file too.
     pub(super) fn may_withdraw(&self, step: Step, fault: &Fault) -> bool {
-        let is_rejected = step == Step::Reload && !fault.is_unheard && !fault.is_inconclusive;
+        let is_rejected = step == Step::Reload && !fault.is_shared && !fault.is_inconclusive;
         self.first_file == FirstFile::Created
             && !self.exec.read_at_start
             && (is_rejected || fault.is_exit)
@@ -94,7 +94,7 @@ impl Reconciler {
         manifest: &mut Manifest,
     ) -> Next {
         // A driver that now finds no service has got past the check that failed before.
-        let has_helped = second.is_none_or(|second| second.is_unheard);
+        let has_helped = second.is_none_or(|second| second.is_unheard || second.is_shared);
         let is_proven = has_helped && (peers == Peers::Uninvolved || self.isolated);
         let dest = &self.resource().dest;
         manifest.withdraw(dest, content, is_proven && fault.is_exit);
@@ -111,7 +111,7 @@ impl Reconciler {
         if fault.is_exit {
             // Each further attempt would interrupt the service.
             manifest.set_bad_version(&self.resource().dest, self.versions.active.version);
-            self.status.mark_stale(now, Step::Reload, fault);
+            self.mark_stale(now, Step::Reload, fault);
             self.end_rolled_back(now);
             return Next::Save;
         }

@@ -22,6 +22,7 @@ impl Renderer {
                 name,
                 pass,
                 snapshot,
+                accepted,
                 ..
             } => {
                 // Renders run side by side, so a pass may get here after one that began later.
@@ -30,7 +31,7 @@ impl Renderer {
                     whole::forward(&name, before, snapshot.revision())?;
                     self.latest_render = (order, snapshot.revision());
                 }
-                let done = self.render(context, &name, &snapshot)?;
+                let done = self.render(context, &name, &snapshot, accepted)?;
                 (name, pass, done)
             }
             Effect::Stage { name, pass, text } => {
@@ -98,6 +99,7 @@ impl Renderer {
             | Effect::Probe { .. }
             | Effect::Warn { .. }
             | Effect::VerifyStart { .. }
+            | Effect::AwaitService { .. }
             | Effect::Revive
             | Effect::Start => return Ok(()),
         };
@@ -118,11 +120,18 @@ impl Renderer {
         context: &mut Context<'_>,
         name: &str,
         snapshot: &Snapshot,
+        accepted: Option<ContentHash>,
     ) -> Result<Done, Violation> {
-        let unit = resources::edition(self.edition)[name].clone();
+        let mut units = (0..resources::EDITIONS).map(|edition| &resources::edition(edition)[name]);
+        let unit = units.find(|unit| Some(unit.version) == accepted);
+        let unit = unit
+            .unwrap_or(&resources::edition(self.edition)[name])
+            .clone();
         let revision = snapshot.revision();
         let feed = self.up.as_ref().map(|incarnation| &incarnation.feed);
-        let doubted = feed.is_some_and(|feed| feed.doubted.contains(&revision));
+        // A fallback pass has the settings of an earlier revision. `proxies.rs` checks those passes.
+        let doubted =
+            accepted.is_some() || feed.is_some_and(|feed| feed.doubted.contains(&revision));
         let is_overlaid = self
             .up
             .as_ref()
