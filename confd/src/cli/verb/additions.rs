@@ -15,7 +15,7 @@ use catalog::text::plural;
 use serde_json::json;
 use store_client::mirror::{KeyState, Snapshot};
 
-use super::findings::{self, Finding};
+use super::findings::{self, Finding, Severity};
 use crate::daemon::run;
 use crate::decide::additions::{apply, locate};
 use crate::decide::agent::Fault;
@@ -103,7 +103,7 @@ pub async fn lint(
     let warnings = found.doubts.into_iter().map(|text| (false, text));
     let found = errors.chain(warnings).map(|(is_error, text)| Finding {
         resource: None,
-        is_error,
+        severity: Severity::error_if(is_error),
         text,
     });
     let checked = format!("{} for {proxy}", plural(additions.files.len(), "addition"));

@@ -173,7 +173,7 @@ fn mode(text: &str) -> Option<String> {
 }
 
 /// Reads the resource files below a directory. Skips unreadable ones, which `lint` reports.
-fn resources(directory: &Path, prefix: &str) -> BTreeMap<String, String> {
+pub(super) fn resources(directory: &Path, prefix: &str) -> BTreeMap<String, String> {
     let mut found = BTreeMap::new();
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         let name = format!("{prefix}{}", entry.file_name().to_string_lossy());

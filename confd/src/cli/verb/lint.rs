@@ -6,8 +6,8 @@ use rustix::fs::statfs;
 use store_client::mirror::Snapshot;
 
 use super::FAILED;
-use super::excerpt::excerpt;
-use super::findings::{self, Finding};
+use super::excerpt::{excerpt, template_text};
+use super::findings::{self, Finding, Severity};
 use super::rendering::calls_of;
 use crate::decide::agent::Fault;
 use crate::decide::for_each;
@@ -21,12 +21,24 @@ use crate::settings::config::Config;
 
 /// Prints one line per finding.
 pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
-    let compiled_resources = super::flatten_sets(super::compiled_resources(config)?);
+    let compiled_resources = super::compiled_resources(config)?;
+    let texts = super::doctor::resources(&config.confdir.join("conf.d"), "");
+    // The resources of `confd init` say so in a comment.
+    let is_under_exec =
+        config.child.is_some() || texts.values().any(|text| text.contains("--exec"));
+    let valid = compiled_resources
+        .values()
+        .flatten()
+        .filter(|_| !is_under_exec);
+    let notes: Vec<Finding> = valid
+        .filter_map(|compiled| reload_note(config, &compiled.resource))
+        .collect();
+    let compiled_resources = super::flatten_sets(compiled_resources);
     let mut found = Vec::new();
     let mut line = |name: &str, is_error: bool, text: &str| {
         found.push(Finding {
             resource: Some(name.to_owned()),
-            is_error,
+            severity: Severity::error_if(is_error),
             text: text.to_owned(),
         });
     };
@@ -82,9 +94,31 @@ pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
             line(name, false, text);
         }
     }
+    found.extend(notes);
     let checked = plural(compiled_resources.len(), "resource");
     let has_passed = findings::print(config, &checked, &found);
     Ok(if has_passed { 0 } else { FAILED })
+}
+
+/// nginx and haproxy read their files only at a reload. This is no warning, because `--exec` may be given only to the agent.
+fn reload_note(config: &Config, resource: &Resource) -> Option<Finding> {
+    let is_for_proxy = |part: &Resource| {
+        let source = template_text(&config.confdir, &part.src).unwrap_or_default();
+        let has_directive = |names: &[&str]| {
+            let mut statements = source.split(['\n', ';', '{', '}']).map(str::trim_start);
+            statements.any(|statement| {
+                names.iter().any(|name| statement.starts_with(name)) && !statement.contains(" = ")
+            })
+        };
+        has_directive(&["proxy_pass ", "fastcgi_pass "])
+            || (has_directive(&["server "]) && has_directive(&["upstream ", "backend ", "listen "]))
+    };
+    (!resource.has_reload() && resource.parts().iter().any(is_for_proxy)).then(|| Finding {
+        resource: Some(resource.name.clone()),
+        severity: Severity::Note,
+        text: "has no reload, so nginx or haproxy would keep the old file: add `reload`, or a comment that the proxy runs under --exec"
+            .to_owned(),
+    })
 }
 
 /// Warns if the new file would not be written or checked.
