@@ -38,6 +38,10 @@ services:
       # Selects containers by an expression; see docs/reference/labels.md.
       - --filter=${FILTER:-true}
       - --listen=127.0.0.1:9101
+    # Each record then names its container's process, so that confd can tell whether the address is still valid.
+    pid: host
+    # A group of its own: with `pid: host`, processes of the same user and group can debug each other.
+    user: "65532:65531"
     # Access to the engine's socket requires its group, whose id varies by host.
     group_add:
       - "${DOCKER_GID:?set it to the group id of the engine's socket: stat -c %g /var/run/docker.sock}"

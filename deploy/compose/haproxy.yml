@@ -2,15 +2,6 @@
 #
 #   docker-compose -f docker-compose.yml -f web.yml -f haproxy.yml up -d
 services:
-  haproxy-pod:
-    image: ${MUSTER_IMAGE:-muster:latest}
-    command: [pause]
-    network_mode: none
-    restart: unless-stopped
-    read_only: true
-    cap_drop: [ALL]
-    security_opt: ["no-new-privileges:true"]
-
   haproxy-confd:
     image: ${MUSTER_IMAGE:-muster:latest}
     command:
@@ -22,12 +13,12 @@ services:
       - --stale-max=30s
     environment:
       MUSTER_ENDPOINTS: http://store:2379
-    pid: service:haproxy-pod
+    pid: host
     volumes:
       - haproxy:/run/muster
       - ./haproxy:/etc/confd/conf.d:ro
       - ../../templates/haproxy:/etc/confd/templates:ro
-    depends_on: [haproxy-pod, store]
+    depends_on: [store]
     healthcheck:
       test: [CMD, muster, health]
       interval: 2s
@@ -43,7 +34,6 @@ services:
     # Master-worker mode: through its master's socket, haproxy reloads its file and reports the result.
     entrypoint: [haproxy, -W, -S, /run/muster/master.sock, -f, /run/muster/haproxy.cfg, -p, /run/muster/haproxy.pid]
     user: "65532:65532"
-    pid: service:haproxy-pod
     ports:
       - ${HAPROXY_PORT:-8081}:8080
     volumes:

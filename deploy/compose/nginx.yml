@@ -1,20 +1,9 @@
-# nginx with a confd sidecar, in front of the registered services. They share a folder and a PID namespace, and confd
-# reloads nginx and verifies the result. For any other program that reloads on a signal, replace nginx and its template,
-# and use the driver `signal`.
+# nginx with a confd sidecar, in front of the registered services. They share a folder and the host's PID namespace,
+# and confd reloads nginx and verifies the result. For any other program that reloads on a signal, replace nginx and its
+# template, and use the driver `signal`.
 #
 #   docker-compose -f docker-compose.yml -f web.yml -f nginx.yml up -d
 services:
-  # Owns the shared PID namespace, so that nginx and confd can restart independently. It also keeps nginx from being PID
-  # 1, which confd refuses to signal.
-  nginx-pod:
-    image: ${MUSTER_IMAGE:-muster:latest}
-    command: [pause]
-    network_mode: none
-    restart: unless-stopped
-    read_only: true
-    cap_drop: [ALL]
-    security_opt: ["no-new-privileges:true"]
-
   nginx-confd:
     image: ${MUSTER_IMAGE:-muster:latest}
     command:
@@ -26,13 +15,16 @@ services:
       - --stale-max=30s
     environment:
       MUSTER_ENDPOINTS: http://store:2379
-    pid: service:nginx-pod
+    # confd sees which containers have ended, so it writes no address that another service may have got.
+    pid: host
+    # With `pid: host`, a process can signal and debug all others of its user. No other container should have this user.
+    user: "65533:65533"
     volumes:
-      - nginx:/run/muster
+      - nginx-files:/run/muster
       # Folders, because confd does not notice edits of a file that is mounted alone.
       - ./nginx:/etc/confd/conf.d:ro
       - ../../templates/nginx:/etc/confd/templates:ro
-    depends_on: [nginx-pod, store]
+    depends_on: [store]
     # Healthy once the first configuration is written; nginx waits for that. Unhealthy while nginx rejects a new one.
     healthcheck:
       test: [CMD, muster, health]
@@ -47,13 +39,13 @@ services:
   nginx:
     image: ${NGINX_IMAGE:-nginx:stable}
     entrypoint: [nginx, -e, stderr, -c, /run/muster/nginx.conf, -g, daemon off;]
-    # Same user as confd, so that confd may signal nginx.
-    user: "65532:65532"
-    pid: service:nginx-pod
+    # The same user and PID namespace as confd, so that confd can signal nginx.
+    user: "65533:65533"
+    pid: host
     ports:
       - ${HTTP_PORT:-80}:8080
     volumes:
-      - nginx:/run/muster
+      - nginx-files:/run/muster
     depends_on:
       nginx-confd: {condition: service_healthy}
     restart: unless-stopped
@@ -62,5 +54,6 @@ services:
     security_opt: ["no-new-privileges:true"]
 
 volumes:
-  nginx:
-    driver_opts: {type: tmpfs, device: tmpfs, o: "uid=65532,gid=65532,mode=0755"}
+  # In memory, so that nginx never starts with the addresses from before a restart of the engine.
+  nginx-files:
+    driver_opts: {type: tmpfs, device: tmpfs, o: "uid=65533,gid=65533,mode=0755"}

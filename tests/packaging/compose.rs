@@ -161,7 +161,7 @@ fn a_host_with_its_front_ends_serves_through_a_rolling_update() {
     for front in fronts {
         answers(&project, front, &first);
     }
-    for part in ["store", "registrator", "nginx-confd", "nginx-pod"] {
+    for part in ["store", "registrator", "nginx-confd"] {
         project.is_healthy(part);
     }
 
@@ -182,7 +182,7 @@ fn a_host_with_its_front_ends_serves_through_a_rolling_update() {
         clients.was_served();
     }
 
-    // A container in a pod exits alone and rejoins the pod.
+    // confd exits alone, and takes over the running nginx again.
     let [confd] = &project.containers("nginx-confd")[..] else {
         panic!("one confd");
     };

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::Command;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use end_to_end::host::Host;
@@ -15,6 +16,7 @@ use end_to_end::process::{Process, Signal};
 use end_to_end::{http, programs, wait};
 use serde_json::{Value, json};
 
+use crate::packaging::machine::System;
 use crate::packaging::{MUSTER, images, output_of, shipped};
 
 /// The ports of `nginx.yml` and `haproxy.yml`.
@@ -218,6 +220,41 @@ impl Site {
         }
     }
 
+    /// Adds the proxy that replaces consul-template in `from-confd.md`.
+    fn start_migrated_proxy(&mut self) {
+        const PORT: u16 = 8082;
+        let (docker, folder) = (self.engine.engine(), self.host.folder());
+        let mut script = Command::new(shipped("../dev/scripts/image.sh"));
+        script.args(["--binary", MUSTER, "--tag", "muster:nginx", "--base"]);
+        output_of(
+            script
+                .arg(&System::import(&docker).tag)
+                .env("DOCKER_HOST", docker.address()),
+        );
+        let page = |part| block("../migrate/from-confd.md", part);
+        let files = page("web.ctmpl");
+        let upstream =
+            &files[files.find("upstream web").unwrap()..files.find("muster confd lint").unwrap()];
+        let server = "server { listen 8080; proxy_connect_timeout 1s; location / { proxy_pass http://web; } }";
+        let resource = "{src: web.ctmpl, dest: /etc/nginx/conf.d/default.conf, engine: consul-template, keys: [/services/, /nginx/]}";
+        for (name, text) in [
+            ("templates/web.ctmpl", &*format!("{upstream}{server}")),
+            ("conf.d/web.yaml", resource),
+        ] {
+            std::fs::create_dir_all(folder.join(name).parent().unwrap()).unwrap();
+            std::fs::write(folder.join(name), text).unwrap();
+        }
+        let project = page("--service-checks").replace("./", &format!("{}/", folder.display()));
+        let project: Value =
+            serde_yaml::from_str(&project.replace("80:80", &format!("{PORT}:8080"))).unwrap();
+        assert_eq!(project["services"]["registrator"]["pid"], "host");
+        let mut services: Value = serde_yaml::from_str(SERVICES).unwrap();
+        services["services"]["proxy"] = project["services"]["proxy"].clone();
+        std::fs::write(folder.join("services.yml"), services.to_string()).unwrap();
+        self.compose("up -d --no-deps proxy");
+        self.proxies.push(("from-confd.md".to_owned(), PORT));
+    }
+
     /// The instance that answers at a proxy's port, or the reason why none does.
     fn ask(&self, port: u16) -> Result<String, String> {
         let proxy = SocketAddr::from((self.host.address, port));
@@ -348,19 +385,22 @@ fn every_example_serves_through_a_stop_a_slow_start_a_dead_host_and_an_engine_re
     has_records(web.len() + 1);
 }
 
-/// Prints the wrong answers of each proxy of the Compose files after each restart. `docs/reference/benchmarks.md` has a result.
+/// Counts the wrong answers of each proxy of the Compose files, and of the migration page's, after each restart.
+/// `docs/reference/benchmarks.md` has a result.
 #[test]
 #[ignore = "run by `make torture`"]
-fn twenty_engine_restarts_end_with_the_right_service() {
+fn twenty_engine_restarts_give_no_answer_of_the_wrong_service() {
     /// Requests go on for this long after the right instances have answered.
     const AFTERWARDS: Duration = Duration::from_secs(3);
     let mut site = Site::start("");
+    site.start_migrated_proxy();
     let web = site.containers("web");
     site.serves("the start", &web, false);
+    let (proxies, wrong_in_all) = (site.proxies.clone(), AtomicUsize::new(0));
     for round in 1..=20 {
         site.engine.stop();
         let address = site.host.address;
-        let observe = |(name, port): (&str, u16)| {
+        let observe = |(name, port): (String, u16)| {
             let (began, mut first, mut right) = (Instant::now(), None, None::<Instant>);
             let (mut wrong, mut seen) = (Vec::new(), BTreeSet::new());
             while right.is_none_or(|right| right.elapsed() < AFTERWARDS) {
@@ -378,17 +418,19 @@ fn twenty_engine_restarts_end_with_the_right_service() {
                 right = right.or((seen == web).then(Instant::now));
             }
             let (count, last) = (wrong.len(), wrong.last());
+            wrong_in_all.fetch_add(count, Ordering::Relaxed);
             let right = right.zip(first).map(|(right, first)| right - first);
             println!(
                 "restart {round}, {name}: {count} wrong answers, the last {last:.2?} after its first response; all right after {right:.2?}"
             );
         };
         std::thread::scope(|scope| {
-            for proxy in COMPOSE_PROXIES {
+            for proxy in proxies.clone() {
                 scope.spawn(move || observe(proxy));
             }
             site.engine.restart();
         });
         site.serves("a restart of the engine", &web, true);
     }
+    assert_eq!(wrong_in_all.into_inner(), 0);
 }
