@@ -29,7 +29,8 @@ pub fn namespace() -> &'static str {
 #[derive(Debug)]
 pub struct Stat {
     pub name: String,
-    /// A zombie has ended; only its parent has not noticed.
+    /// A zombie has ended; only its parent has not noticed. A process whose main thread has exited looks like one, but runs
+    /// as long as it has other threads.
     pub has_ended: bool,
     pub parent: i32,
     pub group: i32,
@@ -42,13 +43,18 @@ pub struct Stat {
 impl Stat {
     #[must_use]
     pub fn of(pid: i32) -> Option<Self> {
-        let text = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+        Self::parse(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
+    }
+
+    fn parse(text: &str) -> Option<Self> {
         // The name may contain anything.
         let (name, rest) = text.split_once('(')?.1.rsplit_once(')')?;
         let mut fields = rest.split_whitespace();
+        let state = fields.next()?;
+        let threads: u32 = fields.clone().nth(16)?.parse().ok()?;
         Some(Self {
             name: name.to_owned(),
-            has_ended: matches!(fields.next()?, "Z" | "X"),
+            has_ended: state == "X" || (state == "Z" && threads <= 1),
             parent: fields.next()?.parse().ok()?,
             group: fields.next()?.parse().ok()?,
             session: fields.next()?.parse().ok()?,
@@ -173,5 +179,15 @@ mod tests {
         child.wait().unwrap();
         assert!(written >= 300_000, "{written}");
         assert_eq!(written_bytes(&format!("{own}0")), 0);
+    }
+
+    #[test]
+    fn a_process_runs_on_after_its_main_thread_has_exited() {
+        for (state, threads, has_ended) in [("S", 1, false), ("Z", 2, false), ("Z", 1, true)] {
+            let text =
+                format!("7 (a) b) {state} 1 7 7 0 -1 4 0 0 0 0 0 0 0 0 20 0 {threads} 0 99 0");
+            let stat = Stat::parse(&text).unwrap();
+            assert_eq!((stat.has_ended, stat.started), (has_ended, 99), "{text}");
+        }
     }
 }
