@@ -158,7 +158,9 @@ fn unused_instances(resource: &Resource, keys: &Snapshot, reads: &ReadSet) -> Op
         let Read::Tree(path) = read else { return None };
         let folder = format!("{}{}{path}/", resource.space(), resource.prefix);
         let is_service = reads.registries.contains(path.rsplit_once('/')?.0);
-        (is_service && keys.prefix(folder.as_bytes()).next().is_some()).then_some(path)
+        // A value that is no record has a warning of its own.
+        let mut values = keys.prefix(folder.as_bytes());
+        (is_service && values.any(|(_, state)| state.value.starts_with(b"{"))).then_some(path)
     })?;
     Some(format!(
         "{} uses none of the instances below {path}/: compare its conditions with `muster services`. A healthy \

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
@@ -258,7 +258,13 @@ impl Record {
 
     /// Parses a record. Unknown fields are ignored, so older readers accept newer writers.
     pub fn from_json(bytes: &[u8]) -> Result<Self, RecordError> {
-        let record: Self = serde_json::from_slice(bytes).map_err(RecordError::Json)?;
+        let record: Self = serde_json::from_slice(bytes).map_err(|error| {
+            if str::from_utf8(bytes).is_ok_and(|text| text.parse::<SocketAddr>().is_ok()) {
+                RecordError::PlainAddress
+            } else {
+                RecordError::Json(error)
+            }
+        })?;
         if record.addresses.is_empty() {
             return Err(RecordError::NoAddress);
         }
@@ -288,6 +294,11 @@ pub enum RecordError {
     Json(#[source] serde_json::Error),
     #[error("read registration record: it has no address")]
     NoAddress,
+    /// A value of the layout `registrator`, which a registry URI such as `etcd://` selects.
+    #[error(
+        "read registration record: it is only an address; start the registrator with --layout native"
+    )]
+    PlainAddress,
 }
 
 #[cfg(test)]

@@ -106,6 +106,10 @@ fn later_versions_are_read_and_damage_is_refused() {
         Record::from_json(none.as_bytes()),
         Err(RecordError::NoAddress)
     ));
+    for plain in ["10.0.0.5:80", "[fd00::5]:80"] {
+        let error = Record::from_json(plain.as_bytes()).unwrap_err();
+        assert!(error.to_string().ends_with("--layout native"), "{error}");
+    }
 }
 
 /// Any record the registrator could write.
