@@ -118,7 +118,7 @@ fn shown(error: &TemplateError) -> String {
 }
 
 #[test]
-fn only_the_engine_consul_template_reads_patterns_as_go_does() {
+fn only_the_engine_consul_template_reads_every_pattern_as_go_does() {
     let text = |engine, template| {
         let rendered = render_with(engine, &[("t.tmpl", template)]);
         String::from_utf8(rendered.result.unwrap()).unwrap()
@@ -128,6 +128,24 @@ fn only_the_engine_consul_template_reads_patterns_as_go_does() {
     assert_eq!(text(EngineName::GoTemplates, matches), "true");
     let replaces = r#"{{"é-a" | regexReplaceAll `[^\w-.]` "_"}}"#;
     assert_eq!(text(EngineName::ConsulTemplate, replaces), "_-a");
+}
+
+#[test]
+fn confd_s_functions_accept_the_patterns_that_only_go_accepts() {
+    for (template, expected) in [
+        (r#"{{regexReplaceAll `[^\w-.]` "a b-c.d" "_"}}"#, "a_b-c.d"),
+        (
+            r#"{{regexReplaceAll `\${host}` "${host}:80" "db"}}"#,
+            "db:80",
+        ),
+        (r#"{{regexReplaceAll `{(?P<n>\d)}` "{1}" "${n}0"}}"#, "10"),
+        (r#"{{regexMatch `^\Qa.b\E$` "a.b"}}"#, "true"),
+        (r#"{{regexFind `[\w-.]+` " a-b "}}"#, "a-b"),
+        (r#"{{regexReplaceAll `\W` "é" "_"}}"#, "é"),
+    ] {
+        let rendered = render_with(EngineName::GoTemplates, &[("t.tmpl", template)]);
+        assert_eq!(rendered.result.unwrap(), expected.as_bytes(), "{template}");
+    }
 }
 
 #[test]

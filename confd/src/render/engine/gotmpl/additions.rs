@@ -10,6 +10,7 @@ use super::super::frame::with_frame;
 use super::super::routes::{Found, Request, find};
 use super::super::text::{self, TEXT_BYTES_MAX};
 use super::arguments::{Arguments, Function, function, no_frame_error, string, variadic};
+use super::consul::patterns;
 use super::functions::map;
 use super::json;
 use super::records::record_json;
@@ -88,8 +89,11 @@ pub(super) const FUNCTIONS: &[Function] = &[
         "regexReplaceAll",
         &[Type::String, Type::String, Type::String],
         |args| {
-            let (regex, text) = (regex(&args.text(0)?)?, args.text(1)?);
-            Ok(string(text::regex_replace(&regex, &text, &args.text(2)?)?))
+            let (pattern, text, new) = (args.text(0)?, args.text(1)?, args.text(2)?);
+            Ok(string(match text::regex(&pattern) {
+                Ok(regex) => text::regex_replace(&regex, &text, &new)?,
+                Err(_) => patterns::replace_all(&pattern, &new, &text)?,
+            }))
         },
     ),
     function("trimPrefix", STRINGS, |args| {
@@ -177,8 +181,9 @@ fn interface(args: &Arguments<'_>, wanted: fn(&IpAddr) -> bool) -> Result {
     Ok(string(found.map(ToString::to_string).unwrap_or_default()))
 }
 
+/// Go's rules apply only to a pattern that the crate `regex` rejects, because rendered files depend on the others' results.
 fn regex(pattern: &str) -> Result<Regex> {
-    text::regex(pattern).map_err(Failure::new)
+    text::regex(pattern).or_else(|_| Ok(patterns::compile(pattern)?.0))
 }
 
 fn repeat(args: &Arguments<'_>) -> Result {

@@ -3,7 +3,7 @@
 //! regular expressions, and `values.rs` computes.
 
 mod keys;
-mod patterns;
+pub(super) mod patterns;
 mod scratch;
 mod services;
 mod values;

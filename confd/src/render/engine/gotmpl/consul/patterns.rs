@@ -23,14 +23,18 @@ pub(super) const FUNCTIONS: &[Function] = &[
 /// The name of each capturing group, in order; empty for a group without one.
 type GroupNames = Vec<String>;
 
-fn replace_all(pattern: &str, replacement: &str, subject: &str) -> Result<String> {
+pub(in super::super) fn replace_all(
+    pattern: &str,
+    replacement: &str,
+    subject: &str,
+) -> Result<String> {
     let (regex, names) = compile(pattern)?;
     let replacement = numbered_replacement(replacement, &names);
     Ok(text::regex_replace(&regex, subject, &replacement)?)
 }
 
 /// A pattern that Go rejects is read as in the other engines, so an error quotes what the user wrote.
-fn compile(pattern: &str) -> Result<(Regex, GroupNames)> {
+pub(in super::super) fn compile(pattern: &str) -> Result<(Regex, GroupNames)> {
     let translated = Pattern { rest: pattern }.translate();
     if let Some((translated, names)) = translated
         && let Ok(regex) = Regex::new(&translated)
