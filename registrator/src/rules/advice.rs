@@ -9,8 +9,10 @@ mod names;
 mod ports;
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use catalog::layout::Kind;
 use catalog::record::{Proto, Record, State};
 
 pub(crate) use self::addresses::lacks_host_address;
@@ -103,6 +105,7 @@ pub fn warnings(
         ports::warnings(&subject),
         addresses::warnings(&subject),
         unrun_check(&subject).into_iter().collect(),
+        secret_variables(&subject).into_iter().collect(),
     ];
     let texts = (about_agent.map(|text| (text, true)))
         .chain(own.into_iter().flatten().map(|text| (text, false)));
@@ -206,6 +209,42 @@ fn unrun_check(subject: &Subject<'_>) -> Option<String> {
         }
     };
     Some(text.to_owned())
+}
+
+/// Names the variables that look secret, and never their values. Most layouts store no attributes, and so need no warning.
+fn secret_variables(subject: &Subject<'_>) -> Option<String> {
+    let rules = subject.rules;
+    let has_layout = |kind| rules.layouts.iter().any(|layout| layout.kind() == kind);
+    let with_attributes = [Kind::Native, Kind::Consul, Kind::ZooKeeper];
+    if rules.custom_layouts.is_empty() && !with_attributes.into_iter().any(has_layout) {
+        return None;
+    }
+    let mut names = BTreeSet::new();
+    for (port, record) in subject.registered() {
+        for (key, name) in subject.labels.for_port(port).secrets {
+            // Consul needs these for its check, and they are not among the service's metadata.
+            let is_for_consul = has_layout(Kind::Consul) && key.starts_with("check_");
+            if !is_for_consul && !subject.has_label(record, &[&format!("meta.{key}")]) {
+                names.insert(name);
+            }
+        }
+    }
+    let first = names.first()?;
+    let found = match names.len() {
+        1 => format!("the variable {first} looks secret, and is"),
+        _ => format!("the variables {} look secret, and are", listed(&names)),
+    };
+    Some(if rules.upstream_names {
+        format!(
+            "{found} copied into the registry, as gliderlabs registrator does; to keep a value out, set an empty label of the \
+             same name, such as {first}="
+        )
+    } else {
+        format!(
+            "{found} left out of the record; a label of the same name is published instead, and an empty one, such as \
+             {first}=, ends this warning"
+        )
+    })
 }
 
 /// `a`, `a and b`, or `a, b and c`.

@@ -72,8 +72,8 @@ pub struct Rules {
     pub admission: Admission,
     /// Tags of every instance; templates.
     pub tags: Vec<String>,
-    /// Whether services are named as gliderlabs registrator names them: an ignored port still counts when it decides
-    /// whether a container has several.
+    /// Whether the agent has gliderlabs registrator's command line, and so writes its records: an ignored port still counts
+    /// when it decides whether a container has several, and variables that look secret become attributes too.
     pub upstream_names: bool,
     /// Prefix for the service names and ids of containers.
     pub service_prefix: Option<String>,

@@ -1,5 +1,7 @@
 #[path = "desired_tests/labels.rs"]
 mod labels;
+#[path = "desired_tests/secrets.rs"]
+mod secrets;
 #[path = "desired_tests/service_checks.rs"]
 mod service_checks;
 #[path = "desired_tests/traefik.rs"]

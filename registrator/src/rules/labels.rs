@@ -1,6 +1,7 @@
 //! [pure] Names and metadata from `SERVICE_*` labels and variables, with gliderlabs registrator's precedence: labels
 //! override the environment, and per-port keys override general ones. Port ranges and per-protocol keys come from a
-//! fork. Unlike upstream, `SERVICE_IGNORE=false` keeps the service, with a warning.
+//! fork. Unlike upstream, `SERVICE_IGNORE=false` keeps the service, with a warning, and variables that look secret
+//! are marked.
 
 use std::collections::BTreeMap;
 
@@ -8,6 +9,7 @@ use catalog::record::Proto;
 
 use crate::rules::container::Port;
 use crate::rules::scheme::Source;
+use crate::rules::secrets::looks_secret;
 
 /// All `SERVICE_*` settings of one container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,6 +26,8 @@ struct Setting {
     value: String,
     /// The original name, for messages.
     origin: String,
+    /// A variable may be the application's own setting. A label is always meant for others to read.
+    is_variable: bool,
 }
 
 /// The ports that a setting applies to. Later variants take precedence.
@@ -67,6 +71,8 @@ pub struct PortLabels {
     pub ignore: Option<String>,
     /// Everything else.
     pub attributes: BTreeMap<String, String>,
+    /// The attributes that come from a variable and look secret, each with the variable's name.
+    pub secrets: BTreeMap<String, String>,
     /// Name of the port, when it has one beside its number.
     pub port_name: Option<String>,
     /// Where address and port come from, if set.
@@ -91,7 +97,8 @@ impl Labels {
         let mut settings = Vec::new();
         let env = env.iter().filter_map(|pair| pair.split_once('='));
         let labels = labels.iter().map(|(k, v)| (k.as_str(), v.as_str()));
-        for (origin, value) in env.chain(labels) {
+        let all = (env.map(|pair| (pair, true))).chain(labels.map(|pair| (pair, false)));
+        for ((origin, value), is_variable) in all {
             let Some(rest) = origin.strip_prefix(PREFIX) else {
                 continue;
             };
@@ -103,6 +110,7 @@ impl Labels {
                     key: key.to_owned(),
                     value: value.to_owned(),
                     origin: origin.to_owned(),
+                    is_variable,
                 });
             }
         }
@@ -186,6 +194,11 @@ impl Labels {
             .get("ip")
             .and_then(|setting| setting.value.parse().ok());
         labels.source = address.map(Source::HostAt);
+        labels.secrets = merged
+            .values()
+            .filter(|setting| setting.is_variable && looks_secret(&setting.key, &setting.value))
+            .map(|setting| (setting.key.clone(), setting.origin.clone()))
+            .collect();
         let attribute = |(key, setting): (&str, &Setting)| (key.to_owned(), setting.value.clone());
         labels.attributes = merged.into_iter().map(attribute).collect();
         labels

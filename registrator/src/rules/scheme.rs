@@ -212,7 +212,10 @@ impl Scheme {
             }
             for (key, text) in &options.meta {
                 match render(&format!("meta.{key}"), text) {
-                    Ok(value) => drop(labels.attributes.insert(key.clone(), value)),
+                    Ok(value) => {
+                        labels.secrets.remove(key);
+                        labels.attributes.insert(key.clone(), value);
+                    }
                     Err(reason) => labels.warnings.push(reason),
                 }
             }
@@ -254,7 +257,9 @@ fn override_warnings(before: &PortLabels, after: &PortLabels) -> Vec<String> {
     for (key, old) in &before.attributes {
         let origin = format!("SERVICE_{}", key.to_uppercase());
         let meta_key = format!("meta.{key}");
-        compare(&meta_key, &origin, Some(old), after.attributes.get(key));
+        let new = after.attributes.get(key);
+        let hidden = (before.secrets.contains_key(key) && new != Some(old)).then(|| "…".to_owned());
+        compare(&meta_key, &origin, hidden.as_ref().or(Some(old)), new);
     }
     warnings
 }

@@ -9,16 +9,16 @@ use crate::rules::check::CheckSpec;
 use crate::rules::container::Container;
 use crate::rules::desired::{Evaluation, Outcome, Rules};
 use crate::rules::gate::Policy;
-use crate::rules::labels::boolean;
+use crate::rules::labels::{Labels, boolean};
 
 /// The types of check, in the order in which Consul's layout chooses one.
 const TYPES: [&str; 8] = [
     "http", "https", "cmd", "script", "ttl", "tcp", "docker", "grpc",
 ];
 
-/// Consul takes an instance out after one failure. 30 s, the time of three default checks, keep a service that does not
-/// listen yet from being reported as failing. It gets no traffic meanwhile.
-const DEFAULTS: [(&str, &str); 2] = [("fall", "1"), ("grace", "30s")];
+/// Consul waits 10 s for an answer, and takes an instance out after one failure. 30 s, the time of three default checks,
+/// keep a service that does not listen yet from being reported as failing. It gets no traffic meanwhile.
+const DEFAULTS: [(&str, &str); 3] = [("timeout", "10s"), ("fall", "1"), ("grace", "30s")];
 
 /// Why nobody runs the check that `SERVICE_CHECK_*` defines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,8 +45,12 @@ pub fn ignored(container: &Container, rules: &Rules, evaluation: &Evaluation) ->
         if checks.any(|check| check.instance == record.instance) {
             return None;
         }
-        let kind = check_type(&record.meta)?;
-        Some(if can_run(kind, &record.meta) {
+        // The record lacks a setting that looks secret, such as a header with a token.
+        let labels = Labels::new(&container.labels, &container.env);
+        let mut attributes = labels.for_port(verdict.port).attributes;
+        attributes.extend(record.meta.clone());
+        let kind = check_type(&attributes)?;
+        Some(if can_run(kind, &attributes) {
             Ignored::NeedsFlag
         } else {
             Ignored::NeedsConsul

@@ -1,6 +1,8 @@
 //! Builds the record for one port and endpoint: names, tags, weight and state.
 //! Layouts are applied later.
 
+use std::collections::BTreeMap;
+
 use catalog::instance::instance;
 use catalog::layout::registrator_id;
 use catalog::overrides::Stage;
@@ -172,7 +174,7 @@ impl Draft<'_> {
             state,
             health: None,
             tags,
-            meta: settings.attributes.clone(),
+            meta: self.meta(settings),
             routes,
             container: (!container.image.is_empty()).then(|| record::Container {
                 id: container.id.clone(),
@@ -195,6 +197,13 @@ impl Draft<'_> {
             record.origin.get_or_insert_default().named = true;
         }
         (record, out)
+    }
+
+    /// Programs that were written for gliderlabs registrator may read any attribute, so its command line keeps all.
+    fn meta(&self, settings: &PortLabels) -> BTreeMap<String, String> {
+        let mut meta = settings.attributes.clone();
+        meta.retain(|key, _| self.rules.upstream_names || !settings.secrets.contains_key(key));
+        meta
     }
 
     const fn appends_port(&self, settings: &PortLabels) -> bool {

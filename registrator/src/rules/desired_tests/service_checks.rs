@@ -29,15 +29,16 @@ fn internal(kind: Kind, service_checks: bool) -> Rules {
 #[test]
 fn the_flag_runs_http_and_tcp_checks() {
     for (settings, expected) in [
-        ("CHECK_HTTP=/ping", "http 10000 5000 1"),
+        ("CHECK_HTTP=/ping", "http 10000 10000 1"),
         (
             "80_CHECK_HTTPS=/ CHECK_INTERVAL=1m30s",
-            "https 90000 5000 1",
+            "https 90000 10000 1",
         ),
         ("CHECK_TCP=true 80_CHECK_TIMEOUT=2s", "tcp 10000 2000 1"),
-        ("CHECK_TCP=true CHECK_HTTP=/", "http 10000 5000 1"),
-        ("CHECK_HTTP=/ muster.check.fall=4", "http 10000 5000 4"),
+        ("CHECK_TCP=true CHECK_HTTP=/", "http 10000 10000 1"),
+        ("CHECK_HTTP=/ muster.check.fall=4", "http 10000 10000 4"),
         ("CHECK_HTTP=/ muster.check.tcp=true", "tcp 10000 5000 3"),
+        ("CHECK_HTTP=/up?token=x", "http 10000 10000 1"),
         ("CHECK_HTTP=/ CHECK_HTTP_METHOD=POST", ""),
         ("CHECK_HTTP=/ muster.gate=off", ""),
         ("81_CHECK_HTTP=/", ""),
@@ -77,6 +78,12 @@ fn a_check_that_nobody_runs_is_found() {
         ("CHECK_HTTP=/", Kind::Native, false, Some(NeedsFlag)),
         ("80_CHECK_TCP=1", Kind::Registrator, false, Some(NeedsFlag)),
         ("CHECK_SCRIPT=true", Kind::Native, true, Some(NeedsConsul)),
+        (
+            r#"CHECK_HTTP=/ CHECK_HEADER={"X-Token":["x"]}"#,
+            Kind::Native,
+            true,
+            Some(NeedsConsul),
+        ),
         ("CHECK_HTTP=/", Kind::Native, true, None),
         ("CHECK_HTTP=/", Kind::Consul, false, None),
         ("CHECK_HTTP=/ muster.gate=off", Kind::Native, false, None),

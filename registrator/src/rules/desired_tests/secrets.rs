@@ -1,0 +1,71 @@
+//! `SERVICE_*` variables that look secret, in records and warnings.
+
+use super::*;
+use crate::rules::advice::{self, Surroundings};
+use crate::rules::explain::Explanation;
+
+const SECRET: &str = "hunter2";
+
+/// What `explain` prints for a container with two ports, two secrets, a region and this label.
+fn explained(label: &str, kind: Kind, is_gliderlabs: bool) -> String {
+    let mut container = base();
+    container.exposed.extend([port("80/tcp"), port("81/tcp")]);
+    container.env = vec![
+        format!("SERVICE_KEY={SECRET}"),
+        format!("SERVICE_80_DB=postgres://ann:{SECRET}@db"),
+        "SERVICE_REGION=eu".to_owned(),
+    ];
+    if let Some((name, value)) = label.split_once('=') {
+        container.labels.insert(name.to_owned(), value.to_owned());
+    }
+    let rules = Rules {
+        internal: true,
+        upstream_names: is_gliderlabs,
+        ..Rules::new("h1", vec![Layout::new(kind, "s")])
+    };
+    let evaluation = evaluate(&container, &rules, State::Up, "now");
+    let mut explanation = Explanation::new("a", "a", &evaluation, &BTreeMap::new());
+    let warnings = advice::warnings(&container, &rules, &evaluation, Surroundings::default());
+    let warnings = warnings.into_iter().map(|warning| warning.text);
+    explanation.warnings.extend(warnings);
+    explanation.to_text()
+}
+
+#[test]
+fn secret_variables_are_named_once_and_left_out() {
+    let text = explained("", Kind::Native, false);
+    assert!(!text.contains(SECRET), "{text}");
+    assert!(text.contains(r#""meta":{"region":"eu"}"#), "{text}");
+    let warning = "the variables SERVICE_80_DB and SERVICE_KEY look secret, and are left out";
+    assert_eq!(text.matches(warning).count(), 1, "{text}");
+}
+
+#[test]
+fn a_label_is_published_in_place_of_a_secret_variable() {
+    for (label, attribute) in [
+        ("SERVICE_KEY=shown", r#""key":"shown""#),
+        ("SERVICE_KEY=", r#""key":"""#),
+        ("muster.meta.key=shown", r#""key":"shown""#),
+    ] {
+        let text = explained(label, Kind::Native, false);
+        assert!(text.contains(attribute) && !text.contains(SECRET), "{text}");
+        assert!(
+            text.contains("variable SERVICE_80_DB looks secret"),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn gliderlabs_command_line_only_warns_where_attributes_are_stored() {
+    for (kind, is_stored) in [
+        (Kind::Consul, true),
+        (Kind::ZooKeeper, true),
+        (Kind::Registrator, false),
+    ] {
+        let text = explained("", kind, true);
+        assert_eq!(text.contains(SECRET), is_stored, "{text}");
+        let is_warned = text.contains("look secret, and are copied");
+        assert_eq!(is_warned, is_stored, "{text}");
+    }
+}
