@@ -15,6 +15,9 @@ use crate::rules::container::{Container, Network, NetworkMode, Port, Run};
 use crate::rules::desired::evaluate;
 
 #[cfg(test)]
+#[path = "agent_early_probes.rs"]
+mod early_probes;
+#[cfg(test)]
 #[path = "agent_load.rs"]
 mod load;
 #[cfg(test)]

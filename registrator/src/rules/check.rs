@@ -6,6 +6,8 @@ use std::net::SocketAddr;
 
 use catalog::record::State;
 
+use crate::rules::secrets::contains_credentials;
+
 /// 10 s between probes, the customary interval.
 const INTERVAL_MS_DEFAULT: u64 = 10_000;
 /// 5 s: an instance that needs longer for a health check will not serve traffic well either.
@@ -95,6 +97,23 @@ impl Probe {
             Self::Grpc(_) => "grpc",
             Self::Exec(_) => "exec",
             Self::Script(_) => "script",
+        }
+    }
+
+    /// Whether it runs a command, which costs a process and may have side effects.
+    #[must_use]
+    pub fn is_command(&self) -> bool {
+        matches!(self, Self::Exec(_) | Self::Script(_))
+    }
+
+    /// Removes a query with a token from the error of a probe, which is logged and stored.
+    #[must_use]
+    pub fn redact(&self, error: String) -> String {
+        match self {
+            Self::Http { path, .. } if contains_credentials(path) => {
+                error.replace(path, path.split('?').next().unwrap_or_default())
+            }
+            _ => error,
         }
     }
 }
@@ -356,5 +375,14 @@ mod tests {
         }
         spec.fall = 1;
         assert!(Streak::up().record(false, &spec, true));
+    }
+
+    #[test]
+    fn the_error_of_a_probe_shows_no_token() {
+        for (path, shown) in [("/up?token=x", "/up"), ("/up?full=1", "/up?full=1")] {
+            let probe = read(&[("http", path)], false).0.unwrap().probe;
+            let error = probe.redact(format!("GET {path}: 500"));
+            assert_eq!(error, format!("GET {shown}: 500"));
+        }
     }
 }

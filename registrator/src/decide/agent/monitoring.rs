@@ -1,5 +1,8 @@
 //! Schedules the agent's health checks and applies their results. Each instance has at most one probe in flight, and
 //! the store is written only when the state changes.
+//!
+//! Until a new container first passes, *early probes* run between the regular ones. Only a pass counts for those, so a
+//! check is reported as failing no sooner than its interval and `fall` say.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +16,11 @@ use super::notes::note;
 use super::timers::Timer;
 use crate::rules::check::{Check, CheckResult, CheckResults, Streak};
 
+/// 500 ms: a container is registered within a second of being ready, and a refused connection costs microseconds.
+const EARLY_INTERVAL_MS: u64 = 500;
+/// 60 s after its start, a container is more likely broken than slow, and gets only the regular probes.
+const EARLY_PERIOD_MS: u64 = 60_000;
+
 /// An active health check.
 #[derive(Clone, Debug)]
 pub(super) struct Monitor {
@@ -24,6 +32,37 @@ pub(super) struct Monitor {
     in_flight: Option<Token>,
     /// Whether a probe has completed since the store was first read.
     has_result: bool,
+    /// When the next regular probe is due.
+    regular_at_ms: u64,
+    /// When the early probes end; 0 after a pass.
+    early_until_ms: u64,
+    /// Whether the last probe that started is an early one.
+    is_early: bool,
+}
+
+impl Monitor {
+    fn next_probe_ms(&self, now: Now) -> u64 {
+        let early_ms = now.mono_ms.saturating_add(EARLY_INTERVAL_MS);
+        if early_ms <= self.early_until_ms && self.streak.state() != State::Up {
+            early_ms.min(self.regular_at_ms)
+        } else {
+            self.regular_at_ms
+        }
+    }
+}
+
+/// The time since the container's start. A static service has run forever.
+fn ran_ms(check: &Check, now: Now) -> u64 {
+    let started_nanos = check.started_nanos.unwrap_or(i64::MIN);
+    u64::try_from(now.wall_nanos.saturating_sub(started_nanos) / 1_000_000).unwrap_or(0)
+}
+
+fn early_until_ms(check: &Check, now: Now) -> u64 {
+    if check.spec.probe.is_command() {
+        return 0;
+    }
+    let left_ms = EARLY_PERIOD_MS.saturating_sub(ran_ms(check, now));
+    now.mono_ms.saturating_add(left_ms)
 }
 
 impl Agent {
@@ -86,6 +125,9 @@ impl Agent {
                 reason: String::new(),
                 in_flight: None,
                 has_result: false,
+                regular_at_ms: now.mono_ms,
+                early_until_ms: early_until_ms(check, now),
+                is_early: false,
             };
             self.monitors.insert(instance.to_owned(), monitor);
             self.timers
@@ -142,6 +184,7 @@ impl Agent {
             return;
         };
         monitor.in_flight = Some(token);
+        monitor.is_early = now.mono_ms < monitor.regular_at_ms;
         effects.push(Effect::Probe {
             token,
             check: Box::new(monitor.check.clone()),
@@ -172,12 +215,17 @@ impl Agent {
             return;
         };
         monitor.in_flight = None;
+        let timer = Timer::Probe(instance.to_owned());
+        if result.is_ok() {
+            monitor.early_until_ms = 0;
+        } else if monitor.is_early {
+            self.timers.set(timer, monitor.next_probe_ms(now));
+            return;
+        }
         monitor.has_result = self.counts.sessions > 0;
         let spec = &monitor.check.spec;
-        let ran_nanos = now
-            .wall_nanos
-            .saturating_sub(monitor.check.started_nanos.unwrap_or(i64::MIN));
-        let in_grace = u64::try_from(ran_nanos / 1_000_000).unwrap_or(0) < spec.grace_ms;
+        let result = result.map_err(|error| spec.probe.redact(error));
+        let in_grace = ran_ms(&monitor.check, now) < spec.grace_ms;
         let changed = monitor.streak.record(result.is_ok(), spec, in_grace);
         let has_new_reason = matches!(&result, Err(reason) if *reason != monitor.reason);
         if let Err(reason) = result {
@@ -194,10 +242,8 @@ impl Agent {
             monitor.since =
                 timestamp::format_millis(u64::try_from(now.wall_nanos / 1_000_000).unwrap_or(0));
         }
-        self.timers.set(
-            Timer::Probe(instance.to_owned()),
-            now.mono_ms.saturating_add(wait_ms),
-        );
+        monitor.regular_at_ms = now.mono_ms.saturating_add(wait_ms);
+        self.timers.set(timer, monitor.next_probe_ms(now));
         if changed {
             let subject = self
                 .containers
