@@ -31,6 +31,8 @@ fn explain_names_the_reason_why_a_labelled_container_gets_no_requests() {
         "checked",
         &["ok label", &failed, "its tcp check fails", "docker logs"],
     );
+    let reason = "not registered: its tcp check fails: connect to ";
+    fixture.prints(&["explain", &named("checked")], 1, &[reason]);
     let from_another_host = [
         "explain",
         &host("checked"),
@@ -55,6 +57,9 @@ fn explain_names_the_reason_why_a_labelled_container_gets_no_requests() {
         "ill",
         &["ok label", "FAILED container", "its health check fails"],
     );
+
+    let output = "its last HEALTHCHECK ended with status ";
+    fixture.prints(&["explain", &named("ill")], 1, &[output]);
 
     let plain = start(routed("plain"));
     fixture.answers(&host("plain"), "/", &plain, "/");

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 
-use catalog::record::{Record, eq_ignoring_time};
+use catalog::agent::Withheld;
+use catalog::record::{Record, State, eq_ignoring_time};
 use serde::Serialize;
 
 use crate::rules::desired::{Evaluation, Outcome};
@@ -21,6 +22,12 @@ pub struct Explanation {
     pub id: String,
     /// Why the whole container is skipped.
     pub skipped: Option<String>,
+    /// The status and output of a `HEALTHCHECK` that does not pass.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub health_failure: Option<String>,
+    /// Whether the running agent keeps a port out because its check fails.
+    #[serde(skip)]
+    pub has_failing_check: bool,
     pub warnings: Vec<String>,
     /// Unsupported labels of other proxies.
     pub unsupported: Vec<String>,
@@ -121,9 +128,32 @@ impl Explanation {
             skipped: evaluation.skipped.as_ref().map(ToString::to_string),
             warnings: evaluation.warnings.clone(),
             unsupported: evaluation.unsupported.clone(),
+            health_failure: None,
+            has_failing_check: false,
             last_error: None,
             registry_unread: false,
             ports: ports.collect(),
+        }
+    }
+
+    /// Takes the reasons for skipped ports from the running agent, which alone runs the checks. `healthy` is the container's
+    /// evaluation as if they passed.
+    pub fn adopt_check_failures(&mut self, healthy: &Evaluation, withheld: &[Withheld]) {
+        for (port, verdict) in self.ports.iter_mut().zip(&healthy.verdicts) {
+            let (Some(reason), Outcome::Registered(record)) = (&mut port.skipped, &verdict.outcome)
+            else {
+                continue;
+            };
+            let address = SocketAddr::new(record.address, record.port);
+            let mut failing = withheld
+                .iter()
+                .filter(|instance| instance.state == State::Down);
+            if let Some(instance) = failing
+                .find(|instance| instance.address == address && instance.service == record.name)
+            {
+                reason.clone_from(&instance.reason);
+                self.has_failing_check = true;
+            }
         }
     }
 
@@ -155,6 +185,9 @@ impl Explanation {
         };
         if let Some(reason) = &self.skipped {
             line(2, &format!("{skipped}: {reason}"));
+        }
+        if let Some(failure) = &self.health_failure {
+            line(2, &format!("its last HEALTHCHECK ended with {failure}"));
         }
         for warning in &self.warnings {
             line(2, &format!("warning: {warning}"));
@@ -211,7 +244,6 @@ impl Explanation {
 #[cfg(test)]
 mod tests {
     use catalog::layout::{Kind, Layout};
-    use catalog::record::State;
 
     use super::*;
     use crate::decide::agent::tests::web;

@@ -27,6 +27,8 @@ pub struct Setup {
     pub is_interactive: bool,
     /// `None` while its process runs, and before the first attempt to start it.
     pub exit: Option<Exit>,
+    /// The status and output of the last run of its `HEALTHCHECK`, if that failed and the container is not healthy.
+    pub health_failure: Option<String>,
 }
 
 /// A restart policy.
@@ -93,6 +95,7 @@ impl Setup {
             is_auto_removed: false,
             is_interactive: false,
             exit: None,
+            health_failure: None,
             link,
         }
     }

@@ -112,7 +112,8 @@ async fn explain_container(
     }
     report.add("container", section, &text);
     let refusal = running_agent::refusal(config, &inspector.rules.node, &container.name).await;
-    let mut status = if evaluation.wanted.is_empty() || lacks_route || refusal.is_some() {
+    let is_withheld = refusal.is_some() || explanation.has_failing_check;
+    let mut status = if evaluation.wanted.is_empty() || lacks_route || is_withheld {
         FAILED
     } else {
         EXIT_SUCCESS

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use catalog::agent::{self, Agent, Registrator};
+use catalog::agent::{self, Agent, Registrator, Withheld};
 use catalog::record::Record;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -48,18 +48,21 @@ pub(super) async fn settings(args: &Args, config: &Config) -> Option<(Config, Ve
     lookup.await.ok()?
 }
 
-/// Why the running agent could not write a record of this container.
-pub(super) async fn refusal(config: &Config, node: &str, container: &str) -> Option<String> {
+/// The instances that the running agent does not register; empty if its status cannot be read.
+pub(super) async fn withheld(config: &Config, node: &str) -> Vec<Withheld> {
     if config.registry != Registry::Etcd {
-        return None;
+        return Vec::new();
     }
     let status = Box::pin(published(config, config.node_id.as_deref().unwrap_or(node)));
-    let mut withheld = timeout(LOOKUP_TIMEOUT, status)
-        .await
-        .ok()??
-        .withheld
-        .into_iter();
+    let status = timeout(LOOKUP_TIMEOUT, status).await.ok().flatten();
+    status.map(|status| status.withheld).unwrap_or_default()
+}
+
+/// Why the running agent could not write a record of this container.
+pub(super) async fn refusal(config: &Config, node: &str, container: &str) -> Option<String> {
+    let withheld = withheld(config, node).await;
     withheld
+        .into_iter()
         .find(|one| one.refused && one.container == container)
         .map(|one| one.reason)
 }

@@ -41,6 +41,13 @@ pub(super) async fn explanation(config: &Config, name: &str) -> Result<Explanati
         let missing = Box::pin(running_agent::missing(config, &inspector.rules.node));
         explanation.warnings.extend(missing.await);
     }
+    if stored.is_ok() && !evaluation.withheld.is_empty() {
+        let withheld = running_agent::withheld(config, &inspector.rules.node).await;
+        explanation.adopt_check_failures(&inspector.evaluate_healthy(&container), &withheld);
+    }
+    explanation
+        .health_failure
+        .clone_from(&container.setup.health_failure);
     let advisor = Advisor::new(config, &inspector).await;
     explanation.warnings.extend(advisor.warnings(&container));
     explanation.registry_unread = stored.is_err();

@@ -17,6 +17,9 @@ use crate::rules::routes::static_config;
 use crate::rules::setup::{Exit, Mount, Restart, Setup};
 use crate::rules::signal;
 
+/// Two lines of a terminal. The engine keeps up to 4 KiB.
+const HEALTH_OUTPUT_CHARS_MAX: usize = 240;
+
 /// Treats an empty id as missing.
 fn non_empty(id: Option<String>) -> Option<String> {
     id.filter(|id| !id.is_empty())
@@ -147,7 +150,30 @@ fn setup(response: &Inspection) -> Option<Setup> {
     setup.is_auto_removed = host.is_some_and(|host| host.auto_remove == Some(true));
     setup.is_interactive = config.tty == Some(true) && config.attach_stdin == Some(true);
     setup.exit = response.state.as_ref().and_then(exit);
+    setup.health_failure = response.state.as_ref().and_then(health_failure);
     Some(setup)
+}
+
+/// The end of the output is kept, because a program prints its error last.
+fn health_failure(state: &State) -> Option<String> {
+    let health = state.health.as_ref()?;
+    let last = health.log.as_ref()?.last()?;
+    let is_healthy = health.status.as_deref() == Some("healthy");
+    let status = last
+        .exit_code
+        .filter(|status| *status != 0 && !is_healthy)?;
+    let words = last.output.as_deref().unwrap_or_default();
+    let output = words.split_whitespace().collect::<Vec<_>>().join(" ");
+    let cut = output
+        .chars()
+        .count()
+        .saturating_sub(HEALTH_OUTPUT_CHARS_MAX);
+    let end: String = output.chars().skip(cut).collect();
+    Some(match (cut, &*end) {
+        (_, "") => format!("status {status}, without output"),
+        (0, _) => format!("status {status}: {end}"),
+        _ => format!("status {status}: …{end}"),
+    })
 }
 
 fn exit(state: &State) -> Option<Exit> {

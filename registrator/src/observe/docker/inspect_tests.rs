@@ -338,3 +338,29 @@ fn the_engine_tells_whether_it_is_rootless_or_docker_desktop() {
         );
     }
 }
+
+#[test]
+fn the_last_run_of_a_failing_health_check_is_kept_as_one_short_line() {
+    let long = format!("{} refused", "x".repeat(4_000));
+    for (status, exit_code, output, end) in [
+        (
+            "unhealthy",
+            7,
+            "curl:\n refused\n",
+            Some("status 7: curl: refused"),
+        ),
+        ("starting", 1, "", Some("status 1, without output")),
+        ("unhealthy", 1, &long, Some("xx refused")),
+        ("healthy", 1, "once", None),
+        ("starting", 0, "fine", None),
+    ] {
+        let log = json!([{"ExitCode": 9}, {"ExitCode": exit_code, "Output": output}]);
+        let mut answer = of_20_10();
+        answer["State"]["Health"] = json!({"Status": status, "Log": log});
+        let failure = inspected(answer).setup.health_failure;
+        assert_eq!(failure.is_some(), end.is_some(), "{status} {exit_code}");
+        let failure = failure.unwrap_or_default();
+        assert!(failure.ends_with(end.unwrap_or_default()), "{failure}");
+        assert!(failure.len() < 300, "{failure}");
+    }
+}

@@ -52,6 +52,15 @@ pub(super) struct State {
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Health {
     pub(super) status: Option<String>,
+    /// The last few runs of the check, oldest first.
+    pub(super) log: Option<Vec<HealthRun>>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct HealthRun {
+    pub(super) exit_code: Option<i64>,
+    pub(super) output: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
