@@ -21,4 +21,4 @@ pub use cli::verb::{own_proxy, report};
 pub use daemon::run::{Agent, StartError};
 pub use decide::status::Status;
 pub use registry::survey;
-pub use settings::config::{Args, Config, ConfigError, StopPolicy};
+pub use settings::config::{Args, Config, ConfigError, SelectionArgs, StopPolicy};

@@ -8,6 +8,7 @@ mod error;
 mod file;
 mod fork;
 mod rule_settings;
+mod selection;
 mod uri;
 pub(crate) mod verbs;
 
@@ -36,6 +37,7 @@ pub use error::ConfigError;
 pub(crate) use file::NAMES as FILE_KEYS;
 use file::read_file;
 pub(crate) use rule_settings::apply;
+pub use selection::SelectionArgs;
 use uri::Location;
 
 /// 5 min: longer than a reboot of the owner's host.
@@ -341,23 +343,23 @@ impl Config {
             args.traefik_entry_points.as_deref(),
         )?;
         config.rules.admission = Admission {
-            opt_in: args.opt_in,
-            explicit: args.explicit,
-            filter: match args.filter {
+            opt_in: args.selection.opt_in,
+            explicit: args.selection.explicit,
+            filter: match args.selection.filter {
                 None => None,
                 Some(text) => Some(
                     Filter::parse(&text).map_err(|reason| ConfigError::Filter { text, reason })?,
                 ),
             },
-            address_label: args.use_ip_from_label,
+            address_label: args.selection.use_ip_from_label,
         };
         config.rules.preference = preference(
-            args.network.as_deref(),
-            args.prefer.as_deref(),
-            args.family.as_deref(),
+            args.selection.network.as_deref(),
+            args.selection.prefer.as_deref(),
+            args.selection.family.as_deref(),
         )?;
         config.rules.service_prefix = args.service_prefix.filter(|text| !text.is_empty());
-        config.interface = args.interface;
+        config.interface = args.selection.interface;
         (config.rules.tags, config.go_tags) = args
             .tags
             .map(|text| read_tags(&text))
@@ -378,7 +380,7 @@ impl Config {
                 .ok_or_else(|| invalid("route-hold", &text, "a duration from 5s to 24h"))?;
         }
         config.route_fall_through = args.route_fall_through;
-        config.services = args.services;
+        config.services = args.selection.services;
         config.file_sd = args.file_sd;
         config.rules.keep_failed_ms = match args.deregister.as_deref() {
             None | Some("always") => None,

@@ -34,7 +34,7 @@ pub(crate) fn addresses(
         .collect();
     found.sort_by_key(|address| (address.is_ipv6(), *address));
     if interface.is_none() {
-        found.extend(default_route_addresses());
+        found.extend(in_fleet.into_iter().chain(default_route_addresses()));
     }
     let mut seen = Vec::new();
     for address in found {

@@ -33,7 +33,21 @@ const HEADINGS: [(&str, &[&str]); 5] = [
     ),
     (
         "Registration",
-        &["docker", "internal", "ip", "layout", "ttl", "service"],
+        &[
+            "docker",
+            "internal",
+            "ip",
+            "layout",
+            "ttl",
+            "service",
+            "explicit",
+            "opt-in",
+            "filter",
+            "network",
+            "prefer",
+            "interface",
+            "family",
+        ],
     ),
 ];
 

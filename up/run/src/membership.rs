@@ -136,6 +136,7 @@ impl Membership {
             args.internal |= args.proxy.is_some();
             args.ip = state
                 .address_unless_default(self.config.address)
+                .filter(|_| !args.selection.chooses_host_address())
                 .map(|ip| ip.to_string());
         }
     }

@@ -78,6 +78,9 @@ pub struct Args {
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) ip: Option<String>,
 
+    #[command(flatten)]
+    pub(crate) selection: registrator::SelectionArgs,
+
     /// Form of keys and values: native (JSON records) or registrator (ip:port) [default: native]
     #[arg(long, value_name = "LAYOUT")]
     pub(crate) layout: Option<String>,
@@ -449,6 +452,7 @@ fn registrator(args: &Args, connection: &ConnectionArgs) -> Result<RegistratorCo
         service_checks: args.service_checks,
         layout: args.layout.iter().cloned().collect(),
         ip: args.ip.clone(),
+        selection: args.selection.clone(),
         routes: args.routes.clone(),
         route_hold: args.route_hold.clone(),
         labels: args.labels.clone(),
@@ -608,5 +612,24 @@ mod tests {
                 "{line}"
             );
         }
+    }
+
+    #[test]
+    fn the_registrator_gets_the_flags_that_choose_containers_and_addresses() {
+        let flags = "--opt-in --explicit --filter true --services s.yaml --network front --prefer 10.0.0.0/8 \
+                     --interface eth1 --family ipv6 --use-ip-from-label ip";
+        let matches = |command: clap::Command| {
+            command.get_matches_from(std::iter::once("muster").chain(flags.split(' ')))
+        };
+        let up = matches(Args::augment_args(clap::Command::new("up")));
+        let up = Args::from_arg_matches(&up).unwrap();
+        let up = registrator(&up, &ConnectionArgs::default()).unwrap();
+        let alone = matches(registrator::Args::augment_args(clap::Command::new("alone")));
+        let alone = registrator::Args::from_arg_matches(&alone).unwrap();
+        let alone = RegistratorConfig::resolve(&alone).unwrap();
+        assert_eq!(up.rule_settings.len(), 8, "{:?}", up.rule_settings);
+        assert_eq!(up.rules, alone.rules);
+        assert_eq!(up.interface.as_deref(), Some("eth1"));
+        assert_eq!(up.services, Some("s.yaml".into()));
     }
 }

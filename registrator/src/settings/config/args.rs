@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use store_client::access::ConnectionArgs;
 
+use super::selection::SelectionArgs;
 use super::verbs::Verb;
 
 /// Flags of `muster registrator`.
@@ -91,12 +92,8 @@ pub struct Args {
     /// Address to serve /livez, /readyz, /metrics and /status at [default: none]
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<String>,
-    /// Register only ports with a name from a label or variable
-    #[arg(long)]
-    pub explicit: bool,
-    /// Register only containers with the label muster.enable=true
-    #[arg(long)]
-    pub opt_in: bool,
+    #[command(flatten)]
+    pub selection: SelectionArgs,
     /// The proxies whose labels are read beside muster's own, comma-separated: traefik, nginx-proxy, caddy; or only
     /// muster [default: all]
     #[arg(long, value_name = "PROXIES", env = "MUSTER_LABELS")]
@@ -110,32 +107,12 @@ pub struct Args {
     /// For `lint` with a Compose file: a file or folder with policies to use instead of those in the store; repeatable
     #[arg(long, value_name = "PATH")]
     pub policies: Vec<PathBuf>,
-    /// Register only containers that match this expression, such as
-    /// 'compose.project == "shop" and labels.tier == "front"'
-    #[arg(long, value_name = "EXPRESSION")]
-    pub filter: Option<String>,
     /// Tags of every instance, comma-separated; may contain templates such as {{ node }}
     #[arg(long, value_name = "TAGS")]
     pub tags: Option<String>,
     /// Prefix for containers' service names (TEXT-name) and ids (TEXT:id)
     #[arg(long, value_name = "TEXT")]
     pub service_prefix: Option<String>,
-    /// Label whose value is the address of a container's services
-    #[arg(long, value_name = "LABEL")]
-    pub use_ip_from_label: Option<String>,
-    /// Container networks in order of preference, comma-separated [default: the engine's order]
-    #[arg(long, value_name = "NAMES")]
-    pub network: Option<String>,
-    /// Host and container address ranges in order of preference, such as 10.0.0.0/8,fd00::/8
-    #[arg(long, value_name = "RANGES")]
-    pub prefer: Option<String>,
-    /// Interface to take this host's addresses from [default: that of the default route]
-    #[arg(long, value_name = "NAME")]
-    pub interface: Option<String>,
-    /// Address families: ipv4,ipv6 or ipv6,ipv4 (both, the first one preferred), ipv4, ipv6
-    /// [default: ipv4,ipv6]
-    #[arg(long, value_name = "FAMILIES")]
-    pub family: Option<String>,
     /// When containers leave the registry: always, or on-success (one that failed stays for another
     /// TTL, unless it is removed) [default: always]
     #[arg(long, value_name = "WHEN")]
@@ -156,9 +133,6 @@ pub struct Args {
     /// Let a wider route answer for an unprotected route during --route-hold, instead of 503
     #[arg(long, env = "MUSTER_ROUTE_FALL_THROUGH", value_parser = clap::builder::BoolishValueParser::new())]
     pub route_fall_through: bool,
-    /// YAML file with static services, reloaded at every --resync
-    #[arg(long, value_name = "FILE")]
-    pub services: Option<PathBuf>,
     /// Write this node's targets to this file, for Prometheus' file_sd
     #[arg(long, value_name = "FILE")]
     pub file_sd: Option<PathBuf>,

@@ -13,15 +13,15 @@ type Setting<T> = (&'static str, fn(&mut Args) -> &mut T);
 
 const STRING_FLAGS: [Setting<Option<String>>; 18] = [
     ("deregister", |a| &mut a.deregister),
-    ("family", |a| &mut a.family),
-    ("filter", |a| &mut a.filter),
+    ("family", |a| &mut a.selection.family),
+    ("filter", |a| &mut a.selection.filter),
     ("gate", |a| &mut a.gate),
     ("gate-timeout", |a| &mut a.gate_timeout),
-    ("interface", |a| &mut a.interface),
+    ("interface", |a| &mut a.selection.interface),
     ("ip", |a| &mut a.ip),
     ("labels", |a| &mut a.labels),
-    ("network", |a| &mut a.network),
-    ("prefer", |a| &mut a.prefer),
+    ("network", |a| &mut a.selection.network),
+    ("prefer", |a| &mut a.selection.prefer),
     ("prefix", |a| &mut a.prefix),
     ("registry", |a| &mut a.registry),
     ("routes", |a| &mut a.routes),
@@ -29,14 +29,14 @@ const STRING_FLAGS: [Setting<Option<String>>; 18] = [
     ("tags", |a| &mut a.tags),
     ("traefik-entry-points", |a| &mut a.traefik_entry_points),
     ("ttl", |a| &mut a.ttl),
-    ("use-ip-from-label", |a| &mut a.use_ip_from_label),
+    ("use-ip-from-label", |a| &mut a.selection.use_ip_from_label),
 ];
 
 const BOOL_FLAGS: [Setting<bool>; 6] = [
     ("allow-scripts", |a| &mut a.allow_scripts),
-    ("explicit", |a| &mut a.explicit),
+    ("explicit", |a| &mut a.selection.explicit),
     ("internal", |a| &mut a.internal),
-    ("opt-in", |a| &mut a.opt_in),
+    ("opt-in", |a| &mut a.selection.opt_in),
     ("require-traefik-enable", |a| &mut a.require_traefik_enable),
     ("service-checks", |a| &mut a.service_checks),
 ];
@@ -146,7 +146,7 @@ mod tests {
             ]
         );
         assert_eq!(beside.ip.as_deref(), Some("10.0.0.9"));
-        assert!(beside.internal && beside.opt_in);
+        assert!(beside.internal && beside.selection.opt_in);
         assert_eq!(apply(&mut beside, &actual), [] as [String; 0]);
     }
 }
