@@ -13,8 +13,8 @@ use http_client::Client;
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 
-use crate::image_command::{self, Environment};
-use crate::name;
+use crate::image_store::Environment;
+use crate::{image_command, name};
 
 /// The store's default client URL.
 const STORE_DEFAULT: &str = "http://localhost:2379";

@@ -7,6 +7,7 @@ mod failure;
 mod health;
 mod help;
 mod image_command;
+mod image_store;
 mod manual;
 mod name;
 #[cfg(target_env = "gnu")]
@@ -161,7 +162,7 @@ fn main() -> ExitCode {
             return failure.map_or_else(|| error.exit(), |failure| failure.report());
         }
     };
-    match run(cli.command, invoked_as, &logging, &notes) {
+    match run(cli.command, invoked_as, &logging, &notes, &environment) {
         Ok(status) => status,
         Err(failure) => failure.report(),
     }
@@ -172,6 +173,7 @@ fn run(
     invoked_as: InvokedAs,
     logging: &Logging,
     notes: &[String],
+    environment: &image_store::Environment,
 ) -> Result<ExitCode, Failure> {
     match command {
         Command::Up(args) => {
@@ -182,7 +184,10 @@ fn run(
         }
         // The store sets up logging from its own flags.
         Command::Store(store) => {
-            let flags = logging.args.iter().cloned().chain(store.flags);
+            let flags: Vec<_> = logging.args.iter().cloned().chain(store.flags).collect();
+            if image_command::is_in_image(environment) {
+                image_store::check(&flags, environment)?;
+            }
             Ok(
                 store_runtime()?.block_on(store_server::lifecycle::program::run(
                     flags,

@@ -94,6 +94,10 @@ fn the_commands_of_other_images_run_or_name_their_replacement() {
         ("-ttl soon etcd://127.0.0.1:1", 2, "ttl"),
         ("-log-level=err -template /a:/b:c", 2, "reload_cmd: \"c\""),
         ("confd -config a.hcl", 2, "docs/migrate/from-confd.md"),
+        ("agent -server", 2, "from-registrator.md#replace-consul"),
+        ("-notify-sighup a -watch b c", 2, "from-confd.md#docker-gen"),
+        ("-watch -notify-sighup a b c", 2, "from-confd.md#docker-gen"),
+        ("env --help", 0, "--confdir"),
         ("-nosuch", 2, "begin the container's command with"),
     ] {
         let mut command = Command::new(MUSTER);
@@ -103,6 +107,28 @@ fn the_commands_of_other_images_run_or_name_their_replacement() {
         assert!(text.contains(expected), "{line}: {text}");
         assert_eq!(output.status.code(), Some(status), "{line}: {text}");
     }
+}
+
+#[test]
+fn the_image_refuses_a_new_store_that_would_drop_a_protection() {
+    let folder = tempfile::tempdir().expect("a folder");
+    // The invalid URL ends a store that gets past the check.
+    let start = || {
+        let mut command = Command::new(MUSTER);
+        command.args(["etcd", "--listen-client-urls=invalid", "--data-dir"]);
+        command.arg(folder.path()).env("MUSTER_IN_IMAGE", "1");
+        command.env("ETCD_ROOT_PASSWORD_FILE", "/run/secrets/root");
+        String::from_utf8(command.output().expect("muster runs").stderr).expect("text")
+    };
+    let text = start();
+    assert!(text.starts_with("error: ETCD_ROOT_PASSWORD_FILE"), "{text}");
+    std::fs::write(folder.path().join("data"), "").expect("write a file");
+    let text = start();
+    assert!(
+        text.starts_with("warning: ETCD_ROOT_PASSWORD_FILE"),
+        "{text}"
+    );
+    assert!(text.contains("listen-client-urls"), "{text}");
 }
 
 #[test]

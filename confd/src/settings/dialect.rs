@@ -175,7 +175,7 @@ pub(crate) fn setting(key: &str) -> Option<Setting> {
 }
 
 /// Backends, as the fork's subcommands name them.
-pub(crate) const SUBCOMMANDS: &[&str] = &[
+pub const SUBCOMMANDS: &[&str] = &[
     "consul",
     "etcd",
     "etcdv3",

@@ -1,0 +1,223 @@
+//! Keeps the store in muster's image from silently dropping what the replaced image did: a password, TLS settings, a restore
+//! or a volume. A new store is refused. One that has data starts with a warning, because its clients depend on it.
+//!
+//! etcd's own image reads only etcd's variables, which the store honours or refuses itself. Bitnami's scripts add the others.
+
+use std::ffi::OsString;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use agent::Failure;
+use store_server::config::sources::ParsedSettings;
+
+pub(crate) type Environment = std::collections::BTreeMap<String, String>;
+
+const PAGE: &str = "docs/migrate/from-etcd.md#in-a-compose-file";
+/// Where the images of etcd and Bitnami, and their manuals, have the data.
+const DATA_FOLDERS: [&str; 8] = [
+    "/bitnami",
+    "/bitnami/etcd",
+    "/bitnami/etcd/data",
+    "/default.etcd",
+    "/etcd-data",
+    "/opt/bitnami/etcd/data",
+    "/var/etcd",
+    "/var/lib/etcd",
+];
+/// Bitnami's image passes this file to etcd if it exists. The second name is that of its earlier versions.
+const CONFIG_FILES: [&str; 2] = [
+    "/opt/bitnami/etcd/conf/etcd.yaml",
+    "/opt/bitnami/etcd/conf/etcd.conf.yml",
+];
+/// Parts of the names of etcd's settings that restrict access or place the data.
+const PROTECTIONS: [&str; 10] = [
+    "AUTH",
+    "CA_FILE",
+    "CERT",
+    "CIPHER",
+    "CORS",
+    "CRL",
+    "_DIR",
+    "KEY_FILE",
+    "TLS",
+    "WHITELIST",
+];
+/// Bitnami's image reads each of these from the file that `NAME_FILE` names.
+const FROM_FILES: [&str; 6] = [
+    "ETCD_AUTO_TLS",
+    "ETCD_CERT_FILE",
+    "ETCD_CLIENT_CERT_AUTH",
+    "ETCD_KEY_FILE",
+    "ETCD_PEER_AUTO_TLS",
+    "ETCD_TRUSTED_CA_FILE",
+];
+/// With these, Bitnami's image fills a new store from a snapshot.
+const RESTORES: [&str; 2] = ["ETCD_DISASTER_RECOVERY", "ETCD_START_FROM_SNAPSHOT"];
+
+/// Refuses a new store, or prints warnings. `flags` are the store's; it reports invalid ones itself.
+pub(crate) fn check(flags: &[OsString], environment: &Environment) -> Result<(), Failure> {
+    let Ok(ParsedSettings { args, .. }) =
+        ParsedSettings::read(flags.iter().cloned(), std::env::vars_os())
+    else {
+        return Ok(());
+    };
+    if args.version || args.print_config {
+        return Ok(());
+    }
+    let data_dir = args.data_dir.filter(|path| !path.as_os_str().is_empty());
+    let data_dir = data_dir.unwrap_or_else(|| PathBuf::from(format!("{}.etcd", args.name)));
+    let data_dir = (fs::canonicalize(&data_dir).or_else(|_| std::path::absolute(&data_dir)))
+        .unwrap_or(data_dir);
+    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    let mut found = dropped_variables(environment);
+    if args.config_file.is_none() {
+        let file = CONFIG_FILES.iter().find(|file| Path::new(file).exists());
+        found.extend(file.map(|file| {
+            Failure::usage(format!("only Bitnami's image reads {file} by default"))
+                .hint(format!("set ETCD_CONFIG_FILE={file}"))
+        }));
+    }
+    let mut entries = fs::read_dir(&data_dir).into_iter().flatten().flatten();
+    let has_data = entries.any(|entry| entry.file_name() != "lost+found");
+    found.extend(unused_volume(&mounts, &data_dir, has_data));
+    if !has_data {
+        return found.into_iter().next().map_or(Ok(()), Err);
+    }
+    for Failure { message, hint, .. } in found {
+        eprintln!("warning: {message}\nhint: {}", hint.unwrap_or_default());
+    }
+    Ok(())
+}
+
+/// Bitnami's root password, which makes its image turn authentication on.
+pub(crate) fn dropped_password(environment: &Environment) -> Option<Failure> {
+    let name = ["ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"]
+        .into_iter()
+        .find(|name| environment.get(*name).is_some_and(|text| !text.is_empty()))?;
+    let message = format!("{name} belongs to Bitnami's image, and would not protect this store");
+    Some(Failure::usage(message).hint(
+        "remove the variable; after the start, run `etcdctl user add root` and `etcdctl auth enable` once",
+    ))
+}
+
+fn dropped_variables(environment: &Environment) -> Vec<Failure> {
+    let is_off = |value: &str| matches!(&*value.to_lowercase(), "" | "0" | "false" | "no");
+    let active = environment.iter().filter(|(_, value)| !is_off(value));
+    let others = active.filter_map(|(name, _)| {
+        let message = format!("{name} belongs to Bitnami's image, and has no effect on this store");
+        Some(Failure::usage(message).hint(replacement(name)?))
+    });
+    let password = dropped_password(environment);
+    password.into_iter().chain(others).collect()
+}
+
+/// What to do about a variable; `None` if the store loses neither protection nor data by ignoring it.
+fn replacement(name: &str) -> Option<String> {
+    let plain = name.strip_suffix("_FILE");
+    if let Some(setting) = name.strip_prefix("ETCD_CFG_") {
+        // Bitnami puts `CLIENT_` before the clients' TLS settings, where etcd has no prefix.
+        let short = setting.strip_prefix("CLIENT_");
+        let setting = short.filter(|rest| *rest != "CERT_AUTH").unwrap_or(setting);
+        let setting = match setting {
+            "CA_FILE" => "TRUSTED_CA_FILE",
+            "PEER_CA_FILE" => "PEER_TRUSTED_CA_FILE",
+            other => other,
+        };
+        let is_protection = PROTECTIONS.iter().any(|part| setting.contains(part));
+        is_protection.then(|| format!("rename the variable to ETCD_{setting}"))
+    } else if RESTORES.contains(&plain.unwrap_or(name)) {
+        Some("remove the variable; `etcdutl snapshot restore` fills a new data folder from a snapshot".to_owned())
+    } else {
+        let plain = plain.filter(|plain| FROM_FILES.contains(plain))?;
+        Some(format!("remove the variable, and set {plain} itself"))
+    }
+}
+
+/// Finds a volume that is meant for the data, while the data is on none. Fields 5 and 6 of a line are the mount point and its
+/// options (proc_pid_mountinfo(5)).
+fn unused_volume(mountinfo: &str, data_dir: &Path, has_data: bool) -> Option<Failure> {
+    let mut mounts = mountinfo.lines().filter_map(|line| {
+        let mut fields = line.split(' ').skip(4);
+        let (point, options) = (fields.next()?, fields.next()?);
+        (point != "/" && options.starts_with("rw")).then(|| point.replace("\\040", " "))
+    });
+    if mounts.clone().any(|point| data_dir.starts_with(point)) {
+        return None;
+    }
+    let volume = mounts.find(|point| DATA_FOLDERS.contains(&point.as_str()))?;
+    let message = format!(
+        "the data folder {} is outside the volume at {volume}, so recreating the container loses all keys",
+        data_dir.display()
+    );
+    let hint = if has_data {
+        format!(
+            "save a snapshot before you recreate the container, and restore it into a volume; see {PAGE}"
+        )
+    } else {
+        format!(
+            "mount a new volume at /var/lib/muster instead, and set neither --data-dir nor ETCD_DATA_DIR; see {PAGE}"
+        )
+    };
+    Some(Failure::usage(message).hint(hint))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn bitnami_s_protections_name_their_replacement() {
+        for (variable, expected) in [
+            ("ETCD_ROOT_PASSWORD_FILE=/p", Some("auth enable` once")),
+            (
+                "ETCD_CFG_CLIENT_CERT_AUTH=true",
+                Some(" ETCD_CLIENT_CERT_AUTH"),
+            ),
+            ("ETCD_CFG_CLIENT_KEY_FILE=/k", Some(" ETCD_KEY_FILE")),
+            ("ETCD_CFG_PEER_AUTO_TLS=true", Some(" ETCD_PEER_AUTO_TLS")),
+            ("ETCD_CFG_DATA_DIR=/d", Some(" ETCD_DATA_DIR")),
+            (
+                "ETCD_CLIENT_CERT_AUTH_FILE=/a",
+                Some("ETCD_CLIENT_CERT_AUTH itself"),
+            ),
+            ("ETCD_START_FROM_SNAPSHOT=yes", Some("from a snapshot")),
+            ("ETCD_DISASTER_RECOVERY=no", None),
+            ("ETCD_ROOT_PASSWORD=", None),
+            ("ETCD_CFG_AUTO_TLS=false", None),
+            ("ETCD_CFG_LOG_LEVEL=debug", None),
+            ("ETCD_CERT_FILE=/c", None),
+        ] {
+            let (name, value) = variable.split_once('=').unwrap();
+            let environment = Environment::from([(name.to_owned(), value.to_owned())]);
+            let hint = dropped_variables(&environment)
+                .pop()
+                .and_then(|found| found.hint);
+            assert_eq!(hint.is_some(), expected.is_some(), "{variable}");
+            let hint = hint.unwrap_or_default();
+            assert!(hint.ends_with(expected.unwrap_or_default()), "{hint}");
+        }
+    }
+
+    #[test]
+    fn a_volume_for_the_data_must_hold_the_data() {
+        let default = "/var/lib/muster/default.etcd";
+        for (mounts, data_dir, is_unused) in [
+            ("/bitnami/etcd rw", default, true),
+            ("/var/lib/etcd rw,relatime", default, true),
+            ("/var/lib/etcd rw", "/var/lib/etcd2", true),
+            ("/var/lib/etcd rw", "/var/lib/etcd/data", false),
+            ("/var/lib/etcd rw;/var/lib/muster rw", default, false),
+            ("/var/lib/etcd rw;/my\\040data rw", "/my data", false),
+            ("/var/lib/etcd ro", default, false),
+            ("/var/lib/etcd/certs rw", default, false),
+            ("/etc/hosts rw", default, false),
+        ] {
+            let mounts = mounts.split(';').chain(["/ rw"]);
+            let lines: Vec<String> = mounts
+                .map(|mount| format!("2 1 8:1 /source {mount} - ext4 /dev/a rw"))
+                .collect();
+            let found = unused_volume(&lines.join("\n"), Path::new(data_dir), false);
+            assert_eq!(found.is_some(), is_unused, "{lines:?} {data_dir}");
+        }
+    }
+}
