@@ -4,19 +4,26 @@
 //! Either the name or the value is enough. A value of hexadecimal digits is not, because commits and ids look the same.
 
 /// A word that ends in one of these names a secret, as `jwtsecret` and `appkey` do. So does its plural.
-const SECRET_ENDINGS: [&str; 9] = [
+const SECRET_ENDINGS: [&str; 11] = [
     "authorization",
     "credential",
     "key",
+    "mnemonic",
     "passphrase",
     "passwd",
     "password",
     "salt",
     "secret",
+    "seedphrase",
     "token",
 ];
 /// These are too short to count as a part of a word.
-const SECRET_WORDS: [&str; 7] = ["cred", "hmac", "jwt", "pass", "psk", "pw", "pwd"];
+const SECRET_WORDS: [&str; 8] = ["cred", "hmac", "jwt", "pass", "pat", "psk", "pw", "pwd"];
+/// Abbreviations of "password", which also end a joined name such as `dbpass` or `rootpw`.
+const PASSWORD_ENDINGS: [&str; 3] = ["pass", "pw", "pwd"];
+/// Before "pass", these make an ordinary word.
+const ORDINARY_PASSES: &str =
+    "band com first high low multi one over second single sur tres two under";
 /// Coolify generates a random value for each variable that begins with one of these words.
 const GENERATORS: [&str; 3] = ["base64", "hex", "realbase64"];
 /// Keys that open nothing, as in `public_key` and `routingkey`.
@@ -41,7 +48,13 @@ const RANDOM_BYTES_MIN: usize = 20;
 /// `key` is the variable's name in lower case, without its prefix and port.
 pub(super) fn looks_secret(key: &str, value: &str) -> bool {
     let words = words(key);
+    // nginx's `proxy_pass` names a server. With another value, the name means a proxy's password.
+    if words.ends_with(&["proxy", "pass"]) && is_host_and_port(value) {
+        return false;
+    }
     let is_public = words.last().is_some_and(|last| IDENTIFIERS.contains(last))
+        // A wallet's address is one word, unlike a webhook's.
+        || (words.last() == Some(&"address") && !value.contains(is_separator))
         || (0..words.len()).any(|at| is_harmless_key(&words, at));
     (names_secret(&words) && may_be_secret(value))
         || (words.last() == Some(&"auth") && value.contains(':') && may_be_secret(value))
@@ -49,7 +62,7 @@ pub(super) fn looks_secret(key: &str, value: &str) -> bool {
         || (!is_public && value.split(is_separator).any(is_random))
 }
 
-/// Whether a URL, connection string, header or JSON text has a password or the like in it.
+/// Whether a URL, connection string, command line, header or JSON text has a password or the like in it.
 pub(crate) fn contains_credentials(text: &str) -> bool {
     let is_secret_pair = |pair: &str| {
         let Some((name, value)) = pair.split_once('=').or_else(|| pair.split_once("\":")) else {
@@ -61,6 +74,7 @@ pub(crate) fn contains_credentials(text: &str) -> bool {
     text.contains("PRIVATE KEY-----")
         || text.starts_with("Bearer ")
         || text.split([' ', ',']).any(has_login)
+        || has_secret_flag(text)
         || text.split([';', '&', '?', ',', '{', '\n']).any(|part| {
             // libpq separates its pairs with spaces, which JSON allows within one.
             if part.contains("\":") {
@@ -69,6 +83,28 @@ pub(crate) fn contains_credentials(text: &str) -> bool {
                 part.split(' ').any(is_secret_pair)
             }
         })
+}
+
+/// Finds `--password x`.
+fn has_secret_flag(text: &str) -> bool {
+    let arguments = text.split_whitespace();
+    arguments
+        .clone()
+        .zip(arguments.skip(1))
+        .any(|(flag, value)| {
+            flag.starts_with('-')
+                && !flag.contains('=')
+                && !value.starts_with('-')
+                && names_secret(&words(&flag.to_lowercase()))
+                && may_be_secret(value)
+        })
+}
+
+fn is_host_and_port(value: &str) -> bool {
+    value.split_once(':').is_some_and(|(host, port)| {
+        let is_name = |char: char| char.is_ascii_alphanumeric() || "-._".contains(char);
+        host.chars().all(is_name) && port.parse::<u16>().is_ok()
+    })
 }
 
 fn is_separator(char: char) -> bool {
@@ -84,20 +120,30 @@ fn names_secret(words: &[&str]) -> bool {
     let is_secret = |(at, word): (usize, &&str)| {
         let word = word.trim_end_matches(|char: char| char.is_ascii_digit());
         let mut forms = [word, word.strip_suffix('s').unwrap_or(word)].into_iter();
-        !is_harmless_key(words, at)
-            && forms.any(|form| {
-                SECRET_WORDS.contains(&form) || SECRET_ENDINGS.iter().any(|end| form.ends_with(end))
-            })
+        let is_listed = forms.any(|form| {
+            SECRET_WORDS.contains(&form) || SECRET_ENDINGS.iter().any(|end| form.ends_with(end))
+        });
+        (is_listed || is_joined_password(word)) && !is_harmless_key(words, at)
     };
     match words {
         // Vault's AppRole calls its password so.
         [.., "secret", "id"] => true,
+        // A wallet's keys derive from these.
+        [.., "seed" | "recovery", "phrase"] | [.., "wallet", "seed"] => true,
         [first, ..] if GENERATORS.contains(first) => true,
         // The other words name an application, such as `supertokens`.
         [] | ["fqdn" | "name", ..] => false,
         [.., last] if PROPERTIES.split(' ').any(|property| property == *last) => false,
         _ => words.iter().enumerate().any(is_secret),
     }
+}
+
+fn is_joined_password(word: &str) -> bool {
+    // Only "bypass" is common at the end of a joined name. `airflowpass` is a password.
+    let is_ordinary = word.strip_suffix("pass").is_some_and(|stem| {
+        stem.ends_with("by") || ORDINARY_PASSES.split(' ').any(|known| known == stem)
+    });
+    !is_ordinary && PASSWORD_ENDINGS.iter().any(|end| word.ends_with(end))
 }
 
 fn is_harmless_key(words: &[&str], at: usize) -> bool {
@@ -177,6 +223,20 @@ mod tests {
             API_KEYS=a,b
             TOKEN2=x
             DB_PASS=1234
+            DBPASS=x
+            DBPWD=x
+            ADMINPASS=x
+            SMTPPASS2=x
+            USERPASS=x
+            ROOTPW=x
+            PROXY_PASS=x
+            DB_PASS=summer:2024
+            WALLET_MNEMONIC=apple river stone
+            SEED_PHRASE=apple river stone
+            WALLET_SEED=x
+            PAT=x
+            OPTS=-v --password x
+            HOOK_ADDRESS=https://chat.test/q7RzK2mVx9LpT4wYb8NcD3fH
             ACCOUNT_CREDENTIALS=x
             SECRET_ID=6a174c20-f6de-a53c-74d2-6018fcceff64
             HEX_64_APP=0a1b
@@ -212,6 +272,17 @@ mod tests {
             KEYSPACE=shop
             KEYCLOAK_REALM=shop
             BYPASS=cache
+            CACHEBYPASS=images
+            COMPASS=north
+            OVERPASS=eu
+            PASSIVE=ftp
+            PASSTHROUGH=tls
+            PROXY_PASS=backend:80
+            WALLET_ADDRESS=GuUdPHj3dnafbFvF2gMscCVAMCd4NvSE5ktsrbdAvT4E
+            SEED_NODES=a,b
+            COMPAT=v1
+            OPTS=--password-file /p --token --key /certs/a.pem
+            NOTE=the password is elsewhere
             AUTHOR=ann@shop.test
             CONTACT=mailto:ann@shop.test
             AUTH=basic
