@@ -105,7 +105,7 @@ pub fn warnings(
         ports::warnings(&subject),
         addresses::warnings(&subject),
         unrun_check(&subject).into_iter().collect(),
-        secret_variables(&subject).into_iter().collect(),
+        secret_variables(&subject),
     ];
     let texts = (about_agent.map(|text| (text, true)))
         .chain(own.into_iter().flatten().map(|text| (text, false)));
@@ -212,39 +212,58 @@ fn unrun_check(subject: &Subject<'_>) -> Option<String> {
 }
 
 /// Names the variables that look secret, and never their values. Most layouts store no attributes, and so need no warning.
-fn secret_variables(subject: &Subject<'_>) -> Option<String> {
+fn secret_variables(subject: &Subject<'_>) -> Vec<String> {
     let rules = subject.rules;
     let has_layout = |kind| rules.layouts.iter().any(|layout| layout.kind() == kind);
     let with_attributes = [Kind::Native, Kind::Consul, Kind::ZooKeeper];
     if rules.custom_layouts.is_empty() && !with_attributes.into_iter().any(has_layout) {
-        return None;
+        return Vec::new();
     }
-    let mut names = BTreeSet::new();
+    let (mut of_checks, mut others) = (BTreeSet::new(), BTreeSet::new());
     for (port, record) in subject.registered() {
         for (key, name) in subject.labels.for_port(port).secrets {
             // Consul needs these for its check, and they are not among the service's metadata.
             let is_for_consul = has_layout(Kind::Consul) && key.starts_with("check_");
-            if !is_for_consul && !subject.has_label(record, &[&format!("meta.{key}")]) {
-                names.insert(name);
+            if is_for_consul || subject.has_label(record, &[&format!("meta.{key}")]) {
+                continue;
+            }
+            if service_check::defines_check(&key) {
+                of_checks.insert(name);
+            } else {
+                others.insert(name);
             }
         }
     }
+    let warnings = [
+        secret_warning(&others, false, rules.upstream_names),
+        secret_warning(&of_checks, true, rules.upstream_names),
+    ];
+    warnings.into_iter().flatten().collect()
+}
+
+fn secret_warning(names: &BTreeSet<String>, is_check: bool, is_copied: bool) -> Option<String> {
     let first = names.first()?;
     let found = match names.len() {
         1 => format!("the variable {first} looks secret, and is"),
-        _ => format!("the variables {} look secret, and are", listed(&names)),
+        _ => format!("the variables {} look secret, and are", listed(names)),
     };
-    Some(if rules.upstream_names {
-        format!(
-            "{found} copied into the registry, as gliderlabs registrator does; to keep a value out, set an empty label of the \
-             same name, such as {first}="
-        )
+    let effect = if is_copied {
+        "copied into the registry, as gliderlabs registrator does"
+    } else {
+        "left out of the record"
+    };
+    let hint = if is_check {
+        "use a check that needs no secret, or set the same value as a label if it may be public; do not empty it, which \
+         would change the check or turn it off"
+            .to_owned()
+    } else if is_copied {
+        format!("to keep a value out, set an empty label of the same name, such as {first}=")
     } else {
         format!(
-            "{found} left out of the record; a label of the same name is published instead, and an empty one, such as \
-             {first}=, ends this warning"
+            "a label of the same name is published instead, and an empty one, such as {first}=, ends this warning"
         )
-    })
+    };
+    Some(format!("{found} {effect}; {hint}"))
 }
 
 /// `a`, `a and b`, or `a, b and c`.

@@ -87,6 +87,12 @@ pub(super) fn spec(
     spec
 }
 
+/// Whether an attribute says what a check requests or runs, so that an empty value would change the check or remove it.
+pub(super) fn defines_check(key: &str) -> bool {
+    let name = key.strip_prefix("check_");
+    name.is_some_and(|name| TYPES.contains(&name) || matches!(name, "header" | "body"))
+}
+
 fn setting<'a>(attributes: &'a BTreeMap<String, String>, name: &str) -> Option<&'a str> {
     let value = attributes.get(&format!("check_{name}"))?;
     Some(value.as_str()).filter(|value| !value.is_empty())

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use catalog::instance::instance;
-use catalog::layout::registrator_id;
+use catalog::layout::{Kind, registrator_id};
 use catalog::overrides::Stage;
 use catalog::reach::bridge_of;
 use catalog::record::{self, Origin, Proto, Record, State};
@@ -199,10 +199,16 @@ impl Draft<'_> {
         (record, out)
     }
 
-    /// Programs that were written for gliderlabs registrator may read any attribute, so its command line keeps all.
+    /// Programs that were written for gliderlabs registrator may read any attribute, so its command line keeps all. Consul's
+    /// layout builds its check from the attributes, and leaves those out of the service's metadata.
     fn meta(&self, settings: &PortLabels) -> BTreeMap<String, String> {
         let mut meta = settings.attributes.clone();
-        meta.retain(|key, _| self.rules.upstream_names || !settings.secrets.contains_key(key));
+        let has_consul = (self.rules.layouts.iter()).any(|layout| layout.kind() == Kind::Consul);
+        meta.retain(|key, _| {
+            self.rules.upstream_names
+                || !settings.secrets.contains_key(key)
+                || (has_consul && key.starts_with("check_"))
+        });
         meta
     }
 

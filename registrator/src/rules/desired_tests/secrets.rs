@@ -69,3 +69,35 @@ fn gliderlabs_command_line_only_warns_where_attributes_are_stored() {
         assert_eq!(is_warned, is_stored, "{text}");
     }
 }
+
+#[test]
+fn a_check_with_a_token_runs_and_no_hint_switches_it_off() {
+    let mut container = base();
+    container.exposed.insert(port("80/tcp"));
+    container.env = vec![format!("SERVICE_CHECK_HTTP=/up?token={SECRET}")];
+    for (kind, upstream_names) in [
+        (Kind::Native, false),
+        (Kind::Native, true),
+        (Kind::Consul, false),
+        (Kind::Consul, true),
+    ] {
+        let is_consul = kind == Kind::Consul;
+        let rules = Rules {
+            internal: true,
+            service_checks: !is_consul,
+            upstream_names,
+            ..Rules::new("h1", vec![Layout::new(kind, "s")])
+        };
+        let evaluation = evaluate(&container, &rules, State::Up, "now");
+        let warnings = advice::warnings(&container, &rules, &evaluation, Surroundings::default());
+        let warnings: String = warnings.into_iter().map(|warning| warning.text).collect();
+        assert!(!warnings.contains("SERVICE_CHECK_HTTP="), "{warnings}");
+        if is_consul {
+            let text = Explanation::new("a", "a", &evaluation, &BTreeMap::new()).to_text();
+            assert!(text.contains("/up?token="), "{text}");
+        } else {
+            assert_eq!(evaluation.checks.len(), 1);
+            assert!(warnings.contains("would change the check"), "{warnings}");
+        }
+    }
+}
