@@ -237,7 +237,10 @@ fn program_of_variables(environment: &Environment) -> Result<Option<&'static str
         "add {} to this container's environment",
         missing.join(" and ")
     );
-    if let Some(mut failure) = image_store::dropped_password(environment) {
+    // Stores have run with the password's file, so `image_store::check` refuses only a new one. None has run with the
+    // password itself, and starting one now could expose its data.
+    let is_checked_later = !is_set("ETCD_ROOT_PASSWORD") && has_etcd_variable(environment);
+    if !is_checked_later && let Some(mut failure) = image_store::dropped_password(environment) {
         if !missing.is_empty() {
             failure.hint = failure.hint.map(|hint| format!("{hint}. Also {advice}"));
         }
@@ -332,6 +335,7 @@ mod tests {
         for (variables, expected) in [
             ("", "muster --help"),
             ("ETCD_NAME", "etcd"),
+            ("ETCD_ROOT_PASSWORD_FILE ETCD_LISTEN_CLIENT_URLS", "etcd"),
             ("ALLOW_NONE_AUTHENTICATION ETCD_LISTEN_CLIENT_URLS", "etcd"),
             ("ETCD_NAME ETCD_PORT ETCD_ENDPOINTS", "muster --help"),
             ("CONFD_BACKEND ETCD_NAME", "confd"),
@@ -345,10 +349,7 @@ mod tests {
                 "and ETCD_ADVERTISE_CLIENT_URLS=",
             ),
             ("ETCD_ROOT_PASSWORD", "and ETCD_ADVERTISE_CLIENT_URLS="),
-            (
-                "ETCD_ROOT_PASSWORD_FILE ETCD_LISTEN_CLIENT_URLS",
-                "auth enable",
-            ),
+            ("ETCD_ROOT_PASSWORD_FILE", "auth enable"),
             ("ETCD_ROOT_PASSWORD ETCD_LISTEN_CLIENT_URLS", "auth enable"),
         ] {
             assert!(resolved(&line, variables).contains(advice), "{variables}");

@@ -13,16 +13,25 @@ use store_server::config::sources::ParsedSettings;
 pub(crate) type Environment = std::collections::BTreeMap<String, String>;
 
 const PAGE: &str = "docs/migrate/from-etcd.md#in-a-compose-file";
-/// Where the images of etcd and Bitnami, and their manuals, have the data.
-const DATA_FOLDERS: [&str; 8] = [
+/// Where the images of etcd and Bitnami, and published examples, have the data. `/data` and `/etcd` are missing because they
+/// may hold snapshots or certificates instead.
+const DATA_FOLDERS: [&str; 16] = [
     "/bitnami",
     "/bitnami/etcd",
     "/bitnami/etcd/data",
+    "/data.etcd",
+    "/data/etcd",
     "/default.etcd",
     "/etcd-data",
+    "/etcd/data",
+    "/etcd_data",
+    "/etcddata",
     "/opt/bitnami/etcd/data",
     "/var/etcd",
+    "/var/etcd/data",
     "/var/lib/etcd",
+    "/var/lib/etcd-data",
+    "/var/lib/etcd/data",
 ];
 /// Bitnami's image passes this file to etcd if it exists. The second name is that of its earlier versions.
 const CONFIG_FILES: [&str; 2] = [
@@ -96,7 +105,8 @@ pub(crate) fn dropped_password(environment: &Environment) -> Option<Failure> {
         .find(|name| environment.get(*name).is_some_and(|text| !text.is_empty()))?;
     let message = format!("{name} belongs to Bitnami's image, and would not protect this store");
     Some(Failure::usage(message).hint(
-        "remove the variable; after the start, run `etcdctl user add root` and `etcdctl auth enable` once",
+        "remove the variable; after the start, run `etcdctl user add root` and `etcdctl auth enable` once, unless \
+         authentication is already enabled",
     ))
 }
 
@@ -133,18 +143,22 @@ fn replacement(name: &str) -> Option<String> {
     }
 }
 
-/// Finds a volume that is meant for the data, while the data is on none. Fields 5 and 6 of a line are the mount point and its
-/// options (proc_pid_mountinfo(5)).
+/// Finds a volume that is meant for the data, while the data is on none. Fields 4 to 6 of a line are the mounted folder of
+/// the file system, the mount point and its options. The type follows a dash (proc_pid_mountinfo(5)).
 fn unused_volume(mountinfo: &str, data_dir: &Path, has_data: bool) -> Option<Failure> {
     let mut mounts = mountinfo.lines().filter_map(|line| {
-        let mut fields = line.split(' ').skip(4);
-        let (point, options) = (fields.next()?, fields.next()?);
-        (point != "/" && options.starts_with("rw")).then(|| point.replace("\\040", " "))
+        let mut fields = line.split(' ').skip(3);
+        let (root, point, options) = (fields.next()?, fields.next()?, fields.next()?);
+        // A folder of the host's tmpfs outlives the container, unlike a tmpfs of the container's own.
+        let is_temporary = root == "/" && line.contains(" - tmpfs ");
+        (point != "/" && options.starts_with("rw"))
+            .then(|| (point.replace("\\040", " "), is_temporary))
     });
-    if mounts.clone().any(|point| data_dir.starts_with(point)) {
+    if mounts.clone().any(|(point, _)| data_dir.starts_with(point)) {
         return None;
     }
-    let volume = mounts.find(|point| DATA_FOLDERS.contains(&point.as_str()))?;
+    let (volume, _) = mounts
+        .find(|(point, is_temporary)| !is_temporary && DATA_FOLDERS.contains(&point.as_str()))?;
     let message = format!(
         "the data folder {} is outside the volume at {volume}, so recreating the container loses all keys",
         data_dir.display()
@@ -168,7 +182,7 @@ mod tests {
     #[test]
     fn bitnami_s_protections_name_their_replacement() {
         for (variable, expected) in [
-            ("ETCD_ROOT_PASSWORD_FILE=/p", Some("auth enable` once")),
+            ("ETCD_ROOT_PASSWORD_FILE=/p", Some("already enabled")),
             (
                 "ETCD_CFG_CLIENT_CERT_AUTH=true",
                 Some(" ETCD_CLIENT_CERT_AUTH"),
@@ -211,6 +225,9 @@ mod tests {
             ("/var/lib/etcd ro", default, false),
             ("/var/lib/etcd/certs rw", default, false),
             ("/etc/hosts rw", default, false),
+            ("/etcd_data rw", default, true),
+            ("/var/etcd/data rw", default, true),
+            ("/data rw", default, false),
         ] {
             let mounts = mounts.split(';').chain(["/ rw"]);
             let lines: Vec<String> = mounts
@@ -218,6 +235,23 @@ mod tests {
                 .collect();
             let found = unused_volume(&lines.join("\n"), Path::new(data_dir), false);
             assert_eq!(found.is_some(), is_unused, "{lines:?} {data_dir}");
+        }
+    }
+
+    #[test]
+    fn the_manual_lists_every_data_folder() {
+        let page = include_str!("../docs/migrate/from-etcd.md");
+        for folder in DATA_FOLDERS {
+            assert!(page.contains(&format!("`{folder}`")), "{folder}");
+        }
+    }
+
+    #[test]
+    fn a_tmpfs_is_no_volume_unless_it_is_the_host_s() {
+        for (root, is_unused) in [("/", false), ("/etcd", true)] {
+            let line = format!("2 1 0:9 {root} /var/lib/etcd rw shared:1 - tmpfs tmpfs rw");
+            let found = unused_volume(&line, Path::new("/var/lib/muster/a.etcd"), false);
+            assert_eq!(found.is_some(), is_unused, "{line}");
         }
     }
 }
