@@ -65,6 +65,20 @@ impl Preference {
         ranked
     }
 
+    /// Why none of `addresses` is registered, if `--family` is the cause.
+    fn exclusion(&self, addresses: impl IntoIterator<Item = IpAddr>) -> Option<String> {
+        let (chosen, other) = match self.families {
+            Families::V4First | Families::V6First => return None,
+            Families::V4 => ("ipv4", "ipv6"),
+            Families::V6 => ("ipv6", "ipv4"),
+        };
+        let address = addresses.into_iter().next()?;
+        Some(format!(
+            "--family {chosen} excludes its address {address}, and it has no address of that family (--family \
+             {chosen},{other} allows both)"
+        ))
+    }
+
     /// Index of the first range that contains the address.
     fn rank(&self, address: IpAddr) -> usize {
         let found = self
@@ -158,7 +172,8 @@ pub fn endpoints(
     if container.network_mode == NetworkMode::Host {
         let addresses = preference.ranked(host.host_addresses().iter().copied());
         if addresses.is_empty() {
-            return Err(NO_HOST_ADDRESS.to_owned());
+            let exclusion = preference.exclusion(host.host_addresses().iter().copied());
+            return Err(exclusion.unwrap_or_else(|| NO_HOST_ADDRESS.to_owned()));
         }
         let origin = "the host's address: it shares the host's network".to_owned();
         return Ok(vec![Endpoint::new(addresses, port.number, origin)]);
@@ -177,9 +192,14 @@ pub fn endpoints(
             .into_iter()
             .find(|(network, _)| matches_name(&network.name, name, container)),
     };
-    let (network, addresses) = chosen.ok_or_else(|| match network {
-        None => NO_OWN_ADDRESS.to_owned(),
-        Some(name) => format!("the container has no address on network {name}"),
+    let (network, addresses) = chosen.ok_or_else(|| {
+        let allowed = (container.networks.iter())
+            .filter(|own| network.is_none_or(|name| matches_name(&own.name, name, container)));
+        let exclusion = preference.exclusion(allowed.flat_map(addresses));
+        exclusion.unwrap_or_else(|| match network {
+            None => NO_OWN_ADDRESS.to_owned(),
+            Some(name) => format!("the container has no address on network {name}"),
+        })
     })?;
     let origin = format!("its own address on network {}", network.name);
     Ok(vec![Endpoint {
@@ -304,11 +324,13 @@ impl HostAddresses {
                 let mut bound = bindings.iter().map(|binding| binding.address);
                 bound.any(|bound| bound.is_ipv4() == configured.is_ipv4())
             });
-            let served = preference.ranked(served);
-            return if served.is_empty() {
-                Err("it is not published for the address family of --ip".to_owned())
+            let ranked = preference.ranked(served.clone());
+            return if ranked.is_empty() {
+                Err(preference.exclusion(served).unwrap_or_else(|| {
+                    "it is not published for the address family of --ip".to_owned()
+                }))
             } else {
-                Ok(served)
+                Ok(ranked)
             };
         }
         if local_only {
@@ -325,11 +347,12 @@ impl HostAddresses {
             addresses.extend(address);
         }
         addresses.sort();
-        let addresses = preference.ranked(addresses);
-        if addresses.is_empty() {
-            return Err(NO_HOST_ADDRESS.to_owned());
+        let ranked = preference.ranked(addresses.iter().copied());
+        if ranked.is_empty() {
+            let exclusion = preference.exclusion(addresses);
+            return Err(exclusion.unwrap_or_else(|| NO_HOST_ADDRESS.to_owned()));
         }
-        Ok(addresses)
+        Ok(ranked)
     }
 }
 

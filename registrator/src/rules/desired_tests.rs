@@ -781,3 +781,29 @@ fn a_container_without_the_required_traefik_enable_lacks_no_route() {
             .contains("traefik.enable: it is missing")
     );
 }
+
+#[test]
+fn a_port_without_an_address_of_the_chosen_family_names_the_flag() {
+    for (label, internal) in [("", true), ("bridge", true), ("", false)] {
+        let mut container = crate::decide::agent::tests::web("a", 0);
+        let binding = Binding {
+            address: "0.0.0.0".parse().unwrap(),
+            port: 8080,
+        };
+        container.published.insert(port("80/tcp"), vec![binding]);
+        if !label.is_empty() {
+            (container.labels).insert("muster.network".to_owned(), label.to_owned());
+        }
+        let mut rules = Rules::new("h1", vec![Layout::new(Kind::Native, "s")]);
+        rules.internal = internal;
+        rules.host.detected = vec!["10.0.0.1".parse().unwrap()];
+        rules.preference.families = crate::rules::address::Families::V6;
+        let evaluation = evaluate(&container, &rules, State::Up, "now");
+        let Outcome::Skipped(reason) = &evaluation.verdicts[0].outcome else {
+            panic!("{label} {internal}: registered");
+        };
+        let reason = reason.to_string();
+        assert!(reason.contains("--family ipv6 excludes"), "{reason}");
+        assert!(!reason.contains("rootless"), "{reason}");
+    }
+}
