@@ -41,6 +41,16 @@ fn explain_names_the_reason_why_a_labelled_container_gets_no_requests() {
     ];
     fixture.prints(&from_another_host, 1, &[&failed, "its tcp check fails"]);
 
+    // Without a route, a check that does not count as failing yet leaves the status at 0.
+    let late = Spec::web(&named("late"))
+        .option("--name")
+        .option(&named("late"))
+        .env("PORT", "9")
+        .label("muster.check.tcp", "true");
+    let _late = start(late.label("muster.check.grace", "10m"));
+    let reason = "its tcp check has not passed yet: connect to ";
+    fixture.prints(&["explain", &named("late")], 0, &[reason]);
+
     // The image has no shell, so the engine's check cannot pass.
     let health = |name, interval| {
         let spec = routed(name)

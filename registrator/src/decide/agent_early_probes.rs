@@ -70,3 +70,23 @@ fn the_passes_that_rise_asks_for_are_an_interval_apart() {
     let registered = start("+http=/ +rise=2", 1_000).registered.unwrap();
     assert!((10_500..=11_500).contains(&registered), "{registered}");
 }
+
+#[test]
+fn the_status_has_the_last_error_before_the_check_counts_as_failing() {
+    let mut transcript = Transcript::new();
+    let found = "found a label=muster.check.http=/ label=muster.check.rise=2";
+    for line in ["leased granted", "engine-up", "listed a", found] {
+        transcript.run(line);
+    }
+    for (result, end) in [
+        ("refused", ": refused"),
+        ("timeout", ": timeout"),
+        ("ok", ""),
+    ] {
+        while !transcript.run("wait").contains("probe #") {}
+        transcript.run(&format!("probed n-a-80 {result}"));
+        let withheld = transcript.agent.status().withheld.remove(0);
+        let reason = format!("its http check has not passed yet{end}");
+        assert_eq!((withheld.state, withheld.reason), (State::Starting, reason));
+    }
+}

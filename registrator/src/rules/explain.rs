@@ -145,14 +145,12 @@ impl Explanation {
                 continue;
             };
             let address = SocketAddr::new(record.address, record.port);
-            let mut failing = withheld
+            if let Some(instance) = withheld
                 .iter()
-                .filter(|instance| instance.state == State::Down);
-            if let Some(instance) = failing
                 .find(|instance| instance.address == address && instance.service == record.name)
             {
                 reason.clone_from(&instance.reason);
-                self.has_failing_check = true;
+                self.has_failing_check |= instance.state == State::Down;
             }
         }
     }
@@ -266,6 +264,27 @@ mod tests {
             assert!(text.contains("MUSTER_ENDPOINTS"), "{text}");
             assert!(!text.contains("not registered"), "{text}");
             assert!(!text.contains("not in the store"), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_last_error_is_shown_before_the_check_counts_as_failing() {
+        let mut container = web("a", 0);
+        let mut rules = Rules::new("n", vec![Layout::new(Kind::Native, "s")]);
+        rules.internal = true;
+        let healthy = evaluate(&container, &rules, State::Up, "now");
+        (container.labels).insert("muster.check.http".into(), "/".into());
+        let evaluation = evaluate(&container, &rules, State::Up, "now");
+        for (state, is_failing) in [(State::Starting, false), (State::Down, true)] {
+            let withheld = Withheld {
+                state,
+                reason: "GET /: 404".to_owned(),
+                ..evaluation.withheld[0].clone()
+            };
+            let mut explanation = Explanation::new("a", "a", &evaluation, &BTreeMap::new());
+            explanation.adopt_check_failures(&healthy, &[withheld]);
+            assert!(explanation.to_text().contains("GET /: 404"), "{state}");
+            assert_eq!(explanation.has_failing_check, is_failing);
         }
     }
 

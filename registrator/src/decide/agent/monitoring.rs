@@ -1,5 +1,5 @@
 //! Schedules the agent's health checks and applies their results. Each instance has at most one probe in flight, and
-//! the store is written only when the state changes.
+//! the store is written only when the state changes, or the error of an instance that is not up.
 //!
 //! Until a new container first passes, *early probes* run between the regular ones. Only a pass counts for those, so a
 //! check is reported as failing no sooner than its interval and `fall` say.
@@ -216,26 +216,32 @@ impl Agent {
         };
         monitor.in_flight = None;
         let timer = Timer::Probe(instance.to_owned());
-        if result.is_ok() {
+        let (spec, container) = (&monitor.check.spec, monitor.check.container.clone());
+        let has_passed = result.is_ok();
+        let reason = match result {
+            Err(error) => spec.probe.redact(error),
+            // A failed check keeps its error until it has passed `rise` times.
+            Ok(()) if monitor.streak.state() == State::Down => monitor.reason.clone(),
+            Ok(()) => String::new(),
+        };
+        let has_new_reason = reason != monitor.reason;
+        monitor.reason = reason;
+        if has_passed {
             monitor.early_until_ms = 0;
         } else if monitor.is_early {
             self.timers.set(timer, monitor.next_probe_ms(now));
+            if has_new_reason {
+                self.evaluate(now, &container, effects);
+            }
             return;
         }
         monitor.has_result = self.counts.sessions > 0;
-        let spec = &monitor.check.spec;
-        let result = result.map_err(|error| spec.probe.redact(error));
         let in_grace = ran_ms(&monitor.check, now) < spec.grace_ms;
-        let changed = monitor.streak.record(result.is_ok(), spec, in_grace);
-        let has_new_reason = matches!(&result, Err(reason) if *reason != monitor.reason);
-        if let Err(reason) = result {
-            monitor.reason = reason;
-        }
+        let changed = monitor.streak.record(has_passed, spec, in_grace);
         // Jitter of a tenth of the interval, derived from the token, spreads checks that started together.
         let spread = spec.interval_ms / 10;
         let jitter = token.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 33;
         let wait_ms = spec.interval_ms - spread / 2 + jitter % (spread + 1);
-        let container = monitor.check.container.clone();
         let name = spec.probe.name();
         let (state, reason) = (monitor.streak.state(), monitor.reason.clone());
         if changed {
@@ -255,7 +261,7 @@ impl Agent {
             };
             note(effects, level, subject, text);
         }
-        if changed || (state == State::Down && has_new_reason) {
+        if changed || (state != State::Up && has_new_reason) {
             self.evaluate(now, &container, effects);
         }
     }

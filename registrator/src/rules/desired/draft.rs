@@ -329,18 +329,17 @@ impl Draft<'_> {
         if self.policy == Policy::Mark {
             return None;
         }
+        let reason = result.map_or("", |result| result.reason.as_str());
         match state {
             State::Up => None,
-            State::Down => {
-                let reason = result
-                    .map(|result| result.reason.as_str())
-                    .unwrap_or_default();
-                Some(SkipReason::Unhealthy(format!(
-                    "its {name} check fails: {reason}"
-                )))
-            }
-            _ => Some(SkipReason::Excluded(format!(
+            State::Down => Some(SkipReason::Unhealthy(format!(
+                "its {name} check fails: {reason}"
+            ))),
+            _ if reason.is_empty() => Some(SkipReason::Excluded(format!(
                 "its {name} check has not passed yet"
+            ))),
+            _ => Some(SkipReason::Excluded(format!(
+                "its {name} check has not passed yet: {reason}"
             ))),
         }
     }
