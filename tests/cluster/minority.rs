@@ -5,7 +5,7 @@ use std::process::Command;
 
 use end_to_end::agents::Agent;
 use end_to_end::cluster::Cluster;
-use end_to_end::{port, wait};
+use end_to_end::{http, port, wait};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 const TEXT: &str = "no majority: 1 of 3 members answer";
@@ -33,4 +33,20 @@ fn commands_and_agents_count_the_members_that_answer() {
             printed.contains(TEXT).then_some(()).ok_or(printed)
         });
     }
+}
+
+#[test]
+fn a_comparison_without_an_operation_needs_a_majority() {
+    let mut cluster = Cluster::start(Path::new(MUSTER), 3);
+    let (address, compare) = (cluster.address(0), r#""compare":[{"key":"aw=="}]"#);
+    let status = |more: &str| {
+        let body = format!("{{{compare}{more}}}");
+        let response = http::ask(address, "POST /v3/kv/txn", &body, wait::LONG);
+        response.expect("a response").status
+    };
+    assert_eq!(status(""), 200);
+    cluster.kill(1);
+    cluster.kill(2);
+    let stale_read = r#","success":[{"requestRange":{"key":"aw==","serializable":true}}]"#;
+    assert_eq!([status(stale_read), status("")], [200, 503]);
 }

@@ -25,7 +25,7 @@ use super::translate;
 pub(crate) enum Route {
     /// May write or contains a nested transaction, so it goes through the log.
     Propose,
-    /// Read-only, with at least one linearizable range.
+    /// Read-only, with at least one linearizable range, or with comparisons and no operation.
     ReadLinearizable,
     /// Read-only, and all ranges are serializable.
     ReadSerializable,
@@ -33,6 +33,11 @@ pub(crate) enum Route {
 
 /// Chooses the route from the wire message, because conversion drops the `serializable` flags.
 pub(crate) fn route(request: &pb::TxnRequest) -> Route {
+    // Only a range can accept stale data. etcd answers a bare comparison from the local state, which may be out of date.
+    let has_operation = !request.success.is_empty() || !request.failure.is_empty();
+    if !has_operation && !request.compare.is_empty() {
+        return Route::ReadLinearizable;
+    }
     let mut route = Route::ReadSerializable;
     for op in request.success.iter().chain(&request.failure) {
         match &op.request {

@@ -264,6 +264,20 @@ fn routes() {
 }
 
 #[test]
+fn a_comparison_is_linearizable_unless_a_range_accepts_stale_data() {
+    for (ops, wanted) in [
+        (vec![], Route::ReadLinearizable),
+        (vec![range("a", true)], Route::ReadSerializable),
+    ] {
+        let request = pb::TxnRequest {
+            compare: vec![pb::Compare::default()],
+            ..txn(ops)
+        };
+        assert_eq!(route(&request), wanted);
+    }
+}
+
+#[test]
 fn inner_headers_carry_the_revision_their_operation_saw() {
     let range = || TxnOpReply::Range(Default::default());
     let put = || TxnOpReply::Put(Default::default());
