@@ -33,6 +33,9 @@ pub(crate) fn of(
     etcd: &Answer,
 ) -> Option<&'static str> {
     match act {
+        Act::Contest(contest) if contest.elects && same_but_for_the_expired(muster, etcd) => {
+            Some("etcd elects a candidate whose key was deleted while it waited")
+        }
         Act::Contest(_) if series == Series::V3_4 && same_but_for_the_expired(muster, etcd) => {
             Some("3.4 grants a lock to a waiter whose lease has expired")
         }

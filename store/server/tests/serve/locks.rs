@@ -183,3 +183,31 @@ async fn an_election_leader_proclaims_and_resigns() {
         "Unknown: \"leader\" field must be provided"
     );
 }
+
+#[tokio::test]
+async fn a_candidate_whose_lease_has_expired_is_not_elected() {
+    let store = start().await;
+    let mut client = ElectionClient::new(store.channel.clone());
+    let mut campaigns = Vec::new();
+    for id in 1..=3 {
+        let request = CampaignRequest {
+            name: bytes("e"),
+            lease: lease(&store, id).await,
+            value: bytes("v"),
+        };
+        let mut client = client.clone();
+        campaigns.push(tokio::spawn(async move { client.campaign(request).await }));
+        until_keys(&store, "e/", id).await;
+    }
+    let [first, expired, next] = campaigns.try_into().unwrap();
+    let leader = first.await.unwrap().unwrap().into_inner().leader;
+    let revoke = pb::LeaseRevokeRequest { id: 2 };
+    store.lease().lease_revoke(revoke).await.unwrap();
+    client.resign(ResignRequest { leader }).await.unwrap();
+    assert_eq!(
+        refusal(expired.await.unwrap()),
+        "Unknown: mutex: session is expired"
+    );
+    let elected = next.await.unwrap().unwrap().into_inner().leader;
+    assert_eq!(elected.unwrap().key, bytes("e/3"));
+}

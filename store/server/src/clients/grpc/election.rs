@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::Stream;
 use store_machine::reply::EventKind;
-use store_machine::request::{KeyRange, TxnOp, TxnRequest};
+use store_machine::request::{KeyRange, RangeRequest, TxnOp, TxnRequest};
 use store_machine::revision::{LeaseId, Revision};
 use store_proto::etcdserverpb::ResponseHeader;
 use store_proto::v3electionpb as pb;
@@ -48,7 +48,14 @@ pub(crate) async fn campaign(
         }
     }
     wait_queue::wait(&call, &prefix, rev - 1).await?;
+    // The lease may have expired during the wait, and the next candidate then leads. etcd does not check this.
+    let recheck = RangeRequest::latest(KeyRange::single(key.clone()));
+    let own = wait_queue::read(&call, recheck).await?.body.kvs.pop();
+    // A key with another revision belongs to a later campaign, and must stay.
     claim.disarm();
+    if own.is_none_or(|pair| pair.create_revision.0 != rev) {
+        return Err(ApiError::SessionExpired.into());
+    }
     Ok(pb::CampaignResponse {
         header: Some(translate::header(header)),
         leader: Some(pb::LeaderKey {
