@@ -192,24 +192,25 @@ fn a_host_that_joins_keeps_as_much_history_as_its_fleet() {
 
 #[test]
 #[ignore = "run by `make long`"]
-fn a_new_folder_compacts_its_history_and_an_upgraded_one_gets_a_note() {
-    let (old, mut new) = (upgraded_host(), Host::new("new"));
-    new.start();
+fn only_a_new_folder_without_keys_of_users_compacts_its_history_early() {
+    let (old, mut used, mut new) = (upgraded_host(), Host::new("used"), Host::new("new"));
     let value = "x".repeat(120 << 10);
-    for (host, writes) in [(&old, 560), (&new, 150)] {
-        (0..writes).for_each(|_| host.put("/big", &value));
+    (0..560).for_each(|_| old.put("/muster/big", &value));
+    for (host, key) in [(&mut used, "/big"), (&mut new, "/muster/big")] {
+        host.start();
+        (0..150).for_each(|_| host.put(key, &value));
     }
-    // The store checks its history once a minute, and the upgraded one has started earlier.
+    // The store checks its history once a minute, and the other two have started earlier.
     wait::until("a compaction", std::time::Duration::from_secs(300), || {
         let size = store_status(&new)["dbSize"].as_u64();
         (size < Some(8 << 20))
             .then_some(())
             .ok_or(format!("{size:?}"))
     });
-    assert_eq!(
-        run(&old, "ctl get /big --rev 2 --print-value-only"),
-        Ok(value)
-    );
+    for (host, key) in [(&old, "/muster/big"), (&used, "/big")] {
+        let line = format!("ctl get {key} --rev 2 --print-value-only");
+        assert_eq!(run(host, &line).as_ref(), Ok(&value), "{}", host.name);
+    }
     await_text(&old, "doctor", "--auto-compaction-retention 1h");
 }
 

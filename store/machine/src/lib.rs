@@ -304,6 +304,25 @@ impl Machine {
         self.keyspace.size_in_use_bytes() + self.leases.size_bytes()
     }
 
+    /// Whether a key outside these `folders` exists or has history. Each folder ends in a slash, and costs one search. The result
+    /// depends on the progress of the scrub, so no command may use it.
+    #[must_use]
+    pub fn has_key_outside(&self, folders: &[&str]) -> bool {
+        let mut from = Vec::new();
+        while let Some(key) = self.keyspace.first_key(&from) {
+            let mut names = folders.iter().filter_map(|folder| folder.strip_suffix('/'));
+            let is_parent = |name: &&str| {
+                let rest = key.strip_prefix(name.as_bytes());
+                rest.is_some_and(|rest| rest.starts_with(b"/"))
+            };
+            let Some(name) = names.find(is_parent) else {
+                return true;
+            };
+            from = [name.as_bytes(), &[b'/' + 1]].concat();
+        }
+        false
+    }
+
     /// Hashes all versions that a compaction at `revision` (0 = current) would keep. Returns the checksum, the last
     /// compacted revision and the hashed revision. The checksum is independent of earlier compactions and scrub
     /// progress, so it is equal on all members. Takes time linear in the store's size.

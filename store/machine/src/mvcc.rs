@@ -106,6 +106,16 @@ impl Keyspace {
         self.account.current()
     }
 
+    /// Returns the first key from `from` on that has a version in memory. That key may be deleted.
+    pub(crate) fn first_key(&self, from: &[u8]) -> Option<Vec<u8>> {
+        let mut first = None;
+        self.index.walk(from, |key, _| {
+            first = Some(key.to_vec());
+            std::ops::ControlFlow::Break(())
+        });
+        first
+    }
+
     /// Writes a pair at the next revision.
     pub(crate) fn put(&mut self, key: &Bytes, value: Bytes, lease: LeaseId) -> Event {
         let revision = self.revision.next();

@@ -14,6 +14,8 @@ use crate::token::Token;
 
 /// 8 MiB: thousands of changes of records. The last minute stays even if it is larger, so a watcher that reconnects resumes.
 const SHORT_HISTORY_BYTES: u64 = 8 << 20;
+/// The keys that muster itself writes. Its agents need no history, because they read all keys again if they miss a change.
+const OWN_FOLDERS: [&str; 2] = ["/muster/", catalog::grant::RECORDS];
 
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -38,7 +40,8 @@ pub struct Config {
 }
 
 impl Config {
-    /// Gives a new store a short history, and leaves any other as it is. A host that joins a fleet takes the fleet's choice.
+    /// Gives a new store a short history for as long as it holds only muster's own keys, and leaves any other store as it is.
+    /// A host that joins a fleet takes the fleet's choice.
     pub(crate) fn limit_history(&mut self, is_in_fleet: bool) {
         if !is_in_fleet && matches!(self.folder.member_id(), Ok(None)) {
             // The store's start reports a folder that cannot be written.
@@ -46,6 +49,7 @@ impl Config {
         }
         if self.folder.has_short_history() {
             self.store.history_bytes_max = SHORT_HISTORY_BYTES;
+            self.store.short_history_folders = &OWN_FOLDERS;
         }
     }
 

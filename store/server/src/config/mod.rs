@@ -151,8 +151,11 @@ pub struct Config {
     pub txn_ops_max: usize,
     /// Interval between checks of the history size. Has no flag: only tests change it.
     pub history_check_interval: Duration,
-    /// The size from which [`AutoCompaction::Bounded`] compacts history, whatever the quota. Has no flag: `muster up` sets it.
+    /// The size from which [`AutoCompaction::Bounded`] compacts history, whatever the quota, while all keys are in
+    /// `short_history_folders`. Has no flag: `muster up` sets both.
     pub history_bytes_max: u64,
+    /// The prefixes, each ending in a slash, whose keys need no long history.
+    pub short_history_folders: &'static [&'static str],
     /// Maximum client connections; not 0.
     pub connections_max: usize,
     /// How long a client may stall during a handshake, request or response. Has no flag: only tests change it.
@@ -379,6 +382,7 @@ impl Config {
             client_timeout: CLIENT_TIMEOUT,
             history_check_interval: HISTORY_CHECK_INTERVAL,
             history_bytes_max: u64::MAX,
+            short_history_folders: &[],
             quota_bytes,
             memory_wait_max: CLIENT_TIMEOUT,
             client_bytes_max: match args.max_range_bytes {

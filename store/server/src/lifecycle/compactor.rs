@@ -59,9 +59,15 @@ pub(crate) async fn run(
         let counters = api.handle.counters();
         let revision = Revision(i64::try_from(counters.revision.get()).unwrap_or(0));
         let compacted = Revision(i64::try_from(counters.compacted_revision.get()).unwrap_or(0));
+        // A compaction applies to all keys, so one key that needs its history lifts the limit.
+        let limit_bytes = if counters.has_short_history.get() == 1 {
+            history_bytes_max
+        } else {
+            u64::MAX
+        };
         let history = History::classify(
             quota_bytes,
-            history_bytes_max,
+            limit_bytes,
             counters.size_bytes.get(),
             counters.size_in_use_bytes.get(),
         );

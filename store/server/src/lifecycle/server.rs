@@ -490,6 +490,7 @@ fn store_config(config: &Config, addresses: &[(Address, Option<SocketAddr>)]) ->
         quota_bytes: config.quota_bytes,
         progress_ms: millis(config.watch_progress_interval),
         slow_turn: config.slow_apply,
+        short_history_folders: config.short_history_folders,
         slow_sync_ms: millis(config.slow_disk),
         check_ms: millis(config.checksum_check),
         check_contents_ms: millis(config.contents_check),

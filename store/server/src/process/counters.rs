@@ -112,6 +112,8 @@ pub struct Counters {
     pub size_bytes: Number,
     /// Bytes that would remain after a full compaction (`etcd_mvcc_db_total_size_in_use_in_bytes`).
     pub size_in_use_bytes: Number,
+    /// 1 if every key, also of the history, is in a folder whose keys need no long history.
+    pub has_short_history: Number,
     /// Requests refused because too many were waiting.
     pub refused_busy: Number,
     /// Open watch streams (`etcd_debugging_mvcc_watch_stream_total`).

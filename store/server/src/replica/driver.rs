@@ -55,6 +55,8 @@ pub(crate) struct Driver {
     effects: Effects,
     /// See [`Driver::with_slow_turn`].
     slow_turn: Duration,
+    /// See [`Counters::has_short_history`].
+    short_history_folders: &'static [&'static str],
     manager: Option<Arc<dyn Manager>>,
     /// The manager was told that the member has ended. It gets no further input.
     dismissed: bool,
@@ -87,6 +89,7 @@ impl Driver {
             streams: HashMap::new(),
             effects: Effects::default(),
             slow_turn: Duration::ZERO,
+            short_history_folders: &[],
             manager: None,
             dismissed: false,
         }
@@ -122,6 +125,11 @@ impl Driver {
     /// Logs a warning for turns longer than `slow_turn`. Zero disables the warning.
     pub(crate) const fn with_slow_turn(mut self, slow_turn: Duration) -> Self {
         self.slow_turn = slow_turn;
+        self
+    }
+
+    pub(crate) const fn with_short_history(mut self, folders: &'static [&'static str]) -> Self {
+        self.short_history_folders = folders;
         self
     }
 
@@ -298,6 +306,11 @@ impl Driver {
         counters.slow_syncs.set(counts.slow_syncs);
         counters.checks.set(counts.checks);
         counters.checks_differing.set(counts.checks_differing);
+        let folders = self.short_history_folders;
+        if !folders.is_empty() && counters.revision.get() != machine.revision().0.cast_unsigned() {
+            let is_short = !machine.has_key_outside(folders);
+            counters.has_short_history.set(is_short.into());
+        }
         counters.revision.set(machine.revision().0.cast_unsigned());
         counters
             .compacted_revision

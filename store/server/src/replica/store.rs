@@ -91,6 +91,8 @@ pub struct StoreConfig {
     pub dialer: Dialer,
     /// Driver turns longer than this are logged. Zero disables the warning.
     pub slow_turn: Duration,
+    /// See [`Counters::has_short_history`].
+    pub short_history_folders: &'static [&'static str],
 }
 
 impl StoreConfig {
@@ -130,6 +132,7 @@ impl StoreConfig {
             fsync: true,
             dialer: Dialer::default(),
             slow_turn: Duration::ZERO,
+            short_history_folders: &[],
         }
     }
 }
@@ -333,6 +336,7 @@ impl Store {
             epoch,
         )
         .with_slow_turn(config.slow_turn)
+        .with_short_history(config.short_history_folders)
         .with_manager(config.dialer.manager.clone());
         let driver_lock = Arc::new(DriverLock::new(Arc::clone(&inbox), driver));
         let handle = Handle::new(

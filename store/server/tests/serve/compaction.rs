@@ -38,6 +38,46 @@ async fn versions_older_than_the_retention_go() {
     assert_eq!(store.get("k").await.kvs[0].value, "2");
 }
 
+#[tokio::test]
+async fn a_key_outside_the_folders_of_the_short_history_keeps_all_history_even_if_it_is_deleted() {
+    let interval = Duration::from_millis(5);
+    for (key, is_deleted, is_kept) in [
+        ("/a/k", false, false),
+        ("/c/k", true, false),
+        ("/", false, true),
+        ("/a", false, true),
+        ("/a0", true, true),
+        ("/b/k", true, true),
+        ("k", false, true),
+    ] {
+        let store = start_with(|config| {
+            config.history_check_interval = interval;
+            (config.history_bytes_max, config.short_history_folders) = (1000, &["/a/", "/c/"]);
+        })
+        .await;
+        store.put(key, "v").await;
+        if is_deleted {
+            let request = pb::DeleteRangeRequest {
+                key: bytes(key),
+                ..Default::default()
+            };
+            store.kv().delete_range(request).await.unwrap();
+        }
+        for _ in 0..5 {
+            store.put("/a/large", &"x".repeat(1000)).await;
+        }
+        let handle = store.server.handle();
+        let is_compacted = || handle.counters().compacted_revision.get() > 0;
+        // Forty checks pass before a history counts as kept.
+        let deadline =
+            tokio::time::Instant::now() + if is_kept { 40 * interval } else { wait::LONG };
+        while !is_compacted() && tokio::time::Instant::now() < deadline {
+            tokio::time::sleep(interval).await;
+        }
+        assert_eq!(is_compacted(), !is_kept, "{key}");
+    }
+}
+
 /// A service does not change for hours while others do; then the store restarts. Its watcher resumes at the last revision it saw
 /// and receives the next change. In this test an hour, sixty runs of the compactor, takes 300 ms.
 ///
