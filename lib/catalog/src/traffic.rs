@@ -16,6 +16,8 @@ pub const PREFIX: &str = "/muster/traffic/";
 /// The resolution of windows and of the history.
 pub const STEP_SECONDS: u32 = 5;
 pub const HISTORY_SECONDS: u32 = 900;
+/// This many responses in a row end an instance's [`Streak`], whatever their time. Fewer may be the icons of an error page.
+pub const RECOVERY_RESPONSES: u64 = 4;
 /// Stands for the route of requests that the proxy answers before it has chosen one.
 pub const NO_ROUTE: &str = "(no route)";
 
@@ -26,7 +28,7 @@ pub struct Query {
     pub route: Option<String>,
     /// Only the routes of these services; empty for all.
     pub services: Vec<String>,
-    /// Only routes with recent errors, or whose last request to an instance has failed.
+    /// Only routes with recent errors, or with an instance that has not recovered from a failure.
     pub only_errors: bool,
     /// The window. It begins up to one step earlier.
     pub seconds: u32,
@@ -250,8 +252,8 @@ pub struct InstanceSample {
     pub streak: Streak,
 }
 
-/// The requests that have failed since the last success. Unlike the recent ones, they never expire.
-/// A request succeeds if it gets a status below 500. Times are milliseconds before the sample.
+/// The requests since an instance began to fail. Unlike the recent ones, they never expire. A streak ends when a later visit gets a
+/// status below 400, or after [`RECOVERY_RESPONSES`]. Times are milliseconds before the sample.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Streak {
@@ -259,7 +261,10 @@ pub struct Streak {
     pub errors: u64,
     /// Those whose clients have given up waiting.
     pub abandoned: u64,
+    /// Those that have not failed, and have not ended the streak either.
+    pub others: u64,
     /// When the last one failed.
     pub failure_ms_ago: u64,
+    /// When a response last showed that the instance works.
     pub success_ms_ago: Option<u64>,
 }

@@ -17,7 +17,7 @@ use std::time::{Instant, SystemTime};
 use catalog::traffic::{Query, Sample};
 use confd::Roster;
 
-use self::counter::Counter;
+pub use self::counter::{Counter, Failing};
 pub(crate) use self::line::is_for_counter;
 pub use self::metrics::METRICS;
 
@@ -106,8 +106,8 @@ pub(crate) fn count(lines: &[&str], has_gap: bool) {
     if has_gap {
         counter.gap_ms = Some(now_ms);
     }
-    for request in lines.iter().filter_map(|text| line::parse(text, mark)) {
-        counter.count(now_ms, &request);
+    for text in lines {
+        counter.count_line(now_ms, text, mark);
     }
 }
 

@@ -266,21 +266,22 @@ impl Figures {
     }
 }
 
-/// If no recent request has succeeded, all failures since the last success count as recent. So silence ends no problem.
+/// If a streak is longer than the recent requests, all its requests count as recent. So silence ends no problem.
 /// `streaks` are those of all front ends, because a success at one ends the earlier failures at the others.
 fn extend_to_last_success(sample: &mut InstanceSample, streaks: &[Streak]) {
     let success_ms_ago = streaks
         .iter()
         .filter_map(|streak| streak.success_ms_ago)
         .min();
-    let (mut errors, mut abandoned) = (0, 0);
+    let (mut errors, mut abandoned, mut others) = (0, 0, 0);
     for streak in streaks {
         if success_ms_ago.is_none_or(|success| streak.failure_ms_ago <= success) {
             errors += streak.errors;
             abandoned += streak.abandoned;
+            others += streak.others;
         }
     }
-    let requests = errors + abandoned;
+    let requests = errors + abandoned + others;
     if sample.serves && requests > sample.recent.requests {
         (sample.recent, sample.abandoned) = (Tally { requests, errors }, abandoned);
     }

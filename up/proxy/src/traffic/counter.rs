@@ -11,7 +11,7 @@ use catalog::traffic::{
 use confd::{ListedRoute, Roster};
 use serde::{Deserialize, Serialize};
 
-use super::line::Request;
+use super::line::{Outcome, Request};
 use super::metrics::{Histogram, Totals};
 use super::series::{Failures, Series};
 
@@ -25,8 +25,9 @@ const RELOAD_MS: u64 = 1000;
 /// Changes and former instances of one route. Beyond this, as in a crash loop, the oldest are dropped.
 const PAST_MAX: usize = 200;
 
+/// The requests of one proxy.
 #[derive(Debug, Default)]
-pub(super) struct Counter {
+pub struct Counter {
     /// The first is [`NO_ROUTE`]. Empty before the first roster.
     routes: Vec<Route>,
     /// The positions in `routes`, by the proxy's names.
@@ -39,9 +40,9 @@ pub(super) struct Counter {
     restored: Vec<Failing>,
 }
 
-/// An instance whose last requests have all failed.
+/// An instance whose last requests have failed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Failing {
+pub struct Failing {
     route: String,
     /// See [`Instance::id`].
     instance: String,
@@ -86,7 +87,7 @@ fn step_of(time_ms: u64) -> u32 {
 }
 
 impl Counter {
-    pub(super) fn follow(&mut self, now_ms: u64, roster: &Roster) {
+    pub fn follow(&mut self, now_ms: u64, roster: &Roster) {
         self.expire(now_ms);
         let is_first = self.routes.is_empty();
         let known = BTreeSet::from_iter(self.routes.iter().map(|one| one.name.as_str()));
@@ -109,7 +110,8 @@ impl Counter {
     }
 
     /// The instances to save for the next process, in the order of their names.
-    pub(super) fn failing(&self) -> Vec<Failing> {
+    #[must_use]
+    pub fn failing(&self) -> Vec<Failing> {
         let mut all = self.restored.clone();
         for route in &self.routes {
             for server in &route.servers {
@@ -131,7 +133,7 @@ impl Counter {
         all
     }
 
-    pub(super) fn restore(&mut self, failing: Vec<Failing>) {
+    pub fn restore(&mut self, failing: Vec<Failing>) {
         self.restored = failing;
         self.apply_restored();
     }
@@ -182,6 +184,13 @@ impl Counter {
         }
     }
 
+    /// Counts the request of a line from the proxy. Ignores a line without the `mark`.
+    pub fn count_line(&mut self, now_ms: u64, text: &str, mark: &str) {
+        if let Some(request) = super::line::parse(text, mark) {
+            self.count(now_ms, &request);
+        }
+    }
+
     pub(super) fn count(&mut self, now_ms: u64, request: &Request<'_>) {
         self.expire(now_ms);
         let at = self.positions.get(request.route).copied().unwrap_or(0);
@@ -192,7 +201,10 @@ impl Counter {
         let mut servers = route.servers.iter_mut();
         let server = servers.find(|one| one.names.iter().any(|name| name == request.server));
         let step = step_of(now_ms);
-        if request.is_success || (server.is_none() && step >= route.mended) {
+        let is_answered = matches!(request.outcome, Outcome::Served | Outcome::Refused);
+        if is_answered {
+            route.own.failures = Failures::recovered(now_ms);
+        } else if server.is_none() && step >= route.mended {
             route.own.failures.count(now_ms, request);
         }
         if let Some(server) = server {
@@ -203,7 +215,7 @@ impl Counter {
         }
     }
 
-    pub(super) fn sample(&mut self, now_ms: u64, query: &Query) -> Sample {
+    pub fn sample(&mut self, now_ms: u64, query: &Query) -> Sample {
         self.expire(now_ms);
         let window_ms = u64::from(query.seconds.min(HISTORY_SECONDS)) * 1000;
         let first = step_of(now_ms.saturating_sub(window_ms));
@@ -304,7 +316,7 @@ impl Route {
             .chain([&self.own])
     }
 
-    /// Whether the last request to a serving instance, or to the route, has failed.
+    /// Whether a serving instance, or the route, has not recovered from a failure.
     fn has_streak(&self) -> bool {
         let serving = self.servers.iter().filter(|server| server.serves);
         let mut series = serving.map(|server| &server.series).chain([&self.own]);

@@ -2,12 +2,16 @@
 //! RFC 5424, and nginx imitates as much of that as is read here:
 //!
 //! ```text
-//! <70>1 TIME - haproxy PID - [muster@0 c="MARK BACKEND 200 12 -- SERVER"] the usual line
-//! <70>1 "MARK ROUTE 200 0.012 - 10.0.0.1:80, 10.0.0.2:80"
+//! <70>1 TIME - haproxy PID - [muster@0 c="MARK BACKEND 200 12 --GET SERVER"] the usual line
+//! <70>1 "MARK ROUTE 200 0.012 -GET 10.0.0.1:80, 10.0.0.2:80"
 //! ```
+//!
+//! The method follows haproxy's termination state. A proxy that an earlier version has configured leaves the method out.
 
 /// nginx's status for a client that has left before the response.
 const CLIENT_LEFT: u16 = 499;
+/// A server's usual status for a method that it does not know. Every server must know GET and HEAD (RFC 9110, section 9.1).
+const NOT_IMPLEMENTED: u16 = 501;
 /// A client that leaves sooner has changed its mind.
 const PATIENCE_MS: u32 = 1000;
 
@@ -20,10 +24,22 @@ pub(super) struct Request<'a> {
     pub(super) class: u8,
     /// `None` after a 101, when it would be the life of a WebSocket.
     pub(super) duration_ms: Option<u32>,
-    /// Whether the client has waited for a response, and given up.
-    pub(super) is_abandoned: bool,
-    /// Whether the client got a response, with a status below 500.
-    pub(super) is_success: bool,
+    pub(super) outcome: Outcome,
+}
+
+/// What a request shows about the health of its instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outcome {
+    /// A status below 400.
+    Served,
+    /// A 4xx, or a 501 for an unusual method. The instance is alive, but its pages may fail all the same.
+    Refused,
+    /// Any other 5xx.
+    Failed,
+    /// The client has waited for a response, and given up.
+    Abandoned,
+    /// The client has left at once.
+    Cancelled,
 }
 
 impl<'a> Request<'a> {
@@ -34,8 +50,7 @@ impl<'a> Request<'a> {
             server,
             class: (CLIENT_LEFT / 100) as u8 - 1,
             duration_ms: None,
-            is_abandoned: true,
-            is_success: false,
+            outcome: Outcome::Abandoned,
         }
     }
 }
@@ -59,7 +74,7 @@ pub(super) fn parse<'a>(line: &'a str, mark: &str) -> Option<Request<'a>> {
         (words.next()?, words.next()?, words.next()?, words.next()?);
     // haproxy logs -1 without a response, 503 if the client left while it connected, and 400 if it reset its stream.
     let status = match status.parse() {
-        Ok(status @ 100..) if !matches!(end, "CC" | "CQ" | "CH") => status,
+        Ok(status @ 100..) if !matches!(end.get(..2), Some("CC" | "CQ" | "CH")) => status,
         _ => CLIENT_LEFT,
     };
     // nginx has seconds with three decimals.
@@ -67,9 +82,17 @@ pub(super) fn parse<'a>(line: &'a str, mark: &str) -> Option<Request<'a>> {
     let ms = digits.fold(0, |ms: u32, digit| {
         ms.saturating_mul(10).saturating_add(digit)
     });
+    let outcome = match status {
+        CLIENT_LEFT if ms >= PATIENCE_MS => Outcome::Abandoned,
+        CLIENT_LEFT => Outcome::Cancelled,
+        NOT_IMPLEMENTED if !end.ends_with("GET") && !end.ends_with("HEAD") => Outcome::Refused,
+        500.. => Outcome::Failed,
+        400.. => Outcome::Refused,
+        _ => Outcome::Served,
+    };
     Some(Request {
         route,
-        is_success: status < 500 && status != CLIENT_LEFT,
+        outcome,
         // An internal redirect, as to an error page, adds a colon and the servers of that page.
         server: words
             .take_while(|word| *word != ":")
@@ -77,6 +100,5 @@ pub(super) fn parse<'a>(line: &'a str, mark: &str) -> Option<Request<'a>> {
             .unwrap_or_default(),
         class: (status / 100).min(5) as u8 - 1,
         duration_ms: (status >= 200).then_some(ms),
-        is_abandoned: status == CLIENT_LEFT && ms >= PATIENCE_MS,
     })
 }

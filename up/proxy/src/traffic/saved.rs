@@ -1,4 +1,4 @@
-//! Keeps the failing instances in a file, so that a restart of muster ends no alert. Only a success does that.
+//! Keeps the failing instances in a file, so that a restart of muster ends no alert. Only a recovery does that.
 
 use std::io::ErrorKind;
 use std::path::Path;

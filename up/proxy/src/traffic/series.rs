@@ -3,12 +3,14 @@
 
 use std::collections::VecDeque;
 
-use catalog::traffic::{Counts, Streak, Tally};
+use catalog::traffic::{Counts, FAILING_ERRORS_MIN, RECOVERY_RESPONSES, Streak, Tally};
 
-use super::line::Request;
+use super::line::{Outcome, Request};
 
 /// So many clients in a row must give up before the earlier responses no longer count.
 const ABANDONED_MIN: u64 = 3;
+/// A browser asks for the icon of an error page within this time.
+const PAGE_VIEW_MS: u64 = 2000;
 
 /// The upper bounds of the buckets. A percentile is the mean of its bucket.
 const BOUNDS_MS: [u32; 27] = [
@@ -55,8 +57,12 @@ pub(super) struct Series {
 pub(super) struct Failures {
     errors: u64,
     abandoned: u64,
+    /// The other responses since the first error.
+    others: u64,
+    /// Those of `others` that came after the last failure.
+    others_in_a_row: u64,
     failed_ms: u64,
-    succeeded_ms: Option<u64>,
+    recovered_ms: Option<u64>,
 }
 
 impl Failures {
@@ -69,17 +75,40 @@ impl Failures {
         }
     }
 
+    pub(super) fn recovered(now_ms: u64) -> Self {
+        Self {
+            recovered_ms: Some(now_ms),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn count(&mut self, now_ms: u64, request: &Request<'_>) {
-        if request.is_success {
-            *self = Self {
-                succeeded_ms: Some(now_ms),
-                ..Self::default()
-            };
-        } else if request.is_abandoned && request.duration_ms.is_some() {
+        let is_same_view = now_ms.saturating_sub(self.failed_ms) < PAGE_VIEW_MS;
+        match request.outcome {
+            Outcome::Served | Outcome::Refused => {
+                let has_recovered = self.errors == 0
+                    || (request.outcome == Outcome::Served && !is_same_view)
+                    || self.others_in_a_row + 1 >= RECOVERY_RESPONSES;
+                if has_recovered {
+                    *self = Self::recovered(now_ms);
+                } else {
+                    self.others += 1;
+                    self.others_in_a_row += 1;
+                }
+            }
+            Outcome::Failed => {
+                // A quick mix of errors and other responses, as a scanner gets it, is not a series of failed visits.
+                if is_same_view && self.others_in_a_row > 0 && self.errors < FAILING_ERRORS_MIN {
+                    *self = Self::recovered(now_ms);
+                }
+                (self.errors, self.others_in_a_row, self.failed_ms) = (self.errors + 1, 0, now_ms);
+            }
             // One without a duration comes again with its line; see `Request::unlogged`.
-            (self.abandoned, self.failed_ms) = (self.abandoned + 1, now_ms);
-        } else if request.class == 4 {
-            (self.errors, self.failed_ms) = (self.errors + 1, now_ms);
+            Outcome::Abandoned if request.duration_ms.is_some() => {
+                (self.abandoned, self.others_in_a_row) = (self.abandoned + 1, 0);
+                self.failed_ms = now_ms;
+            }
+            Outcome::Abandoned | Outcome::Cancelled => {}
         }
     }
 
@@ -91,8 +120,9 @@ impl Failures {
         Streak {
             errors: self.errors,
             abandoned: self.abandoned,
+            others: self.others,
             failure_ms_ago: now_ms.saturating_sub(self.failed_ms),
-            success_ms_ago: self.succeeded_ms.map(|at_ms| now_ms.saturating_sub(at_ms)),
+            success_ms_ago: self.recovered_ms.map(|at_ms| now_ms.saturating_sub(at_ms)),
         }
     }
 }
@@ -101,7 +131,7 @@ impl Failures {
 pub(super) struct Cell {
     pub(super) step: u32,
     class: u8,
-    is_abandoned: bool,
+    outcome: Outcome,
     bucket: Option<u8>,
     requests: u32,
     sum_ms: u32,
@@ -112,10 +142,10 @@ impl Series {
         let Request {
             class,
             duration_ms,
-            is_abandoned,
+            outcome,
             ..
         } = *request;
-        let is_logged = !is_abandoned || duration_ms.is_some();
+        let is_logged = outcome != Outcome::Abandoned || duration_ms.is_some();
         self.classes[usize::from(class)] += u64::from(is_logged);
         let bucket = duration_ms.map(|ms| BOUNDS_MS.partition_point(|bound| *bound < ms) as u8);
         let duration_ms = duration_ms.unwrap_or(0);
@@ -124,16 +154,16 @@ impl Series {
             .iter_mut()
             .rev()
             .take_while(|cell| cell.step == step);
-        if let Some(cell) = current.find(|cell| {
-            (cell.class, cell.bucket, cell.is_abandoned) == (class, bucket, is_abandoned)
-        }) {
+        if let Some(cell) =
+            current.find(|cell| (cell.class, cell.bucket, cell.outcome) == (class, bucket, outcome))
+        {
             cell.requests += 1;
             cell.sum_ms = cell.sum_ms.saturating_add(duration_ms);
         } else {
             self.cells.push_back(Cell {
                 step,
                 class,
-                is_abandoned,
+                outcome,
                 bucket,
                 requests: 1,
                 sum_ms: duration_ms,
@@ -159,35 +189,43 @@ impl Series {
 
     /// The step after the last one with a response, if several clients have given up since `first` and since that step.
     pub(super) fn hangs_since(&self, first: u32) -> Option<u32> {
-        let answered = self.since(first).find(|cell| !cell.is_abandoned)?;
+        let answered = self.since(first).find(|cell| !cell.is_abandoned())?;
         let next = answered.step + 1;
         (self.abandoned(next) >= ABANDONED_MIN).then_some(next)
     }
 
     pub(super) fn abandoned(&self, first: u32) -> u64 {
-        let cells = self.since(first).filter(|cell| cell.is_abandoned);
+        let cells = self.since(first).filter(|cell| cell.is_abandoned());
         cells.map(|cell| u64::from(cell.requests)).sum()
     }
 
+    /// A 5xx that only refuses a method is no error here.
     pub(super) fn tally(&self, first: u32) -> Tally {
-        let mut classes = [0; 5];
+        let mut tally = Tally::default();
         for cell in self.since(first) {
-            classes[usize::from(cell.class)] += u64::from(cell.requests);
+            tally.requests += u64::from(cell.requests);
+            if cell.outcome == Outcome::Failed {
+                tally.errors += u64::from(cell.requests);
+            }
         }
-        Tally::of(&classes)
+        tally
     }
 }
 
 impl Cell {
+    fn is_abandoned(&self) -> bool {
+        self.outcome == Outcome::Abandoned
+    }
+
     /// `seconds` is the length of the period that `counts` covers.
     pub(super) fn add_to(&self, counts: &mut Counts, seconds: f64) {
-        if self.is_abandoned && self.bucket.is_none() {
+        if self.is_abandoned() && self.bucket.is_none() {
             // See `Request::unlogged`.
             return;
         }
         counts.per_second += f64::from(self.requests) / seconds;
         counts.classes[usize::from(self.class)] += u64::from(self.requests);
-        if self.is_abandoned {
+        if self.is_abandoned() {
             counts.abandoned += u64::from(self.requests);
         }
         if let Some(bucket) = self.bucket {

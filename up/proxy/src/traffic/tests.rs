@@ -95,6 +95,32 @@ fn lines_of_both_proxies_are_read() {
 }
 
 #[test]
+fn a_status_and_its_method_decide_the_outcome() {
+    use line::Outcome::{Abandoned, Cancelled, Failed, Refused, Served};
+    for (words, expected) in [
+        ("302 0.001 -GET", Served),
+        ("404 0.001 -GET", Refused),
+        ("400 0.001 -", Refused),
+        ("500 0.001 -PROPFIND", Failed),
+        ("501 0.001 -PROPFIND", Refused),
+        ("501 1 --POST", Refused),
+        ("501 0.001 -GET", Failed),
+        ("501 1 --HEAD", Failed),
+        ("499 0.999 -GET", Cancelled),
+        ("503 1000 CCGET", Abandoned),
+        ("500 0.001 -CC", Failed),
+    ] {
+        let text = format!("\"mark r {words} a\"");
+        let request = line::parse(&text, "mark").unwrap();
+        assert_eq!(
+            (request.outcome, request.server),
+            (expected, "a"),
+            "{words}"
+        );
+    }
+}
+
+#[test]
 fn percentiles_are_those_of_all_front_ends_together() {
     let (mut busy, mut slow) = (counter(), counter());
     count(&mut busy, 90, 588, "r 200 20 - 1");
@@ -314,8 +340,7 @@ fn a_million_names_add_no_series() {
                 counter.count(
                     1000,
                     &line::Request {
-                        is_abandoned: false,
-                        is_success: true,
+                        outcome: line::Outcome::Refused,
                         route,
                         server: &name,
                         class: 3,
