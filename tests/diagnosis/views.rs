@@ -258,12 +258,31 @@ fn all_views_agree_during_the_hold() {
         assert!(text.contains(line), "{line}: {text}");
     }
     assert!(
-        ["job", "removed.test", "Early Hints"]
+        ["job", "removed.test is not served", "Early Hints"]
             .iter()
             .all(|word| !text.contains(word)),
         "{text}"
     );
     await_text(&site.node, "routes weightless", "1 with weight 0");
+    // The proxy's errors within seconds of an instance's start do not count.
+    wait::until("the note on the held route", wait::LONG, || {
+        site.node.answers(Ask::Get, "removed", "503");
+        let text = site.print(&format!("doctor {}", site.engine));
+        let has_note = text.contains("note: removed.test has no container any more");
+        has_note.then_some(()).ok_or(text)
+    });
+    let metrics = http::get(site.metrics, "/metrics").unwrap().body;
+    for (service, state, count) in [
+        ("fine", "up", 1),
+        ("drained", "up", 0),
+        ("drained", "draining", 1),
+        ("looping", "down", 1),
+        ("crashed", "up", 0),
+    ] {
+        let labels = format!(r#"service="{service}",state="{state}""#);
+        let line = format!("muster_service_instances{{{labels}}} {count}\n");
+        assert!(metrics.contains(&line), "{line}{metrics}");
+    }
 }
 
 #[test]

@@ -58,7 +58,8 @@ pub struct RouteVerdict<'a> {
     /// What most likely makes its service's calls fail.
     pub cause: Option<Cause>,
     pub finding: Option<Finding>,
-    has_removed_container: bool,
+    /// The names of its containers that were removed.
+    removed: Vec<(&'a str, &'a str)>,
 }
 
 /// How far requests get once a route has an instance.
@@ -88,7 +89,7 @@ impl<'a> RouteVerdict<'a> {
             reason: None,
             cause: None,
             finding: None,
-            has_removed_container: false,
+            removed: Vec::new(),
         })
     }
 
@@ -199,8 +200,24 @@ impl<'a> Verdict<'a> {
     #[must_use]
     pub fn trace(&self, one: &RouteVerdict<'a>) -> Trace {
         let mut trace = Trace::default();
-        self.follow(&mut trace, one, &self.table.routes);
+        if one.condition == Condition::Held
+            && let Some(label) = self.lost_label(one)
+        {
+            trace.fail::<()>("label", label.text, label.hint);
+        } else {
+            self.follow(&mut trace, one, &self.table.routes);
+        }
         trace
+    }
+
+    /// The finding for a running container that has replaced one of the route's, and gets no route.
+    fn lost_label(&self, route: &RouteVerdict<'a>) -> Option<Finding> {
+        let is_of_route = |label: &Finding| {
+            let mut removed = route.removed.iter();
+            removed.any(|container| label.subject.split_once('/') == Some(*container))
+                || label.text.contains(&route.route.host)
+        };
+        self.missing_routes().find(is_of_route)
     }
 
     pub(crate) fn judge_routes(&self) -> BTreeMap<String, RouteVerdict<'a>> {
@@ -228,7 +245,7 @@ impl<'a> Verdict<'a> {
                     outage.services.first().map_or("", |name| name),
                 );
                 match outage.ending {
-                    Ending::Removed => one.has_removed_container = true,
+                    Ending::Removed => one.removed.push((host, &outage.container)),
                     _ => one.outages.push((host, outage)),
                 }
             }
@@ -265,7 +282,7 @@ impl<'a> Verdict<'a> {
         if trace.has_failed {
             one.condition = one.failed_condition();
         }
-        if one.condition == Condition::Held && !one.has_removed_container {
+        if one.condition == Condition::Held && one.removed.is_empty() {
             // Its container is not known, and may be on a host that cannot report it.
             culprit = silent.first().map(|host| (Kind::Host, host.clone()));
             if culprit.is_some() || self.graph.reports().next().is_none() {

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use catalog::stand_in;
-use catalog::traffic::{Instance, InstanceSummary};
+use catalog::traffic::{Instance, InstanceSummary, RouteSummary};
 
 use crate::outages::dismissed_by;
-use crate::{Cause, Condition, Finding, Kind, RouteVerdict, Verdict, word};
+use crate::{Cause, Condition, Finding, Kind, RouteVerdict, Severity, Verdict, word};
 
 /// The requests of one route to one instance, or those that reach none.
 #[derive(Debug)]
@@ -32,7 +32,10 @@ impl Verdict<'_> {
             .collect();
         for traffic in &self.keys.traffic.routes {
             let route = routes.get_mut(&traffic.route);
-            if route.as_ref().is_some_and(|route| route.is_intended()) {
+            if let Some(route) = route.as_ref().filter(|route| route.is_intended()) {
+                if route.condition == Condition::Held {
+                    found.extend(note_on_held_route(traffic));
+                }
                 continue;
             }
             let cause = route.as_ref().and_then(|route| route.cause.as_ref());
@@ -68,6 +71,21 @@ impl Verdict<'_> {
     }
 }
 
+/// Only a note: the replacement of a removed container may have failed, or bots may still visit a retired site.
+fn note_on_held_route(traffic: &RouteSummary) -> Option<Finding> {
+    let (route, errors) = (&traffic.route, traffic.figures.status_5xx);
+    let has_clients = errors > 0 && traffic.problems().next().is_some();
+    has_clients.then(|| Finding {
+        service: traffic.service.clone(),
+        text: format!(
+            "{route} has no container any more, but its clients keep coming, and get 503"
+        ),
+        hint: "start its service again, unless you have retired it".to_owned(),
+        severity: Severity::Note,
+        ..Finding::of(Kind::Route, route)
+    })
+}
+
 fn hint(route: &str, summary: &InstanceSummary) -> String {
     // The request queue of `muster deploy` is no container.
     let is_container =
@@ -84,7 +102,16 @@ fn hint(route: &str, summary: &InstanceSummary) -> String {
                 "after a fix, `muster explain {}` sends a request that ends this warning",
                 word(route)
             );
-            format!("{}; {test}; {}", summary.hint(), dismissed_by(&command))
+            let polls = if summary.hangs {
+                "; if these are long polls, answer them before their clients give up"
+            } else {
+                ""
+            };
+            format!(
+                "{}{polls}; {test}; {}",
+                summary.hint(),
+                dismissed_by(&command)
+            )
         }
     }
 }

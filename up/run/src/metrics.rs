@@ -9,6 +9,7 @@ use agent::http::{self, StatusCode, response};
 use agent::metrics::{Exposition, Kind};
 use catalog::fleet::SETTINGS_KEY;
 use catalog::grant::RECORDS;
+use catalog::record::State;
 use catalog::traffic::{Connections, Query};
 use fleet::RelayReport;
 use store_client::connect::Options;
@@ -122,6 +123,7 @@ impl Sample {
         let (mut page, verdict) = (Exposition::default(), verdict::judge(&self.keys));
         let (graph, places) = (&verdict.graph, &self.keys.places);
         add_verdict(&mut page, &verdict);
+        add_instances(&mut page, &verdict, &self.keys);
         let help = "Whether this host reaches a store with a majority.";
         page.single(
             "muster_host_has_majority",
@@ -237,4 +239,33 @@ fn add_verdict(page: &mut Exposition, verdict: &Verdict<'_>) {
         help,
         labels.into_iter().map(|one| (one, 1)),
     );
+}
+
+/// Every known service has a series for each state, so that a rule for too few instances also fires at zero.
+fn add_instances(page: &mut Exposition, verdict: &Verdict<'_>, keys: &Keys) {
+    use State::{Down, Draining, Maintenance, Starting, Up};
+    let states =
+        [Up, Starting, Draining, Maintenance, Down].map(|state| (state, state.to_string()));
+    let mut services = BTreeMap::<&str, Vec<State>>::new();
+    for record in &verdict.records {
+        services.entry(&record.name).or_default().push(record.state);
+    }
+    for (_, withheld) in &verdict.withheld {
+        let instances = services.entry(&withheld.service).or_default();
+        instances.push(withheld.state);
+    }
+    let reports = keys.writers().filter_map(|agent| agent.report.as_ref());
+    for outage in reports.flat_map(|report| &report.outages) {
+        for service in &outage.services {
+            services.entry(service).or_default();
+        }
+    }
+    let samples = services.iter().flat_map(|(service, instances)| {
+        states.iter().map(move |(state, name)| {
+            let count = instances.iter().filter(|other| *other == state).count();
+            ([("service", *service), ("state", &**name)], count as u64)
+        })
+    });
+    let help = "The instances of a service in each state, on all hosts.";
+    page.labelled("muster_service_instances", Kind::Gauge, help, samples);
 }
