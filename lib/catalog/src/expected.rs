@@ -61,7 +61,7 @@ pub struct Expected {
     /// Whether its own labels ask for those routes. Other routes are named after its image, and identify nothing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_site: bool,
-    /// Whether the engine removes it when it exits, as with `docker run --rm`.
+    /// Whether the engine removes it when it exits, as with `docker run --rm`, or a prune has removed it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_auto_removed: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]

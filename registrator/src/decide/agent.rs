@@ -12,6 +12,7 @@ mod damping;
 mod decision;
 mod definitions;
 mod effect;
+mod evidence;
 mod expectation;
 mod expectations;
 mod input;
@@ -413,6 +414,9 @@ impl Agent {
             self.ledger.removed(now.mono_ms, id, &self.rules.owners);
         }
         self.expectations.notice(now, event, &self.rules);
+        if matches!(event.action, Action::Attach | Action::Prune) {
+            return; // These change no record.
+        }
         if event.action == Action::Rename && self.expectations.by_id.contains_key(id) {
             // A warning's hint names the container, also if that has exited.
             self.track(id);
@@ -500,7 +504,7 @@ impl Agent {
                 });
                 self.drain(now, id, effects);
             }
-            Action::Stop | Action::Rename | Action::Update | Action::Health => {}
+            _ => {}
         }
     }
 

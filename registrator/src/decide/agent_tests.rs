@@ -121,7 +121,7 @@ impl Transcript {
         }
         let mut out = String::new();
         if verb == "wait" {
-            // These timers have no effects. `expectations_tests.rs` covers them.
+            // These timers have no effects. `alerts.txt` covers them.
             for id in self.agent.containers.keys() {
                 self.agent.timers.clear(&Timer::Settled(id.to_string()));
             }

@@ -56,7 +56,7 @@ const RETRY_MAX: Duration = Duration::from_secs(2);
 /// The events to subscribe to. Others would fill the engine's queue of 1024 per listener (health probes cause exec
 /// events). `health_status` switches the filter to prefix matching, which matches no unwanted event. Podman's filter
 /// needs `died` and `remove` for `die` and `destroy`, although it reports `die`; Docker ignores those names.
-const EVENTS: [&str; 14] = [
+const EVENTS: [&str; 16] = [
     "start",
     "die",
     "died",
@@ -71,6 +71,8 @@ const EVENTS: [&str; 14] = [
     "connect",
     "disconnect",
     "health_status",
+    "attach",
+    "prune",
 ];
 
 /// A client for one engine.

@@ -23,7 +23,7 @@ pub struct Setup {
     pub restart: Restart,
     /// Whether the engine removes it when it exits.
     pub is_auto_removed: bool,
-    /// Whether it was started in a terminal, as by `docker run -it`, where Ctrl-C ends it without an event.
+    /// Whether it was created for a terminal, as by `docker run -it`, where Ctrl-C ends it without an event.
     pub is_interactive: bool,
     /// `None` while its process runs, and before the first attempt to start it.
     pub exit: Option<Exit>,

@@ -11,6 +11,7 @@ use catalog::record::State;
 use catalog::report::{ContainerState, Ending, Outage};
 use catalog::timestamp::format_millis;
 
+use super::evidence::{Evidence, Fact};
 use super::input::{Action, Event, Now};
 use super::ports::Ports;
 use super::profile::Profile;
@@ -26,22 +27,17 @@ pub(super) const ID_CHARS: usize = 12;
 /// Podman sends no event for `podman stop`, so these exit statuses count as a stop. They are the usual results of that command:
 /// success, the status of a Go program after SIGTERM, and death by SIGINT, SIGKILL or SIGTERM.
 const PODMAN_STOP_STATUSES: [i64; 5] = [0, 2, 130, 137, 143];
+/// The exit statuses of a shell that its user has left, and of a program after Ctrl-C.
+const TERMINAL_STOP_STATUSES: [i64; 2] = [0, 130];
 
 #[derive(Debug, Default)]
 pub(super) struct Expectation {
     /// The part of the expectation that is saved for the agent's next start. The agent's status reports share this value.
     pub(super) saved: Arc<Expected>,
     pub(super) kind: Kind,
-    /// Whether the container has worked, or has replaced a container that had worked. A container has worked once it has run for
-    /// some seconds or, as a site, has listened (see `ports.rs`); has passed a health check; or has started with a restart
-    /// policy. Only [`Self::yield_to`] clears this flag.
-    pub(super) has_worked: bool,
-    /// Whether the agent was ever able to see if the container listens. This is remembered, because the container's ports are no
-    /// longer registered after a request to stop.
-    pub(super) was_checked: bool,
-    pub(super) stop: Option<Stop>,
-    /// Whether an event has reported the end of the container's last run. No such event arrives if a shutdown cuts the container off.
-    pub(super) was_seen_exiting: bool,
+    pub(super) evidence: Evidence,
+    /// Present for a site that was created for a terminal. It is watched only while it runs without one.
+    pub(super) terminal: Option<Terminal>,
     /// Why the container does not work. `None` while the container runs, unless it is stopping or in a crash loop.
     pub(super) down: Option<Down>,
     pub(super) ports: Ports,
@@ -53,22 +49,17 @@ pub(super) enum Kind {
     Unwatched,
     /// Like `ServiceOrJob`, but only an exposed port suggests a service. A job or a shell from a service's image has such a port too.
     Exposed,
-    /// The container may be a job, which has finished when it exits with status 0.
+    /// The container may be a job, which has finished when it exits with status 0. Jobs publish ports too, as certbot does.
     ServiceOrJob,
-    /// The container has a route, a published port, or the policy to always restart.
+    /// The container has a route, or the policy to always restart.
     #[default]
     Service,
 }
 
-/// A request to stop the container.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stop {
-    /// The request may come from an operator or from the engine's shutdown. The events are the same in both cases, but an engine
-    /// that is shutting down no longer accepts new connections.
-    Unconfirmed {
-        at_nanos: i64,
-    },
-    ByOperator,
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Terminal {
+    /// The start event of the last run for which the agent has decided whether a terminal is attached.
+    decided_nanos: i64,
 }
 
 #[derive(Debug, Default)]
@@ -79,6 +70,8 @@ pub(super) struct Down {
     pub(super) since_ms: Option<u64>,
     /// Whether the container is a job that has finished successfully.
     pub(super) is_finished: bool,
+    /// The engine's time at which it removed a container that had failed some time before.
+    pub(super) dismissed_nanos: Option<i64>,
     /// `None` if the container was already removed when the agent started.
     pub(super) profile: Option<Box<Profile>>,
 }
@@ -95,14 +88,17 @@ impl Expectation {
             .labels
             .keys()
             .any(|name| name.starts_with("muster."));
-        let kind = if is_one_off == Some(true)
-            || setup.is_interactive
-            || !rules.admission.admits(container, &rules.node)
-        {
+        let is_left_out =
+            is_one_off == Some(true) || !rules.admission.admits(container, &rules.node);
+        let kind = if is_left_out || setup.is_interactive {
             Kind::Unwatched
-        } else if is_site || setup.restart == Restart::Always || !container.published.is_empty() {
+        } else if is_site || setup.restart == Restart::Always {
             Kind::Service
-        } else if is_one_off.is_some() || setup.restart != Restart::Never || has_label {
+        } else if is_one_off.is_some()
+            || setup.restart != Restart::Never
+            || has_label
+            || !container.published.is_empty()
+        {
             Kind::ServiceOrJob
         } else if !container.exposed.is_empty() && !setup.is_auto_removed {
             Kind::Exposed
@@ -122,14 +118,40 @@ impl Expectation {
                 ..Expected::default()
             }),
             kind,
+            terminal: (setup.is_interactive && is_site && !is_left_out).then(Terminal::default),
             ..Self::default()
+        }
+    }
+
+    /// Decides once for each run whether a terminal is attached. `started_nanos` is 0 if the agent has not seen the start.
+    pub(super) fn follow_terminal(
+        &mut self,
+        started_nanos: i64,
+        is_attached: impl FnOnce() -> bool,
+    ) {
+        if let Some(terminal) = &mut self.terminal
+            && terminal.decided_nanos < started_nanos
+        {
+            terminal.decided_nanos = started_nanos;
+            self.set_attached(is_attached());
+        }
+    }
+
+    /// Does nothing for a container that was not created for a terminal.
+    pub(super) fn set_attached(&mut self, is_attached: bool) {
+        if self.terminal.is_some() {
+            self.kind = if is_attached {
+                Kind::Unwatched
+            } else {
+                Kind::Service
+            };
         }
     }
 
     /// Classifies why the container is down. Returns `None` if the container is not down.
     pub(super) fn ending(&self) -> Option<Ending> {
         let down = self.down.as_ref()?;
-        let is_on_purpose = self.stop.is_some() || self.saved.is_drained;
+        let is_on_purpose = self.evidence.is_stopped() || self.saved.is_drained;
         let has_failed = self.is_expected() && !is_on_purpose;
         Some(if has_failed {
             Ending::Failed
@@ -153,8 +175,8 @@ impl Expectation {
             _ => down.is_finished,
         });
         self.kind != Kind::Unwatched
-            && self.has_worked
-            && self.stop != Some(Stop::ByOperator)
+            && self.evidence.has_worked()
+            && !self.evidence.is_stopped_by_operator()
             && !has_ended
     }
 
@@ -213,7 +235,7 @@ impl Expectation {
     pub(super) fn notice(&mut self, now: Now, event: &Event) {
         match event.action {
             Action::Start => {
-                (self.stop, self.was_seen_exiting) = (None, false);
+                self.evidence.record(Fact::Started);
                 self.update(|saved| saved.end = None);
             }
             Action::Stop => self.request_stop(now),
@@ -223,32 +245,41 @@ impl Expectation {
                 signal: signal::KILL,
             } if !self.saved.is_auto_removed => {}
             Action::Kill { signal } if signal::is_terminating(signal) => self.request_stop(now),
-            Action::Die | Action::Fail => {
-                self.was_seen_exiting = true;
-                if let Some(status) = event.exit_status {
-                    self.guess_podman_stop(status);
-                    let is_finished = self.is_job_done(status);
-                    let down = self.down.get_or_insert_default();
-                    (down.reason, down.is_finished) = (stopped_with(status), is_finished);
-                }
-            }
+            Action::Die | Action::Fail => self.notice_exit(event.exit_status),
             _ => {}
+        }
+    }
+
+    pub(super) fn notice_exit(&mut self, status: Option<i64>) {
+        self.evidence.record(Fact::Exited);
+        if let Some(status) = status {
+            self.guess_stop(status);
+            let is_finished = self.is_job_done(status);
+            let down = self.down.get_or_insert_default();
+            (down.reason, down.is_finished) = (stopped_with(status), is_finished);
         }
     }
 
     pub(super) fn request_stop(&mut self, now: Now) {
         let at_nanos = now.wall_nanos;
-        self.stop.get_or_insert(Stop::Unconfirmed { at_nanos });
+        self.evidence.record(Fact::StopRequested { at_nanos });
     }
 
-    fn guess_podman_stop(&mut self, status: i64) {
-        if self.saved.is_on_podman && PODMAN_STOP_STATUSES.contains(&status) {
-            self.stop = Some(Stop::ByOperator);
+    /// Recognises a stop that has no event by its exit status.
+    fn guess_stop(&mut self, status: i64) {
+        let is_by_terminal = self.terminal.is_some()
+            && !self.evidence.is_stopped()
+            && TERMINAL_STOP_STATUSES.contains(&status);
+        if is_by_terminal || (self.saved.is_on_podman && PODMAN_STOP_STATUSES.contains(&status)) {
+            self.evidence.record(Fact::StoppedByOperator);
         }
     }
 
     fn is_job_done(&self, status: i64) -> bool {
-        self.kind != Kind::Service && status == 0 && self.was_seen_exiting && self.stop.is_none()
+        self.kind != Kind::Service
+            && status == 0
+            && self.evidence.was_seen_exiting()
+            && !self.evidence.is_stopped()
     }
 
     pub(super) fn set_down(&mut self, now: Now, state: ContainerState, reason: &str) -> &mut Down {
@@ -260,18 +291,19 @@ impl Expectation {
 
     /// Records that the container has exited and will not be restarted. `exit` is `None` if the container has never started.
     pub(super) fn exited(&mut self, now: Now, exit: Option<&Exit>) {
-        if let Some(exit) = exit.filter(|_| self.was_seen_exiting && self.saved.end.is_none()) {
-            self.guess_podman_stop(exit.status);
+        let is_witnessed = self.evidence.was_seen_exiting() && self.saved.end.is_none();
+        if let Some(exit) = exit.filter(|_| is_witnessed) {
+            self.guess_stop(exit.status);
         }
         let reason = match exit {
             None => "was created, but has not started".to_owned(),
             Some(Exit {
                 fault: Some(fault), ..
             }) => {
-                self.stop = None;
+                self.evidence.record(Fact::StopRefuted);
                 format!("has stopped: {fault}")
             }
-            Some(_) if self.stop.is_some() => "has stopped".to_owned(),
+            Some(_) if self.evidence.is_stopped() => "has stopped".to_owned(),
             Some(exit) => stopped_with(exit.status),
         };
         let is_finished = exit.is_some_and(|exit| self.is_job_done(exit.status));
@@ -279,7 +311,7 @@ impl Expectation {
             .saved
             .end
             .clone()
-            .filter(|_| self.stop.is_none())
+            .filter(|_| !self.evidence.is_stopped())
             .unwrap_or(reason);
         self.set_down(now, ContainerState::Exited, &reason)
             .is_finished = is_finished;
@@ -315,7 +347,7 @@ impl Expectation {
                     .is_none_or(|id| saved.id.starts_with(id))
         };
         if self.is_gone() && rules.overrides.iter().any(is_own_drain) {
-            self.stop = Some(Stop::ByOperator);
+            self.evidence.record(Fact::StoppedByOperator);
         }
         let is_drained = |service: &str| {
             let overrides = &rules.overrides;
@@ -338,7 +370,7 @@ impl Expectation {
         if has_yielded {
             self.update(|saved| saved.routes.retain(|route| !is_taken(route)));
             if is_same || self.saved.routes.is_empty() {
-                self.has_worked = false;
+                self.evidence.record(Fact::Replaced);
                 self.update(|saved| saved.services.clear());
             }
         }
@@ -379,7 +411,7 @@ impl Expectation {
     }
 }
 
-fn stopped_with(status: i64) -> String {
+pub(super) fn stopped_with(status: i64) -> String {
     format!("has stopped with status {status}")
 }
 

@@ -3,7 +3,8 @@
 //! that do not work.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use catalog::expected::Expected;
@@ -11,7 +12,8 @@ use catalog::record::State;
 use catalog::report::{ContainerState, ENTRIES_MAX, Ending};
 
 use super::compact_evaluation::{CompactEvaluation, CompactOutcome};
-use super::expectation::{Expectation, Kind, Stop, millis};
+use super::evidence::Fact;
+use super::expectation::{Expectation, Kind, millis, stopped_with};
 use super::input::{Action, Event, Now, Recalled};
 use super::profile::Profile;
 use super::restarting::{instances, never_seen_running};
@@ -28,12 +30,25 @@ const RECENT_MAX: usize = 32;
 const HELD_MS: u64 = 600_000;
 /// A new container counts as the replacement of a container that an operator stopped at most this long ago.
 const REPLACEMENT_MS: u64 = 300_000;
+/// An attach event precedes the start of its container. The agent remembers this many, and forgets the oldest.
+const ATTACHED_MAX: usize = 256;
+/// A prune names no container. Its event follows the last removal within microseconds, and that of another `docker` command only
+/// after several milliseconds.
+const PRUNE_DELAY_NANOS: i64 = 3_000_000;
+/// The longest pause between two removals of one prune. Also, `docker rm --force` removes a container within this time of its end.
+const PRUNE_PAUSE_MS: u64 = 1000;
+/// A removal at most this long before the end of a prune can be part of that prune.
+const PRUNE_NANOS_MAX: i64 = 60_000_000_000;
 
 /// The expectations by container id. At most [`ENTRIES_MAX`] of the containers are down.
 #[derive(Debug, Default)]
 pub(super) struct Expectations {
     pub(super) by_id: BTreeMap<Arc<str>, Box<Expectation>>,
     is_recalled: bool,
+    /// The ids of the latest attach events that no run has been matched with, the oldest first.
+    attached: VecDeque<String>,
+    /// The engine's times of the latest series of removals that may be one prune.
+    removals: Option<RangeInclusive<i64>>,
 }
 
 impl Expectations {
@@ -45,28 +60,41 @@ impl Expectations {
         (container, next): (&Container, &CompactEvaluation),
         rules: &Rules,
     ) {
-        if !self.by_id.contains_key(&tracked.id) {
+        let (started_nanos, attached) = (tracked.runs.started_nanos, &mut self.attached);
+        let is_attached = || {
+            let count = attached.len();
+            attached.retain(|id| **id != *tracked.id);
+            attached.len() < count
+        };
+        if let Some(known) = self.by_id.get_mut(&tracked.id) {
+            known.follow_terminal(started_nanos, is_attached);
+            known.set_instances(&container.name, instances(next));
+        } else {
             let mut new = Expectation::new(container, rules);
+            new.follow_terminal(started_nanos, is_attached);
             let mut known = instances(next);
             if known.is_empty() && new.kind != Kind::Unwatched && !tracked.is_running() {
                 known = never_seen_running(container, rules);
             }
             new.set_instances(&container.name, known);
-            new.was_seen_exiting = !tracked.is_running();
+            if !tracked.is_running() {
+                new.evidence.record(Fact::Exited);
+            }
             self.take_over(now, &mut new);
             self.by_id.insert(Arc::clone(&tracked.id), Box::new(new));
-        } else if let Some(known) = self.by_id.get_mut(&tracked.id) {
-            known.set_instances(&container.name, instances(next));
         }
         let Some(own) = self.by_id.get_mut(&tracked.id) else {
             return;
         };
-        let has_run = container.run != Run::Stopped || tracked.runs.started_nanos > 0;
+        let has_run = container.run != Run::Stopped || started_nanos > 0;
         // A running site whose process is not visible counts as having worked, because the agent cannot check the ports.
-        own.has_worked |= (container.setup.restart != Restart::Never && has_run)
-            || (own.saved.is_site && tracked.is_running() && container.process.is_none());
+        if (container.setup.restart != Restart::Never && has_run)
+            || (own.saved.is_site && tracked.is_running() && container.process.is_none())
+        {
+            own.evidence.record(Fact::Worked);
+        }
         if !own.saved.was_healthy && tracked.is_running() && is_healthy(container, next) {
-            own.has_worked = true;
+            own.evidence.record(Fact::Worked);
             own.update(|saved| saved.was_healthy = true);
         }
         own.follow_drains(rules);
@@ -83,11 +111,12 @@ impl Expectations {
         let others = self.by_id.values_mut();
         for old in others.filter(|_| new.kind != Kind::Unwatched) {
             let Some(down) = &old.down else { continue };
-            let was_replaced = old.has_worked && !down.is_finished && down.since_ms >= recent_ms;
+            let was_replaced =
+                old.evidence.has_worked() && !down.is_finished && down.since_ms >= recent_ms;
             let is_inherited = was_replaced || old.is_expected();
             let was_healthy = old.saved.was_healthy;
             if old.yield_to(&new.saved) && is_inherited {
-                new.has_worked = true;
+                new.evidence.record(Fact::Worked);
                 Arc::make_mut(&mut new.saved).was_healthy |= was_healthy;
             }
         }
@@ -129,7 +158,12 @@ impl Expectations {
         for saved in recalled.expected {
             let id: Arc<str> = saved.id.as_str().into();
             if let Some(mut known) = current.remove(&id) {
-                known.has_worked = true;
+                known.evidence.record(Fact::Worked);
+                // The previous agent has watched the container, so no terminal was attached.
+                if known.terminal.is_some() && known.kind == Kind::Unwatched {
+                    known.set_attached(false);
+                    known.update(|own| own.routes.clone_from(&saved.routes));
+                }
                 known.update(|own| {
                     own.was_healthy |= saved.was_healthy;
                     own.ports.extend(saved.ports);
@@ -144,7 +178,17 @@ impl Expectations {
             let mut own = found.map_or_else(Expectation::default, |container| {
                 Expectation::new(container, rules)
             });
-            own.has_worked = true;
+            // A container that the engine removes on exit has no restart policy.
+            let may_be_job = found.is_none() && saved.is_auto_removed && !saved.is_site;
+            if may_be_job {
+                own.kind = Kind::ServiceOrJob;
+            }
+            // Version 0.6 has kept each successful job with a published port in its list.
+            if may_be_job && saved.end == Some(stopped_with(0)) {
+                own.notice_exit(Some(0));
+            }
+            own.set_attached(false);
+            own.evidence.record(Fact::Worked);
             // The list that version 0.5 saved has only ids.
             if !saved.name.is_empty() {
                 own.saved = Arc::new(saved);
@@ -156,7 +200,9 @@ impl Expectations {
                 own.notice(now, event);
             }
             // The engine that sent these events is still running, so a stop among the events was not a shutdown.
-            own.stop = own.stop.map(|_| Stop::ByOperator);
+            if own.evidence.is_stopped() {
+                own.evidence.record(Fact::StoppedByOperator);
+            }
             if let Some(container) = found {
                 own = stopped(now, own, container, rules);
             } else {
@@ -181,10 +227,65 @@ impl Expectations {
 
     /// Applies an event to the expectation of the event's container. The agent may have forgotten that container already.
     pub(super) fn notice(&mut self, now: Now, event: &Event, rules: &Rules) {
-        if event.action == Action::Destroy {
-            self.removed(now, &event.id, rules);
-        } else if let Some(own) = self.by_id.get_mut(event.id.as_str()) {
-            own.notice(now, event);
+        match (event.action, self.by_id.get_mut(event.id.as_str())) {
+            (Action::Destroy, _) => self.notice_removal(now, event, rules),
+            (Action::Prune, _) => self.pruned(event.time_nanos),
+            (Action::Attach, own) => {
+                if let Some(running) = own.filter(|own| own.down.is_none()) {
+                    running.set_attached(true);
+                }
+                if self.attached.len() == ATTACHED_MAX {
+                    self.attached.pop_front();
+                }
+                self.attached.push_back(event.id.clone());
+            }
+            (_, Some(own)) => own.notice(now, event),
+            (_, None) => {}
+        }
+    }
+
+    /// Removes the container's expectation, and remembers what a prune event would need to bring it back.
+    fn notice_removal(&mut self, now: Now, event: &Event, rules: &Rules) {
+        let at_nanos = event.time_nanos;
+        let is_continued = |series: &RangeInclusive<i64>| {
+            millis(at_nanos.saturating_sub(*series.end())).is_some_and(|ms| ms <= PRUNE_PAUSE_MS)
+        };
+        let series = self.removals.take().filter(is_continued);
+        self.removals = Some(series.map_or(at_nanos, |series| *series.start())..=at_nanos);
+        let earlier_ms = millis(now.wall_nanos).map(|ms| ms.saturating_sub(PRUNE_PAUSE_MS));
+        if let Some(own) = self.by_id.get_mut(event.id.as_str())
+            && own.ending() == Some(Ending::Failed)
+            && own.kind != Kind::Exposed
+            && let Some(down) = &mut own.down
+            && down.state == ContainerState::Exited
+            && down.since_ms <= earlier_ms
+        {
+            down.dismissed_nanos = Some(at_nanos);
+        }
+        self.removed(now, &event.id, rules);
+    }
+
+    /// A prune removes failed containers without naming them, so it dismisses no warning. Like `--rm`, it counts as automatic.
+    fn pruned(&mut self, at_nanos: i64) {
+        let is_just_over = |series: &RangeInclusive<i64>| {
+            (0..=PRUNE_DELAY_NANOS).contains(&at_nanos.saturating_sub(*series.end()))
+        };
+        let Some(series) = self.removals.take().filter(is_just_over) else {
+            return;
+        };
+        let first_nanos = at_nanos
+            .saturating_sub(PRUNE_NANOS_MAX)
+            .max(*series.start());
+        let pruned = self.by_id.iter().filter(|(_, own)| {
+            let dismissed_nanos = own.down.as_ref().and_then(|down| down.dismissed_nanos);
+            dismissed_nanos >= Some(first_nanos)
+        });
+        for id in pruned.map(|(id, _)| Arc::clone(id)).collect::<Vec<_>>() {
+            if let Some(mut own) = self.by_id.remove(&id) {
+                own.update(|saved| saved.is_auto_removed = true);
+                self.yield_to_replicas(&mut own);
+                self.by_id.insert(id, own);
+            }
         }
     }
 
@@ -194,26 +295,31 @@ impl Expectations {
         };
         own.removed(now);
         own.follow_drains(rules);
-        // A removed container cannot be started again, so a running replica takes over the expectation.
-        if own.ending() == Some(Ending::Failed) {
-            let others = self.by_id.values_mut();
-            for other in
-                others.filter(|other| other.down.is_none() && other.kind != Kind::Unwatched)
-            {
-                other.has_worked |= own.yield_to(&other.saved);
-            }
-        }
+        self.yield_to_replicas(&mut own);
         self.by_id.insert(id, own);
         self.make_room(now);
+    }
+
+    /// A removed container cannot be started again, so a running replica takes over the expectation.
+    fn yield_to_replicas(&mut self, removed: &mut Expectation) {
+        if removed.ending() != Some(Ending::Failed) {
+            return;
+        }
+        let others = self.by_id.values_mut();
+        for other in others.filter(|other| other.down.is_none() && other.kind != Kind::Unwatched) {
+            if removed.yield_to(&other.saved) {
+                other.evidence.record(Fact::Worked);
+            }
+        }
     }
 
     /// Confirms the stops that were seen before the connection attempt at `attempt_nanos`. The engine has accepted that
     /// connection, so these stops came from an operator and not from a shutdown.
     pub(super) fn engine_accepted(&mut self, attempt_nanos: i64) {
         for own in self.by_id.values_mut() {
-            if matches!(own.stop, Some(Stop::Unconfirmed { at_nanos }) if at_nanos <= attempt_nanos)
-            {
-                own.stop = Some(Stop::ByOperator);
+            let stop_nanos = own.evidence.unconfirmed_stop_nanos();
+            if stop_nanos.is_some_and(|at_nanos| at_nanos <= attempt_nanos) {
+                own.evidence.record(Fact::StoppedByOperator);
             }
         }
     }
@@ -226,7 +332,7 @@ impl Expectations {
             .values_mut()
             .filter(|own| own.is_stop_unconfirmed())
         {
-            (own.stop, own.was_seen_exiting) = (None, false);
+            own.evidence.record(Fact::StoppedWithEngine);
             own.set_end("has stopped with its engine");
         }
     }
@@ -261,7 +367,7 @@ impl Expectations {
         let saved = expected.map(|own| match &own.down {
             // Save the reason too, because the engine may forget how the container ended.
             Some(down)
-                if own.stop.is_none()
+                if !own.evidence.is_stopped()
                     && matches!(down.state, ContainerState::Exited | ContainerState::Gone) =>
             {
                 Arc::new(Expected {
@@ -283,8 +389,12 @@ impl Expectations {
         let is_surplus = |(at, own): &(usize, &Expectation)| {
             let since_ms = own.down.as_ref().and_then(|down| down.since_ms);
             let is_held = !own.saved.routes.is_empty() && since_ms >= held_ms;
+            let dismissed_nanos = own.down.as_ref().and_then(|down| down.dismissed_nanos);
+            let may_be_pruned =
+                dismissed_nanos >= Some(now.wall_nanos.saturating_sub(PRUNE_NANOS_MAX));
+            let is_needed = is_held || may_be_pruned || own.is_expected();
             *at >= ENTRIES_MAX
-                || (*at >= RECENT_MAX && own.is_over() && !is_held && !own.is_expected())
+                || (*at >= RECENT_MAX && own.is_over() && !is_needed)
                 || (own.kind == Kind::Unwatched
                     && own.saved.services.is_empty()
                     && own.is_gone()
@@ -300,7 +410,7 @@ impl Expectations {
 
 impl Expectation {
     pub(super) fn is_stop_unconfirmed(&self) -> bool {
-        matches!(self.stop, Some(Stop::Unconfirmed { .. }))
+        self.evidence.unconfirmed_stop_nanos().is_some()
     }
 }
 
@@ -318,7 +428,8 @@ fn follow_run(own: &mut Expectation, now: Now, tracked: &Tracked, container: &Co
     let signal = signal.filter(|signal| signal.time_nanos > tracked.runs.started_nanos);
     if tracked.is_running() && signal.is_none() {
         // The container may have survived a stop signal.
-        (own.stop, own.down) = (None, None);
+        own.evidence.record(Fact::StopRefuted);
+        own.down = None;
         if own.saved.end.is_some() {
             own.update(|saved| saved.end = None);
         }
@@ -358,7 +469,7 @@ fn follow_run(own: &mut Expectation, now: Now, tracked: &Tracked, container: &Co
                 .down
                 .as_ref()
                 .is_some_and(|down| !down.reason.is_empty())
-                && own.stop.is_none() => {}
+                && !own.evidence.is_stopped() => {}
         (_, Some(_)) => drop(own.set_down(now, ContainerState::Exited, "has stopped")),
         (_, None) => drop(own.set_down(now, ContainerState::Exited, "is stopping")),
     }

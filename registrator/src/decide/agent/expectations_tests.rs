@@ -1,4 +1,8 @@
-//! Plays the life of a simulated host to the agent, and compares the warnings with what an operator would expect.
+//! Plays the life of a simulated host to the agent, and compares the warnings with what an operator would expect. The single
+//! cases are in `alerts.txt`.
+
+#[path = "alerts_tests.rs"]
+mod alerts;
 
 use std::collections::BTreeSet;
 
@@ -12,7 +16,7 @@ use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use super::*;
 use crate::decide::agent::tests::{SETTINGS, rules, web};
 use crate::decide::agent::{Agent, Effect, Input, Inspected, Summary};
-use crate::rules::container::PODMAN_VARIABLE;
+use crate::rules::container::{Binding, PODMAN_VARIABLE, Port};
 use crate::rules::setup::Exit;
 
 /// All containers have the same image. The name says how one is run.
@@ -20,7 +24,14 @@ fn described(name: &str, id: &str) -> Container {
     let mut container = web(id, 0);
     let mut label = |key: &str, value: &str| container.labels.insert(key.into(), value.into());
     if name.contains("site") {
-        label("muster.route", &format!("{name}.test"));
+        let route = format!("{}.test", name.trim_end_matches("-replica"));
+        label("muster.route", &route);
+    }
+    if name.contains("weightless") {
+        label("muster.weight", "0");
+    }
+    if name.contains("closed") {
+        label("muster.route.allow", "nobody");
     }
     if name.contains("compose") {
         label("com.docker.compose.project", "shop");
@@ -41,9 +52,16 @@ fn described(name: &str, id: &str) -> Container {
     container.name = name.into();
     container.process = Some("visible".into());
     container.setup.is_auto_removed = name.contains("rm");
-    container.setup.is_interactive = name.contains("terminal");
+    container.setup.is_interactive = name.contains("tty");
     if name.contains("always") {
         container.setup.restart = Restart::Always;
+    }
+    if name.contains("published") {
+        let binding = Binding {
+            address: [0, 0, 0, 0].into(),
+            port: 8888,
+        };
+        container.published = [(Port::parse("80").unwrap(), vec![binding])].into();
     }
     container
 }
@@ -287,6 +305,30 @@ impl Host {
                 let container = self.create(name).clone();
                 self.step(Input::Unstarted(Box::new(container)));
             }
+            "prune" => {
+                let stopped = self
+                    .containers
+                    .extract_if(.., |_, container| container.run == Run::Stopped);
+                for (_, container) in stopped.collect::<Vec<_>>() {
+                    self.emit(&container.id, Action::Destroy, None);
+                }
+                self.emit("", Action::Prune, None);
+            }
+            "attach" => {
+                let id = self.create(name).id.clone();
+                self.emit(&id, Action::Attach, None);
+            }
+            "pause" => {
+                let container = self.create(name);
+                container.run = Run::Paused;
+                let id = container.id.clone();
+                self.emit(&id, Action::Pause, None);
+            }
+            "mistype" => {
+                let labels = &mut self.create(name).labels;
+                let route = labels.remove("muster.route").unwrap();
+                labels.insert("muster.rout".into(), route);
+            }
             "healthy" | "unhealthy" => {
                 let container = self.create(name);
                 container.health = Some(if verb == "healthy" {
@@ -323,13 +365,15 @@ impl Host {
             }
             "off" => self.stop_muster(),
             "on" => self.start_muster(),
-            "engine" => {
+            "engine-off" | "engine" => {
                 self.stop_engine();
                 self.step(Input::EngineDown {
                     reason: "gone".into(),
                 });
-                self.is_shutting_down = false;
-                self.step(Input::EngineUp);
+                if verb == "engine" {
+                    self.is_shutting_down = false;
+                    self.step(Input::EngineUp);
+                }
             }
             // With 1, muster still sees how the engine stops the containers.
             "reboot" => {
@@ -357,6 +401,7 @@ impl Host {
         keys.registrators.push(Registrator {
             node: status.node,
             withheld: status.withheld,
+            unrouted: status.unrouted,
             report: Some(Box::new(status.report)),
             ..Registrator::default()
         });
@@ -386,204 +431,45 @@ fn lived(is_podman: bool, name: &str, words: &str) -> Host {
 }
 
 #[test]
-fn what_has_worked_is_a_warning_while_it_is_down_unless_an_operator_has_ended_it() {
-    const LOOP: &str = "start wait=30 restarting=1 start wait=30 restarting=137 start";
-    const ALL: &str = "site compose-worker always-worker";
-    // A life, and the containers for which it ends with a warning.
-    for (words, warned) in [
-        ("run", ""),
-        ("run exit=1 wait=900", ALL),
-        ("run exit=0", "site always-worker"),
-        ("run exit=0 off on", "site always-worker"),
-        ("run kill off on off on", ALL),
-        ("run exit=1 start", ""),
-        ("run exit=1 remove", ""),
-        ("run exit=1 remove off on", ""),
-        ("start exit=1", "site always-worker"),
-        ("deaf start wait=3 exit=1", "always-worker"),
-        ("off run exit=1 on", ""),
-        ("run stop=1", ""),
-        ("run stop=2 off on reboot", ""),
-        ("run off stop=1 on", ""),
-        ("run off exit=143 on", ALL),
-        ("run off remove on", ""),
-        ("run stop=0 start exit=1", ALL),
-        ("run stop=0 engine", ""),
-        ("run engine", ALL),
-        ("run engine off on", ALL),
-        ("run engine start", ""),
-        ("run reboot", ALL),
-        ("run reboot=1", ALL),
-        ("run reboot start", ""),
-        ("run stop=0 remove create", ALL),
-        ("run stop=0 remove create off on", ALL),
-        ("run stop=0 remove create start", ""),
-        ("run stop=0 remove create remove", ""),
-        ("run stop=0 remove wait=900 create", ""),
-        ("run stop=0 remove deaf start exit=1", ALL),
-        ("create", ""),
-        ("run drain exit=1 off on", ""),
-        ("run drain-host reboot", ""),
-        ("run drain-host reboot undrain", ALL),
-        ("start healthy unhealthy", ALL),
-        ("start healthy stop=0 remove start unhealthy", ALL),
-        ("start unhealthy wait=20", "site"),
-        ("run restarting=1", ALL),
-        ("run restarting=1 start", ""),
-        ("run restarting=0 start restarting=0", "site"),
-        (&format!("{LOOP} wait=40"), ALL),
-        (&format!("{LOOP} wait=61"), ""),
-        (&format!("{LOOP} stop=0"), ""),
-        ("deaf start wait=25", ""),
-        ("deaf start wait=36", "site"),
-        ("deaf start wait=36 off on", "site"),
-        ("deaf start wait=36 listen wait=5", ""),
-        ("run deaf wait=70", "site"),
-    ] {
-        for name in ALL
-            .split(' ')
-            .chain(["compose-run-worker", "disabled-worker", "worker"])
-        {
-            let found: Vec<String> = lived(false, name, words).warnings().into_keys().collect();
-            let expected = warned.split(' ').filter(|warned| *warned == name);
-            assert_eq!(found, expected.collect::<Vec<_>>(), "{name}: {words}");
-        }
-    }
+fn the_trace_of_a_held_route_names_the_mistyped_label_of_its_new_container() {
+    let mut keys = lived(false, "site", "run stop=0 remove mistype run").keys();
+    let lock = br#"{"service":"web"}"#;
+    keys.add("/muster/routes/services/site.test/", lock, 1);
+    let found = verdict::judge(&keys);
+    let trace = found.trace(&found.routes["site.test/"]).text;
+    assert!(
+        trace.contains("muster.rout:") && !trace.contains("ctl del"),
+        "{trace}"
+    );
 }
 
 #[test]
-fn a_container_that_only_exposes_a_port_has_worked_once_it_has_listened() {
-    for (words, count) in [
-        ("run exit=1", 1),
-        ("deaf run exit=1", 0),
-        ("deaf run off on kill", 0),
-        ("deaf run listen wait=31 exit=1", 1),
-        ("off run on wait=1 exit=1", 1),
-        ("run stop=0 remove deaf start exit=1", 1),
+fn a_successful_job_in_the_list_of_version_0_6_is_forgotten() {
+    for (end, count) in [
+        ("has stopped with status 0", 0),
+        ("has stopped with status 1", 1),
     ] {
-        let warnings = lived(false, "cache", words).warnings();
-        assert_eq!(warnings.len(), count, "{words}");
-    }
-}
-
-#[test]
-fn an_automatic_removal_ends_no_expectation_and_the_hint_names_what_does() {
-    for (is_podman, name, words, dismissal) in [
-        (
-            false,
-            "rm-site",
-            "run exit=1",
-            Some("`muster drain rm-site`"),
-        ),
-        (
-            false,
-            "rm-site",
-            "run exit=1 off on reboot",
-            Some("`muster drain rm-site`"),
-        ),
-        (
-            false,
-            "rm-site",
-            "run reboot=1",
-            Some("`muster drain rm-site`"),
-        ),
-        (false, "rm-site", "run exit=1 drain undrain off on", None),
-        (false, "rm-site", "run exit=1 start", None),
-        (false, "rm-site", "run stop=1", None),
-        (false, "rm-site", "run remove", None),
-        (false, "rm-site", "run off stop=0 on", None),
-        (false, "rm-site-terminal", "run exit=130", None),
-        (false, "rm-job", "run exit=1", None),
-        (false, "site", "run exit=1", Some("`docker rm site`")),
-        (
-            false,
-            "site",
-            "run exit=1 rename",
-            Some("`docker rm renamed`"),
-        ),
-        (
-            false,
-            "site",
-            "run exit=1 off rename on",
-            Some("`docker rm renamed`"),
-        ),
-        (
-            false,
-            "site",
-            "start healthy unhealthy",
-            Some("`docker stop site`"),
-        ),
-        (
-            false,
-            "database",
-            "run deaf wait=70",
-            Some("`docker stop database`"),
-        ),
-        (
-            false,
-            "database",
-            "run deaf wait=70 off on wait=31",
-            Some("`docker stop database`"),
-        ),
-        (false, "database", "deaf run wait=300", None),
-        (
-            false,
-            "site",
-            "deaf run wait=30",
-            Some("`docker stop site`"),
-        ),
-        (true, "site", "run stop=0", None),
-        (true, "site", "run stop=2 off on", None),
-        (true, "site", "run off stop=143 on", None),
-        (true, "site", "run exit=1", Some("`docker rm site`")),
-        (true, "site", "run reboot", Some("`docker rm site`")),
-        (true, "rm-site", "run stop=143", None),
-        (
-            true,
-            "rm-site",
-            "run exit=139",
-            Some("`muster drain rm-site`"),
-        ),
-    ] {
-        let hint = lived(is_podman, name, words).warnings().remove(name);
-        let command = hint.as_deref().and_then(|hint| {
-            hint.strip_suffix(" dismisses this warning")?
-                .rsplit(", ")
-                .next()
-        });
+        let mut host = lived(false, "rm-published", "run exit=1 off");
+        host.saved[0].end = Some(end.to_owned());
+        host.events.clear();
+        host.start_muster();
         assert_eq!(
-            (hint.is_some(), command),
-            (dismissal.is_some(), dismissal),
-            "{name}: {words}: {hint:?}"
+            (host.warnings().len(), host.expected().len()),
+            (count, count)
         );
     }
 }
 
 #[test]
-fn a_site_is_identified_by_its_route_and_not_by_its_image() {
-    let mut host = lived(false, "site", "run exit=1");
-    ["run", "stop=0", "run"]
-        .iter()
-        .for_each(|word| host.play("other-site", word));
-    assert!(host.warnings().contains_key("site"));
-
-    host.create("renamed").labels = described("site", "a").labels;
-    host.play("renamed", "start");
-    assert_eq!(host.warnings(), BTreeMap::new());
-}
-
-#[test]
-fn a_route_without_a_proxy_is_a_warning_once_a_proxy_has_served_it() {
-    let mut keys = lived(false, "site", "run").keys();
-    let has_warning = |keys: &_| {
-        verdict::judge(keys)
-            .findings
-            .iter()
-            .any(verdict::Finding::is_warning)
-    };
-    assert!(!has_warning(&keys));
-    keys.add(&expected::proxy_key("/services/"), b"{}", 1);
-    assert!(has_warning(&keys));
+fn a_prune_of_many_containers_keeps_the_warning_of_the_oldest() {
+    let mut host = lived(false, "site", "run exit=1 wait=900");
+    for number in 0..3 * RECENT_MAX {
+        for word in ["start", "exit=0"] {
+            host.play(&format!("task-{number}"), word);
+        }
+    }
+    host.play("site", "prune");
+    assert_eq!(host.warnings().into_keys().collect::<Vec<_>>(), ["site"]);
 }
 
 #[test]
@@ -627,10 +513,11 @@ fn the_short_list_of_the_last_version_makes_a_dead_container_expected() {
 fn previews_and_jobs_that_come_and_go_leave_no_warning_and_no_growth() {
     let mut host = lived(false, "site", "run exit=1");
     for number in 0..600 {
-        let (name, words) = match number % 4 {
+        let (name, words) = match number % 5 {
             0 => ("compose-site", "start stop=1 remove"),
             1 => ("rm-site", "start remove"),
             2 => ("rm-compose-run-worker", "start exit=1"),
+            3 => ("rm-published", "start wait=11 exit=0"),
             _ => ("rm-job", "start exit=0"),
         };
         words
@@ -657,38 +544,6 @@ fn among_500_old_containers_the_dead_site_is_kept() {
     host.start_muster();
     assert_eq!(host.warnings().into_keys().collect::<Vec<_>>(), ["site"]);
     assert!(host.agent.unwrap().expectations.by_id.len() <= ENTRIES_MAX);
-}
-
-#[test]
-fn a_host_that_is_off_is_a_warning_on_the_others_unless_they_do_its_work_or_it_was_drained() {
-    for (lost_words, other_words, expected) in [
-        ("run", "wait=1", &["h2", "site.test"][..]),
-        ("run", "run", &[]),
-        ("run drain-host", "wait=1", &[]),
-        ("run stop=0", "wait=1", &[]),
-    ] {
-        let list = SavedList {
-            node: "h2".into(),
-            registry: "/services/".into(),
-            containers: lived(false, "site", lost_words).expected(),
-            ..SavedList::default()
-        };
-        let mut keys = lived(false, "site", other_words).keys();
-        keys.add(&expected::key("h2"), &serde_json::to_vec(&list).unwrap(), 1);
-        let mut warnings = verdict::judge(&keys).findings;
-        warnings.retain(verdict::Finding::is_warning);
-        let subjects: Vec<&str> = warnings
-            .iter()
-            .map(|finding| finding.subject.as_str())
-            .collect();
-        assert_eq!(subjects, expected, "{lost_words}; {other_words}");
-        let dismissal = "`muster ctl del /muster/status/registrator/h2/expected`";
-        assert!(
-            warnings
-                .iter()
-                .all(|finding| finding.hint.contains(dismissal))
-        );
-    }
 }
 
 /// The model knows only whether the operator wants a container to run.

@@ -225,7 +225,11 @@ pub enum Action {
     Update,
     /// The result of its health check changed.
     Health,
+    /// A client has connected to its output, as `docker run` does without `-d`.
+    Attach,
     Destroy,
+    /// `docker container prune` has finished. The event has no id.
+    Prune,
 }
 
 impl Action {
@@ -242,7 +246,9 @@ impl Action {
             Self::Rename => "rename",
             Self::Update => "update",
             Self::Health => "health_status",
+            Self::Attach => "attach",
             Self::Destroy => "destroy",
+            Self::Prune => "prune",
         }
     }
 }

@@ -10,6 +10,7 @@ use catalog::route::Route;
 use super::Agent;
 use super::compact_evaluation::CompactOutcome;
 use super::effect::{CheckedPort, Effect, PortCheck};
+use super::evidence::Fact;
 use super::expectation::{Expectation, Kind, millis};
 use super::input::{Now, Token};
 use super::timers::Timer;
@@ -56,8 +57,12 @@ impl Ports {
 impl Expectation {
     /// It has run for [`SETTLED_MS`]. A container that only exposes a port must also have listened, if that can be seen.
     pub(super) fn settle(&mut self) {
-        self.has_worked |=
-            self.kind != Kind::Exposed || !self.was_checked || !self.saved.ports.is_empty();
+        if self.kind != Kind::Exposed
+            || !self.evidence.was_checked()
+            || !self.saved.ports.is_empty()
+        {
+            self.evidence.record(Fact::Worked);
+        }
     }
 
     /// Many images expose ports that they use only in some set-ups.
@@ -158,9 +163,13 @@ impl Agent {
                 self.timers.set(check, now.mono_ms + wait_ms);
             }
         }
-        own.was_checked |= container.process.is_some() && !own.ports.registered.is_empty();
+        if container.process.is_some() && !own.ports.registered.is_empty() {
+            own.evidence.record(Fact::PortsVisible);
+        }
         match SETTLED_MS.checked_sub(ran_ms) {
-            Some(left_ms) if !own.has_worked => self.timers.set(settled, now.mono_ms + left_ms),
+            Some(left_ms) if !own.evidence.has_worked() => {
+                self.timers.set(settled, now.mono_ms + left_ms)
+            }
             _ => own.settle(),
         }
     }
@@ -208,7 +217,9 @@ impl Agent {
                 .get_or_insert(now.mono_ms.cast_signed());
             own.ports.missing_ms(now).clamp(RETRY_MS_MIN, RETRY_MS_MAX)
         } else {
-            own.has_worked |= own.saved.is_site;
+            if own.saved.is_site {
+                own.evidence.record(Fact::Worked);
+            }
             own.ports.missing_since_ms = None;
             // An application that starts may still open the other ports.
             let ran_ms = ran_ms(now, own.ports.started_nanos);

@@ -350,7 +350,7 @@ pub(super) fn summary(entry: ListEntry) -> Option<Summary> {
     })
 }
 
-/// Converts an event; `None` if it cannot affect a registration.
+/// Converts an event; `None` if it cannot affect a registration or an expectation.
 pub(super) fn event(message: EventMessage) -> Option<Event> {
     let actor = message.actor.unwrap_or_default();
     let attributes = actor.attributes.unwrap_or_default();
@@ -366,6 +366,15 @@ pub(super) fn event(message: EventMessage) -> Option<Event> {
                 "connect" | "disconnect" => Action::Update,
                 _ => return None,
             },
+            exit_status: None,
+        });
+    }
+    if action == "prune" {
+        // Docker sends this event once, without an id, after it has removed the containers.
+        return Some(Event {
+            time_nanos,
+            id: String::new(),
+            action: Action::Prune,
             exit_status: None,
         });
     }
@@ -389,6 +398,7 @@ pub(super) fn event(message: EventMessage) -> Option<Event> {
                     .get("signal")
                     .and_then(|text| signal::number(text))?,
             },
+            "attach" => Action::Attach,
             "pause" => Action::Pause,
             "unpause" => Action::Unpause,
             "rename" => Action::Rename,

@@ -199,6 +199,10 @@ fn events() {
             "Actor": {"ID": "x", "Attributes": attributes}
         }))
     };
+    for (kind, want) in [("container", Some(Action::Prune)), ("network", None)] {
+        let prune = of(json!({"Type": kind, "Action": "prune", "Actor": {"ID": ""}}));
+        assert_eq!(prune.map(|event| event.action), want, "{kind}");
+    }
     for (action, attributes, want) in [
         ("start", json!({}), Some(Action::Start)),
         ("die", json!({"exitCode": "0"}), Some(Action::Die)),
@@ -221,6 +225,7 @@ fn events() {
             Some(Action::Kill { signal: 1 }),
         ),
         ("kill", json!({}), None),
+        ("attach", json!({}), Some(Action::Attach)),
         ("pause", json!({}), Some(Action::Pause)),
         ("destroy", json!({}), Some(Action::Destroy)),
         ("exec_create: ls", json!({}), None),
