@@ -1,6 +1,7 @@
 //! Observes containers: `docker` is the client for the engine,
-//! `probe` runs health checks, and `ports` looks for listeners.
+//! `probe` runs health checks, `ports` looks for listeners, and `hung_proxy` checks a proxy's workers.
 
 pub(crate) mod docker;
+pub(crate) mod hung_proxy;
 pub(crate) mod ports;
 pub(crate) mod probe;

@@ -1,6 +1,7 @@
 //! What muster says while something is broken: `incidents` in the tutorial's shop, the counts and metrics of `links`, a `single`
 //! database, a `holderless` one, one with several ports (`single_ports`), the package's `timers`, whether all `views` agree,
-//! what is `expected` on etcd, the lists that a release has `kept`, and a service behind your `own_proxy`.
+//! what is `expected` on etcd, the lists that a release has `kept`, real `proxies`, and a service behind your `own_proxy`.
+//! The rules for a warning have their cases in `registrator/src/decide/agent/alerts.txt`.
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
@@ -10,6 +11,7 @@ mod incidents;
 mod kept;
 mod links;
 mod own_proxy;
+mod proxies;
 mod single;
 mod single_ports;
 mod timers;

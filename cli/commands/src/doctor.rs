@@ -24,6 +24,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use catalog::record::Record;
+use registrator::settings::config::DOCKER_HOST_DEFAULT;
 use store_client::connect::certificate_hint;
 use store_client::failure::{HANG_UP, HANG_UP_HINT};
 use store_ctl::connect::{connect, with_timeout};
@@ -53,9 +54,6 @@ const EXIT_ERROR: u8 = 3;
 pub(crate) const DISK_FULL: &str = "disk full";
 const DISK_FULL_ADVICE: &str =
     "free space on that disk or enlarge it; the store then accepts writes again by itself";
-
-/// Docker's default socket.
-const ENGINE: &str = "unix:///var/run/docker.sock";
 
 /// 1 MiB: target size of a range response, to keep the load on the store low.
 const PAGE_BYTES: usize = 1 << 20;
@@ -104,7 +102,7 @@ pub struct Args {
         long,
         env = "DOCKER_HOST",
         value_name = "URL",
-        default_value = ENGINE
+        default_value = DOCKER_HOST_DEFAULT
     )]
     docker_host: String,
     /// The store's certificate for client connections
@@ -139,6 +137,7 @@ pub(crate) async fn run(mut args: Args) -> Result<ExitCode, Failure> {
     if let Some(seconds) = args.tell_after {
         return watch::run(seconds).map(|()| ExitCode::SUCCESS);
     }
+    args.docker_host = Box::pin(engine::find(&args.docker_host)).await;
     let found = match resolve_endpoints(&mut args.globals).await {
         Ok(()) => check(&args).await,
         Err(failure) => vec![Finding::error("store", failure.one_line(), "")],
@@ -316,7 +315,7 @@ async fn check_host(args: &Args) -> Vec<Finding> {
         [disk, clock::check()]
     });
     found.extend(measured.await.into_iter().flatten());
-    found.push(engine::check(&args.docker_host, args.docker_host != ENGINE).await);
+    found.push(engine::check(&args.docker_host, args.docker_host != DOCKER_HOST_DEFAULT).await);
     let listen = args.listen_client_urls.iter().chain(&args.listen_peer_urls);
     let listen = listen.filter(|url| !url.is_empty());
     found.extend(listen.map(|url| addresses::check_bindable(url)));

@@ -24,6 +24,10 @@ use catalog::text::plural;
 /// The ways in which a held route passes on.
 const RELEASE: &str = "create the new container on the same engine, wait for --route-hold, or run";
 
+/// Follows the name or the address of a proxy.
+pub const HUNG_PROXY: &str = "accepts connections, but its workers handle none, so no site answers";
+pub const HUNG_PROXY_HINT: &str = "look for stopped or blocked workers with `ps -o pid,stat,cmd -C nginx,haproxy`; to get new ones, stop muster, run its command with --proxy-stop, and start it again";
+
 /// Parses the host and path of an address, typed or copied from a browser.
 pub fn request(text: &str) -> Result<Route, RouteError> {
     match Route::parse(&format!(

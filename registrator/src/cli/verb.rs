@@ -17,6 +17,7 @@ mod offline;
 pub mod own_proxy;
 mod relays;
 pub mod report;
+mod responses;
 mod running_agent;
 mod show;
 

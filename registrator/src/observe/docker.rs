@@ -9,6 +9,7 @@ mod errors;
 mod history;
 mod inspect;
 mod isolation;
+pub(crate) mod query;
 mod removal;
 mod socket;
 mod transport;

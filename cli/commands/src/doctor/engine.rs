@@ -4,12 +4,11 @@
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::time::Duration;
 
-use http_client::{Client, RequestError};
+use registrator::settings::config::{DOCKER_HOST_DEFAULT, default_host};
+use registrator::{QueryError, query_engine};
 use serde_json::Value;
 use store_ctl::flags::Globals;
-use transport::dial::{Destination, Target};
 use verdict::Finding;
 use verdict::Keys;
 
@@ -19,8 +18,21 @@ const DATA_FOLDER: &str = "/var/lib/docker";
 
 /// 1.41: Docker 20.10, the oldest engine that is tested.
 const API_MIN: (u32, u32) = (1, 41);
-/// 3 s: an engine normally responds within milliseconds.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The engine that the registrator would use, such as Podman on a host without Docker. `host` is the value of `--docker-host`.
+pub(super) async fn find(host: &str) -> String {
+    choose(host, default_host()).await
+}
+
+/// Nothing shows that muster uses a socket that was only `found`, so that socket must answer.
+async fn choose(host: &str, found: String) -> String {
+    let is_other = host == DOCKER_HOST_DEFAULT && found != host;
+    if is_other && query_engine(&found, "/version").await.is_ok() {
+        found
+    } else {
+        host.to_owned()
+    }
+}
 
 /// Checks the engine. A missing socket is an error only if the user named it.
 pub(super) async fn check(host: &str, named: bool) -> Finding {
@@ -30,12 +42,14 @@ pub(super) async fn check(host: &str, named: bool) -> Finding {
             format!("{host}: not checked; run `muster registrator doctor`"),
         );
     };
-    match client(path).get("/version", REQUEST_TIMEOUT).await {
-        Ok(response) => evaluate(path, response.status, &response.body),
-        Err(RequestError::Connect(cause)) if cause.kind() == ErrorKind::NotFound && !named => {
-            Finding::skipped(CHECK, format!("not found at {}", path.display()))
-        }
-        Err(RequestError::Connect(cause)) => connect_finding(path, &cause),
+    match query_engine(host, "/version").await {
+        Ok(body) => evaluate(path, 200, &body),
+        Err(QueryError::Status(status)) => evaluate(path, status, b""),
+        Err(QueryError::Connect {
+            kind: ErrorKind::NotFound,
+            ..
+        }) if !named => Finding::skipped(CHECK, format!("not found at {}", path.display())),
+        Err(QueryError::Connect { kind, reason }) => connect_finding(path, kind, &reason),
         Err(cause) => Finding::error(
             CHECK,
             format!("{} does not answer: {cause}", path.display()),
@@ -52,8 +66,9 @@ pub(super) async fn awaited(host: &str, keys: &Keys, globals: &Globals) -> Optio
     });
     let waiting = expected.find(|(name, _)| keys.registrators.iter().all(|one| one.node != **name));
     let is_alone = keys.statuses.is_empty() && keys.registrators.is_empty();
-    let is_stopped =
-        host == super::ENGINE && !Path::new(socket).exists() && Path::new(DATA_FOLDER).exists();
+    let is_stopped = host == DOCKER_HOST_DEFAULT
+        && !Path::new(socket).exists()
+        && Path::new(DATA_FOLDER).exists();
     (is_stopped && (is_alone || waiting.is_some())).then_some(())?;
     let link = store_ctl::connect::link(globals).await.ok()?;
     crate::grants::serves_grants(&link)
@@ -70,10 +85,8 @@ pub(super) async fn awaited(host: &str, keys: &Keys, globals: &Globals) -> Optio
 /// meanwhile. It is only a note if anything is registered.
 pub(super) async fn forbidden(host: &str, keys: &Keys) -> Option<Finding> {
     let socket = host.strip_prefix("unix://")?;
-    let response = client(Path::new(socket))
-        .get("/info", REQUEST_TIMEOUT)
-        .await;
-    (response.ok()?.status == 403).then_some(())?;
+    let response = query_engine(host, "/info").await;
+    matches!(response, Err(QueryError::Status(403))).then_some(())?;
     let detail = format!("{socket} forbids GET /info, which a registrator without --node needs");
     let is_empty = keys.registrators.is_empty() && keys.records.is_empty();
     Some(if is_empty && keys.unread.is_empty() {
@@ -86,28 +99,16 @@ pub(super) async fn forbidden(host: &str, keys: &Keys) -> Option<Finding> {
 
 /// The running containers as the engine lists them. Empty if it cannot be asked.
 pub(super) async fn containers(host: &str) -> Vec<Value> {
-    let Some(path) = host.strip_prefix("unix://").map(Path::new) else {
+    if !host.starts_with("unix://") {
         return Vec::new();
-    };
-    let response = client(path).get("/containers/json", REQUEST_TIMEOUT).await;
-    let listed = response
-        .ok()
-        .and_then(|one| serde_json::from_slice(&one.body).ok());
-    listed.unwrap_or_default()
+    }
+    let body = query_engine(host, "/containers/json").await;
+    serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default()
 }
 
-fn client(socket: &Path) -> Client {
-    let target = Target {
-        secure: None,
-        destination: Destination::File(socket.to_owned()),
-        authority: "docker".to_owned(),
-    };
-    Client::with_tls(target, None)
-}
-
-fn connect_finding(path: &Path, cause: &std::io::Error) -> Finding {
-    let detail = format!("{}: {cause}", path.display());
-    let advice = match cause.kind() {
+fn connect_finding(path: &Path, kind: ErrorKind, reason: &str) -> Finding {
+    let detail = format!("{}: {reason}", path.display());
+    let advice = match kind {
         ErrorKind::PermissionDenied => {
             let group = std::fs::metadata(path).map(|file| file.gid());
             let group = group.map_or_else(|_| "GROUP".to_owned(), |group| group.to_string());
@@ -168,20 +169,39 @@ mod tests {
         assert!(forbidden.text.contains("403"), "{forbidden:?}");
     }
 
-    #[tokio::test]
-    async fn a_forbidden_info_is_a_warning_only_while_no_registrator_runs() {
+    /// Starts an engine in `folder` that gives this status to every request, and returns its URL.
+    fn engine(folder: &Path, status: u16) -> String {
         use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("proxy.sock");
+        let path = folder.join("engine.sock");
         let listener = tokio::net::UnixListener::bind(&path).unwrap();
         tokio::spawn(async move {
             while let Ok((mut stream, _)) = listener.accept().await {
                 assert!(stream.read(&mut [0; 1024]).await.unwrap() > 0);
-                let response = b"HTTP/1.1 403 Forbidden\r\ncontent-length: 0\r\n\r\n";
-                stream.write_all(response).await.unwrap();
+                let response = format!("HTTP/1.1 {status} X\r\ncontent-length: 0\r\n\r\n");
+                stream.write_all(response.as_bytes()).await.unwrap();
             }
         });
-        let (host, mut keys) = (format!("unix://{}", path.display()), Keys::default());
+        format!("unix://{}", path.display())
+    }
+
+    #[tokio::test]
+    async fn another_socket_replaces_only_the_default_and_only_if_it_answers() {
+        let folder = tempfile::tempdir().unwrap();
+        let podman = engine(folder.path(), 200);
+        let dead = format!("{podman}.old");
+        for (host, found, expected) in [
+            (DOCKER_HOST_DEFAULT, &podman, &*podman),
+            (DOCKER_HOST_DEFAULT, &dead, DOCKER_HOST_DEFAULT),
+            ("unix:///named.sock", &podman, "unix:///named.sock"),
+        ] {
+            assert_eq!(choose(host, found.clone()).await, expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_forbidden_info_is_a_warning_only_while_no_registrator_runs() {
+        let folder = tempfile::tempdir().unwrap();
+        let (host, mut keys) = (engine(folder.path(), 403), Keys::default());
         for expected in [Severity::Warning, Severity::Note] {
             let found = forbidden(&host, &keys).await.unwrap();
             assert_eq!(found.severity, expected, "{found:?}");
@@ -212,7 +232,7 @@ mod tests {
     async fn a_socket_that_is_not_for_this_user_names_its_group() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let group = file.as_file().metadata().unwrap().gid();
-        let found = connect_finding(file.path(), &ErrorKind::PermissionDenied.into());
+        let found = connect_finding(file.path(), ErrorKind::PermissionDenied, "denied");
         assert!(
             found.hint.contains(&format!("--group-add {group}")),
             "{found:?}"

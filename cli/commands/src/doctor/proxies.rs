@@ -1,14 +1,17 @@
 //! Checks the built-in proxies: the version, the old workers and the additions of each, and whether one on this machine
-//! still runs on replaced libraries.
+//! hangs or still runs on replaced libraries.
 
 use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
 use catalog::agent::{CONFD_PREFIX, FrontEnd};
 use catalog::text::plural;
+use futures::future::join_all;
 use store_ctl::flags::Globals;
 use verdict::Finding;
 use verdict::trace::additions::{DIFFERENCE_HINT, differences};
+use verdict::trace::{HUNG_PROXY, HUNG_PROXY_HINT};
 
 use super::finding::bytes;
 use crate::certificates::PREFIX_DEFAULT;
@@ -26,7 +29,11 @@ pub(super) async fn check(globals: &Globals) -> Vec<Finding> {
     let files = BTreeSet::from_iter(all.iter().map(|one| one.dest.as_str()));
     let versions = all.iter().filter_map(version);
     let different = differences(&all, None).into_iter();
+    let local = all.iter().filter(|one| master_pid(&one.dest).is_some());
+    let addresses: BTreeSet<SocketAddr> = local.filter_map(|one| one.proxy.http).collect();
+    let hung = join_all(addresses.into_iter().map(hang)).await;
     versions
+        .chain(hung.into_iter().flatten())
         .chain(all.iter().filter_map(old_workers))
         .chain(all.iter().flat_map(additions))
         .chain(different.map(|text| {
@@ -77,13 +84,31 @@ fn additions(front_end: &FrontEnd) -> Vec<Finding> {
     found.into_iter().map(about).collect()
 }
 
-/// Warns if the built-in proxy with this configuration file runs here, and its master maps code that was deleted.
-fn libraries(file: &str) -> Option<Finding> {
+/// Warns if the workers of the proxy that listens at `address` hang.
+async fn hang(mut address: SocketAddr) -> Option<Finding> {
+    match address {
+        _ if !address.ip().is_unspecified() => {}
+        SocketAddr::V4(_) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
+        SocketAddr::V6(_) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
+    }
+    registrator::is_proxy_hung(address).await.then(|| {
+        let text = format!("the proxy at {address} {HUNG_PROXY}");
+        Finding::warning(CHECK, text, HUNG_PROXY_HINT).about(CHECK, address.to_string())
+    })
+}
+
+/// The master process of the built-in proxy with this configuration file, if that proxy runs on this machine.
+fn master_pid(file: &str) -> Option<u32> {
     let pid = std::fs::read_to_string(Path::new(file).with_file_name("master.pid")).ok()?;
     let pid: u32 = pid.trim().parse().ok()?;
-    let read = |name: &str| std::fs::read_to_string(format!("/proc/{pid}/{name}")).ok();
-    read("cmdline").filter(|line| line.contains(file))?;
-    let maps = read("maps")?;
+    let command_line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
+    command_line.contains(file).then_some(pid)
+}
+
+/// Warns if the built-in proxy with this configuration file runs here, and its master maps code that was deleted.
+fn libraries(file: &str) -> Option<Finding> {
+    let pid = master_pid(file)?;
+    let maps = std::fs::read_to_string(format!("/proc/{pid}/maps")).ok()?;
     let replaced = Vec::from_iter(replaced_code(&maps)).join(", ");
     (!replaced.is_empty()).then(|| {
         Finding::warning(

@@ -8,7 +8,7 @@ use catalog::record::Record;
 use catalog::route::{Options, Route, lock};
 use catalog::table::ServedRoute;
 
-use super::{Trace, relays};
+use super::{HUNG_PROXY, HUNG_PROXY_HINT, Trace, relays};
 
 impl Trace {
     /// The steps before the request.
@@ -145,6 +145,12 @@ impl Trace {
             }
         };
         self.fail::<()>("response", format!("timed out after {limit:?}"), hint);
+    }
+
+    /// Reports a proxy whose workers handle no connection at all.
+    pub fn hung_proxy(&mut self, front_end: &FrontEnd) {
+        let text = format!("{} {HUNG_PROXY}", front_end.name);
+        self.fail::<()>("response", text, HUNG_PROXY_HINT);
     }
 
     /// Whether a front end runs on a current configuration that contains the route.

@@ -2,7 +2,6 @@
 //! the whole way (`verdict::trace`).
 
 use std::process::ExitCode;
-use std::time::Duration;
 
 use catalog::agent::{CONFD_PREFIX, FrontEnd, Proxy};
 use catalog::certificate::order::{ORDER_PREFIX, Order};
@@ -25,6 +24,7 @@ use verdict::{Cause, Keys, Verdict};
 use super::absent::Absent;
 use super::inspector::{Inspector, store, store_error, unanswered};
 use super::report::Report;
+use super::responses::{PATIENCE, RESPONSE_TIMEOUT, Wait, await_response, trace_traffic};
 use super::{
     EXIT_SUCCESS, FAILED, VerbResult, exit_code, fail, front_ends, listeners, networks, relays,
     running_agent, show,
@@ -36,11 +36,6 @@ use crate::rules::desired::{Evaluation, Outcome, unrouted};
 use crate::rules::routes::{Claims, Context};
 use crate::settings::config::{Args, Config};
 use crate::system::clock::wall_nanos;
-
-/// 10 s for the response of a front end: it tries three instances for a second each before it gives up.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// After this time without all responses, the command says what it knows.
-const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Explains an address, or a container of this host. `None` for a single word that is neither.
 pub async fn explain(args: &Args, name: &str, report: &mut Report) -> Option<ExitCode> {
@@ -260,8 +255,10 @@ async fn trace_route(
                 requested,
                 &served.route.options,
             );
-            if timeout(RESPONSE_TIMEOUT, response).await.is_err() {
-                trace.timed_out(RESPONSE_TIMEOUT);
+            match await_response(config, &front_end.proxy, Box::pin(response)).await {
+                Wait::Ended => {}
+                Wait::TimedOut => trace.timed_out(RESPONSE_TIMEOUT),
+                Wait::ProxyHangs => trace.hung_proxy(front_end),
             }
         }
         trace
@@ -290,7 +287,12 @@ async fn trace_route(
         // The explanation of a container has begun with its warnings.
         Box::pin(networks::trace(trace, config, served, service.is_none())).await;
     }
-    trace.traffic(store_client::traffic::read(kv, &Query::of_route(served.route)).await);
+    let blank = trace.without_steps();
+    let fails_again = async || {
+        let asked = front_ends.iter().map(|one| ask(one, blank.clone()));
+        join_all(asked).await.iter().any(|branch| branch.has_failed)
+    };
+    Box::pin(trace_traffic(trace, kv, served.route, fails_again)).await;
     if !trace.has_failed && needs_dns(&requested.host) {
         let host = &requested.host;
         trace.note("name", format!("not looked up; if clients cannot find {host}, point it to a proxy's host in DNS or /etc/hosts"));

@@ -13,10 +13,7 @@ const API_MIN: (u32, u32) = (1, 41);
 
 /// Returns the connection error with a remedy, if one is known.
 pub(super) fn with_hint(host: &str, error: &Error) -> String {
-    let kind = match error {
-        Error::IOError { err } => Some(err.kind()),
-        _ => agent::causes(error).find_map(|cause| cause.downcast_ref().map(io::Error::kind)),
-    };
+    let kind = io_kind(error);
     let reason = reason(error);
     let Some(path) = host.strip_prefix("unix://") else {
         return format!("{host}: {reason}");
@@ -35,6 +32,13 @@ pub(super) fn with_hint(host: &str, error: &Error) -> String {
         )
     } else {
         reason
+    }
+}
+
+pub(super) fn io_kind(error: &Error) -> Option<ErrorKind> {
+    match error {
+        Error::IOError { err } => Some(err.kind()),
+        _ => agent::causes(error).find_map(|cause| cause.downcast_ref().map(io::Error::kind)),
     }
 }
 

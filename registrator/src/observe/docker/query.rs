@@ -1,0 +1,44 @@
+//! Sends one request to an engine, for `muster doctor`, which has none of the agent's settings.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use bollard::errors::Error;
+use bytes::Bytes;
+use tokio::time::timeout;
+
+use super::{errors, transport};
+
+/// 3 s: an engine normally responds within milliseconds.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Debug, thiserror::Error)]
+pub enum QueryError {
+    /// The socket is missing, closed or not accessible.
+    #[error("{reason}")]
+    Connect { kind: ErrorKind, reason: String },
+    #[error("status {0}")]
+    Status(u16),
+    #[error("{0}")]
+    NoResponse(String),
+}
+
+/// Returns the body of the response to a GET. `host` is the engine's URL.
+pub async fn query(host: &str, path: &str) -> Result<Bytes, QueryError> {
+    let client = transport::client(host, None, None).map_err(QueryError::NoResponse)?;
+    let response = timeout(QUERY_TIMEOUT, client.get(path)).await;
+    let response = response
+        .map_err(|_| QueryError::NoResponse(format!("no response within {QUERY_TIMEOUT:?}")))?;
+    response.map_err(|error| {
+        let reason = errors::reason(&error);
+        match (&error, errors::io_kind(&error)) {
+            (Error::DockerResponseServerError { status_code, .. }, _) => {
+                QueryError::Status(*status_code)
+            }
+            (Error::HyperLegacyError { err }, Some(kind)) if err.is_connect() => {
+                QueryError::Connect { kind, reason }
+            }
+            _ => QueryError::NoResponse(reason),
+        }
+    })
+}

@@ -1,0 +1,107 @@
+//! What `doctor` and `explain` learn from a real nginx or haproxy: a scanner's requests, a fixed service, and workers that hang.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
+
+use end_to_end::http;
+use serde_json::json;
+
+use crate::grants::store::{await_text, run};
+use crate::routes::node::Node;
+use crate::routes::{echo, service};
+
+/// Starts a proxy and the service of `shop.test`, which answers with the returned status.
+fn site(proxy: &str) -> (Node, Arc<AtomicU16>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (mut node, status) = (Node::new("n", Some(proxy)), Arc::new(AtomicU16::new(200)));
+    node.start();
+    let port = listener.local_addr().unwrap().port();
+    let shared = Arc::clone(&status);
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let mut lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            if lines.any(|line| line.is_empty()) {
+                let status = shared.load(Ordering::Relaxed);
+                let headers = "Connection: close\r\nContent-Length: 0";
+                let _ = write!(stream, "HTTP/1.1 {status} X\r\n{headers}\r\n\r\n");
+            }
+        }
+    });
+    service::put(&node.endpoint, ("shop", "n"), port, &json!({}));
+    echo::wait_until_served(&node.endpoint, node.plain);
+    (node, status)
+}
+
+fn doctor(node: &Node) -> String {
+    run(node, "doctor --docker-host none").unwrap_or_else(|text| text)
+}
+
+#[test]
+fn a_501_fails_only_a_get_and_explain_passes_as_soon_as_the_service_is_fixed() {
+    for proxy in ["nginx", "haproxy"] {
+        let (node, status) = site(proxy);
+        status.store(501, Ordering::Relaxed);
+        for (method, total, has_warning) in [("PROPFIND", 5, false), ("GET", 10, true)] {
+            let text =
+                format!("{method} / HTTP/1.1\r\nHost: shop.test\r\nConnection: close\r\n\r\n");
+            for _ in 0..5 {
+                assert_eq!(http::request(node.plain, &text).unwrap().status, 501);
+            }
+            await_text(&node, "traffic --json", &format!(r#""status_5xx":{total}"#));
+            let found = doctor(&node);
+            assert_eq!(found.contains("failed with 5xx"), has_warning, "{found}");
+        }
+        status.store(200, Ordering::Relaxed);
+        let explained = run(&node, "explain shop.test --docker-host none").unwrap();
+        assert!(
+            explained.contains("but it has just answered"),
+            "{explained}"
+        );
+    }
+}
+
+/// Processes that are stopped until this is dropped.
+struct Stopped(Vec<String>);
+
+impl Stopped {
+    /// Stops the workers of the node's proxy.
+    fn workers(node: &mut Node) -> Self {
+        let process = node.process.as_mut().unwrap();
+        let line = process.wait_line("nginx.cfg", end_to_end::wait::LONG);
+        let file = line.split(' ').find(|word| word.ends_with("nginx.cfg"));
+        let path = std::path::Path::new(file.unwrap()).with_file_name("master.pid");
+        let master = std::fs::read_to_string(path).unwrap();
+        let children = format!("/proc/{0}/task/{0}/children", master.trim());
+        let children = std::fs::read_to_string(children).unwrap();
+        let stopped = Self(children.split_whitespace().map(str::to_owned).collect());
+        stopped.signal("-STOP");
+        stopped
+    }
+
+    /// An old worker may have ended meanwhile, so the result is ignored.
+    fn signal(&self, signal: &str) {
+        let _ = Command::new("kill").arg(signal).args(&self.0).status();
+    }
+}
+
+impl Drop for Stopped {
+    fn drop(&mut self) {
+        self.signal("-CONT");
+    }
+}
+
+#[test]
+fn doctor_and_explain_name_a_proxy_whose_workers_hang() {
+    const TEXT: &str = "its workers handle none";
+    let (mut node, _) = site("nginx");
+    let healthy = doctor(&node);
+    assert!(!healthy.contains(TEXT), "{healthy}");
+    let _stopped = Stopped::workers(&mut node);
+    for command in ["doctor", "explain shop.test"] {
+        let found = run(&node, &format!("{command} --docker-host none")).unwrap_err();
+        assert!(found.contains(TEXT), "{found}");
+    }
+}
