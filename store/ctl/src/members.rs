@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use store_proto::etcdserverpb::{Member as Listed, StatusRequest, StatusResponse};
 use tokio::task::JoinSet;
@@ -47,7 +48,8 @@ impl From<StatusResponse> for MemberStatus {
     }
 }
 
-/// Queries the status of all members concurrently.
+/// Queries the status of all members concurrently. A member that denies its status, as etcd 3.6.0 to 3.6.11 do to every user but
+/// root, gets an empty [`MemberStatus`] and no response.
 pub async fn members(list: Vec<Listed>, globals: &Globals) -> (Vec<Member>, Vec<StatusResponse>) {
     let mut tasks = JoinSet::new();
     for member in list {
@@ -61,7 +63,7 @@ pub async fn members(list: Vec<Listed>, globals: &Globals) -> (Vec<Member>, Vec<
     let mut members = Vec::new();
     let mut statuses = Vec::new();
     for (member, reported) in tasks.join_all().await {
-        if let Ok(status) = &reported {
+        if let Ok(Some(status)) = &reported {
             statuses.push(status.clone());
         }
         members.push(Member {
@@ -69,7 +71,7 @@ pub async fn members(list: Vec<Listed>, globals: &Globals) -> (Vec<Member>, Vec<
             name: member.name,
             endpoint: member.client_ur_ls.join(","),
             learner: member.is_learner,
-            reported: reported.map(MemberStatus::from),
+            reported: reported.map(|status| status.map(MemberStatus::from).unwrap_or_default()),
         });
     }
     members.sort_by(|a, b| {
@@ -78,10 +80,15 @@ pub async fn members(list: Vec<Listed>, globals: &Globals) -> (Vec<Member>, Vec<
     (members, statuses)
 }
 
-async fn member_status(member: &Listed, globals: &Globals) -> Result<StatusResponse, String> {
-    let reached = find_endpoint(&member.client_ur_ls, member.id, globals).await;
-    let (_, status) = reached.map_err(|failure| failure.one_line())?;
-    Ok(status)
+async fn member_status(
+    member: &Listed,
+    globals: &Globals,
+) -> Result<Option<StatusResponse>, String> {
+    match find_endpoint(&member.client_ur_ls, member.id, globals).await {
+        Ok((_, status)) => Ok(Some(status)),
+        Err(failure) if failure.is(EtcdError::PermissionDenied) => Ok(None),
+        Err(failure) => Err(failure.one_line()),
+    }
 }
 
 /// Finds a working endpoint for member `id` and returns it with the member's status. Tries the configured endpoints

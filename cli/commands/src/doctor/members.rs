@@ -45,10 +45,18 @@ pub(crate) struct MemberProbe {
     pub(crate) id: u64,
     pub(crate) learner: bool,
     pub(crate) status: Result<StatusResponse, String>,
+    /// Whether the member answers, but gives its status only to root, as etcd 3.6.0 to 3.6.11 do.
+    pub(crate) is_status_denied: bool,
     /// Latency of a linearizable read.
     pub(crate) read: Result<Duration, String>,
     /// `None` if the endpoint does not serve `/metrics`.
     pub(crate) metrics: Option<Page>,
+}
+
+impl MemberProbe {
+    fn answers(&self) -> bool {
+        self.status.is_ok() || self.is_status_denied
+    }
 }
 
 pub(crate) async fn probe(member: Member, globals: Globals) -> MemberProbe {
@@ -62,19 +70,23 @@ pub(crate) async fn probe(member: Member, globals: Globals) -> MemberProbe {
         id: member.id,
         learner: member.is_learner,
         status: Err(String::new()),
+        is_status_denied: false,
         read: Err(String::new()),
         metrics: None,
     };
     match find_endpoint(&member.client_ur_ls, member.id, &globals).await {
-        Ok((endpoint, status)) => {
-            examined.status = Ok(status);
-            examined.read = read(&endpoint, &globals)
-                .await
-                .map_err(|failure| failure.one_line());
-            examined.metrics = page::get(&endpoint, "/metrics", &globals).await.ok();
-            examined.endpoint = endpoint;
+        Ok((endpoint, status)) => (examined.endpoint, examined.status) = (endpoint, Ok(status)),
+        Err(failure) => {
+            examined.is_status_denied = failure.is(EtcdError::PermissionDenied);
+            examined.status = Err(failure.one_line());
         }
-        Err(failure) => examined.status = Err(failure.one_line()),
+    }
+    if examined.answers() {
+        let endpoint = &examined.endpoint;
+        examined.read = read(endpoint, &globals)
+            .await
+            .map_err(|failure| failure.one_line());
+        examined.metrics = page::get(endpoint, "/metrics", &globals).await.ok();
     }
     examined
 }
@@ -104,6 +116,7 @@ pub(super) async fn probe_contacted(
             id,
             learner: member.is_learner,
             status: Ok(status),
+            is_status_denied: false,
             read,
             metrics: page::get(endpoint, "/metrics", globals).await.ok(),
         });
@@ -164,6 +177,12 @@ pub(crate) fn health_findings(all: &[MemberProbe]) -> Vec<Finding> {
 fn evaluate_member(member: &MemberProbe, highest_index: u64) -> Finding {
     let status = match &member.status {
         Ok(status) => status,
+        Err(_) if member.is_status_denied => {
+            let name = format!("{} at {}", member.name, member.endpoint);
+            return failed_read(member, &name).unwrap_or_else(|| {
+                Finding::skipped(CHECK, format!("{name}: this user may not read its status"))
+            });
+        }
         Err(reason) => {
             return Finding::error(
                 CHECK,
@@ -181,21 +200,14 @@ fn evaluate_member(member: &MemberProbe, highest_index: u64) -> Finding {
         "{} at {}: {role}, {}",
         member.name, member.endpoint, status.version
     );
-    // Learners always reject linearizable reads.
-    match &member.read {
-        Err(reason) if !member.learner => {
-            return Finding::error(
-                CHECK,
-                format!("{detail}, a read fails: {reason}"),
-                "reads need a majority of the members: check the others",
-            )
-            .about(CHECK, &member.name);
-        }
-        Ok(took) => detail.push_str(&format!(
+    if let Some(finding) = failed_read(member, &detail) {
+        return finding;
+    }
+    if let Ok(took) = &member.read {
+        detail.push_str(&format!(
             ", a read takes {:.1} ms",
             took.as_secs_f64() * 1e3
-        )),
-        Err(_) => {}
+        ));
     }
     if !status.errors.is_empty() {
         let advice = if status.errors.iter().any(|error| error == super::DISK_FULL) {
@@ -226,13 +238,22 @@ fn evaluate_member(member: &MemberProbe, highest_index: u64) -> Finding {
     Finding::ok(CHECK, detail)
 }
 
+/// `detail` describes the member.
+fn failed_read(member: &MemberProbe, detail: &str) -> Option<Finding> {
+    // Learners always reject linearizable reads.
+    let reason = member.read.as_ref().err().filter(|_| !member.learner)?;
+    let text = format!("{detail}, a read fails: {reason}");
+    let advice = "reads need a majority of the members: check the others";
+    Some(Finding::error(CHECK, text, advice).about(CHECK, &member.name))
+}
+
 /// Checks that there is a leader and that the cluster can tolerate a failure.
 fn quorum(all: &[MemberProbe]) -> Finding {
     const CHECK: &str = "quorum";
     let voters = all.iter().filter(|member| !member.learner).count();
     let healthy = all
         .iter()
-        .filter(|member| !member.learner && member.status.is_ok())
+        .filter(|member| !member.learner && member.answers())
         .count();
     let needed = voters / 2 + 1;
     let verb = if needed == 1 { "is" } else { "are" };
@@ -241,7 +262,12 @@ fn quorum(all: &[MemberProbe]) -> Finding {
         .iter()
         .filter_map(|member| member.status.as_ref().ok().map(|status| status.leader))
         .collect();
-    if healthy < needed || leaders.iter().all(|leader| *leader == 0) {
+    // Only a leader can confirm a read.
+    let has_leader = leaders.iter().any(|leader| *leader != 0)
+        || all
+            .iter()
+            .any(|member| member.is_status_denied && member.read.is_ok());
+    if healthy < needed || !has_leader {
         return Finding::error(
             CHECK,
             format!("{detail}; there is no leader"),
@@ -288,7 +314,9 @@ fn versions(all: &[MemberProbe]) -> Finding {
         distinct.iter().map(|version| release(version)).collect();
     let first = releases.first().copied().unwrap_or_default();
     let last = releases.last().copied().unwrap_or_default();
-    if distinct.len() <= 1 {
+    if distinct.is_empty() && all.iter().any(|member| member.is_status_denied) {
+        Finding::skipped(CHECK, "this user may not read the members' status")
+    } else if distinct.len() <= 1 {
         Finding::ok(CHECK, format!("all members: {list}"))
     } else if first.0 != last.0 || last.1 - first.1 > 1 {
         let advice = "members may be at most one minor version apart: upgrade the oldest";

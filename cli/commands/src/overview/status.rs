@@ -22,6 +22,8 @@ pub(crate) struct ClusterStatus {
     pub(crate) term: u64,
     /// The leader's ID, or 0 if there is no leader.
     pub(crate) leader: u64,
+    /// Whether there is a leader although `leader` is 0, because the members deny their status to this user.
+    pub(crate) has_unknown_leader: bool,
     /// The last revision removed by compaction.
     pub(crate) compacted: Result<i64, String>,
     /// Sorted by name, unstarted members last.
@@ -62,17 +64,18 @@ fn display_name(member: &Member) -> String {
     }
 }
 
-fn role(member: &Member, leader: u64) -> (&'static str, Tone) {
-    match (&member.reported, member.learner) {
-        (Err(_), _) if member.name.is_empty() => ("unstarted", Tone::Warn),
-        (Err(_), _) => ("away", Tone::Bad),
-        (Ok(_), _) if member.id == leader => ("leader", Tone::Good),
-        (Ok(_), true) => ("learner", Tone::Plain),
-        (Ok(_), false) => ("follower", Tone::Plain),
-    }
-}
-
 impl ClusterStatus {
+    fn role(&self, member: &Member) -> (&'static str, Tone) {
+        match (&member.reported, member.learner) {
+            (Err(_), _) if member.name.is_empty() => ("unstarted", Tone::Warn),
+            (Err(_), _) => ("away", Tone::Bad),
+            (Ok(_), _) if member.id == self.leader => ("leader", Tone::Good),
+            (Ok(_), true) => ("learner", Tone::Plain),
+            (Ok(_), false) if self.has_unknown_leader => ("voter", Tone::Plain),
+            (Ok(_), false) => ("follower", Tone::Plain),
+        }
+    }
+
     /// Whether there is a leader, every member responds, and no alarm is active.
     pub(crate) fn is_healthy(&self) -> bool {
         let response = |member: &Member| {
@@ -81,9 +84,11 @@ impl ClusterStatus {
                 .as_ref()
                 .is_ok_and(|reported| reported.errors.is_empty())
         };
-        self.leader != 0
+        // A user who may not read the status may not read the alarms either.
+        let alarms = self.alarms.as_ref();
+        (self.leader != 0 || self.has_unknown_leader)
             && self.members.iter().all(response)
-            && self.alarms.as_ref().is_ok_and(Vec::is_empty)
+            && alarms.map_or(self.has_unknown_leader, Vec::is_empty)
     }
 
     fn name(&self, id: u64) -> String {
@@ -132,6 +137,10 @@ impl ClusterStatus {
             .filter(|member| member.reported.is_ok())
             .count();
         let (leader, tone) = match self.leader {
+            0 if self.has_unknown_leader => (
+                "a leader that this user may not look up".to_owned(),
+                Tone::Plain,
+            ),
             0 => ("NO LEADER".to_owned(), Tone::Bad),
             id => (format!("leader {}", self.name(id)), Tone::Plain),
         };
@@ -241,13 +250,17 @@ impl ClusterStatus {
             .members
             .iter()
             .map(|member| {
-                let (role, tone) = role(member, self.leader);
+                let (role, tone) = self.role(member);
                 let mut row = vec![
                     display_name(member).into(),
                     format!("{:x}", member.id).into(),
                     Cell::new(role, tone),
                 ];
                 match &member.reported {
+                    Ok(reported) if reported.version.is_empty() => {
+                        row.resize_with(7, Cell::default);
+                        row.extend([member.endpoint.as_str().into(), Cell::default()]);
+                    }
                     Ok(reported) => row.extend([
                         reported.version.as_str().into(),
                         bytes(reported.size).into(),
@@ -283,7 +296,7 @@ impl ClusterStatus {
                     "id": format!("{:x}", member.id),
                     "name": member.name,
                     "endpoint": member.endpoint,
-                    "role": role(member, self.leader).0,
+                    "role": self.role(member).0,
                 });
                 let more = match &member.reported {
                     Ok(reported) if reported.version.is_empty() => json!({
@@ -356,7 +369,7 @@ impl ClusterStatus {
             .map(hosts_page::facts)
             .unwrap_or_default();
         for member in self.members.iter().filter(|_| self.fleet.is_none()) {
-            let role = role(member, self.leader).0;
+            let role = self.role(member).0;
             let summary = match &member.reported {
                 Ok(reported) => format!("{role} {}", reported.version),
                 Err(_) => role.to_owned(),
@@ -370,7 +383,7 @@ impl ClusterStatus {
         if !self.certificates.is_empty() {
             facts.insert("certificates".to_owned(), self.certificates.join(", "));
         }
-        if self.leader == 0 {
+        if self.leader == 0 && !self.has_unknown_leader {
             facts.insert("leader".to_owned(), "none".to_owned());
         }
         for lease in self.leases.iter().flat_map(|leases| &leases.expiring) {

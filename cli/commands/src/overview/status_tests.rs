@@ -22,6 +22,7 @@ fn cluster_status() -> ClusterStatus {
         revision: 812,
         term: 4,
         leader: 0xa1,
+        has_unknown_leader: false,
         compacted: Ok(100),
         members: vec![
             member(0xa1, "n1", Ok(reported(900))),
@@ -114,4 +115,23 @@ fn the_status_is_rendered_as_json_and_as_changes() {
             r#"member n2: Some("follower 3.7.0") -> Some("leader 3.7.0")"#,
         ]
     );
+}
+
+#[test]
+fn members_that_deny_their_status_are_healthy_while_a_leader_confirms_reads() {
+    let mut status = cluster_status();
+    for member in &mut status.members {
+        member.reported = Ok(MemberStatus::default());
+    }
+    (status.leader, status.has_unknown_leader) = (0, true);
+    status.alarms = Err("permission denied".into());
+    let page = status.page(0, Style::default());
+    assert!(status.is_healthy(), "{page}");
+    assert!(
+        page.contains("3 of 3 members answer, a leader that"),
+        "{page}"
+    );
+    assert!(page.contains("n1      a1  voter"), "{page}");
+    status.has_unknown_leader = false;
+    assert!(!status.is_healthy());
 }

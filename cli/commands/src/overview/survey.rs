@@ -14,7 +14,8 @@ use store_proto::etcdserverpb::watch_client::WatchClient;
 use store_proto::etcdserverpb::watch_request::RequestUnion;
 use store_proto::etcdserverpb::{
     AlarmRequest, AlarmType, LeaseLeasesRequest, LeaseTimeToLiveRequest, MemberListRequest,
-    MemberListResponse, RangeRequest, StatusRequest, WatchCreateRequest, WatchRequest,
+    MemberListResponse, RangeRequest, ResponseHeader, StatusRequest, WatchCreateRequest,
+    WatchRequest,
 };
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt as _;
@@ -61,15 +62,21 @@ pub(crate) async fn cluster_status(globals: &Globals) -> Result<ClusterStatus, F
     let freshest = statuses
         .iter()
         .max_by_key(|status| (status.raft_term, status.header.unwrap_or_default().revision));
-    let header = freshest
-        .and_then(|status| status.header)
-        .unwrap_or_default();
+    let is_denied = statuses.is_empty() && members.iter().any(|member| member.reported.is_ok());
+    let confirmed = if is_denied {
+        confirmed_header(&connection, globals).await
+    } else {
+        None
+    };
+    let header = freshest.and_then(|status| status.header).or(confirmed);
+    let header = header.unwrap_or_default();
     let leader = freshest.map_or(0, |status| status.leader);
     Ok(ClusterStatus {
         cluster: list.header.unwrap_or_default().cluster_id,
         revision: header.revision,
-        term: freshest.map_or(0, |status| status.raft_term),
+        term: freshest.map_or(header.raft_term, |status| status.raft_term),
         leader,
+        has_unknown_leader: confirmed.is_some(),
         compacted: compacted_revision(&connection, globals).await,
         members,
         certificates: certificates.into_iter().map(|one| one.text).collect(),
@@ -77,13 +84,28 @@ pub(crate) async fn cluster_status(globals: &Globals) -> Result<ClusterStatus, F
             .await
             .map_err(|failure| failure.to_string()),
         leases: match leader {
-            0 => Err("no leader".to_owned()),
+            0 if confirmed.is_none() => Err("no leader".to_owned()),
             _ => leases(&connection, globals)
                 .await
                 .map_err(|failure| failure.to_string()),
         },
         fleet: None,
     })
+}
+
+/// The header of a read that a leader has confirmed. It is empty if this user may not read the key; the store checks that only
+/// after the confirmation.
+async fn confirmed_header(connection: &Connection, globals: &Globals) -> Option<ResponseHeader> {
+    let read = RangeRequest {
+        key: catalog::agent::PREFIX.into(),
+        ..RangeRequest::default()
+    };
+    match with_timeout(globals, KvClient::new(connection.clone()).range(read)).await {
+        Ok(response) => response.header,
+        Err(failure) => failure
+            .is(EtcdError::PermissionDenied)
+            .then(ResponseHeader::default),
+    }
 }
 
 /// Only the contacted member can be asked. The others are known from the table of hosts and from their ports.
@@ -130,6 +152,7 @@ async fn of_fleet(
         revision: fleet.revision,
         term: status.raft_term,
         leader: 0,
+        has_unknown_leader: false,
         compacted: Err("no leader".to_owned()),
         members,
         certificates: Vec::new(),

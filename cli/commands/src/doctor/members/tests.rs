@@ -22,6 +22,7 @@ pub(crate) fn examined(id: u64, version: &str) -> MemberProbe {
             db_size_quota: 100,
             ..StatusResponse::default()
         }),
+        is_status_denied: false,
         read: Ok(Duration::from_millis(1)),
         metrics: Some(Page {
             text: "process_open_fds 10\nprocess_max_fds 65536\n".to_owned(),
@@ -193,4 +194,30 @@ fn a_large_history_of_muster_s_store_names_the_flag() {
             );
         }
     }
+}
+
+#[test]
+fn a_denied_status_is_skipped_and_the_reads_show_whether_there_is_a_leader() {
+    let mut all = three();
+    for member in &mut all {
+        (member.status, member.is_status_denied) = (Err("permission denied".into()), true);
+    }
+    let states =
+        |all: &[MemberProbe]| ["member", "quorum", "version"].map(|what| state_of(all, what));
+    assert_eq!(
+        states(&all),
+        [Severity::Skipped, Severity::Ok, Severity::Skipped]
+    );
+    all[2].is_status_denied = false;
+    assert_eq!(
+        states(&all),
+        [Severity::Error, Severity::Warning, Severity::Skipped]
+    );
+    for member in &mut all {
+        member.read = Err("timed out".into());
+    }
+    assert_eq!(
+        states(&all),
+        [Severity::Error, Severity::Error, Severity::Skipped]
+    );
 }
