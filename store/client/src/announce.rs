@@ -35,6 +35,8 @@ const RETRY_FLOOR: Duration = Duration::from_secs(1);
 const RETRY_CEILING: Duration = Duration::from_secs(30);
 /// 10 minutes between retries after a permission error: permissions rarely change.
 const FORBIDDEN_RETRY: Duration = Duration::from_secs(600);
+/// The same for [`Announcer::start_eagerly`], which at most one process of a host uses.
+const FORBIDDEN_RETRY_EAGER: Duration = Duration::from_secs(10);
 /// 1 s: a slow revoke must not delay shutdown. The lease expires anyway.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -165,12 +167,28 @@ impl Announcer {
         )
     }
 
+    /// Like [`Announcer::start`], for a key that commands need: it notices a new permission within seconds.
+    #[must_use]
+    pub fn start_eagerly(options: Options, status: watch::Receiver<StatusValue>) -> Self {
+        let companion: Companion = Box::new(|_| Box::pin(std::future::pending()));
+        Self::spawn(options, status, companion, FORBIDDEN_RETRY_EAGER)
+    }
+
     /// Like [`Announcer::start`], and runs `companion` on each connection.
     #[must_use]
     pub fn start_with(
         options: Options,
         status: watch::Receiver<StatusValue>,
         companion: Companion,
+    ) -> Self {
+        Self::spawn(options, status, companion, FORBIDDEN_RETRY)
+    }
+
+    fn spawn(
+        options: Options,
+        status: watch::Receiver<StatusValue>,
+        companion: Companion,
+        forbidden_retry: Duration,
     ) -> Self {
         let (stop, stopped) = oneshot::channel();
         Self {
@@ -179,6 +197,7 @@ impl Announcer {
                 options,
                 Pacer::new(status),
                 companion,
+                forbidden_retry,
                 stopped,
             )),
         }
@@ -203,6 +222,7 @@ async fn keep_announced(
     options: Options,
     mut pacer: Pacer<StatusValue>,
     companion: Companion,
+    forbidden_retry: Duration,
     mut stopped: oneshot::Receiver<()>,
 ) {
     let mut lease = lease_id(&options.key, TTL_SECONDS);
@@ -254,7 +274,7 @@ async fn keep_announced(
                 if !std::mem::replace(&mut logged, true) {
                     tracing::info!("status key {} is not written: {reason}", options.key);
                 }
-                FORBIDDEN_RETRY
+                forbidden_retry
             }
         };
         tokio::select! {

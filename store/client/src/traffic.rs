@@ -124,7 +124,9 @@ async fn ask_own_host(
     query: &Query,
 ) -> Result<Summary, String> {
     if contacts.is_empty() {
-        return Err("this store cannot ask the front ends, and no `muster up --proxy` of this version uses it".to_owned());
+        return Err(format!(
+            "this store cannot ask the front ends, and none has announced itself: `muster up --proxy` does that if its user may write below {PREFIX}"
+        ));
     }
     let (mut own, mut silent) = (None, BTreeMap::new());
     for (host, contact) in contacts {

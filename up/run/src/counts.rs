@@ -69,7 +69,7 @@ impl Counts {
         let mut server = JoinSet::new();
         server.spawn(serve(listener, contact, host));
         Ok(Self {
-            announcer: Announcer::start(options, followed),
+            announcer: Announcer::start_eagerly(options, followed),
             _value: value,
             _server: server,
         })

@@ -78,7 +78,9 @@ pub(super) fn to_text(found: &[Finding]) -> String {
 /// Such as `and 2 more (h1/mailer, h1/worker)`.
 pub(super) fn and_more(subjects: &[&str]) -> String {
     let count = subjects.len();
-    if count > NAMED_MAX || subjects.contains(&"") {
+    // The routes of a dead engine all have its host as their subject.
+    let is_repeated = |(at, subject)| subjects[..at].contains(subject);
+    if count > NAMED_MAX || subjects.contains(&"") || subjects.iter().enumerate().any(is_repeated) {
         format!("and {count} more")
     } else {
         format!("and {count} more ({})", printable(&subjects.join(", ")))
@@ -137,6 +139,11 @@ mod tests {
             text.ends_with("WARN   containers   and 2 more (h1/w6, h1/w7); --json lists all\n"),
             "{text}"
         );
+    }
+
+    #[test]
+    fn findings_that_share_a_subject_are_only_counted() {
+        assert_eq!(and_more(&["h1", "h1", "h1"]), "and 3 more");
     }
 
     #[test]

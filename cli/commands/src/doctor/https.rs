@@ -29,14 +29,7 @@ pub(super) async fn check(globals: &Globals) -> Vec<Finding> {
         } else {
             Finding::warning
         };
-        Some(
-            finding(
-                CHECK,
-                detail,
-                "`muster certs` lists all, and `muster certs renew NAME` orders one now",
-            )
-            .about(CHECK, &row.name),
-        )
+        Some(finding(CHECK, detail, hint(row.source)).about(CHECK, &row.name))
     });
     let mut found: Vec<Finding> = problems.take(SHOWN_MAX).collect();
     if found.is_empty() && !rows.is_empty() {
@@ -49,4 +42,29 @@ pub(super) async fn check(globals: &Globals) -> Vec<Finding> {
         ));
     }
     found
+}
+
+/// muster renews only the certificates that it has ordered.
+fn hint(source: &str) -> &'static str {
+    match source {
+        "imported" => "`muster certs` lists all, and `muster certs import` replaces this one",
+        "file" => {
+            "`muster certs` lists all; replace this one's file in the proxy's certificate folder"
+        }
+        _ => "`muster certs` lists all, and `muster certs renew NAME` orders one now",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_an_ordered_certificate_can_be_renewed() {
+        for (source, advice) in [
+            ("acme", "certs renew"),
+            ("imported", "certs import"),
+            ("file", "certificate folder"),
+        ] {
+            assert!(super::hint(source).contains(advice), "{source}");
+        }
+    }
 }
