@@ -1,5 +1,7 @@
 use bytes::Bytes;
 
+use store_client::mirror::KeyRange;
+
 use super::*;
 
 /// A snapshot from text pairs.
