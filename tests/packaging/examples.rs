@@ -237,14 +237,24 @@ impl Site {
             &files[files.find("upstream web").unwrap()..files.find("muster confd lint").unwrap()];
         let server = "server { listen 8080; proxy_connect_timeout 1s; location / { proxy_pass http://web; } }";
         let resource = "{src: web.ctmpl, dest: /etc/nginx/conf.d/default.conf, engine: consul-template, keys: [/services/, /nginx/]}";
+        // The base image has nginx without its files.
+        let http = NGINX_HTTP.replace("path t", "path /t");
+        let main =
+            format!("user root; pid /pid; events {{}}\n{http}include /etc/nginx/conf.d/*.conf; }}");
         for (name, text) in [
+            ("nginx.conf", &*main),
             ("templates/web.ctmpl", &*format!("{upstream}{server}")),
             ("conf.d/web.yaml", resource),
         ] {
             std::fs::create_dir_all(folder.join(name).parent().unwrap()).unwrap();
             std::fs::write(folder.join(name), text).unwrap();
         }
-        let project = page("--service-checks").replace("./", &format!("{}/", folder.display()));
+        let project = page("--service-checks")
+            .replace(
+                "[./templates",
+                "[./nginx.conf:/etc/nginx/nginx.conf, ./templates",
+            )
+            .replace("./", &format!("{}/", folder.display()));
         let project: Value =
             serde_yaml::from_str(&project.replace("80:80", &format!("{PORT}:8080"))).unwrap();
         assert_eq!(project["services"]["registrator"]["pid"], "host");
