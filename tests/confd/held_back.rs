@@ -197,6 +197,9 @@ fn a_drain_completes_and_doctor_warns_until_a_restart_freezes_the_file() {
     assert_eq!(fixture.client.run(&["del", &key]), "1\n");
     fixture.prints("drain service/web --wait", &["out of traffic"]);
     assert!(!site.text().contains("192.0.2.9"), "{}", site.text());
+    // A drain would not wait for a server that a stuck file has only just got.
+    assert!(!fixture.status().contains(r#""stuck""#));
+    fixture.prints("agents", &["instances are current"]);
 
     fixture.prints("undrain service/web", &[]);
     fixture.await_status("192.0.2.9:80");

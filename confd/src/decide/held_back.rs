@@ -22,6 +22,8 @@ pub(crate) struct Merged {
     pub(crate) keys: Snapshot,
     /// The keys in which `keys` differs from the store.
     pub(crate) held_back: Vec<Bytes>,
+    /// The keys of the waiting instances that are drained. No file has them, so their drain need not wait.
+    pub(crate) drained: BTreeSet<String>,
     pub(crate) registries: Registries,
 }
 
@@ -66,6 +68,7 @@ fn is_record(key: &[u8], value: &[u8]) -> bool {
 pub(crate) fn merge(accepted: &Snapshot, current: &Snapshot, scope: &Scope) -> Merged {
     let registries = Registries::find(accepted, scope);
     let (mut keys, mut held_back) = (current.clone(), Vec::new());
+    let mut drained = BTreeSet::new();
     let deleted = accepted
         .iter()
         .filter(|(key, _)| current.get(key).is_none());
@@ -78,7 +81,11 @@ pub(crate) fn merge(accepted: &Snapshot, current: &Snapshot, scope: &Scope) -> M
         let merged = if optional_path(key).is_some() || scope.path(key).is_none() {
             now.filter(|_| !is_new_route).cloned()
         } else if let Some(service) = registries.service(key) {
-            now.and_then(|instance| admit(instance, accepted, service))
+            let admitted = now.and_then(|instance| admit(instance, accepted, service));
+            if admitted.is_none() && now.is_some_and(is_drained) {
+                drained.insert(String::from_utf8_lossy(key).into_owned());
+            }
+            admitted
         } else {
             before.cloned()
         };
@@ -93,8 +100,14 @@ pub(crate) fn merge(accepted: &Snapshot, current: &Snapshot, scope: &Scope) -> M
     Merged {
         keys,
         held_back,
+        drained,
         registries,
     }
+}
+
+fn is_drained(instance: &KeyState) -> bool {
+    let state = Record::from_json(&instance.value).map(|record| record.state);
+    matches!(state, Ok(State::Draining | State::Maintenance))
 }
 
 /// Returns a new or changed instance without the routes that wait; `None` if its whole service waits.
@@ -221,6 +234,14 @@ mod tests {
             let held_back: BTreeSet<_> = merged.held_back.iter().collect();
             assert_eq!(held_back, differing.collect(), "{case}");
         }
+    }
+
+    #[test]
+    fn only_a_waiting_instance_is_drained_at_once() {
+        let current = "/services/web/1=@draining /services/api/1=@maintenance /services/api/2=@up";
+        let scope = Scope::new("", &["/".to_owned()]);
+        let merged = merge(&snapshot("/services/web/1=@up"), &snapshot(current), &scope);
+        assert_eq!(merged.drained, ["/services/api/1".to_owned()].into());
     }
 
     #[test]

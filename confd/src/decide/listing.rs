@@ -52,6 +52,8 @@ pub struct Files {
     pub(crate) is_stuck: bool,
     /// That file has the current instances nevertheless.
     pub(crate) has_current_instances: bool,
+    /// The drained instances of the services that such a file still lacks.
+    pub(crate) waiting_drained: BTreeSet<String>,
     /// It failed because the service does not run.
     pub(crate) is_down: bool,
     /// The records of a stuck `running` that the store no longer has at that address.
@@ -78,7 +80,8 @@ impl File {
 impl Files {
     /// Asks the keys, because a template that fails may never get to its records.
     pub(crate) fn find_deleted(&mut self, keys: &Snapshot) {
-        let is_frozen = self.is_stuck && !self.has_current_instances;
+        // A service that does not run finds the newest file.
+        let is_frozen = self.is_stuck && !self.has_current_instances && !self.is_down;
         let Some(running) = self.running.as_ref().filter(|_| is_frozen) else {
             return;
         };
@@ -109,7 +112,16 @@ impl Files {
                 .running
                 .as_ref()
                 .is_some_and(|file| !file.is_for_proxy());
-        listing.stuck = (self.is_stuck || is_slow_list).then(BTreeSet::new);
+        // A drain skips the servers that a stuck file lacks. This status lags, so a file that still gets new servers is not stuck.
+        let gets_servers = self.has_current_instances && !self.is_down;
+        listing.stuck = ((self.is_stuck && !gets_servers) || is_slow_list).then(BTreeSet::new);
+        if gets_servers {
+            let waiting = self.waiting_drained.iter();
+            listing
+                .drains
+                .open
+                .extend(waiting.map(|key| (key.clone(), 0)));
+        }
         let mut files = self.running.iter().chain(&self.rendered);
         listing.is_frozen_proxy = self.is_stuck && files.any(|file| file.is_for_proxy());
         let has_work = |file: &&Arc<File>| {

@@ -107,7 +107,12 @@ fn file(node: &str, resource: &Resource, now: i64) -> Vec<Cell> {
         let since = since.map_or_else(String::new, |seconds| {
             format!(" for {}", format_seconds(seconds))
         });
-        format!("{}{since}: {}", failure.step, failure.message)
+        let current = if failure.instances_current {
+            " (the instances are current)"
+        } else {
+            ""
+        };
+        format!("{}{since}{current}: {}", failure.step, failure.message)
     });
     vec![
         node.into(),

@@ -29,8 +29,13 @@ impl AbsentServices {
 
     /// Waits until a service has appeared, and returns its driver with the result of [`drivers::await_service`]. Cancel safe.
     pub(super) async fn appeared(&mut self) -> Option<(Driver, Option<Duration>)> {
-        let (id, age) = self.tasks.join_next_with_id().await?.ok()?;
-        let mut ended = self.watched.extract_if(.., |(_, task)| task.id() == id);
-        ended.next().map(|(driver, _)| (driver, age))
+        loop {
+            // Fails for a task that `retain` has ended.
+            if let Ok((id, age)) = self.tasks.join_next_with_id().await?
+                && let Some(index) = self.watched.iter().position(|(_, task)| task.id() == id)
+            {
+                return Some((self.watched.remove(index).0, age));
+            }
+        }
     }
 }

@@ -92,6 +92,7 @@ impl Machine {
         for (name, reconciler) in &mut self.reconcilers {
             reconciler.on_key_changed(now, changes);
             reconciler.check_keys(self.exec.stand_in_for(name).or(Some(&snapshot)));
+            reconciler.follow_keys(now, self.checked.as_ref().unwrap_or(&snapshot));
         }
         self.snapshot = Some(snapshot);
         self.is_partial = false;

@@ -3,7 +3,7 @@
 //! After a failed render or check, or a rollback, a *fallback* pass follows. It renders the version and the keys of the file
 //! in place, with the current instances (`decide/held_back.rs`), and takes the usual steps. The failure stays in the status.
 //!
-//! The accepted inputs are kept for each rollback target, because an exit of the service can undo a pass that has succeeded.
+//! The inputs of earlier files are kept too while a rollback may return to them, as after an exit of the service.
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -48,6 +48,8 @@ pub(super) struct Fallback {
     pub(super) fault: Option<Fault>,
     /// The services with instances or routes that wait.
     waiting: BTreeSet<String>,
+    /// See [`Merged::drained`].
+    pub(super) drained: BTreeSet<String>,
     is_logged: bool,
     rejection: Option<Rejection>,
     /// The rolled-back content that has had its second attempt.
@@ -79,8 +81,6 @@ struct Running {
     merged: Merged,
     /// Whether the render has read an instance.
     reads_instances: bool,
-    /// No change was waiting for an ordinary pass, so this pass has the instances of the last one.
-    has_same_instances: bool,
 }
 
 /// The rollback of an ordinary pass.
@@ -89,8 +89,8 @@ struct Rejection {
     content: ContentHash,
     /// A hash of the version and the keys that a fallback holds back; `None` if it holds back nothing that matters.
     held_back: Option<u64>,
-    /// The service has accepted the same instances without those inputs. So other instances will not make the inputs valid,
-    /// and each further attempt would only disturb the service.
+    /// The service has accepted a fallback since. So those inputs were the cause, and another attempt for each new instance
+    /// would only disturb the service and delay that instance.
     is_proven: bool,
     failure: Option<(Step, Fault, Duration)>,
 }
@@ -102,6 +102,11 @@ impl Fallback {
 
     pub(super) fn due(&self) -> Option<Duration> {
         self.due.as_ref().map(|(since, _)| *since)
+    }
+
+    /// Whether the file has the current instances, or the pass that may give it those is under way.
+    pub(super) fn follows_instances(&self) -> bool {
+        self.is_current || (self.rendered.is_none() && (self.is_running() || self.due.is_some()))
     }
 
     /// Call this when an ordinary pass starts.
@@ -130,7 +135,10 @@ impl Fallback {
         let Some(running) = &self.running else { return };
         self.is_current = running.reads_instances;
         if let Some(rejection) = &mut self.rejection {
-            rejection.is_proven |= running.reads_instances && running.has_same_instances;
+            rejection.is_proven |= running.reads_instances;
+        }
+        if self.is_current {
+            self.drained.clone_from(&running.merged.drained);
         }
     }
 
@@ -189,6 +197,29 @@ impl Reconciler {
         };
     }
 
+    /// Call this after each change of the keys. If the change needs no pass, the new keys give the same file, so they replace
+    /// the accepted ones. Otherwise each quiet resource would keep its own copy of all records that have changed since.
+    pub(in crate::decide::agent) fn follow_keys(&mut self, now: Duration, keys: &Snapshot) {
+        let is_pending = self.schedule.is_debouncing() || self.schedule.is_urgent();
+        if !self.is_applied()
+            || is_pending
+            || self.versions.waits_for_keys
+            || self.fallback.is_suspended
+        {
+            return;
+        }
+        let may_roll_back = self.settled.is_none() || self.trial_since(now).is_some();
+        let fallback = &mut self.fallback;
+        fallback.keys = keys.clone();
+        fallback.accepted.retain_mut(|(content, inputs)| {
+            let is_in_place = Some(*content) == fallback.content;
+            if is_in_place {
+                inputs.keys = keys.clone();
+            }
+            is_in_place || may_roll_back || fallback.content.is_none()
+        });
+    }
+
     /// The reads of the render that the file has, or is about to get.
     pub(super) fn shown_reads(&self) -> Option<&ReadSet> {
         let fallback = self.fallback.reads.as_ref();
@@ -211,7 +242,6 @@ impl Reconciler {
             inputs,
             merged,
             reads_instances: false,
-            has_same_instances: !self.schedule.is_debouncing(),
         });
         (self.pass, self.revision) = (pass, keys.revision());
         self.status.counts.passes += 1;

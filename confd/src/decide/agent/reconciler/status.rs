@@ -105,7 +105,8 @@ impl Reconciler {
             delay_max: (resource.quiet_max.saturating_add(resource.splay))
                 .max(resource.min_reload_interval),
             is_stuck: fault.is_some() || status.is_kept,
-            has_current_instances: self.fallback.is_current,
+            has_current_instances: self.fallback.follows_instances(),
+            waiting_drained: self.fallback.drained.clone(),
             is_down: (self.fallback.fault.as_ref().or(fault)).is_some_and(|fault| fault.is_unheard),
             ..Files::default()
         })
