@@ -1,12 +1,13 @@
-//! What `doctor` and `explain` learn from a real nginx or haproxy: a scanner's requests, a fixed service, and workers that hang.
+//! What `doctor` and `explain` learn from a real nginx or haproxy: a scanner's requests, assets, a fixed service, and workers that hang.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Duration;
 
-use end_to_end::http;
+use end_to_end::{http, wait};
 use serde_json::json;
 
 use crate::grants::store::{await_text, run};
@@ -40,14 +41,14 @@ fn doctor(node: &Node) -> String {
 }
 
 #[test]
-fn a_501_fails_only_a_get_and_explain_passes_as_soon_as_the_service_is_fixed() {
+fn a_scanner_and_assets_change_no_warning_and_explain_passes_as_soon_as_the_service_is_fixed() {
     for proxy in ["nginx", "haproxy"] {
         let (node, status) = site(proxy);
         status.store(501, Ordering::Relaxed);
-        for (method, total, has_warning) in [("PROPFIND", 5, false), ("GET", 10, true)] {
+        for (method, total, has_warning) in [("PROPFIND", 10, false), ("POST", 20, true)] {
             let text =
                 format!("{method} / HTTP/1.1\r\nHost: shop.test\r\nConnection: close\r\n\r\n");
-            for _ in 0..5 {
+            for _ in 0..10 {
                 assert_eq!(http::request(node.plain, &text).unwrap().status, 501);
             }
             await_text(&node, "traffic --json", &format!(r#""status_5xx":{total}"#));
@@ -55,11 +56,37 @@ fn a_501_fails_only_a_get_and_explain_passes_as_soon_as_the_service_is_fixed() {
             assert_eq!(found.contains("failed with 5xx"), has_warning, "{found}");
         }
         status.store(200, Ordering::Relaxed);
+        for (path, accept) in [
+            ("/favicon.ico?v=2", "*/*"),
+            ("/robots.txt", "*/*"),
+            ("/static/logo", "*/*"),
+            ("/logo", "image/avif,*/*"),
+        ] {
+            let headers = format!("Host: shop.test\r\nAccept: {accept}\r\nConnection: close");
+            let text = format!("GET {path} HTTP/1.1\r\n{headers}\r\n\r\n");
+            assert_eq!(http::request(node.plain, &text).unwrap().status, 200);
+        }
+        // The file follows every 2 s, and lists the instances that have not recovered.
+        let is_saved = || {
+            let mut find = Command::new("find");
+            let found = find
+                .arg(node.data())
+                .args(["-name", "failing.json"])
+                .output();
+            !found.unwrap().stdout.is_empty()
+        };
+        std::thread::sleep(Duration::from_millis(2500));
+        wait::until("the saved errors", wait::LONG, || {
+            is_saved().then_some(()).ok_or_else(String::new)
+        });
         let explained = run(&node, "explain shop.test --docker-host none").unwrap();
         assert!(
             explained.contains("but it has just answered"),
             "{explained}"
         );
+        wait::until("the end of the saved errors", wait::LONG, || {
+            (!is_saved()).then_some(()).ok_or_else(String::new)
+        });
     }
 }
 
@@ -70,7 +97,7 @@ impl Stopped {
     /// Stops the workers of the node's proxy.
     fn workers(node: &mut Node) -> Self {
         let process = node.process.as_mut().unwrap();
-        let line = process.wait_line("nginx.cfg", end_to_end::wait::LONG);
+        let line = process.wait_line("nginx.cfg", wait::LONG);
         let file = line.split(' ').find(|word| word.ends_with("nginx.cfg"));
         let path = std::path::Path::new(file.unwrap()).with_file_name("master.pid");
         let master = std::fs::read_to_string(path).unwrap();

@@ -16,8 +16,9 @@ pub const PREFIX: &str = "/muster/traffic/";
 /// The resolution of windows and of the history.
 pub const STEP_SECONDS: u32 = 5;
 pub const HISTORY_SECONDS: u32 = 900;
-/// This many responses in a row end an instance's [`Streak`], whatever their time. Fewer may be the icons of an error page.
-pub const RECOVERY_RESPONSES: u64 = 4;
+/// A [`Streak`] with fewer errors, and within this time, may come from one client that has reloaded a broken page.
+const BRIEF_ERRORS: u64 = 10;
+const BRIEF_MS: u64 = 30_000;
 /// Stands for the route of requests that the proxy answers before it has chosen one.
 pub const NO_ROUTE: &str = "(no route)";
 
@@ -252,8 +253,8 @@ pub struct InstanceSample {
     pub streak: Streak,
 }
 
-/// The requests since an instance began to fail. Unlike the recent ones, they never expire. A streak ends when a later visit gets a
-/// status below 400, or after [`RECOVERY_RESPONSES`]. Times are milliseconds before the sample.
+/// The requests since an instance began to fail. Unlike the recent ones, they never expire. A streak ends with a status below 500,
+/// except for the assets of an error page. Times are milliseconds before the sample.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Streak {
@@ -261,10 +262,34 @@ pub struct Streak {
     pub errors: u64,
     /// Those whose clients have given up waiting.
     pub abandoned: u64,
-    /// Those that have not failed, and have not ended the streak either.
-    pub others: u64,
+    /// The answered requests for assets, which have not ended the streak.
+    pub assets: u64,
+    /// When the first error occurred, if that is known.
+    pub began_ms_ago: Option<u64>,
     /// When the last one failed.
     pub failure_ms_ago: u64,
     /// When a response last showed that the instance works.
     pub success_ms_ago: Option<u64>,
+}
+
+impl Streak {
+    /// Whether it has too few errors, in too short a time, to show a lasting outage.
+    #[must_use]
+    pub fn is_brief(&self) -> bool {
+        let is_short = |began: u64| began.saturating_sub(self.failure_ms_ago) < BRIEF_MS;
+        self.abandoned == 0 && self.errors < BRIEF_ERRORS && self.began_ms_ago.is_some_and(is_short)
+    }
+
+    /// Adds the streak of the same instance at another proxy.
+    fn join(self, other: Self) -> Self {
+        let began = self.began_ms_ago.zip(other.began_ms_ago);
+        Self {
+            errors: self.errors + other.errors,
+            abandoned: self.abandoned + other.abandoned,
+            assets: self.assets + other.assets,
+            began_ms_ago: began.map(|(own, other)| own.max(other)),
+            failure_ms_ago: self.failure_ms_ago.min(other.failure_ms_ago),
+            success_ms_ago: None,
+        }
+    }
 }

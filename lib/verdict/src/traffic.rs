@@ -63,6 +63,9 @@ impl Verdict<'_> {
                     finding,
                 });
             }
+            if !is_down {
+                found.extend(notes_on_brief_errors(traffic));
+            }
             if let Some(route) = route {
                 route.fail_with(cause, &problems);
             }
@@ -71,11 +74,33 @@ impl Verdict<'_> {
     }
 }
 
+/// Whether a route's requests fail, and some have done so within the last minute.
+pub(crate) fn has_failing_clients(traffic: &RouteSummary) -> bool {
+    traffic.figures.status_5xx > 0 && traffic.problems().next().is_some()
+}
+
+/// Only notes: one client may have reloaded a broken page, or the whole site may be down.
+fn notes_on_brief_errors(traffic: &RouteSummary) -> impl Iterator<Item = Finding> {
+    let route = &traffic.route;
+    traffic.instances.iter().filter_map(move |instance| {
+        Some(Finding {
+            service: traffic.service.clone(),
+            text: format!("{route}: {}", instance.note.as_ref()?),
+            hint: format!(
+                "{}; `muster explain {}` tests the route",
+                instance.hint(),
+                word(route)
+            ),
+            severity: Severity::Note,
+            ..Finding::of(Kind::Traffic, route)
+        })
+    })
+}
+
 /// Only a note: the replacement of a removed container may have failed, or bots may still visit a retired site.
 fn note_on_held_route(traffic: &RouteSummary) -> Option<Finding> {
-    let (route, errors) = (&traffic.route, traffic.figures.status_5xx);
-    let has_clients = errors > 0 && traffic.problems().next().is_some();
-    has_clients.then(|| Finding {
+    let route = &traffic.route;
+    has_failing_clients(traffic).then(|| Finding {
         service: traffic.service.clone(),
         text: format!(
             "{route} has no container any more, but its clients keep coming, and get 503"

@@ -67,6 +67,9 @@ pub struct InstanceSummary {
     /// The problem is that requests get no response, rather than errors.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub hangs: bool,
+    /// Present instead of the problem if its last requests have failed, but only briefly and a while ago.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub note: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -211,10 +214,21 @@ impl RouteSummary {
             .into_iter()
             .map(|(instance, (mut sum, mut streaks))| {
                 streaks.extend(instance.is_none().then_some(route_success));
-                extend_to_last_success(&mut sum, &streaks);
+                let streak = lasting_streak(&sum, &streaks);
+                let is_brief = instance.is_some() && streak.is_some_and(|streak| streak.is_brief());
+                // Silence ends no problem, so the failures of a long streak count as the recent requests.
+                if let Some(Streak { errors, abandoned, .. }) = streak.filter(|_| !is_brief) {
+                    let requests = errors + abandoned;
+                    (sum.recent, sum.abandoned) = (Tally { requests, errors }, abandoned);
+                }
                 let errors = problem(instance.as_ref(), &sum);
                 let hang = instance.as_ref().and_then(|instance| hang(instance, &sum));
+                let is_noted = is_brief && errors.is_none() && hang.is_none();
+                let noted = instance.as_ref().zip(streak).filter(|_| is_noted);
                 InstanceSummary {
+                    note: noted.map(|(instance, Streak { errors, .. })| {
+                        format!("{errors} requests in a row to {instance} failed with 5xx, and no page was requested since")
+                    }),
                     hangs: errors.is_none() && hang.is_some(),
                     problem: errors.or(hang),
                     instance,
@@ -266,25 +280,22 @@ impl Figures {
     }
 }
 
-/// If a streak is longer than the recent requests, all its requests count as recent. So silence ends no problem.
+/// The failures since the last success, if they are enough for a problem and began before the recent requests.
 /// `streaks` are those of all front ends, because a success at one ends the earlier failures at the others.
-fn extend_to_last_success(sample: &mut InstanceSample, streaks: &[Streak]) {
+fn lasting_streak(sample: &InstanceSample, streaks: &[Streak]) -> Option<Streak> {
     let success_ms_ago = streaks
         .iter()
         .filter_map(|streak| streak.success_ms_ago)
         .min();
-    let (mut errors, mut abandoned, mut others) = (0, 0, 0);
-    for streak in streaks {
-        if success_ms_ago.is_none_or(|success| streak.failure_ms_ago <= success) {
-            errors += streak.errors;
-            abandoned += streak.abandoned;
-            others += streak.others;
-        }
-    }
-    let requests = errors + abandoned + others;
-    if sample.serves && requests > sample.recent.requests {
-        (sample.recent, sample.abandoned) = (Tally { requests, errors }, abandoned);
-    }
+    let is_open = |streak: &Streak| {
+        streak.errors + streak.abandoned > 0
+            && success_ms_ago.is_none_or(|success| streak.failure_ms_ago <= success)
+    };
+    let open = streaks.iter().copied().filter(is_open);
+    let streak = open.reduce(Streak::join)?;
+    let failures = streak.errors + streak.abandoned;
+    let is_longer = failures + streak.assets > sample.recent.requests;
+    (sample.serves && failures >= FAILING_ERRORS_MIN && is_longer).then_some(streak)
 }
 
 fn hang(instance: &Instance, sample: &InstanceSample) -> Option<String> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use catalog::agent::Proxy;
 use catalog::route::Route;
-use catalog::traffic::{Query, RECOVERY_RESPONSES, Summary};
+use catalog::traffic::{Query, Summary};
 use etcd_client::KvClient;
 use futures::future::select;
 use store_client::dial::reachable;
@@ -20,6 +20,8 @@ pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const PATIENCE: Duration = Duration::from_secs(1);
 /// nginx reports its requests every 200 ms.
 const COUNT_DELAY: Duration = Duration::from_millis(300);
+/// The further requests after one that has passed. A single one could be luck, or reach another instance.
+const REPEATS: usize = 3;
 /// How long a failing instance must be free of errors before the command takes it as fixed.
 const RECOVERY_TIME: Duration = Duration::from_millis(1500);
 
@@ -69,7 +71,7 @@ pub(super) async fn trace_traffic(
     // The failures may be from before a fix. Further requests show that, and end the warning of a quiet route.
     sleep(COUNT_DELAY).await;
     let earlier = read().await.unwrap_or_default();
-    for _ in 1..RECOVERY_RESPONSES {
+    for _ in 0..REPEATS {
         if fails_again().await {
             return trace.traffic(summary, &Summary::default());
         }

@@ -116,6 +116,8 @@ impl World {
             (method @ ("GET" | "POST" | "PROPFIND"), status) => {
                 return self.request(name, method, status, "0");
             }
+            ("asset", status) => return self.request(name, "GET/asset", status, "0"),
+            ("old", status) => return self.request(name, "", status, "0"),
             ("gives-up", seconds) => return self.request(name, "GET", "499", seconds),
             ("power-off", _) => self.power_off(),
             ("proxy-off", _) => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use catalog::traffic::{
     Change, Counts, FAILING_ERRORS_MIN, HISTORY_SECONDS, Instance, InstanceSample, NO_ROUTE, Query,
-    RouteSample, STEP_SECONDS, Sample, Streak, Tally,
+    RouteSample, STEP_SECONDS, Sample, Tally,
 };
 use confd::{ListedRoute, Roster};
 use serde::{Deserialize, Serialize};
@@ -115,10 +115,9 @@ impl Counter {
         let mut all = self.restored.clone();
         for route in &self.routes {
             for server in &route.servers {
-                let Streak {
-                    errors, abandoned, ..
-                } = server.series.failures.streak(u64::MAX);
-                if errors + abandoned >= FAILING_ERRORS_MIN {
+                let streak = server.series.failures.streak(u64::MAX);
+                let (errors, abandoned) = (streak.errors, streak.abandoned);
+                if errors + abandoned >= FAILING_ERRORS_MIN && !streak.is_brief() {
                     let (route, instance) = (route.name.clone(), server.instance.id.clone());
                     all.push(Failing {
                         route,
@@ -201,8 +200,7 @@ impl Counter {
         let mut servers = route.servers.iter_mut();
         let server = servers.find(|one| one.names.iter().any(|name| name == request.server));
         let step = step_of(now_ms);
-        let is_answered = matches!(request.outcome, Outcome::Served | Outcome::Refused);
-        if is_answered {
+        if request.outcome == Outcome::Answered {
             route.own.failures = Failures::recovered(now_ms);
         } else if server.is_none() && step >= route.mended {
             route.own.failures.count(now_ms, request);

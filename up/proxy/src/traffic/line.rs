@@ -2,16 +2,19 @@
 //! RFC 5424, and nginx imitates as much of that as is read here:
 //!
 //! ```text
-//! <70>1 TIME - haproxy PID - [muster@0 c="MARK BACKEND 200 12 --GET SERVER"] the usual line
+//! <70>1 TIME - haproxy PID - [muster@0 c="MARK BACKEND 200 12 --GET/asset SERVER"] the usual line
 //! <70>1 "MARK ROUTE 200 0.012 -GET 10.0.0.1:80, 10.0.0.2:80"
 //! ```
 //!
-//! The method follows haproxy's termination state. A proxy that an earlier version has configured leaves the method out.
+//! The method follows haproxy's termination state, and `/asset` marks the request for an icon, a style sheet or the like. A proxy that
+//! an earlier version has configured leaves both out.
 
 /// nginx's status for a client that has left before the response.
 const CLIENT_LEFT: u16 = 499;
-/// A server's usual status for a method that it does not know. Every server must know GET and HEAD (RFC 9110, section 9.1).
+/// A server's usual status for a method that it does not know.
 const NOT_IMPLEMENTED: u16 = 501;
+/// The methods of browsers and APIs. A scanner tries others too.
+const USUAL_METHODS: [&str; 6] = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"];
 /// A client that leaves sooner has changed its mind.
 const PATIENCE_MS: u32 = 1000;
 
@@ -25,21 +28,21 @@ pub(super) struct Request<'a> {
     /// `None` after a 101, when it would be the life of a WebSocket.
     pub(super) duration_ms: Option<u32>,
     pub(super) outcome: Outcome,
+    /// Whether it asks for a static file, which often works while all pages fail.
+    pub(super) is_asset: bool,
 }
 
 /// What a request shows about the health of its instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// A status below 400.
-    Served,
-    /// A 4xx, or a 501 for an unusual method. The instance is alive, but its pages may fail all the same.
-    Refused,
-    /// Any other 5xx.
+    /// A status below 500.
+    Answered,
+    /// A 5xx.
     Failed,
     /// The client has waited for a response, and given up.
     Abandoned,
-    /// The client has left at once.
-    Cancelled,
+    /// The client has left at once, or has got a 501 for an unusual method.
+    Inconclusive,
 }
 
 impl<'a> Request<'a> {
@@ -51,6 +54,7 @@ impl<'a> Request<'a> {
             class: (CLIENT_LEFT / 100) as u8 - 1,
             duration_ms: None,
             outcome: Outcome::Abandoned,
+            is_asset: false,
         }
     }
 }
@@ -82,17 +86,19 @@ pub(super) fn parse<'a>(line: &'a str, mark: &str) -> Option<Request<'a>> {
     let ms = digits.fold(0, |ms: u32, digit| {
         ms.saturating_mul(10).saturating_add(digit)
     });
+    let (end, kind) = end.split_once('/').unwrap_or((end, ""));
+    let is_unusual = || end.len() > 2 && !USUAL_METHODS.iter().any(|method| end.ends_with(method));
     let outcome = match status {
         CLIENT_LEFT if ms >= PATIENCE_MS => Outcome::Abandoned,
-        CLIENT_LEFT => Outcome::Cancelled,
-        NOT_IMPLEMENTED if !end.ends_with("GET") && !end.ends_with("HEAD") => Outcome::Refused,
+        CLIENT_LEFT => Outcome::Inconclusive,
+        NOT_IMPLEMENTED if is_unusual() => Outcome::Inconclusive,
         500.. => Outcome::Failed,
-        400.. => Outcome::Refused,
-        _ => Outcome::Served,
+        _ => Outcome::Answered,
     };
     Some(Request {
         route,
         outcome,
+        is_asset: kind == "asset",
         // An internal redirect, as to an error page, adds a colon and the servers of that page.
         server: words
             .take_while(|word| *word != ":")

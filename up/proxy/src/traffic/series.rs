@@ -3,14 +3,14 @@
 
 use std::collections::VecDeque;
 
-use catalog::traffic::{Counts, FAILING_ERRORS_MIN, RECOVERY_RESPONSES, Streak, Tally};
+use catalog::traffic::{Counts, Streak, Tally};
 
 use super::line::{Outcome, Request};
 
 /// So many clients in a row must give up before the earlier responses no longer count.
 const ABANDONED_MIN: u64 = 3;
-/// A browser asks for the icon of an error page within this time.
-const PAGE_VIEW_MS: u64 = 2000;
+/// An error page has at most this many assets. More responses in a row show that the instance works.
+const PAGE_ASSETS_MAX: u64 = 20;
 
 /// The upper bounds of the buckets. A percentile is the mean of its bucket.
 const BOUNDS_MS: [u32; 27] = [
@@ -57,10 +57,12 @@ pub(super) struct Series {
 pub(super) struct Failures {
     errors: u64,
     abandoned: u64,
-    /// The other responses since the first error.
-    others: u64,
-    /// Those of `others` that came after the last failure.
-    others_in_a_row: u64,
+    /// The answered requests for assets since the first error.
+    assets: u64,
+    /// How many more of them can belong to the page that has failed last.
+    assets_left: u64,
+    /// `None` for the failures of an earlier process.
+    began_ms: Option<u64>,
     failed_ms: u64,
     recovered_ms: Option<u64>,
 }
@@ -83,32 +85,26 @@ impl Failures {
     }
 
     pub(super) fn count(&mut self, now_ms: u64, request: &Request<'_>) {
-        let is_same_view = now_ms.saturating_sub(self.failed_ms) < PAGE_VIEW_MS;
         match request.outcome {
-            Outcome::Served | Outcome::Refused => {
-                let has_recovered = self.errors == 0
-                    || (request.outcome == Outcome::Served && !is_same_view)
-                    || self.others_in_a_row + 1 >= RECOVERY_RESPONSES;
-                if has_recovered {
-                    *self = Self::recovered(now_ms);
-                } else {
-                    self.others += 1;
-                    self.others_in_a_row += 1;
-                }
+            Outcome::Answered if request.is_asset && self.assets_left > 0 => {
+                self.assets += 1;
+                self.assets_left -= 1;
             }
+            Outcome::Answered => *self = Self::recovered(now_ms),
             Outcome::Failed => {
-                // A quick mix of errors and other responses, as a scanner gets it, is not a series of failed visits.
-                if is_same_view && self.others_in_a_row > 0 && self.errors < FAILING_ERRORS_MIN {
-                    *self = Self::recovered(now_ms);
+                if self.is_empty() {
+                    self.began_ms = Some(now_ms);
                 }
-                (self.errors, self.others_in_a_row, self.failed_ms) = (self.errors + 1, 0, now_ms);
+                if !request.is_asset {
+                    self.assets_left = PAGE_ASSETS_MAX;
+                }
+                (self.errors, self.failed_ms) = (self.errors + 1, now_ms);
             }
             // One without a duration comes again with its line; see `Request::unlogged`.
             Outcome::Abandoned if request.duration_ms.is_some() => {
-                (self.abandoned, self.others_in_a_row) = (self.abandoned + 1, 0);
-                self.failed_ms = now_ms;
+                (self.abandoned, self.failed_ms) = (self.abandoned + 1, now_ms);
             }
-            Outcome::Abandoned | Outcome::Cancelled => {}
+            Outcome::Abandoned | Outcome::Inconclusive => {}
         }
     }
 
@@ -120,7 +116,8 @@ impl Failures {
         Streak {
             errors: self.errors,
             abandoned: self.abandoned,
-            others: self.others,
+            assets: self.assets,
+            began_ms_ago: self.began_ms.map(|at_ms| now_ms.saturating_sub(at_ms)),
             failure_ms_ago: now_ms.saturating_sub(self.failed_ms),
             success_ms_ago: self.recovered_ms.map(|at_ms| now_ms.saturating_sub(at_ms)),
         }

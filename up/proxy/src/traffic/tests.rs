@@ -96,17 +96,21 @@ fn lines_of_both_proxies_are_read() {
 
 #[test]
 fn a_status_and_its_method_decide_the_outcome() {
-    use line::Outcome::{Abandoned, Cancelled, Failed, Refused, Served};
+    use line::Outcome::{Abandoned, Answered, Failed, Inconclusive};
     for (words, expected) in [
-        ("302 0.001 -GET", Served),
-        ("404 0.001 -GET", Refused),
-        ("400 0.001 -", Refused),
+        ("302 0.001 -GET", Answered),
+        ("404 0.001 -GET/asset", Answered),
+        ("400 0.001 -", Answered),
         ("500 0.001 -PROPFIND", Failed),
-        ("501 0.001 -PROPFIND", Refused),
-        ("501 1 --POST", Refused),
+        ("501 0.001 -PROPFIND", Inconclusive),
+        ("501 1 --TRACE/-", Inconclusive),
+        ("501 1 --POST/-", Failed),
+        ("501 1 --GET/asset", Failed),
+        ("501 0.001 -", Failed),
+        ("501 1 --", Failed),
         ("501 0.001 -GET", Failed),
         ("501 1 --HEAD", Failed),
-        ("499 0.999 -GET", Cancelled),
+        ("499 0.999 -GET", Inconclusive),
         ("503 1000 CCGET", Abandoned),
         ("500 0.001 -CC", Failed),
     ] {
@@ -209,11 +213,11 @@ fn a_problem_ends_with_a_success_and_not_with_silence() {
 #[test]
 fn a_problem_outlives_a_restart_until_a_request_succeeds() {
     let mut before = counter();
-    count(&mut before, 10, 5, "r 500 1 - 2");
+    count(&mut before, 10, 15, "r 500 1 - 2");
     let json = serde_json::to_vec(&before.failing()).unwrap();
     let mut after = counter();
     after.restore(serde_json::from_slice(&json).unwrap());
-    assert!(problems(&mut after, 5000).starts_with("5 of the last 5 requests"));
+    assert!(problems(&mut after, 5000).starts_with("15 of the last 15 requests"));
     count(&mut after, 5000, 1, "r 200 1 - 2");
     assert_eq!(problems(&mut after, 5000), "");
     assert!(after.failing().is_empty());
@@ -237,11 +241,25 @@ fn only_a_later_success_of_the_same_instance_at_any_proxy_ends_its_problem() {
         summary(counters, second).routes[0].problems().count()
     };
     count(&mut second, 10, 1, "r 200 1 - 2");
-    count(&mut first, 20, 5, "r 500 1 - 2");
+    count(&mut first, 20, 15, "r 500 1 - 2");
     count(&mut second, 30, 1, "r 200 1 - 1");
     assert_eq!(count_problems(&mut [&mut first, &mut second], 1000), 1);
     count(&mut second, 1000, 1, "r 200 1 - 2");
     assert_eq!(count_problems(&mut [&mut first, &mut second], 2000), 0);
+}
+
+#[test]
+fn errors_at_several_proxies_are_brief_only_if_they_are_close_together() {
+    for (pause, is_brief) in [(2, true), (20, false)] {
+        let mut counters = [counter(), counter(), counter()];
+        for (step, counter) in (0..).zip(&mut counters) {
+            count(counter, step * pause, 1, "r 500 1 - 2");
+        }
+        let route = &summary(&mut counters.each_mut(), 1000).routes[0];
+        let has_note = route.instances.iter().any(|one| one.note.is_some());
+        let has_problem = route.problems().next().is_some();
+        assert_eq!((has_note, has_problem), (is_brief, !is_brief));
+    }
 }
 
 #[test]
@@ -340,7 +358,8 @@ fn a_million_names_add_no_series() {
                 counter.count(
                     1000,
                     &line::Request {
-                        outcome: line::Outcome::Refused,
+                        outcome: line::Outcome::Answered,
+                        is_asset: false,
                         route,
                         server: &name,
                         class: 3,
