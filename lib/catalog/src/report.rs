@@ -82,6 +82,10 @@ pub struct Outage {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<Route>,
     pub ending: Ending,
+    /// Whether it has exited by itself, which may be an outage although it does not count as failed. With [`Ending::Stopped`], it
+    /// is a site whose start has failed. With [`Ending::Finished`], it has listened on a port, as a server does.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_suspect: bool,
     pub state: ContainerState,
 }
 

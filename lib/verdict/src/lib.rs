@@ -85,6 +85,7 @@ pub fn judge(keys: &Keys) -> Verdict<'_> {
     );
     all.extend(verdict.silent_hosts(&all));
     all.extend(containers);
+    all.extend(verdict.finished_servers());
     all.extend(verdict.missing_routes());
     all.extend(verdict.add_failing_requests());
     all.extend(keys.reported.values().flatten().cloned());

@@ -7,7 +7,7 @@ use catalog::agent::{WITHHELD_MAX, line};
 use catalog::record::Record;
 use catalog::report::{ContainerState, ENTRIES_MAX, Ending, Outage};
 
-use crate::{Condition, Finding, Keys, Kind, Verdict, word};
+use crate::{Condition, Finding, Keys, Kind, Severity, Verdict, word};
 
 impl<'a> Verdict<'a> {
     /// The outages that still matter, each with its host.
@@ -80,6 +80,28 @@ impl<'a> Verdict<'a> {
         found.collect()
     }
 
+    /// Notes on containers that have listened and then exited with 0, as a server may do, but also a job. Only the latest container
+    /// of a service that has no instance gets one, so that repeated jobs add none.
+    pub(crate) fn finished_servers(&self) -> Vec<Finding> {
+        let records = self.records.iter();
+        let mut known: BTreeSet<&str> = records.map(|record| record.name.as_str()).collect();
+        let finished = self.outages().filter_map(|(host, outage)| {
+            let service = outage.services.first()?;
+            let is_noted = outage.ending == Ending::Finished && outage.is_suspect;
+            (is_noted && known.insert(service)).then(|| {
+                let (text, hint) = self.describe(host, outage);
+                Finding {
+                    service: line(service),
+                    text: format!("{text}, after it had listened on a port"),
+                    hint,
+                    severity: Severity::Note,
+                    ..Finding::of(Kind::Container, &format!("{host}/{}", outage.container))
+                }
+            })
+        });
+        finished.collect()
+    }
+
     pub(crate) fn missing_routes(&self) -> impl Iterator<Item = Finding> {
         self.keys.writers().flat_map(|agent| {
             agent.unrouted.iter().take(WITHHELD_MAX).map(|one| {
@@ -108,7 +130,9 @@ impl Keys {
         let (fix, dismissal) = match outage.state {
             ContainerState::HostLost => return self.lost_host_hint(host),
             ContainerState::Paused => (format!("run `docker unpause {name}`"), "docker stop"),
-            ContainerState::Exited if outage.ending == Ending::Stopped => (start, "docker rm"),
+            ContainerState::Exited if outage.ending == Ending::Stopped && !outage.is_suspect => {
+                (start, "docker rm")
+            }
             ContainerState::Exited => (format!("{logs}, then {start}"), "docker rm"),
             ContainerState::Running => (logs, "docker stop"),
             ContainerState::NotListening => {
@@ -121,6 +145,8 @@ impl Keys {
                 "on {host}, {fix}; {}",
                 dismissed_by(&format!("{dismissal} {name}"))
             )
+        } else if outage.is_suspect {
+            format!("on {host}, {fix}; if it is no longer needed, run `{dismissal} {name}`")
         } else {
             format!("on {host}, {fix}")
         }

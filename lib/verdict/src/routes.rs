@@ -13,6 +13,7 @@ use serde::Serialize;
 
 use crate::outages::is_crashing;
 use crate::trace::Trace;
+use crate::traffic::has_failing_clients;
 use crate::{Cause, Chain, Finding, Kind, Severity, Verdict};
 
 /// Steps for the containers without a record, of each sort.
@@ -282,6 +283,9 @@ impl<'a> Verdict<'a> {
         if trace.has_failed {
             one.condition = one.failed_condition();
         }
+        if one.condition == Condition::Stopped && self.is_missed(one) {
+            one.condition = Condition::Failing;
+        }
         if one.condition == Condition::Held && one.removed.is_empty() {
             // Its container is not known, and may be on a host that cannot report it.
             culprit = silent.first().map(|host| (Kind::Host, host.clone()));
@@ -324,6 +328,15 @@ impl<'a> Verdict<'a> {
             severity,
             ..Finding::of(kind, &subject)
         });
+    }
+
+    /// Whether the start of the route's container has failed, and clients keep coming. Without them, it may be an experiment.
+    fn is_missed(&self, route: &RouteVerdict<'a>) -> bool {
+        let mut all = self.keys.traffic.routes.iter();
+        route.outages.iter().any(|(_, outage)| outage.is_suspect)
+            && all.any(|traffic| {
+                has_failing_clients(traffic) && traffic.route == route.route.to_string()
+            })
     }
 
     /// The steps for the containers that claim a route and do not work.

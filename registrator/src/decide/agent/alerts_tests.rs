@@ -216,6 +216,19 @@ fn each_outage_and_each_harmless_action_has_its_severity() {
 }
 
 #[test]
+fn jobs_that_have_listened_share_one_note() {
+    let mut world = World::new(false);
+    for number in 0..5 {
+        for word in ["run", "exit=0"] {
+            world.play(&format!("published-{number}"), word);
+        }
+    }
+    let findings = world.findings();
+    assert_eq!(findings.len(), 1, "{findings:?}");
+    assert_eq!(findings[0].subject, "n/published-4");
+}
+
+#[test]
 fn a_wrong_row_fails() {
     for row in [
         "site | run | warning",

@@ -70,6 +70,8 @@ pub(super) struct Down {
     pub(super) since_ms: Option<u64>,
     /// Whether the container is a job that has finished successfully.
     pub(super) is_finished: bool,
+    /// Whether the container has exited with another status than 0.
+    has_error: bool,
     /// The engine's time at which it removed a container that had failed some time before.
     pub(super) dismissed_nanos: Option<i64>,
     /// `None` if the container was already removed when the agent started.
@@ -257,6 +259,7 @@ impl Expectation {
             let is_finished = self.is_job_done(status);
             let down = self.down.get_or_insert_default();
             (down.reason, down.is_finished) = (stopped_with(status), is_finished);
+            down.has_error = status != 0;
         }
     }
 
@@ -313,8 +316,9 @@ impl Expectation {
             .clone()
             .filter(|_| !self.evidence.is_stopped())
             .unwrap_or(reason);
-        self.set_down(now, ContainerState::Exited, &reason)
-            .is_finished = is_finished;
+        let down = self.set_down(now, ContainerState::Exited, &reason);
+        down.is_finished = is_finished;
+        down.has_error = exit.is_some_and(|exit| exit.status != 0);
     }
 
     pub(super) fn removed(&mut self, now: Now) {
@@ -381,10 +385,19 @@ impl Expectation {
     pub(super) fn outage(&self) -> Option<Outage> {
         let (down, ending) = self.down.as_ref().zip(self.ending())?;
         let has_routes = !matches!(ending, Ending::Finished | Ending::Unknown);
+        let is_by_itself = down.state == ContainerState::Exited
+            && !self.evidence.is_stopped()
+            && !self.saved.is_drained;
+        let is_suspect = match ending {
+            Ending::Stopped => down.has_error && self.kind == Kind::Service,
+            Ending::Finished => self.kind == Kind::ServiceOrJob && !self.saved.ports.is_empty(),
+            _ => false,
+        };
         Some(Outage {
+            is_suspect: is_by_itself && is_suspect,
             reason: match (down.state, ending) {
                 (ContainerState::Gone, Ending::Failed) => {
-                    format!("{}, and was removed automatically", down.reason)
+                    format!("{}, and was removed", down.reason)
                 }
                 (ContainerState::Gone, _) => "was removed".to_owned(),
                 _ => down.reason.clone(),
