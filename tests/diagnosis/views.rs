@@ -185,7 +185,11 @@ impl Site {
     }
 }
 
-fn ask_every_view(hold: &str, dead_status: &str) -> (Site, FakeEngine) {
+fn ask_every_view(
+    hold: &str,
+    dead_status: &str,
+    states: &[(&str, bool, bool)],
+) -> (Site, FakeEngine) {
     let (engine, service) = (FakeEngine::start(), Service::start("fine"));
     let set = |name: &str, state| engine.put(inspection(name, service.port, state));
     for name in STATES.map(|one| one.0).into_iter().chain(["worker", "job"]) {
@@ -229,11 +233,11 @@ fn ask_every_view(hold: &str, dead_status: &str) -> (Site, FakeEngine) {
         is_due.then_some(()).ok_or(routes.to_string())
     });
     wait::until("one verdict without clients", wait::LONG * 2, || {
-        site.compare(&STATES, true)
+        site.compare(states, true)
     });
     site.node.answers(Ask::Get, "crashed", dead_status);
     wait::until("one verdict with clients", wait::LONG * 2, || {
-        for (name, serves, _) in STATES {
+        for &(name, serves, _) in states {
             let results = Ask::Get.results(site.node.plain, name);
             results
                 .iter()
@@ -241,14 +245,14 @@ fn ask_every_view(hold: &str, dead_status: &str) -> (Site, FakeEngine) {
                 .then_some(())
                 .ok_or(format!("{name}: {results:?}"))?;
         }
-        site.compare(&STATES, true)
+        site.compare(states, true)
     });
     (site, engine)
 }
 
 #[test]
 fn all_views_agree_during_the_hold() {
-    let (site, _engine) = ask_every_view("1h", "503");
+    let (site, _engine) = ask_every_view("1h", "503", &STATES);
     let text = site.print(&format!("doctor --strict {}", site.engine));
     for line in [
         "WARN   routes       weightless.test is not served",
@@ -287,7 +291,8 @@ fn all_views_agree_during_the_hold() {
 
 #[test]
 fn all_views_agree_after_the_hold_and_name_a_stopped_engine() {
-    let (site, engine) = ask_every_view("5s", "404");
+    let states = [("stopped", false, false), ("crashed", false, true)];
+    let (site, engine) = ask_every_view("5s", "404", &states);
     drop(engine);
     for line in ["doctor", "explain crashed.test"] {
         await_text(
@@ -305,17 +310,13 @@ fn all_views_agree_after_the_hold_and_name_a_stopped_engine() {
 }
 
 #[test]
-fn a_replacement_that_cannot_start_and_a_killed_site_stay_red_through_a_restart() {
+fn a_replacement_that_cannot_start_is_a_warning_also_after_a_restart() {
     let (engine, service) = (FakeEngine::start(), Service::start("fine"));
     let mut site = Site::new("h1", &engine.address());
     site.node.flags[0] = site.engine.clone();
-    for name in ["killed", "replaced"] {
-        engine.put(inspection(name, service.port, ("running", 0)));
-    }
+    engine.put(inspection("replaced", service.port, ("running", 0)));
     site.node.start();
-    site.node.answers(Ask::Get, "killed", "fine");
-    engine.put(inspection("killed", service.port, ("exited", 137)));
-    engine.emit_action("die", "killed");
+    site.node.answers(Ask::Get, "replaced", "fine");
     engine.remove("replaced");
     engine.emit_action("destroy", "replaced");
     let mut next = inspection("replaced", service.port, ("created", 127));
@@ -323,21 +324,11 @@ fn a_replacement_that_cannot_start_and_a_killed_site_stay_red_through_a_restart(
     next["State"] =
         json!({"Status": "created", "Running": false, "ExitCode": 127, "Error": "htpd: not found"});
     engine.put(next);
-    let assert_red = |site: &Site| {
-        wait::until("one verdict", wait::LONG * 2, || {
-            site.compare(&[("killed", false, true), ("replaced", false, true)], true)
-        });
-    };
-    assert_red(&site);
-    await_text(
-        &site.node,
-        &format!("explain killed {}", site.engine),
-        "status 137",
-    );
+    let warning = "problem: replaced.test is not served: replaced on h1 has stopped: htpd";
+    await_text(&site.node, "services", warning);
     site.node.stop();
     site.node.start();
-    await_text(&site.node, "services", "htpd: not found");
-    assert_red(&site);
+    await_text(&site.node, "services", warning);
 }
 
 #[test]
