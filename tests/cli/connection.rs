@@ -230,6 +230,28 @@ fn flags_and_a_program_s_own_variables_win_over_the_shared_ones() {
 }
 
 #[test]
+fn a_certificate_for_another_name_gets_a_hint() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut authority = Authority::new(folder.path(), "ca");
+    authority.issue_for("store", &["*.peers"], -3600..3600);
+    let url = format!("https://127.0.0.1:{}", port::free());
+    let muster = |line: &str| {
+        let mut command = Command::new(MUSTER);
+        command.args(line.split(' ')).current_dir(folder.path());
+        command
+    };
+    let line = format!(
+        "store --data-dir data --listen-client-urls {url} --advertise-client-urls {url} --cert-file store.pem --key-file store-key.pem"
+    );
+    let mut store = Process::spawn("muster store", &mut muster(&line));
+    store.wait_line("ready to serve", wait::LONG);
+    let output = muster(&format!("ctl --endpoints {url} --cacert ca.pem get k")).output();
+    let error = String::from_utf8(output.expect("muster runs").stderr).expect("text");
+    assert!(error.contains("not valid for name"), "{error}");
+    assert!(error.contains("two or more labels"), "{error}");
+}
+
+#[test]
 fn an_endpoint_without_a_scheme_uses_tls_when_it_is_asked_for() {
     let fixture = Fixture::start();
     let bare = fixture.values[0].trim_start_matches("https://");

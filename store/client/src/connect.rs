@@ -342,7 +342,7 @@ pub enum ConnectError {
     },
 }
 
-/// A hint for an error about the dates or the format of a certificate.
+/// A hint for an error about the dates, the names or the format of a certificate.
 #[must_use]
 pub fn certificate_hint(reason: &str) -> Option<&'static str> {
     match TlsProblem::of(reason)? {
@@ -357,6 +357,9 @@ pub fn certificate_hint(reason: &str) -> Option<&'static str> {
         ),
         TlsProblem::Version1 => Some(
             "the certificate is X.509 version 1: issue it again with an extension, as with `openssl x509 -req -extfile FILE`",
+        ),
+        TlsProblem::OtherName => Some(
+            "use a name that the store's certificate lists; a wildcard counts only before two or more labels, as in *.example.com",
         ),
         TlsProblem::UnknownIssuer | TlsProblem::CertificateRequired => None,
     }

@@ -64,6 +64,8 @@ pub enum TlsProblem {
     OwnExpired,
     /// A certificate without extensions, which rustls does not accept.
     Version1,
+    /// The certificate does not list the endpoint's name. Go also accepts a wildcard before a single label; rustls does not.
+    OtherName,
     UnknownIssuer,
     CertificateRequired,
 }
@@ -76,6 +78,7 @@ impl TlsProblem {
             ("CertificateRequired", Self::CertificateRequired),
             ("CertificateExpired", Self::OwnExpired),
             ("UnsupportedCertVersion", Self::Version1),
+            ("not valid for name", Self::OtherName),
             (VALIDITY_ERRORS[0], Self::NotValidYet),
             (VALIDITY_ERRORS[1], Self::Expired),
         ];
