@@ -12,7 +12,7 @@ type Group = (&'static str, &'static str, &'static str);
 const CONNECTION: Group = (
     "Store",
     "endpoints user",
-    "password cacert cert key scheme srv-* startup-timeout",
+    "password* cacert cert key scheme srv-* startup-timeout",
 );
 
 const CONFD: &[Group] = &[

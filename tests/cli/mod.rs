@@ -6,6 +6,7 @@ mod conventions;
 mod doctor;
 mod manual;
 mod overview;
+mod password_file;
 mod reference;
 mod small_host;
 mod terminal;

@@ -444,6 +444,16 @@ impl Args {
         let backend = backend.as_deref().unwrap_or("store");
         access::reject_unknown(backend)?;
         self.access.reject_inapplicable(backend)?;
+        if self.connection.password_file.is_some()
+            && !["store", "etcd", "etcdv3"].contains(&backend)
+        {
+            let hint = "the flag belongs to --backend store or etcd; use CONFD_PASSWORD";
+            return Err(access::fault(
+                backend,
+                "--password-file does not apply",
+                hint,
+            ));
+        }
         if !self.as_original {
             self.access.reject_other_backend_flags(backend)?;
         }

@@ -36,10 +36,11 @@ const FAILED: u8 = 1;
 const EXIT_WOULD_CHANGE: u8 = 2;
 
 /// Ids of the flags that apply to every verb.
-const COMMON_FLAGS: [&str; 10] = [
+const COMMON_FLAGS: [&str; 11] = [
     "endpoints",
     "user",
     "password",
+    "password_file",
     "cacert",
     "cert",
     "key",

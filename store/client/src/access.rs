@@ -21,6 +21,9 @@ pub struct ConnectionArgs {
     /// Password of that user [default: $MUSTER_PASSWORD]
     #[arg(long, value_name = "PASSWORD", env = password_of_any_user(), hide_env_values = true)]
     pub password: Option<String>,
+    /// File with that password, read at each login [default: $MUSTER_PASSWORD_FILE]
+    #[arg(long, value_name = "FILE")]
+    pub password_file: Option<PathBuf>,
     /// CA certificates to verify the store with (PEM) [default: $MUSTER_TLS_CACERT, else the system's]
     #[arg(long, value_name = "FILE")]
     pub cacert: Option<PathBuf>,
@@ -42,6 +45,7 @@ pub struct Variables {
     pub endpoints: Option<String>,
     user: Option<String>,
     password: Option<String>,
+    password_file: Option<PathBuf>,
     cacert: Option<PathBuf>,
     cert: Option<PathBuf>,
     key: Option<PathBuf>,
@@ -61,6 +65,7 @@ impl Variables {
             endpoints: text("MUSTER_ENDPOINTS").or_else(granted),
             user: text("MUSTER_USER"),
             password: text("MUSTER_PASSWORD"),
+            password_file: variable("MUSTER_PASSWORD_FILE").map(PathBuf::from),
             cacert: variable("MUSTER_TLS_CACERT").map(PathBuf::from),
             cert: variable("MUSTER_TLS_CERT").map(PathBuf::from),
             key: variable("MUSTER_TLS_KEY").map(PathBuf::from),
@@ -130,6 +135,8 @@ fn password_of_any_user() -> Option<&'static str> {
 pub enum AccessError {
     #[error("--user {0}: expected NAME:PASSWORD, or a separate --password")]
     NoPassword(String),
+    #[error("--password-file is given without --user")]
+    NoUser,
     #[error("--cert and --key must be given together")]
     HalfIdentity,
     #[error("read {}: {source}", path.display())]
@@ -144,7 +151,7 @@ impl AccessError {
     pub fn hint(&self) -> Option<String> {
         let hint = match self {
             Self::Read { .. } => "check the path and that this user may read it",
-            Self::NoPassword(_) | Self::HalfIdentity => {
+            Self::NoPassword(_) | Self::NoUser | Self::HalfIdentity => {
                 "add the missing flag or its MUSTER_… variable; see --help"
             }
         };
@@ -154,7 +161,7 @@ impl AccessError {
 
 impl ConnectionArgs {
     /// Fills the unset flags from the shared variables. A password is never lent to another user than `MUSTER_USER`,
-    /// and certificate and key are taken only together.
+    /// `MUSTER_PASSWORD_FILE` is the last source of a password, and certificate and key are taken only together.
     #[must_use]
     pub fn with_variables(mut self) -> Self {
         let shared = std::mem::take(&mut self.variables);
@@ -163,6 +170,9 @@ impl ConnectionArgs {
         self.user = self.user.or(shared.user);
         if is_shared_user && self.user.as_ref().is_some_and(|user| !user.contains(':')) {
             self.password = self.password.or(shared.password);
+            if self.password.as_ref().is_none_or(String::is_empty) {
+                self.password_file = self.password_file.or(shared.password_file);
+            }
         }
         self.cacert = self.cacert.or(shared.cacert);
         if self.cert.is_none() && self.key.is_none() {
@@ -203,10 +213,13 @@ impl ConnectionArgs {
         Endpoint::parse_list(self.endpoint_list().as_deref().unwrap_or(ENDPOINTS_DEFAULT))
     }
 
-    /// Validates the settings and reads the TLS files.
+    /// Validates the settings and reads the TLS files. An agent starts without its password file, as it does without its store.
     pub fn load(self, endpoints: Vec<Endpoint>) -> Result<Options, AccessError> {
         let mut options = Options::new(endpoints);
-        if let Some(user) = self.user {
+        if self.password_file.is_some() {
+            options.user = Some((self.user.ok_or(AccessError::NoUser)?, String::new()));
+            options.password_file = self.password_file;
+        } else if let Some(user) = self.user {
             let login = login(&user, self.password.as_deref());
             options.user = Some(login.ok_or(AccessError::NoPassword(user))?);
         }

@@ -12,6 +12,7 @@ use store_proto::error::EtcdError;
 use crate::endpoint::Endpoint;
 use crate::failure::{self, Class, TlsProblem};
 use crate::majority;
+use crate::password::{self, PasswordError};
 
 /// How to reach the store.
 #[derive(Clone)]
@@ -20,6 +21,8 @@ pub struct Options {
     pub endpoints: Vec<Endpoint>,
     /// User name and password, when the store asks for them.
     pub user: Option<(String, String)>,
+    /// Replaces the password of [`Options::user`], see [`Options::login`].
+    pub password_file: Option<PathBuf>,
     /// TLS material, for `https` endpoints.
     pub tls: Option<Tls>,
     /// How long one member may take to accept a connection and to answer its first read.
@@ -106,6 +109,7 @@ impl Options {
         Self {
             endpoints,
             user: None,
+            password_file: None,
             tls: None,
             connect_timeout: CONNECT_TIMEOUT_DEFAULT,
             ping_interval: PING_INTERVAL,
@@ -113,6 +117,14 @@ impl Options {
             request_timeout: REQUEST_TIMEOUT,
             token: None,
             trust_all: false,
+        }
+    }
+
+    /// The name and password for the next login. Reads the password file, if there is one.
+    pub fn login(&self) -> Result<Option<(String, String)>, PasswordError> {
+        match (&self.user, &self.password_file) {
+            (Some((name, _)), Some(path)) => Ok(Some((name.clone(), password::read(path)?))),
+            (user, _) => Ok(user.clone()),
         }
     }
 }
@@ -178,6 +190,7 @@ impl Connector {
     /// # Errors
     /// If all failed: the lack of a majority, else the first refusal, else the error of the last member tried.
     pub async fn connect(&mut self) -> Result<Connection, ConnectError> {
+        let login = self.options.login()?;
         let count = self.options.endpoints.len();
         let mut last = None::<ConnectError>;
         let factor = if std::mem::take(&mut self.is_patient) {
@@ -190,7 +203,7 @@ impl Connector {
         for offset in 0..count {
             let index = (self.next + offset) % count;
             match self
-                .try_endpoint(&self.options.endpoints[index], limit)
+                .try_endpoint(&self.options.endpoints[index], login.as_ref(), limit)
                 .await
             {
                 Ok(connection) => {
@@ -227,10 +240,11 @@ impl Connector {
     async fn try_endpoint(
         &self,
         endpoint: &Endpoint,
+        login: Option<&(String, String)>,
         limit: Duration,
     ) -> Result<Connection, ConnectError> {
         let connect = async {
-            let options = Some(self.client_options(endpoint));
+            let options = Some(self.client_options(endpoint, login));
             let mut client = if endpoint.is_file() {
                 let channel = tonic::transport::Endpoint::from_shared(endpoint.to_string())?
                     .keep_alive_timeout(self.options.ping_timeout)
@@ -245,7 +259,7 @@ impl Connector {
             };
             // etcd's own health check reads this key. A denial also proves that the member is up and accepts the login,
             // by password or by certificate.
-            let has_password = self.options.user.is_some();
+            let has_password = login.is_some();
             match client.get("health", None).await {
                 Ok(_) => Ok(client),
                 Err(error) if failure::is_denial(&error) => Ok(client),
@@ -269,7 +283,11 @@ impl Connector {
                     }
                     reason => reason,
                 },
-                class: failure::classify(&source),
+                class: if failure::is_refused_login(&source) {
+                    Class::Forbidden
+                } else {
+                    failure::classify(&source)
+                },
                 source: Box::new(source),
             }),
             Err(_) => Err(ConnectError::TimedOut {
@@ -280,7 +298,11 @@ impl Connector {
         }
     }
 
-    fn client_options(&self, endpoint: &Endpoint) -> ConnectOptions {
+    fn client_options(
+        &self,
+        endpoint: &Endpoint,
+        login: Option<&(String, String)>,
+    ) -> ConnectOptions {
         // No pings while idle: etcd counts them as abuse. Agents always hold a stream open.
         let mut options = ConnectOptions::new()
             .with_connect_timeout(self.options.connect_timeout)
@@ -289,7 +311,7 @@ impl Connector {
             // A member without a leader must fail requests instead of serving stale data forever.
             .with_require_leader(true)
             .with_auto_token_refresh(true);
-        if let Some((name, password)) = &self.options.user {
+        if let Some((name, password)) = login {
             options = options.with_user(name.clone(), password.clone());
         }
         if endpoint.is_tls() {
@@ -323,6 +345,8 @@ pub enum ConnectError {
     NoEndpoint,
     #[error("connect to the store: {0}")]
     NoMajority(String),
+    #[error(transparent)]
+    Password(#[from] PasswordError),
     /// The member rejected the request or closed the connection.
     #[error("connect to store {endpoint}: {reason}")]
     Failed {
@@ -382,6 +406,7 @@ impl ConnectError {
     pub fn class(&self) -> Class {
         match self {
             Self::Failed { class, .. } => *class,
+            Self::Password(_) => Class::Forbidden,
             Self::NoEndpoint | Self::NoMajority(_) | Self::TimedOut { .. } => Class::Unreachable,
         }
     }
@@ -390,6 +415,7 @@ impl ConnectError {
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::NoEndpoint => Some("set one with --endpoints http://host:2379".to_owned()),
+            Self::Password(error) => Some(error.hint().to_owned()),
             Self::NoMajority(_) => {
                 Some("start the members that `muster status` shows as away".to_owned())
             }

@@ -8,6 +8,7 @@ use crate::access::grant_hint;
 use crate::connect::certificate_hint;
 use crate::endpoint::Endpoint;
 use crate::failure::{HANG_UP, HANG_UP_HINT, TlsProblem};
+use crate::password::PasswordError;
 use crate::retry::FailureKind;
 
 /// The timeout message of etcd's clients.
@@ -100,6 +101,12 @@ impl Error {
     #[must_use]
     pub fn is(&self, error: EtcdError) -> bool {
         self.cause == Some(error)
+    }
+}
+
+impl From<PasswordError> for Error {
+    fn from(error: PasswordError) -> Self {
+        Self::new(Kind::Settings, error.to_string()).hint(error.hint())
     }
 }
 

@@ -26,6 +26,9 @@ pub enum Class {
 #[must_use]
 pub fn classify(error: &Error) -> Class {
     match error {
+        // The client renews its token with the password that it connected with. Only a new connection reads the password
+        // file again, and reports a password that is still wrong.
+        _ if is_refused_login(error) => Class::Unreachable,
         Error::GRpcStatus(status) => FailureKind::from_status(status).into(),
         Error::InvalidArgs(_) | Error::InvalidUri(_) | Error::Utf8Error(_) => Class::Refused,
         Error::LeaseKeepAliveError(text) if EtcdError::LeaseNotFound.matches(text) => {
@@ -85,6 +88,11 @@ impl TlsProblem {
         let found = texts.into_iter().find(|(text, _)| message.contains(text));
         found.map(|(_, problem)| problem)
     }
+}
+
+/// Whether the store has refused the name or the password.
+pub(crate) fn is_refused_login(error: &Error) -> bool {
+    matches!(error, Error::GRpcStatus(status) if EtcdError::AuthFailed.matches(status.message()))
 }
 
 /// Whether the store knows the caller, who lacks a permission.

@@ -24,6 +24,7 @@ mod login;
 pub mod majority;
 pub mod mirror;
 pub mod ops;
+pub mod password;
 pub mod retry;
 pub mod session;
 pub mod traffic;

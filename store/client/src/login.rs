@@ -15,10 +15,10 @@ use crate::error::{DEADLINE_EXCEEDED, Error, Kind};
 /// The login method, which is called without a token.
 pub(crate) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
 
-/// Credentials and the current token.
+/// The user and the current token.
 pub(crate) struct Login {
-    /// Name and password. `None` for an externally issued token, which cannot be renewed.
-    user: Option<(String, String)>,
+    /// The user's name. `None` for an externally issued token, which cannot be renewed.
+    user: Option<String>,
     /// `None` while authentication is off.
     token: Mutex<Option<HeaderValue>>,
 }
@@ -26,10 +26,9 @@ pub(crate) struct Login {
 impl std::fmt::Debug for Login {
     /// Never prints the password or the token.
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let name = self.user.as_ref().map(|(name, _)| name);
         formatter
             .debug_struct("Login")
-            .field("name", &name)
+            .field("name", &self.user)
             .finish_non_exhaustive()
     }
 }
@@ -49,8 +48,8 @@ impl Login {
                 token: Mutex::new(Some(token)),
             }));
         }
-        Ok(options.user.clone().map(|user| Self {
-            user: Some(user),
+        Ok(options.user.as_ref().map(|(name, _)| Self {
+            user: Some(name.clone()),
             token: Mutex::default(),
         }))
     }
@@ -77,7 +76,8 @@ impl Login {
 
     /// Logs in and stores the new token.
     pub(crate) async fn renew(&self, connection: &Connection) -> Result<(), Error> {
-        let Some((name, password)) = self.user.clone() else {
+        let login = connection.options().login()?;
+        let Some((name, password)) = login.filter(|_| self.may_renew()) else {
             return Ok(());
         };
         let request = AuthenticateRequest { name, password };

@@ -41,8 +41,13 @@ pub async fn to_endpoints(endpoints: &[String], globals: &Globals) -> Result<Con
     let mut options = options(endpoints, globals)?;
     options.token.clone_from(&globals.auth_jwt_token);
     if options.token.is_none() {
-        let user = globals.credentials()?;
-        options.user = user.map(|(name, password)| (name.to_owned(), password.to_owned()));
+        let flags = &globals.connection;
+        options.password_file.clone_from(&flags.password_file);
+        options.user = match &flags.password_file {
+            // Only the login reads the file, which may be a pipe.
+            Some(_) => flags.user.clone().map(|name| (name, String::new())),
+            None => globals.credentials()?,
+        };
     }
     Ok(Connection::open(&options).await?)
 }

@@ -5,8 +5,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, Args, Parser};
-use store_client::access::{ConnectionArgs, Variables};
+use store_client::access::{AccessError, ConnectionArgs, Variables};
 use store_client::channel::RESPONSE_BYTES_MAX;
+use store_client::error::Error;
+use store_client::password;
 use store_discovery::srv::{Domain, Role, SrvEndpoint};
 use syntax::duration::ParseDurationError;
 pub(crate) use syntax::flags::boolean as go_bool;
@@ -173,20 +175,30 @@ impl Globals {
     }
 
     /// Returns the user name and password, if a user is set. Fails if the password is missing.
-    pub fn credentials(&self) -> Result<Option<(&str, &str)>, Failure> {
-        match (&self.connection.user, &self.connection.password) {
-            (None, _) => Ok(None),
-            (Some(user), Some(password)) => Ok(Some((user, password))),
-            (Some(user), None) => user.split_once(':').map(Some).ok_or_else(|| {
+    pub fn credentials(&self) -> Result<Option<(String, String)>, Failure> {
+        let Some(user) = &self.connection.user else {
+            return Ok(None);
+        };
+        if let Some(path) = &self.connection.password_file {
+            let password = password::read(path).map_err(Error::from)?;
+            return Ok(Some((user.clone(), password)));
+        }
+        let (name, password) = match &self.connection.password {
+            Some(password) => (user.as_str(), password.as_str()),
+            None => user.split_once(':').ok_or_else(|| {
                 Failure::bad_arguments("the password is missing")
                     .hint("pass --password, or --user name:password")
-            }),
-        }
+            })?,
+        };
+        Ok(Some((name.to_owned(), password.to_owned())))
     }
 
     /// Prompts for a missing password if stdin is a terminal.
     pub(crate) fn ask_password(&mut self) -> Result<(), Failure> {
-        if self.credentials().is_err() && prompt::is_interactive() {
+        if self.connection.password_file.is_none()
+            && self.credentials().is_err()
+            && prompt::is_interactive()
+        {
             self.connection.password = Some(prompt::read_hidden("Password: ")?);
         }
         Ok(())
@@ -194,6 +206,9 @@ impl Globals {
 
     /// Rejects inconsistent flags.
     pub(crate) fn validate(&self) -> Result<(), Failure> {
+        if self.connection.password_file.is_some() && self.connection.user.is_none() {
+            return Err(Failure::bad_arguments(AccessError::NoUser.to_string()));
+        }
         match (&self.connection.cert, &self.connection.key) {
             (Some(_), None) => Err(Failure::bad_arguments("--cert is given without --key")),
             (None, Some(_)) => Err(Failure::bad_arguments("--key is given without --cert")),
@@ -272,6 +287,7 @@ fn as_in_etcdctl(flag: Arg) -> Arg {
         }
         "user" => flag.env("ETCDCTL_USER"),
         "password" => flag.env("ETCDCTL_PASSWORD"),
+        "password_file" => flag,
         "cacert" => flag.env("ETCDCTL_CACERT"),
         "cert" => flag.env("ETCDCTL_CERT"),
         "key" => flag.env("ETCDCTL_KEY"),

@@ -18,6 +18,8 @@ use agent::shutdown;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use store_client::access::{ConnectionArgs, Variables};
+use store_client::error::Error;
+use store_client::password;
 use store_utl::Exit;
 
 use self::client::Client;
@@ -186,7 +188,7 @@ async fn perform(cli: Cli) -> Result<(), Failure> {
         return Ok(backup.run()?);
     }
     let output = Output::parse(&cli.flags.output)?;
-    let client = Client::new(&cli.flags.with_variables()).await?;
+    let client = Client::new(&cli.flags.with_variables()?).await?;
     match cli.command {
         Command::Mk(write) => write.mk(&client, output).await,
         Command::Mkdir(write) => write.dir(&client, output, Some(false)).await,
@@ -226,7 +228,7 @@ async fn until_interrupted(work: impl Future<Output = Result<(), Failure>>) -> R
 
 impl Flags {
     /// Fills the unset flags from the variables of older releases, then from the `MUSTER_…` variables.
-    fn with_variables(self) -> Self {
+    fn with_variables(self) -> Result<Self, Failure> {
         let split = |list: &str| list.split(',').map(str::to_owned).collect();
         let of = |name| std::env::var(name).ok().filter(|list| !list.is_empty());
         let older = of("ETCDCTL_ENDPOINT").or_else(|| of("ETCDCTL_PEERS"));
@@ -237,13 +239,17 @@ impl Flags {
                 .unwrap_or_default(),
             user: self.username,
             password: None,
+            password_file: None,
             cacert: self.ca_file,
             cert: self.cert_file,
             key: self.key_file,
             variables: Variables::read(),
         };
-        let filled = given.with_variables();
-        Self {
+        let mut filled = given.with_variables();
+        if let Some(path) = &filled.password_file {
+            filled.password = Some(password::read(path).map_err(Error::from)?);
+        }
+        Ok(Self {
             endpoints: Some(split(
                 filled
                     .endpoint_list()
@@ -258,7 +264,7 @@ impl Flags {
             cert_file: filled.cert,
             key_file: filled.key,
             ..self
-        }
+        })
     }
 
     /// Returns `name:password`, prompting for the password if necessary.

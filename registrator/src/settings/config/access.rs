@@ -22,6 +22,13 @@ pub(super) fn store(args: &Args, registry: Option<&Location>) -> Result<Options,
     // The shared variables describe the store, so Consul and ZooKeeper must not receive its credentials.
     if matches!(registry, None | Some(Location::Etcd(_))) {
         flags = flags.with_variables();
+    } else if let Some(path) = &flags.password_file {
+        let expected = "supported with Consul or ZooKeeper";
+        return Err(invalid(
+            "password-file",
+            &path.display().to_string(),
+            expected,
+        ));
     }
     if flags.user.is_none() && flags.password.is_some() {
         return Err(invalid("password", "(hidden)", "allowed without --user"));

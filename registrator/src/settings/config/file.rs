@@ -48,6 +48,7 @@ options! {
     "endpoints" => endpoints in connection: Option<Text>,
     "user" => user in connection: Option<Text>,
     "password" => password in connection: Option<Text>,
+    "password-file" => password_file in connection: Option<PathBuf>,
     "cacert" => cacert in connection: Option<PathBuf>,
     "cert" => cert in connection: Option<PathBuf>,
     "key" => key in connection: Option<PathBuf>,

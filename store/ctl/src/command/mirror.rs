@@ -98,6 +98,7 @@ impl MakeMirror {
             .connection
             .password
             .clone_from(&self.dest_password);
+        dest_flags.connection.password_file = None;
         dest_flags.validate()?;
         dest_flags.ask_password()?;
         let mut copying = Copier {

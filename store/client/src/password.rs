@@ -1,0 +1,39 @@
+//! A password in a file, such as a mounted Kubernetes or Docker secret.
+//! Each login reads the file again, so a changed password needs no restart.
+
+use std::path::{Path, PathBuf};
+
+/// The errors never contain the file's content.
+#[derive(Debug, thiserror::Error)]
+pub enum PasswordError {
+    #[error("read the password file {}: {reason}", path.display())]
+    Read { path: PathBuf, reason: String },
+    #[error("the password file {} is empty", path.display())]
+    Empty { path: PathBuf },
+}
+
+impl PasswordError {
+    #[must_use]
+    pub fn hint(&self) -> &'static str {
+        match self {
+            Self::Read { .. } => {
+                "check --password-file or MUSTER_PASSWORD_FILE, and that this user may read the file"
+            }
+            Self::Empty { .. } => "write the password into the file",
+        }
+    }
+}
+
+/// Returns the file's text without its final line breaks. Spaces belong to the password.
+pub fn read(path: &Path) -> Result<String, PasswordError> {
+    let text = std::fs::read_to_string(path).map_err(|cause| PasswordError::Read {
+        path: path.to_owned(),
+        reason: cause.to_string(),
+    })?;
+    match text.trim_end_matches(['\r', '\n']) {
+        "" => Err(PasswordError::Empty {
+            path: path.to_owned(),
+        }),
+        password => Ok(password.to_owned()),
+    }
+}
