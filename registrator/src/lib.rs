@@ -22,5 +22,6 @@ pub use daemon::run::{Agent, StartError};
 pub use decide::status::Status;
 pub use observe::docker::query::{QueryError, query as query_engine};
 pub use observe::hung_proxy::is_hung as is_proxy_hung;
+pub use observe::probe::run_http as probe_http;
 pub use registry::survey;
 pub use settings::config::{Args, Config, ConfigError, SelectionArgs, StopPolicy};

@@ -132,6 +132,34 @@ fn the_program_s_short_help_fits_on_a_screen_and_names_every_command() {
 }
 
 #[test]
+fn the_short_help_of_service_register_fits_on_a_screen() {
+    let help = |flag: &str| {
+        let words = ["service", "register", flag].map(OsString::from);
+        let output = store_ctl::cmdline::read::<cli::ctl::Cli>(words);
+        output.map(drop).expect_err(flag).to_string()
+    };
+    let (short, long) = (help("-h"), help("--help"));
+    let rows = short.lines().map(|line| line.len().div_ceil(100).max(1));
+    assert!(rows.sum::<usize>() <= SCREEN_LINES, "{short}");
+    for text in ["--check-http", "--retry", "--endpoints", "Examples:"] {
+        assert!(short.contains(text), "{text}\n{short}");
+    }
+    for flag in ["--priority", "--prefix", "--password-file", "--cacert"] {
+        assert!(
+            !short.contains(flag) && long.contains(flag),
+            "{flag}\n{long}"
+        );
+    }
+}
+
+#[test]
+fn a_recipe_passes_help_flags_on_to_its_command() {
+    let line = "service register web --port 1 -- ./web -h --help";
+    let words = line.split(' ').map(OsString::from);
+    assert!(store_ctl::cmdline::read::<cli::ctl::Cli>(words).is_ok());
+}
+
+#[test]
 fn a_mistyped_word_gets_the_nearest_one() {
     for (line, nearest) in [
         ("rotues", "'routes'"),

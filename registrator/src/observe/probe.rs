@@ -12,11 +12,10 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::observe::docker::Engine;
-use crate::rules::check::{Check, Probe};
+use crate::rules::check::{Check, CheckSpec, Probe};
 
 /// Runs the probe with its timeout. The error is one line.
 pub(crate) async fn run(engine: &Engine, check: &Check) -> Result<(), String> {
-    let limit = Duration::from_millis(check.spec.timeout_ms);
     let response = async {
         match &check.spec.probe {
             Probe::Tcp => connect(check.address).await.map(drop),
@@ -28,6 +27,22 @@ pub(crate) async fn run(engine: &Engine, check: &Check) -> Result<(), String> {
             Probe::Script(command) => script(check.address, command).await,
         }
     };
+    within_timeout(&check.spec, response).await
+}
+
+/// Like the probe of a container's HTTP check, for an instance without an engine. `name` is a host name of its routes.
+pub async fn run_http(spec: &CheckSpec, at: SocketAddr, name: Option<&str>) -> Result<(), String> {
+    match &spec.probe {
+        Probe::Http { tls, path } => within_timeout(spec, get(at, *tls, name, path)).await,
+        other => Err(format!("a {} check is not an HTTP check", other.name())),
+    }
+}
+
+async fn within_timeout(
+    spec: &CheckSpec,
+    response: impl Future<Output = Result<(), String>>,
+) -> Result<(), String> {
+    let limit = Duration::from_millis(spec.timeout_ms);
     match timeout(limit, response).await {
         Ok(response) => response,
         Err(_) => Err(format!("no answer within {limit:?}")),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use catalog::record::State;
+use catalog::route::{ANY_HOST, Route};
 
 use crate::rules::secrets::contains_credentials;
 
@@ -42,6 +43,15 @@ impl Check {
     pub fn matches_key(&self, key: &str) -> bool {
         is_key_of(key, &self.instance, &self.id)
     }
+}
+
+/// Chooses [`Check::host`] among an instance's routes. Prefers a route without a redirect, then one without a wildcard.
+#[must_use]
+pub fn host_of(routes: &[Route]) -> Option<String> {
+    let named = routes.iter().filter(|route| route.host != ANY_HOST);
+    let route =
+        named.min_by_key(|route| (route.options.redirect.is_some(), route.host.contains('*')));
+    route.map(|route| route.host.replace('*', "any"))
 }
 
 /// Whether a registry key belongs to the record with this instance name and id.

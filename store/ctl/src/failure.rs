@@ -16,6 +16,8 @@ pub struct Failure {
     /// The store's error, if it is a known one.
     cause: Option<EtcdError>,
     is_hang_up: bool,
+    /// The user lacks a permission.
+    is_forbidden: bool,
     /// See [`Error::unanswered`].
     unanswered: Option<Box<agent::Failure>>,
 }
@@ -84,6 +86,14 @@ impl Failure {
         self.is_hang_up
     }
 
+    /// Whether the settings, the login or the permissions are wrong, so that waiting for the store would not help.
+    pub fn is_refusal(&self) -> bool {
+        self.is_forbidden
+            || self.is(EtcdError::AuthFailed)
+            || self.is(EtcdError::UserEmpty)
+            || self.report.status == Exit::BadArguments.status()
+    }
+
     pub fn is(&self, error: EtcdError) -> bool {
         self.cause == Some(error)
     }
@@ -139,6 +149,7 @@ impl From<agent::Failure> for Failure {
             is_transient: false,
             cause: None,
             is_hang_up: false,
+            is_forbidden: false,
             unanswered: None,
         }
     }
@@ -160,6 +171,7 @@ impl From<Error> for Failure {
             is_transient: error.kind == Kind::Transient,
             cause: error.cause,
             is_hang_up: error.is_hang_up,
+            is_forbidden: error.kind == Kind::Forbidden,
             unanswered: error.unanswered,
         }
     }

@@ -1,7 +1,11 @@
 //! Services that scripts offer, and choosing among them.
 
 use std::collections::BTreeMap;
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU16;
+use std::sync::atomic::Ordering::SeqCst;
 
 use end_to_end::agents::Agent;
 use end_to_end::confdir::Confdir;
@@ -9,7 +13,7 @@ use end_to_end::process::Signal;
 use end_to_end::wait;
 use serde_json::Value;
 
-use super::{Fixture, LONG_TTL, SHORT_TTL, WHILE_HELD, assert_succeeds, on_both};
+use super::{Fixture, LONG_TIMEOUT, LONG_TTL, SHORT_TTL, WHILE_HELD, assert_succeeds, on_both};
 
 /// The arguments that register an instance of `web`.
 fn web<'a>(port: &'a str, ttl: &'a str, more: &[&'a str]) -> Vec<&'a str> {
@@ -151,10 +155,121 @@ fn an_instance_is_registered_when_its_port_is_open() {
             let leases = fixture.run(&["lease", "list"]);
             (leases.lines().count() > 1).then_some(()).ok_or(leases)
         });
+        let notice = format!("waiting for 127.0.0.1:{port} to accept connections");
+        late.wait_line(&notice, wait::LONG);
         assert_eq!(fixture.run(&["service", "list", "late"]), "");
         let _listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
         late.wait_line("/services/late/", wait::LONG);
+        assert_eq!(
+            late.lines().iter().filter(|line| **line == notice).count(),
+            1
+        );
         assert_succeeds(&mut late);
+    });
+}
+
+/// Answers `GET /health` with `status`, and any other request with 404. Returns its port.
+fn application(status: Arc<AtomicU16>) -> u16 {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = listener.local_addr().unwrap().port();
+    std::thread::spawn(move || {
+        for mut client in listener.incoming().flatten() {
+            let lines = BufReader::new(&client).lines().map_while(Result::ok);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let is_check = head
+                .first()
+                .is_some_and(|line| line.starts_with("GET /health "));
+            let status = if is_check { status.load(SeqCst) } else { 404 };
+            let _ = write!(client, "HTTP/1.1 {status} X\r\nContent-Length: 0\r\n\r\n");
+        }
+    });
+    port
+}
+
+#[test]
+fn an_instance_is_registered_only_while_its_check_passes() {
+    on_both(|fixture| {
+        let status = Arc::new(AtomicU16::new(503));
+        let port = application(Arc::clone(&status));
+        let line = format!(
+            "service register web --address 127.0.0.1 --port {port} --ttl {LONG_TTL} --check-http /health"
+        );
+        let mut checked = fixture.spawn(&line.split(' ').collect::<Vec<_>>());
+        checked.wait_line("to pass: GET /health: 503", wait::LONG);
+        assert_eq!(count(fixture), 0);
+        for _ in 0..2 {
+            status.store(200, SeqCst);
+            becomes(fixture, 1);
+            let listed = fixture.run(&["service", "list", "web", "-w", "json"]);
+            assert!(listed.contains(r#""source":"http""#), "{listed}");
+            status.store(500, SeqCst);
+            becomes(fixture, 0);
+            // The record was removed, and has not merely expired.
+            assert!(fixture.run(&["lease", "list"]).starts_with("found 0"));
+        }
+        let lines = checked.lines();
+        let failures = lines
+            .iter()
+            .filter(|line| line.contains("fails: GET /health: 500"));
+        assert_eq!(failures.count(), 2, "{lines:?}");
+        assert_succeeds(&mut checked);
+    });
+}
+
+#[test]
+fn the_stop_signal_deregisters_an_instance_whose_command_still_runs() {
+    on_both(|fixture| {
+        for signal in [Signal::TERM, Signal::INT] {
+            let done = fixture.file(&format!("done-{}", signal.as_raw()));
+            let script = format!(
+                "trap 'echo stopping' TERM INT; echo started; until [ -e {} ]; do sleep 0.05; done; exit 7",
+                done.display()
+            );
+            // The lease outlasts every wait of this test.
+            let mut stopping = fixture.spawn(&web("1", "600", &["--", "sh", "-c", &script]));
+            stopping.wait_line("started", wait::LONG);
+            becomes(fixture, 1);
+            stopping.signal(signal);
+            stopping.wait_line("stopping", wait::LONG);
+            becomes(fixture, 0);
+            assert_eq!(stopping.exited(), None);
+            std::fs::write(done, "").unwrap();
+            assert_eq!(stopping.wait_exit(wait::LONG).code(), Some(7));
+        }
+    });
+}
+
+#[test]
+fn with_retry_the_command_starts_without_the_store_and_is_registered_later() {
+    on_both(|fixture| {
+        fixture.store.kill();
+        let spawn = |port, more: &[&str]| {
+            fixture.spawn(&web(port, LONG_TTL, &[&["--retry"], more].concat()))
+        };
+        let mut patient = spawn("1", &["--", "sh", "-c", WHILE_HELD]);
+        let mut stopped = spawn("2", &[]);
+        patient.wait_line("waiting for the store", wait::LONG);
+        patient.wait_line("holding", wait::LONG);
+        stopped.wait_line("waiting for the store", wait::LONG);
+        assert_succeeds(&mut stopped);
+        fixture.store.restart();
+        becomes(fixture, 1);
+
+        // Waiting does not correct a password.
+        fixture.run(&["user", "add", "root:secret"]);
+        fixture.run(&["user", "grant-role", "root", "root"]);
+        fixture.run(&["auth", "enable"]);
+        let wrong = [
+            "--retry",
+            "--user=root:wrong",
+            LONG_TIMEOUT,
+            "--",
+            "echo",
+            "started",
+        ];
+        let (status, out, err) = fixture.outcome(&web("3", LONG_TTL, &wrong));
+        assert_eq!((status, out.as_str()), (2, ""), "{err}");
+        assert!(err.contains("authentication failed"), "{err}");
     });
 }
 
@@ -229,6 +344,19 @@ fn the_command_is_not_started_if_registration_fails() {
                 &["service", "register", "a", "--port", "1", "--meta", "x"],
                 128,
                 "Error: --meta \"x\" is not KEY=VALUE",
+            ),
+            (
+                &[
+                    "service",
+                    "register",
+                    "a",
+                    "--port",
+                    "1",
+                    "--check-http",
+                    "http://a/health",
+                ],
+                128,
+                "Error: --check-http \"http://a/health\" is not a path",
             ),
             (
                 &["service", "list", "-w", "table"],

@@ -1,6 +1,7 @@
 //! `service`: registers, lists, watches and resolves service instances. It writes the same records as the registrator
 //! does for containers, so templates and balancers treat both alike.
 
+mod check;
 mod granted;
 mod overridden;
 mod register;

@@ -291,14 +291,8 @@ impl Draft<'_> {
                 self.rules.service_checks.then_some(())?;
                 service_check::spec(&settings.attributes, &settings.check, warnings)
             })?;
-        let named = self
-            .routes
-            .iter()
-            .filter(|route| route.host != catalog::route::ANY_HOST);
-        let route =
-            named.min_by_key(|route| (route.options.redirect.is_some(), route.host.contains('*')));
         Some(Check {
-            host: route.map(|route| route.host.replace('*', "any")),
+            host: crate::rules::check::host_of(&self.routes),
             instance: record.instance.clone(),
             id: record.id.clone(),
             container: self.container.id.clone(),

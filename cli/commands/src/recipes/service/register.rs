@@ -1,18 +1,19 @@
 //! `service register`: registers an instance under a lease and keeps the lease alive. Registers again if the lease is
-//! lost, and deregisters when the command exits.
+//! lost, and deregisters while its check fails, at the stop signal, and when the command exits.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use agent::shutdown;
+use agent::shutdown::Shutdown;
 use catalog::instance::{LABEL_BYTES_MAX, instance, label};
 use catalog::layout::registrator_id;
 use catalog::reach::Network;
-use catalog::record::{PRIORITY_DEFAULT, Proto, Record, State, VERSION, WEIGHT_DEFAULT};
+use catalog::record::{Health, PRIORITY_DEFAULT, Proto, Record, State, VERSION, WEIGHT_DEFAULT};
 use catalog::route::Route;
 use catalog::timestamp;
 use clap::Args;
+use registrator::rules::check::CheckSpec;
 use store_client::link::{Link, Retry};
 use store_client::mirror::Follow;
 use store_client::ops;
@@ -24,22 +25,41 @@ use store_ctl::flags::Globals;
 use store_ctl::process::{host, print_line, validate_ttl};
 use store_proto::error::EtcdError;
 use tokio::net::{TcpStream, UdpSocket};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use transport::dial::Destination as Dial;
 
 use super::PrefixArgs;
+use super::check::{self, Check};
 use super::granted;
 use super::overridden::Overridden;
 use crate::recipes::instances::{Registry, host_port};
 
 /// 50 ms: detects the open port quickly without flooding the service's log.
 const PORT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// `--ready` says what it waits for after this time, so that a quick start prints nothing.
+const PORT_NOTICE_DELAY: Duration = Duration::from_secs(1);
 /// Delay before retrying a request that the store rejected.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
+/// Only `--help` lists these flags, so that `-h` fits on a screen.
+const RARE_FLAGS: [&str; 7] = ["udp", "id", "tag", "meta", "weight", "priority", "prefix"];
+
+const EXAMPLES: &str = "\
+Examples:
+  muster ctl service register web --port 8080 --ready -- ./web
+  muster ctl service register web --port 8080 --check-http /health --retry";
+
 /// `service register NAME --port PORT [-- COMMAND]`
 #[derive(Debug, Args)]
+#[command(
+    after_help = EXAMPLES,
+    mut_args(|flag| {
+        let is_rare = flag.get_long().is_some_and(|name| RARE_FLAGS.contains(&name));
+        flag.hide_short_help(is_rare)
+    })
+)]
 pub struct Register {
+    /// Name of the service
     name: String,
     /// Port of the instance
     #[arg(long)]
@@ -74,91 +94,174 @@ pub struct Register {
     /// Wait until the port accepts connections before registering
     #[arg(long, conflicts_with = "udp")]
     ready: bool,
+    /// Stay registered only while a GET of this path succeeds
+    #[arg(long, value_name = "PATH", conflicts_with = "udp")]
+    check_http: Option<String>,
+    /// Keep trying if the store does not answer at the start
+    #[arg(long)]
+    retry: bool,
     #[command(flatten)]
     prefix_args: PrefixArgs,
-    /// Command that provides the service; the instance is deregistered when it exits
+    /// Command that provides the service; the instance is deregistered when it stops
     #[arg(last = true)]
     command: Vec<std::ffi::OsString>,
+}
+
+/// What is known before the command starts.
+struct Start {
+    record: Record,
+    networks: Vec<Network>,
+    /// Whether the store is reached through a grant's socket.
+    is_granted: bool,
+    /// `None` if `--retry` found the store away.
+    connected: Option<(Link, Session)>,
 }
 
 impl Register {
     pub(super) async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
         validate_ttl(self.ttl)?;
-        let (registry, mut networks) = (Registry::new(&self.prefix_args.prefix), place::networks());
+        let spec = self.check_http.as_deref().map(check::spec).transpose()?;
+        // A container's first process ignores a stop signal that it does not handle, and `--retry` may wait for long.
+        let mut early = self.retry.then(Shutdown::listen).transpose()?;
+        let start = tokio::select! {
+            // Safe to cancel: nothing is registered yet, and an unused lease expires.
+            start = self.start(globals) => start?,
+            () = requested(early.as_mut()) => return Ok(()),
+        };
+        let mut shutdown = early.map_or_else(Shutdown::listen, Ok)?;
+        let (record, (link, mut session)) = (start.record, start.connected.unzip());
+        let registered = async {
+            let link = match link {
+                Some(link) => link,
+                None => wait_for_store(globals).await,
+            };
+            self.follow(&link, &record, start.networks, spec, json, &mut session)
+                .await
+        };
+        let job = Job {
+            args: &self.command,
+            variables: vec![
+                ("MUSTER_SERVICE", record.name.clone()),
+                ("MUSTER_INSTANCE", record.instance.clone()),
+                ("MUSTER_ADDRESS", host_port(&record)),
+            ],
+            ..Job::default()
+        };
+        // The job passes the stop signal on to the command. Without a command, it ends at once.
+        let mut running = std::pin::pin!(job.run(std::future::pending()));
+        let has_command = !self.command.is_empty();
+        // Safe to cancel: the record is attached to the session's lease, which is revoked next.
+        let ended = tokio::select! {
+            // The job comes first, so that it listens for signals before one can end this wait.
+            biased;
+            done = &mut running, if has_command => Some(done),
+            () = shutdown.requested() => None,
+            failed = Box::pin(registered) => Some(failed),
+            failure = granted::stranded(record.address), if start.is_granted && !has_command => Some(Err(failure)),
+        };
+        let done = async {
+            match ended {
+                Some(done) => done,
+                None => running.await,
+            }
+        };
+        tokio::join!(done, deregister(&mut session)).0
+    }
+
+    /// Builds the record and grants its lease, so that a service that cannot be registered is not started.
+    async fn start(&self, globals: &Globals) -> Result<Start, Failure> {
+        let networks = place::networks();
         let granted_on = granted::host(globals).await;
         let record = self
             .record(globals, &networks, granted_on.as_deref())
             .await?;
-        let (key, value) = registry.entry(&record)?;
-        let link = connect::link(globals).await?;
-        // Grant the lease first, so that a service that cannot be registered is not started.
-        let mut session = Some(Session::open(&link, self.ttl, Duration::ZERO).await?);
-        if let Some(active) = session.as_ref().filter(|_| granted_on.is_some()) {
-            // A grant judges both branches, so this asks for the permission and writes nothing.
-            link.txn(
-                Retry::Short,
-                ops::txn([], [], [ops::put(&key, value, active.lease())]),
-            )
-            .await?;
-        }
+        let (key, value) = Registry::new(&self.prefix_args.prefix).entry(&record)?;
+        let connected = async {
+            let link = connect::link(globals).await?;
+            let session = Session::open(&link, self.ttl, Duration::ZERO).await?;
+            if granted_on.is_some() {
+                // A grant evaluates both branches, so this asks for the permission and writes nothing.
+                let request = ops::txn([], [], [ops::put(&key, value, session.lease())]);
+                link.txn(Retry::Short, request).await?;
+            }
+            Ok::<_, Failure>((link, session))
+        };
+        let connected = match connected.await {
+            Err(failure) if self.retry && !failure.is_refusal() => {
+                eprintln!("waiting for the store: {}", failure.one_line());
+                None
+            }
+            connected => Some(connected?),
+        };
+        Ok(Start {
+            record,
+            networks,
+            is_granted: granted_on.is_some(),
+            connected,
+        })
+    }
+
+    /// Keeps the record in the store while the instance is ready. Returns only with an error. Safe to cancel.
+    async fn follow(
+        &self,
+        link: &Link,
+        record: &Record,
+        mut networks: Vec<Network>,
+        spec: Option<CheckSpec>,
+        json: bool,
+        session: &mut Option<Session>,
+    ) -> Result<(), Failure> {
+        let registry = Registry::new(&self.prefix_args.prefix);
+        let (key, _) = registry.entry(record)?;
         let announcement = if json {
             record.to_json()
         } else {
-            format!("{key}\n{}", host_port(&record))
+            format!("{key}\n{}", host_port(record))
         };
-        let registered = async {
-            if self.ready {
-                wait_for_port(SocketAddr::new(record.address, record.port)).await;
-            }
-            let mut announcement = Some(announcement.as_str());
-            let mut overridden = Overridden::start(&link, &record).await;
-            loop {
-                let origin = place::here(&record.node).origin(record.address, &networks);
-                let (_, value) = registry.entry(&overridden.apply(Record {
-                    origin,
-                    ..record.clone()
-                }))?;
-                let kept = keep_registered(
-                    (&key, &value),
-                    &mut announcement,
-                    &link,
-                    self.ttl,
-                    &mut session,
-                );
+        if self.ready {
+            wait_for_port(SocketAddr::new(record.address, record.port)).await;
+        }
+        let mut announcement = Some(announcement.as_str());
+        let mut check = spec.map(|spec| Check::start(spec, record));
+        let mut overridden = Overridden::start(link, record).await;
+        let mut health = None;
+        loop {
+            if let Some(check) = check.as_mut().filter(|_| health.is_none()) {
                 tokio::select! {
-                    // All arms are safe to cancel.
-                    failure = kept => return Err(failure),
-                    found = place::reconnected(&networks) => networks = found,
-                    () = overridden.changed(&record) => {}
+                    // Both are safe to cancel. A drain that begins meanwhile must apply to the first record.
+                    () = check.becomes(State::Up) => {}
+                    () = overridden.changed(record) => continue,
+                }
+                health = Some(Health {
+                    source: "http".to_owned(),
+                    since: now(),
+                    output_hash: None,
+                });
+            }
+            let origin = place::here(&record.node).origin(record.address, &networks);
+            let (_, value) = registry.entry(&overridden.apply(Record {
+                origin,
+                health: health.clone(),
+                ..record.clone()
+            }))?;
+            let kept = keep_registered((&key, &value), &mut announcement, link, self.ttl, session);
+            let check_failed = async {
+                match &mut check {
+                    Some(check) => check.becomes(State::Down).await,
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                // All arms are safe to cancel.
+                failure = kept => return Err(failure),
+                found = place::reconnected(&networks) => networks = found,
+                () = overridden.changed(record) => {}
+                () = check_failed => {
+                    health = None;
+                    deregister(session).await;
                 }
             }
-        };
-        let running = async {
-            if self.command.is_empty() {
-                shutdown::interrupted().await;
-                return Ok(());
-            }
-            let job = Job {
-                args: &self.command,
-                variables: vec![
-                    ("MUSTER_SERVICE", record.name.clone()),
-                    ("MUSTER_INSTANCE", record.instance.clone()),
-                    ("MUSTER_ADDRESS", host_port(&record)),
-                ],
-                ..Job::default()
-            };
-            job.run(std::future::pending()).await
-        };
-        // Safe to cancel: the record is attached to the session's lease, which is revoked next.
-        let done = tokio::select! {
-            done = running => done,
-            failed = registered => failed,
-            failure = granted::stranded(record.address), if granted_on.is_some() && self.command.is_empty() => Err(failure),
-        };
-        if let Some(session) = session {
-            session.close().await;
         }
-        done
     }
 
     async fn record(
@@ -185,7 +288,7 @@ impl Register {
             .or_else(|| granted_on.and_then(|_| of_container()))
         {
             Some(address) => address,
-            None => own_address(globals).await?,
+            None => own_address(globals, self.retry).await?,
         };
         if address.is_unspecified() || address.is_multicast() {
             let line = format!("clients cannot connect to address {address}");
@@ -323,6 +426,37 @@ async fn keep_registered(
     }
 }
 
+/// Revokes the lease, which deletes the record. If the store does not answer, the lease expires.
+async fn deregister(session: &mut Option<Session>) {
+    if let Some(session) = session.take() {
+        session.close().await;
+    }
+}
+
+/// Waits for the stop signal; forever without a listener.
+async fn requested(shutdown: Option<&mut Shutdown>) {
+    match shutdown {
+        Some(shutdown) => shutdown.requested().await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Connects to a store that was away at the start. Prints each new refusal, because the command may already run.
+async fn wait_for_store(globals: &Globals) -> Link {
+    let mut reported = None;
+    loop {
+        match connect::link(globals).await {
+            Ok(link) => return link,
+            Err(failure) if failure.is_refusal() && reported.as_ref() != Some(&failure) => {
+                eprintln!("register: {}; trying again", failure.one_line());
+                reported = Some(failure);
+            }
+            Err(_) => {}
+        }
+        sleep(RETRY_DELAY).await;
+    }
+}
+
 fn warn_retry(error: store_client::error::Error) {
     let failure = Failure::from(error);
     eprintln!("register: {}; trying again", failure.one_line());
@@ -333,13 +467,20 @@ async fn wait_for_port(mut at: SocketAddr) {
     if at.ip().is_unspecified() {
         at.set_ip(Ipv4Addr::LOCALHOST.into());
     }
-    while TcpStream::connect(at).await.is_err() {
-        sleep(PORT_POLL_INTERVAL).await;
+    let mut opened = std::pin::pin!(async {
+        while TcpStream::connect(at).await.is_err() {
+            sleep(PORT_POLL_INTERVAL).await;
+        }
+    });
+    if timeout(PORT_NOTICE_DELAY, &mut opened).await.is_err() {
+        eprintln!("waiting for {at} to accept connections");
+        opened.await;
     }
 }
 
 /// Returns the local address on the route to the store. Other clients of the store can most likely reach it.
-async fn own_address(globals: &Globals) -> Result<IpAddr, Failure> {
+/// With `retry`, waits until the store's name resolves: a store that is away may have no address.
+async fn own_address(globals: &Globals, retry: bool) -> Result<IpAddr, Failure> {
     let unknown = |reason: String| Failure::error(reason).hint("set --address");
     let endpoint = globals.endpoints.first().map_or("", String::as_str);
     let Dial::Host(name, port) = connect::target(endpoint, globals)?.0.destination().clone() else {
@@ -347,7 +488,7 @@ async fn own_address(globals: &Globals) -> Result<IpAddr, Failure> {
             "cannot determine this machine's address: the endpoint is a Unix socket".into(),
         ));
     };
-    let found = async {
+    let find = || async {
         let mut all = tokio::net::lookup_host((name.as_str(), port)).await?;
         let store = all.next().ok_or(std::io::ErrorKind::NotFound)?;
         let any: IpAddr = if store.is_ipv4() {
@@ -360,7 +501,14 @@ async fn own_address(globals: &Globals) -> Result<IpAddr, Failure> {
         socket.connect(store).await?;
         socket.local_addr()
     };
-    let found: std::io::Result<SocketAddr> = found.await;
+    let mut found: std::io::Result<SocketAddr> = find().await;
+    if let (true, Err(reason)) = (retry, &found) {
+        eprintln!("waiting for a route to the store at {name}: {reason}");
+    }
+    while retry && found.is_err() {
+        sleep(RETRY_DELAY).await;
+        found = find().await;
+    }
     let address = found.map_err(|reason| {
         unknown(format!(
             "cannot determine this machine's address on the route to {name}: {reason}"
