@@ -1,7 +1,7 @@
-# nginx with confd as a native sidecar (Kubernetes 1.29 or later). confd writes the first configuration before nginx
-# starts, and stops after it. They share a folder and a PID namespace, and confd reloads nginx and verifies the result.
-# The upstream is the service `web` under /services. Kubernetes does not register pods there: use a registrator on
-# Docker hosts, `muster ctl service register`, or write the records yourself.
+# nginx with confd as a native sidecar (Kubernetes 1.30 or later). An init container writes the first configuration, and
+# the sidecar keeps it current. The sidecar shares a folder and a PID namespace with nginx, reloads it and verifies the result.
+# The upstream is the service `web` under /services, which the pods of register.yaml or a registrator on a Docker host register.
+# See docs/guides/kubernetes.md.
 apiVersion: v1
 kind: ConfigMap
 metadata:
@@ -54,6 +54,25 @@ data:
         }
     }
 ---
+apiVersion: v1
+kind: Service
+metadata:
+  name: front
+  labels: {app.kubernetes.io/name: front}
+spec:
+  selector: {app.kubernetes.io/name: front}
+  ports:
+    - {name: http, port: 80, targetPort: http}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: front
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: front}
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -61,6 +80,8 @@ metadata:
   labels: {app.kubernetes.io/name: front}
 spec:
   replicas: 2
+  strategy:
+    rollingUpdate: {maxUnavailable: 0}
   selector:
     matchLabels: {app.kubernetes.io/name: front}
   template:
@@ -79,37 +100,45 @@ spec:
         fsGroup: 65532
         seccompProfile: {type: RuntimeDefault}
       initContainers:
-        - name: confd
+        # nginx starts once this container has written the first configuration.
+        - name: first-render
           image: muster:latest
           imagePullPolicy: IfNotPresent
-          restartPolicy: Always
-          args:
-            - confd
-            - --endpoints=http://muster-store:2379
-            - --confdir=/etc/confd
-            - --state-dir=/config/state
-            - --listen=0.0.0.0:9102
-          ports:
-            - {name: status, containerPort: 9102}
-          # nginx starts once the first configuration is written.
-          startupProbe:
-            httpGet: {path: /readyz, port: status}
-            periodSeconds: 1
-            failureThreshold: 120
-          livenessProbe:
-            httpGet: {path: /livez, port: status}
-            periodSeconds: 10
-          resources:
+          args: [confd, --onetime, --confdir=/etc/confd, --state-dir=/config/state]
+          env: &store
+            - {name: MUSTER_ENDPOINTS, value: "http://muster-store:2379"}
+            # Without this Secret, confd does not log in.
+            - name: MUSTER_USER
+              valueFrom: {secretKeyRef: {name: muster-confd, key: username, optional: true}}
+            - {name: MUSTER_PASSWORD_FILE, value: /etc/login/password}
+          resources: &small
             requests: {cpu: 10m, memory: 32Mi}
             limits: {memory: 256Mi}
           securityContext: &locked
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: {drop: [ALL]}
-          volumeMounts:
-            # Mount the whole ConfigMap: subPath mounts do not receive updates.
+          volumeMounts: &mounts
+            # Mount the whole ConfigMap and the whole Secret: subPath mounts do not receive updates.
             - {name: confd, mountPath: /etc/confd}
+            - {name: login, mountPath: /etc/login}
             - {name: config, mountPath: /config}
+        - name: confd
+          image: muster:latest
+          imagePullPolicy: IfNotPresent
+          restartPolicy: Always
+          args: [confd, --confdir=/etc/confd, --state-dir=/config/state, "--listen=0.0.0.0:9102"]
+          env: *store
+          ports:
+            - {name: status, containerPort: 9102}
+          # No startup or readiness probe: either would take a working nginx out of its Service while the store is away.
+          livenessProbe:
+            httpGet: {path: /livez, port: status}
+            periodSeconds: 10
+            timeoutSeconds: 5
+          resources: *small
+          securityContext: *locked
+          volumeMounts: *mounts
       containers:
         - name: nginx
           image: nginx:stable
@@ -118,9 +147,10 @@ spec:
             - {name: http, containerPort: 8080}
           readinessProbe:
             tcpSocket: {port: http}
+            periodSeconds: 2
           # Requests still arrive briefly after the pod is removed from its Service.
           lifecycle:
-            preStop: {exec: {command: [sleep, "5"]}}
+            preStop: {sleep: {seconds: 5}}
           resources:
             requests: {cpu: 50m, memory: 32Mi}
             limits: {memory: 256Mi}
@@ -135,6 +165,8 @@ spec:
             items:
               - {key: nginx.yaml, path: conf.d/nginx.yaml}
               - {key: nginx.conf.tera, path: templates/nginx.conf.tera}
+        - name: login
+          secret: {secretName: muster-confd, optional: true}
         - name: config
           emptyDir: {}
         - name: tmp

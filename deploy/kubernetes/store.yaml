@@ -1,16 +1,6 @@
-# Three members of the store. `kubectl apply -f store.yaml`; clients find it at http://muster-store:2379.
+# Three members of the store, on three nodes (Kubernetes 1.30 or later). Clients find it at http://muster-store:2379.
 # Each member has its own volume and a stable name. The disruption budget allows one member to be down.
-#
-# Once all three are ready, mark the cluster as existing. This does not affect members with data, and allows a member
-# that lost its volume to be replaced:
-#
-#   kubectl set env statefulset/muster-store ETCD_INITIAL_CLUSTER_STATE=existing
-#
-#   kubectl exec muster-store-0 -- muster ctl member list                     find the id of muster-store-2
-#   kubectl exec muster-store-0 -- muster ctl member remove ID
-#   kubectl exec muster-store-0 -- muster ctl member add muster-store-2 \
-#     --peer-urls=http://muster-store-2.muster-store-peers:2380
-#   kubectl delete pod muster-store-2                                         it restarts empty and catches up
+# docs/guides/kubernetes.md shows how to start the store, add users, and replace a member that has lost its volume.
 apiVersion: v1
 kind: Service
 metadata:
@@ -55,6 +45,8 @@ spec:
   replicas: 3
   # All at once: the first members need each other to become ready.
   podManagementPolicy: Parallel
+  # A rolling update gives each member time to receive clients again, before it stops the next.
+  minReadySeconds: 5
   selector:
     matchLabels: {app.kubernetes.io/name: muster-store}
   template:
@@ -94,7 +86,9 @@ spec:
             - --initial-cluster=muster-store-0=http://muster-store-0.muster-store-peers:2380,muster-store-1=http://muster-store-1.muster-store-peers:2380,muster-store-2=http://muster-store-2.muster-store-peers:2380
             - --initial-cluster-token=muster-store
           env:
-            - {name: ETCD_INITIAL_CLUSTER_STATE, value: new}
+            # The ConfigMap exists only while a member is replaced. It is not in this file, so `kubectl apply` cannot reset it.
+            - name: ETCD_INITIAL_CLUSTER_STATE
+              valueFrom: {configMapKeyRef: {name: muster-store-join, key: state, optional: true}}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
           ports:
@@ -112,8 +106,11 @@ spec:
             failureThreshold: 6
           readinessProbe:
             httpGet: {path: /readyz, port: client}
-            periodSeconds: 5
+            periodSeconds: 2
             timeoutSeconds: 5
+          # Requests still arrive briefly after the pod is removed from its Service.
+          lifecycle:
+            preStop: {sleep: {seconds: 5}}
           resources:
             requests: {cpu: 100m, memory: 128Mi}
             limits: {memory: 4Gi}

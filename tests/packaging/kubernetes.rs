@@ -1,5 +1,5 @@
-//! The manifests fit Kubernetes' own schemas, and the pods that they describe work: containers of this machine's engine run as a
-//! node would run them, by the same commands, as the same user, on the same read-only file systems.
+//! The manifests fit the schemas of the oldest Kubernetes that they support, and the sidecar's resource protects nginx.
+//! `tests/kubernetes/` runs the manifests on a real cluster.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -7,17 +7,15 @@ use std::process::{Command, Output};
 
 use end_to_end::agents::Agent;
 use end_to_end::confdir::Confdir;
-use end_to_end::etcdctl::{Etcdctl, Release};
 use end_to_end::process::Process;
 use end_to_end::store::{Store, StoreKind};
-use end_to_end::{http, port, programs, wait, web};
+use end_to_end::{http, port, programs, wait};
 use serde_json::Value;
 
-use crate::packaging::pods::{Network, Pod, Volumes};
 use crate::packaging::{MUSTER, TIMEOUT, shipped};
 
-/// The first version that starts a sidecar as one.
-const VERSION: &str = "1.29";
+/// The first version in which a `preStop` hook can sleep without a shell.
+const VERSION: &str = "1.30";
 
 fn manifests() -> Vec<std::path::PathBuf> {
     let folder = std::fs::read_dir(shipped("kubernetes")).unwrap();
@@ -100,116 +98,4 @@ fn the_sidecar_leaves_no_file_on_which_nginx_cannot_restart() {
     nginx.wait_line("unknown directive", TIMEOUT);
     confdir.becomes("nginx.conf", &good);
     confd.stop();
-}
-
-fn client(pod: &Pod) -> Etcdctl {
-    Etcdctl::new(Release::V3_5, &format!("http://{}", pod.port("client")))
-}
-
-/// Requests through the front end reach exactly these servers.
-#[track_caller]
-fn answer(front: &Pod, servers: &[&end_to_end::docker::Container]) {
-    let expected: std::collections::BTreeSet<String> = servers
-        .iter()
-        .map(|one| one.short_id().to_owned())
-        .collect();
-    wait::until("the servers to answer", TIMEOUT, || {
-        web::are_behind(front.port("http"), &expected)
-            .map_err(|reason| format!("{reason}\n{}", front.logs()))
-    });
-}
-
-/// All members of the store are replaced one after the other, as by a rolling update: each comes back at another address, with its
-/// own data. A front end beside them finds the registered services.
-#[test]
-#[ignore = "run by `make long`"]
-fn the_pods_are_a_cluster_and_its_front_end() {
-    let network = Network::new();
-    let store = objects("store.yaml");
-    let set = kind(&store, "StatefulSet");
-    let name = |at: usize| format!("{}-{at}", set["metadata"]["name"].as_str().unwrap());
-    assert_eq!(set["spec"]["replicas"], 3);
-    let volumes = [(); 3].map(|()| Volumes::new());
-    let start = |at: usize| Pod::start(&network, &store, set, &name(at), &volumes[at]);
-    let mut members: Vec<Pod> = (0..3).map(start).collect();
-    for member in &members {
-        member.is_ready();
-    }
-    assert_eq!(client(&members[0]).run(&["put", "/a", "1"]), "OK\n");
-
-    let sidecar = objects("sidecar.yaml");
-    let files = Volumes::new();
-    let front = Pod::start(
-        &network,
-        &sidecar,
-        kind(&sidecar, "Deployment"),
-        "front",
-        &files,
-    );
-    front.is_ready();
-    let servers = [network.web(), network.web()];
-    let register = |server: &end_to_end::docker::Container| {
-        let endpoints: Vec<String> = members
-            .iter()
-            .map(|member| member.port("client").to_string())
-            .collect();
-        let mut command = Command::new(MUSTER);
-        command
-            .args(["ctl", "service", "register", "web", "--port", "8080"])
-            .args(["--address", &server.address(), "--id", server.short_id()])
-            .args(["--endpoints", &endpoints.join(",")]);
-        Process::spawn("muster ctl service register", &mut command)
-    };
-    let first = register(&servers[0]);
-    answer(&front, &[&servers[0]]);
-    let second = register(&servers[1]);
-    answer(&front, &[&servers[0], &servers[1]]);
-    drop((first, second));
-
-    for at in (0..3).rev() {
-        let member = members.remove(at);
-        let address = member.address.clone();
-        member.end();
-        let value = format!("without {at}");
-        wait::until("the other members to keep serving", TIMEOUT, || {
-            client(&members[0]).try_run(&["put", "/a", &value])
-        });
-        // Its address belongs to another container by the time it comes back.
-        let _other = network.web();
-        members.insert(at, start(at));
-        assert_ne!(members[at].address, address, "somewhere else");
-        members[at].is_ready();
-        let output = client(&members[at]).run(&["get", "/a", "--print-value-only"]);
-        assert_eq!(output, format!("{value}\n"));
-    }
-
-    // One loses its volume, and is replaced as the manifest describes.
-    let name = name(2);
-    members.remove(2).end();
-    let first = client(&members[0]);
-    let listed = first.run(&["member", "list"]);
-    let lost = listed.lines().find(|line| line.contains(&name)).unwrap();
-    // The other members have just restarted, and changes need stable connections.
-    let change =
-        |words: &[&str]| wait::until("a healthy cluster", TIMEOUT, || first.try_run(words));
-    change(&["member", "remove", lost.split(',').next().unwrap()]);
-    let url = format!("--peer-urls=http://{name}.muster-store-peers:2380");
-    change(&["member", "add", &name, &url]);
-    let exists = with_state(set, "existing");
-    let empty = Volumes::new();
-    let replaced = Pod::start(&network, &store, &exists, &name, &empty);
-    replaced.is_ready();
-    let output = client(&replaced).run(&["get", "/a", "--print-value-only"]);
-    assert_eq!(output, "without 0\n");
-    front.end();
-}
-
-/// The manifest after `kubectl set env`.
-fn with_state(set: &Value, state: &str) -> Value {
-    let mut set = set.clone();
-    let variables = &mut set["spec"]["template"]["spec"]["containers"][0]["env"];
-    let variables = variables.as_array_mut().unwrap();
-    let named = |one: &&mut Value| one["name"] == "ETCD_INITIAL_CLUSTER_STATE";
-    variables.iter_mut().find(named).unwrap()["value"] = state.into();
-    set
 }

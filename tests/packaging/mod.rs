@@ -15,7 +15,6 @@ mod machine;
 mod monitoring;
 mod name_service;
 mod package;
-mod pods;
 mod project;
 mod published;
 mod release;
