@@ -26,9 +26,11 @@ SOAK_TESTS := test(beside_bad_ones_for_long) | test(routes::reloads::five_hundre
 RELEASED_FLEET_TESTS := (test(::a_released_fleet_) - test(fleet::kept::)) | test(packaging::upgrade::)
 # They need the optimised binary.
 IMAGE_TESTS := test(packaging::published::)
+# They need the cluster of dev/scripts/kubernetes.sh.
+KUBERNETES_TESTS := (binary(=all) & test(/^kubernetes::/))
 # The ignored tests that `make long` leaves out. `packaging::demo::program` is a program that other tests start, and the
 # last one needs Go.
-NOT_LONG := $(PEER_TESTS) | $(SOAK_TESTS) | $(RELEASED_FLEET_TESTS) | $(IMAGE_TESTS) | test(random::a_fleet) \
+NOT_LONG := $(PEER_TESTS) | $(SOAK_TESTS) | $(RELEASED_FLEET_TESTS) | $(IMAGE_TESTS) | $(KUBERNETES_TESTS) | test(random::a_fleet) \
 	| test(=packaging::demo::program) | (package(gotemplate) & test(differential::))
 # The random test of a fleet applies these faults to real members too, and the simulator checks their histories. So .ci/run
 # leaves them to `make store-faults`.
@@ -146,6 +148,13 @@ peers: ## test with Traefik, Envoy, CoreDNS and others; needs micromamba and Go
 	dev/scripts/peers.sh
 	$(NEXTEST) --test all --run-ignored only -E '$(PEER_TESTS)'
 
+# The cluster has no network, and its images need the binary. So the build comes first.
+.PHONY: kubernetes
+kubernetes: ## test the manifests and their guide on a real cluster; needs micromamba
+	@$(DEPS) kubernetes
+	$(NEXTEST) --test all --no-run
+	dev/scripts/no-leftovers.sh dev/scripts/kubernetes.sh $(NEXTEST) --test all --run-ignored only --no-capture -E '$(KUBERNETES_TESTS)' $(FILTER)
+
 .PHONY: systems
 systems: ## run the packaged program on Debian 11 and 13 (MUSTER=PROGRAM, SUITES=sid)
 	@$(DEPS) build git debootstrap debian-keys pebble dnsmasq ip busybox openssl curl
@@ -246,7 +255,7 @@ instructions: ## compare the instruction counts of the hot paths (KEEP=1: record
 
 .PHONY: release-check
 release-check: ## run all checks before a release, beyond those of .ci/run
-	$(MAKE) --no-print-directory --keep-going --jobs 1 advisories exotic store-faults compatible upgrade-fleet peers systems arm64 release check-images
+	$(MAKE) --no-print-directory --keep-going --jobs 1 advisories exotic store-faults compatible upgrade-fleet peers kubernetes systems arm64 release check-images
 
 # The test runs both image targets. It builds on a base made of this machine's files, and may have no network.
 .PHONY: check-images

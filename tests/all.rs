@@ -13,6 +13,7 @@ mod fleet;
 mod grants;
 mod guides;
 mod hosts;
+mod kubernetes;
 mod packaging;
 mod random;
 mod registrator;

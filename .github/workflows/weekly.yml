@@ -35,6 +35,7 @@ jobs:
           - make compatible FROM=3bd33fb
           - make compatible FROM=521edd2
           - make upgrade-fleet
+          - make kubernetes
           - make systems
           - make arm64
     uses: ./.github/workflows/check.yml

@@ -25,6 +25,8 @@ readonly DOCKER_PROGRAMS=(docker dockerd docker-proxy containerd containerd-shim
 readonly DOCKER_DIR="$CACHE/docker-current"
 # buildx and a second Compose from the same release, for the tests of builds. Ubuntu has this series of Compose.
 readonly BUILDERS="$CACHE/builders" COMPOSE_SERIES_OLDER=2.40
+# The cluster of dev/scripts/kubernetes.sh. Debian has neither its control plane nor CoreDNS.
+readonly KUBERNETES_VERSION=1.34.3 COREDNS_VERSION=1.8.4
 readonly DEBIAN_KEYS=/usr/share/keyrings/debian-archive-keyring.gpg
 # The guard's tests run on the nginx of each of these releases, whichever one this machine has.
 readonly NGINX_DIR="$CACHE/nginx" NGINX_SUITES=(bookworm trixie)
@@ -40,6 +42,7 @@ consul_installed() { [ -x "$CONSUL_DIR/consul" ]; }
 compose_installed() { [ -x "${MUSTER_TEST_COMPOSE:-$COMPOSE}" ]; }
 docker_installed() { [ -x "$DOCKER_DIR/dockerd" ]; }
 builders_installed() { [ -x "$BUILDERS/buildx/docker-buildx" ] && [ -x "$BUILDERS/compose/docker-compose" ]; }
+kubernetes_installed() { [ "$CACHE/kubernetes/bin/kubelet" -ef "$CACHE/kubernetes-$KUBERNETES_VERSION/bin/kubelet" ]; }
 nginxes_installed() { [ -d "$NGINX_DIR" ]; }
 resolved_installed() { [ -x "$RESOLVED_DIR/lib/systemd/systemd-resolved" ]; }
 etcd_installed() { [ -x "$ETCD_DIR/etcd" ] && [ -x "$ETCD_DIR/etcdctl" ] && [ -x "$ETCD_DIR/etcdutl" ]; }
@@ -177,6 +180,16 @@ install_docker() {
     rm -rf "$DOCKER_DIR"
     mv "$new/programs" "$DOCKER_DIR"
     rm -rf "$new"
+}
+
+install_kubernetes() {
+    local name=kubernetes-$KUBERNETES_VERSION
+    have micromamba || fail "Kubernetes comes from conda-forge, and micromamba is not installed" "install micromamba, then run the same command again"
+    rm -rf "${CACHE:?}/$name"
+    fetch Kubernetes micromamba create --quiet --yes --prefix "$CACHE/$name" --override-channels --channel conda-forge \
+        kubernetes-{server,node,client}=$KUBERNETES_VERSION coredns=$COREDNS_VERSION
+    # This link marks a complete installation.
+    ln -sfn "$name" "$CACHE/kubernetes"
 }
 
 install_builders() {

@@ -57,6 +57,12 @@ need_one() {
             need end-to-end compose projects pebble chromium prometheus tcpdump systemd docker-registry keepalived lintian patroni
             exists /usr/lib/python3/dist-packages/etcd || package "Patroni's client for API 2" python3-etcd
             ;;
+        kubernetes)
+            need end-to-end docker-current
+            exists /usr/lib/cni/ptp || package "the network plugins for pods" containernetworking-plugins
+            program ctr containerd
+            download kubernetes "Kubernetes $KUBERNETES_VERSION and CoreDNS (conda-forge)"
+            ;;
         lint) need git shellcheck oxlint ;;
         arm64)
             need build nginx busybox ip curl
