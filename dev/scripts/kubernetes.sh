@@ -22,6 +22,9 @@ readonly VOLUMES=60
 # A start takes half a minute. The rest is for a busy machine.
 readonly WAIT_SECONDS=600
 
+# The process of each program that `start` has started.
+declare -A pids
+
 fail() { printf 'error: %s\nhint: %s\n' "$1" "$2" >&2; exit 1; }
 
 # Prints the mount point of each hierarchy of control groups.
@@ -135,12 +138,15 @@ END
 }
 
 # start NAME COMMAND…
-start() { setsid "${@:2}" >"$work/$1.log" 2>&1 </dev/null & }
+start() {
+    setsid "${@:2}" >"$work/$1.log" 2>&1 </dev/null &
+    pids[$1]=$!
+}
 
 # await NAME COMMAND…: repeats the command until it succeeds. NAME is the program whose log explains a failure.
 await() {
     until "${@:2}" >"$work/await.log" 2>&1; do
-        [ $SECONDS -lt $WAIT_SECONDS ] && pgrep --exact "${1:0:15}" >/dev/null ||
+        [ $SECONDS -lt $WAIT_SECONDS ] && kill -0 "${pids[$1]}" 2>/dev/null ||
             { tail -n 20 "$work/$1.log" "$work/await.log" >&2; fail "$1 does not start" "see the end of its log above"; }
         sleep 0.5
     done

@@ -150,8 +150,9 @@ impl Drop for Namespace {
                 eprintln!("{text}");
             }
         }
-        // Waits, so that the end of these pods does not fall into the next test's measurements.
-        let _ = self.try_kubectl(&["delete", "namespace", &self.0, "--timeout=300s"]);
+        // Waits for the pods, so that their end does not fall into the next test's measurements. The namespace takes longer.
+        let _ = self.try_kubectl(&["delete", "namespace", &self.0, "--wait=false"]);
+        let _ = self.try_kubectl(&["wait", "--for=delete", "pods", "--all", "--timeout=300s"]);
     }
 }
 
