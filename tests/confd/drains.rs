@@ -67,7 +67,7 @@ fn start(template: &str, more: &str) -> (Fixture, Agent, Agent) {
     });
     fixture.confdir.add("app", "/services/", template, more);
     let confd = fixture.agent().started();
-    fixture.await_status(r#""succeeded":"#);
+    fixture.await_status(r#""state":"current""#);
     (fixture, registrator, confd)
 }
 

@@ -142,7 +142,7 @@ fn neither_does_a_template_that_only_nginx_rejects() {
         |fixture| {
             fixture
                 .confdir
-                .write("templates/web", &format!("{TERA}keepaliv 32;\n"))
+                .write("templates/web", &format!("{TERA}keepaliv 32;\n"));
         },
         |fixture| fixture.confdir.write("templates/web", TERA),
     );

@@ -153,9 +153,8 @@ impl Site {
                 self.engine
                     .start(&words.chain(parts.next()).fold(spec, Spec::arg)),
             );
-            self.fixture.await_status(r#""succeeded":"#);
+            self.fixture.await_status(r#""state":"current""#);
         }
-        self.fixture.await_status(r#""state":"current""#);
         containers
     }
 

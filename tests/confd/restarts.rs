@@ -216,7 +216,7 @@ fn meet_every_state(proxy: Proxy, reload: &str) {
         wait::until("confd to report the file as loaded", wait::LONG, || {
             let status = fixture.status();
             let is_listed = status.contains(&format!("127.0.0.1:{}", web.port));
-            (is_listed && status.contains(r#""state":"current""#))
+            (is_listed && status.contains(r#""state":"current""#) && !status.contains("reload_due"))
                 .then_some(())
                 .ok_or(status)
         });
@@ -289,7 +289,8 @@ fn a_signal_waits_for_the_handler_of_a_service_that_starts() {
     confd
         .process()
         .wait_line("the service does not run", wait::LONG);
-    fixture.await_status(r#""state":"waiting""#);
+    fixture.await_status(r#""reload_due":true"#);
+    fixture.prints("agents", &["current", "its reload waits"]);
     let script = format!("echo $$ > pid; sleep 1; trap '{log}' HUP; while sleep 0.1; do :; done");
     let mut service = Command::new("sh");
     let _service = Process::spawn("service", service.args(["-c", &script]).current_dir(folder));
@@ -298,5 +299,4 @@ fn a_signal_waits_for_the_handler_of_a_service_that_starts() {
             .then_some(())
             .ok_or_else(|| fixture.log())
     });
-    fixture.await_status(r#""state":"current""#);
 }

@@ -241,6 +241,7 @@ fn resource(resource: &Resource, proxy: Option<agent::Proxy>) -> agent::Resource
             .map(|hash| hash.chars().take(CONTENT_DIGITS).collect()),
         succeeded: resource.succeeded_unix_ms.map(format_millis),
         failure,
+        reload_due: resource.reload_due,
         proxy,
     }
 }
@@ -259,6 +260,7 @@ mod tests {
             revision: 7,
             succeeded_unix_ms: Some(1_500),
             stale: None,
+            reload_due: false,
             load_fault: None,
             attempts: 0,
             applied: Some("0123456789abcdef".to_owned()),

@@ -92,6 +92,9 @@ pub struct Resource {
     pub succeeded_unix_ms: Option<u64>,
     /// Why the file may be older than the keys.
     pub stale: Option<Stale>,
+    /// The service does not run, and is reloaded when it appears.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub reload_due: bool,
     /// The reason why a newer version of the resource or template cannot be used.
     pub load_fault: Option<Problem>,
     /// Why the last pass ran.
@@ -379,6 +382,7 @@ mod tests {
                 },
                 since_unix_ms: 1,
             }),
+            reload_due: false,
             load_fault: None,
             because: "/a changed at revision 7".to_owned(),
             attempts: 3,

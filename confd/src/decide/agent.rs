@@ -30,7 +30,6 @@ use self::groups::{Groups, Reload};
 pub use self::last_good::{LastGood, LastGoodFiles};
 pub(crate) use self::proposal::Values;
 use self::reconciler::{Next, Outcome, Peers, Reconciler};
-pub(crate) use self::report::ABSENT;
 pub use self::report::{Phase, Relaying, Report, Routing, Step};
 use crate::decide::plan::{Generation, Manifest};
 use crate::decide::resource::Resource;

@@ -244,6 +244,9 @@ impl Script {
                     if let Some(fault) = &report.load_fault {
                         write!(out, " load({})", fault.message).unwrap();
                     }
+                    if report.is_reload_due {
+                        out.push_str(" reload-due");
+                    }
                     if report.has_current_instances {
                         out.push_str(" instances-current");
                     }

@@ -286,6 +286,9 @@ pub struct Resource {
     /// Why the file may be stale.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
+    /// The service does not run, and is reloaded when it appears. Version 0.6 never sets it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub reload_due: bool,
     /// Present if the file configures a proxy from routes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proxy: Option<Proxy>,
@@ -563,6 +566,7 @@ mod tests {
                 state: "retrying".into(),
                 revision: 5,
                 failure: Some(Failure {
+                    instances_current: false,
                     step: "check".into(),
                     message: "exit 1".into(),
                     since: None,

@@ -420,6 +420,7 @@ mod tests {
             step: "check".into(),
             message: "exit 1\x1b".into(),
             since: None,
+            instances_current: false,
         };
         let front_end = FrontEnd {
             name: "n1/proxy".into(),

@@ -170,8 +170,8 @@ fn an_instance_is_registered_when_its_port_is_open() {
 
 /// Answers `GET /health` with `status`, and any other request with 404. Returns its port.
 fn application(status: Arc<AtomicU16>) -> u16 {
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = listener.local_addr().unwrap().port();
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let port = listener.local_addr().expect("an address").port();
     std::thread::spawn(move || {
         for mut client in listener.incoming().flatten() {
             let lines = BufReader::new(&client).lines().map_while(Result::ok);

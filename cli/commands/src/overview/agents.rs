@@ -121,7 +121,11 @@ fn file(node: &str, resource: &Resource, now: i64) -> Vec<Cell> {
         resource.revision.to_string().into(),
         succeeded.map_or_else(String::new, format_seconds).into(),
         resource.content.as_deref().unwrap_or_default().into(),
-        error_cell(failure.as_ref()),
+        if resource.reload_due && failure.is_none() {
+            "none; its reload waits until the service runs".into()
+        } else {
+            error_cell(failure.as_ref())
+        },
     ]
 }
 

@@ -138,6 +138,7 @@ impl Runner {
                 problem: problem(fault),
                 since_unix_ms: unix_ms(since),
             }),
+            reload_due: report.is_reload_due,
             load_fault: report.load_fault.map(problem),
             because: report.trigger,
             attempts: report.attempts,

@@ -12,9 +12,6 @@ use crate::decide::reload::Driver;
 use crate::render::reads::RoutesRead;
 use crate::render::relayed::RelayRead;
 
-/// The note, and the line in the log, for a reload that is due.
-pub(crate) const ABSENT: &str = "the service does not run; confd reloads it when it appears";
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Phase {
     /// The resource has never loaded successfully.
@@ -22,7 +19,7 @@ pub enum Phase {
     /// The keys have not been read yet, or the service has not started.
     #[default]
     Waiting,
-    /// Rendered, applied and reloaded.
+    /// Rendered, applied, and reloaded if the service runs.
     Current,
     /// A pass is scheduled, usually at the end of a quiet period.
     Quiet,
@@ -126,6 +123,8 @@ pub struct Report {
     pub stale: Option<(Step, Fault, Duration)>,
     /// Despite that failure, the file has the current instances.
     pub has_current_instances: bool,
+    /// The service does not run, and is reloaded when it appears.
+    pub is_reload_due: bool,
     /// The reason why the newest version of the resource cannot be used.
     pub load_fault: Option<Fault>,
     /// Why the last pass ran.
@@ -182,6 +181,7 @@ impl Report {
             revision: 0,
             stale: None,
             has_current_instances: false,
+            is_reload_due: false,
             load_fault: Some(fault),
             trigger: String::new(),
             attempts: 0,

@@ -276,7 +276,7 @@ impl World {
             let is_listed = |record: Record| on_disk.contains(&format!(" {} ", record.address));
             match self.options.bug {
                 Some(Bug::FallbackHasNewServices) => {
-                    _ = snapshot.insert(key.clone(), entry.clone())
+                    snapshot.insert(key.clone(), entry.clone());
                 }
                 Some(Bug::FallbackOnlyRemoves)
                     if !Record::from_json(&entry.value).is_ok_and(is_listed) =>

@@ -168,7 +168,7 @@ impl Agent {
         }
         match SETTLED_MS.checked_sub(ran_ms) {
             Some(left_ms) if !own.evidence.has_worked() => {
-                self.timers.set(settled, now.mono_ms + left_ms)
+                self.timers.set(settled, now.mono_ms + left_ms);
             }
             _ => own.settle(),
         }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::{Jobs, StepResult};
 use crate::daemon::run::services::ONLY_SIGNALLED;
-use crate::decide::agent::{ABSENT, Absence, Done, Output, Replaced};
+use crate::decide::agent::{Absence, Done, Output, Replaced};
 
 impl Jobs {
     pub(in crate::daemon::run) fn log(&mut self, finished: &StepResult) {
@@ -33,7 +33,7 @@ impl Jobs {
             Done::Checked(Err(fault)) => ("check", fault),
             Done::Replaced(Err(fault)) => ("replace", fault),
             Done::Reloaded(Err(fault)) if fault.absence == Some(Absence::Accepted) => {
-                tracing::info!(%resource, "{ABSENT}");
+                tracing::info!(%resource, "the service does not run, and will read the file when it starts; confd then reloads it");
                 return;
             }
             Done::Reloaded(Err(fault)) => ("reload", fault),

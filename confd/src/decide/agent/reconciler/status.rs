@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::Reconciler;
 use crate::decide::agent::Fault;
-use crate::decide::agent::report::{ABSENT, Counts, Phase, Relaying, Report, Routing, Step};
+use crate::decide::agent::report::{Counts, Phase, Relaying, Report, Routing, Step};
 use crate::decide::bundle;
 use crate::decide::culprits::{describe, wider_reason};
 use crate::decide::held_back::SERVICES_ROOT;
@@ -166,6 +166,7 @@ impl Reconciler {
         let record = manifest.record(&self.resource().dest);
         let rolled_back =
             record.is_some_and(|record| record.bad.is_some()) && schedule.retry_at.is_none();
+        let is_reload_due = self.absent_at.is_some() && !self.options.once;
         let phase = match () {
             () if self.is_busy() => Phase::Working,
             () if newest.is_none() || self.versions.waits_for_keys => Phase::Waiting,
@@ -173,7 +174,8 @@ impl Reconciler {
             () if status.stale.is_some() && rolled_back => Phase::RolledBack,
             () if status.stale.is_some() => Phase::Retrying,
             () if self.exec.state.is_pending() && self.settled.is_none() => Phase::Waiting,
-            () if self.absent_at.is_some() && !self.options.once => Phase::Waiting,
+            // Any other file counts as current, because a script may wait for that before it starts the service.
+            () if is_reload_due && self.resource().is_verified() => Phase::Waiting,
             () => Phase::Current,
         };
         let revision = match (phase, status.last_success) {
@@ -199,13 +201,13 @@ impl Reconciler {
         let rejections = left_out.iter().map(|(name, reason)| describe(name, reason));
         let mut notes = status.notes.clone();
         notes.extend(rejections.chain(self.fallback.notes()));
-        notes.extend(self.absent_at.map(|_| ABSENT.to_owned()));
         Report {
             phase,
             dest: Some(self.resource().dest.clone()),
             revision,
             stale: status.stale.clone(),
             has_current_instances: self.fallback.is_current,
+            is_reload_due,
             load_fault: self.versions.fault.clone(),
             trigger: status.trigger.clone(),
             attempts: schedule.failures().failed,
