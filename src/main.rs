@@ -6,6 +6,7 @@ mod consul_template;
 mod failure;
 mod health;
 mod help;
+mod huge_pages;
 mod image_command;
 mod image_store;
 mod manual;
@@ -175,9 +176,9 @@ fn run(
     notes: &[String],
     environment: &image_store::Environment,
 ) -> Result<ExitCode, Failure> {
+    huge_pages::settle(matches!(command, Command::Store(_)));
     match command {
         Command::Up(args) => {
-            refuse_huge_pages();
             // The status block shows the state, so the log needs only warnings and errors.
             logging.start("warn");
             up::run(&args, runtime()?, logging, BUILD)
@@ -197,7 +198,6 @@ fn run(
             )
         }
         Command::Registrator(args) => {
-            refuse_huge_pages();
             logging.start("info");
             Ok(registrator::main(&args))
         }
@@ -272,13 +272,6 @@ fn print_version(is_json: bool) {
         println!("muster {version}\netcd {etcd} (behaviour of the store)");
         println!("build {BUILD}\ncommit {commit}");
     }
-}
-
-/// The allocator asks for huge pages. They suit a store under load, and double the memory of a small process with many
-/// threads. Child processes inherit the setting.
-fn refuse_huge_pages() {
-    // A kernel without the setting has no huge pages.
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
 fn runtime() -> Result<Runtime, Failure> {

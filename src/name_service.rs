@@ -4,7 +4,7 @@
 //! use only the sources that are part of glibc since 2.34: files and DNS. For a host name that these do not know, the
 //! host's `getent` asks the modules. A dynamically linked program does the same, so the tests cover what is published.
 //!
-//! The linker wraps `getaddrinfo`, so libraries that dial by themselves are covered too. This is the only unsafe code.
+//! The linker wraps `getaddrinfo`, so libraries that dial by themselves are covered too.
 
 #![expect(unsafe_code, reason = "Rust's library has no interface to NSS")]
 

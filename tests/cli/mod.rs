@@ -4,6 +4,7 @@
 mod connection;
 mod conventions;
 mod doctor;
+mod huge_pages;
 mod manual;
 mod overview;
 mod password_file;

@@ -6,7 +6,6 @@ use std::fs::File;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::os::unix::net::UnixDatagram;
-use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -75,7 +74,6 @@ struct Destination {
 }
 
 pub fn run(args: &Args) -> Result<ExitCode, Failure> {
-    restart_without_huge_pages();
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;
     // With the lower limit, further connections wait in the backlog.
@@ -146,23 +144,6 @@ pub fn failure(mut words: Vec<OsString>) -> Option<String> {
     Destination::of(&Args::from_arg_matches(&matches.ok()?).ok()?)
         .ok()?
         .problem()
-}
-
-/// The allocator has taken 6 MiB of huge pages before `main`, and a host may run dozens of links. The setting outlasts
-/// `exec`. If either call fails, the link only needs more memory.
-fn restart_without_huge_pages() {
-    if rustix::thread::transparent_huge_pages_are_disabled() == Ok(false)
-        && rustix::thread::disable_transparent_huge_pages(true).is_ok()
-        && let Ok(program) = std::env::current_exe()
-    {
-        let mut words = std::env::args_os();
-        drop(
-            std::process::Command::new(program)
-                .arg0(words.next().unwrap_or_default())
-                .args(words)
-                .exec(),
-        );
-    }
 }
 
 async fn listen(text: &str) -> Result<TcpListener, Failure> {

@@ -80,8 +80,7 @@ pub(crate) async fn supervise(folder: &Path) {
             command.arg0("muster").args(["proxy-guard", "--folder"]);
             command.arg(folder);
             command.args(["--parent", &std::process::id().to_string()]);
-            // The allocator would take 6 MiB of huge pages.
-            command.env("MIMALLOC_ALLOW_THP", "0").process_group(0);
+            command.process_group(0);
             command.stdin(Stdio::null()).stdout(Stdio::null());
             command.stderr(output::writer(folder, output::STDERR)?);
             tokio::process::Command::from(command).status().await

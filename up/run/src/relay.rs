@@ -271,8 +271,6 @@ async fn supervisor(
         command.arg("--data-dir").arg(&data_dir);
         command.args(is_alone.then_some("--alone"));
         command.args(&log_flags);
-        // The allocator would take 6 MiB of huge pages before the relay can refuse them.
-        command.env("MIMALLOC_ALLOW_THP", "0");
         command.stderr(proxy::error_pipe(&pipes)?);
         Ok(command)
     };
