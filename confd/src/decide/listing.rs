@@ -85,7 +85,7 @@ impl Files {
         let Some(running) = self.running.as_ref().filter(|_| is_frozen) else {
             return;
         };
-        for (key, old) in &running.read.records {
+        for (key, old) in running.read.records.iter() {
             let new = self
                 .rendered
                 .as_ref()
@@ -133,7 +133,7 @@ impl Files {
         let (mentions, records) = (mentions(&running.text), &running.read.records);
         let serving = records.values().filter(|one| !one.is_drained);
         let serving = BTreeSet::from_iter(serving.filter_map(|one| one.address));
-        for (key, one) in records {
+        for (key, one) in records.iter() {
             let mention = one
                 .address
                 .and_then(|address| mentions.get(&address).copied());
@@ -182,7 +182,7 @@ impl Files {
             return None;
         }
         let (mentions, mut contents) = (mentions(&running.text), Contents::default());
-        for (key, instance) in &running.read.records {
+        for (key, instance) in running.read.records.iter() {
             let Some(address) = instance.address else {
                 contents.unusable.insert(key.clone());
                 continue;
@@ -258,7 +258,7 @@ mod tests {
             is_relayed: false,
         };
         let read = InstancesRead {
-            records: [("a".to_owned(), instance)].into(),
+            records: [("a".to_owned(), instance)].into_iter().collect(),
             ..InstancesRead::default()
         };
         Arc::new(File {

@@ -174,6 +174,8 @@ fn absent_registry(
 }
 
 #[cfg(test)]
+mod history_tests;
+#[cfg(test)]
 mod kept_tests;
 
 #[cfg(test)]

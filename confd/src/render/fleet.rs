@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use catalog::fleet::{self, HOSTS_PREFIX, Role};
-use catalog::reach::{Network, Source, Standing};
+use catalog::reach::{Network, Place, Source, Standing};
 use catalog::record::Record;
 use certs::Leaf;
 use store_client::mirror::Snapshot;
@@ -27,6 +27,8 @@ pub(crate) struct Fleet {
     machine: Arc<dyn Host>,
     /// Read on demand, because listing interfaces is slow on a host with many containers.
     networks: OnceLock<Vec<Network>>,
+    /// Read once, because that takes system calls.
+    place: OnceLock<Place>,
 }
 
 impl std::fmt::Debug for Fleet {
@@ -75,6 +77,7 @@ impl Fleet {
             former,
             machine: machine.clone(),
             networks: OnceLock::new(),
+            place: OnceLock::new(),
         })
     }
 
@@ -127,7 +130,7 @@ impl Fleet {
     pub(crate) fn is_direct(&self, record: &Record, address: IpAddr) -> bool {
         let networks = || &self.networks.get_or_init(|| self.machine.networks())[..];
         let (place, standing) = (
-            self.machine.place(),
+            self.place.get_or_init(|| self.machine.place()),
             Standing::Peer(self.host(&record.node)),
         );
         let refusal = place.refusal(Source::of(record), standing, address, networks);

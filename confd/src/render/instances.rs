@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use catalog::record::{Record, State};
 
@@ -12,9 +13,13 @@ pub(crate) struct InstancesRead {
     pub(crate) prefixes: BTreeSet<String>,
     /// The folders of the view in which a record was read as a plain key. A drain asks about each record there.
     pub(crate) folders: BTreeSet<String>,
-    /// All records below `prefixes`, by their keys in the store.
-    pub(crate) records: BTreeMap<String, Instance>,
+    /// All records below `prefixes`.
+    pub(crate) records: Instances,
 }
+
+/// Instances by their keys in the store. Each folder has its own map, which renders share until the folder changes.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Instances(BTreeMap<Arc<str>, Arc<BTreeMap<String, Instance>>>);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Instance {
@@ -42,8 +47,80 @@ impl InstancesRead {
     pub(crate) fn merge(&mut self, other: Self) {
         self.prefixes.extend(other.prefixes);
         self.folders.extend(other.folders);
-        self.records.extend(other.records);
+        self.records.add(&other.records);
     }
+}
+
+impl Instances {
+    pub(crate) fn get(&self, key: &str) -> Option<&Instance> {
+        self.0.get(folder_of(key))?.get(key)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&String, &Instance)> {
+        self.0.values().flat_map(|folder| folder.iter())
+    }
+
+    pub(crate) fn values(&self) -> impl Iterator<Item = &Instance> {
+        self.iter().map(|(_, instance)| instance)
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.values().map(|folder| folder.len()).sum()
+    }
+
+    pub(crate) fn insert(&mut self, key: String, instance: Instance) {
+        let name = folder_of(&key);
+        let folder = match self.0.get_mut(name) {
+            Some(folder) => folder,
+            None => self.0.entry(name.into()).or_default(),
+        };
+        Arc::make_mut(folder).insert(key, instance);
+    }
+
+    /// Replaces the instances that have the same keys.
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.add_with(other, |own, key, instance| {
+            own.insert(key, instance);
+        });
+    }
+
+    /// Keeps the instances that have the same keys.
+    pub(crate) fn add_missing(&mut self, other: &Self) {
+        self.add_with(other, |own, key, instance| {
+            own.entry(key).or_insert(instance);
+        });
+    }
+
+    fn add_with(
+        &mut self,
+        other: &Self,
+        add: fn(&mut BTreeMap<String, Instance>, String, Instance),
+    ) {
+        for (name, folder) in &other.0 {
+            let own = self.0.entry(name.clone()).or_insert_with(|| folder.clone());
+            if !Arc::ptr_eq(own, folder) {
+                let own = Arc::make_mut(own);
+                for (key, instance) in folder.iter() {
+                    add(own, key.clone(), *instance);
+                }
+            }
+        }
+    }
+}
+
+impl FromIterator<(String, Instance)> for Instances {
+    fn from_iter<I: IntoIterator<Item = (String, Instance)>>(pairs: I) -> Self {
+        let mut instances = Self::default();
+        for (key, instance) in pairs {
+            instances.insert(key, instance);
+        }
+        instances
+    }
+}
+
+/// Includes the slash, so that folders sort like their keys.
+fn folder_of(key: &str) -> &str {
+    &key[..key.rfind('/').map_or(0, |slash| slash + 1)]
 }
 
 impl Instance {

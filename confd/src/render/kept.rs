@@ -1,16 +1,17 @@
-//! Pure: What a resource's renders keep for the next one: the decoded records, and each engine's values of records and routes.
+//! Pure: What a resource's renders keep for the next one: the folders of `records.rs`, and each engine's values of routes.
 //! A result is reused only for an equal input, never for an equal revision, which a restored store may repeat.
 //! [`Kept::sweep`] drops the results that no render has used since the last sweep.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::convert::Infallible;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use catalog::record::Record;
+use store_client::mirror::KeyState;
 
+use crate::render::records::Folder;
+use crate::render::tree::Scope;
 use crate::routing::{Registration, Route};
 
 /// A shared handle. The default keeps nothing, for a single render.
@@ -19,31 +20,24 @@ pub struct Kept(Option<Arc<Results>>);
 
 #[derive(Default)]
 pub(crate) struct Results {
-    /// By the stored value. An error says why it is no record.
-    decoded: Memo<Bytes, (), Result<Arc<Record>, String>>,
+    /// By the common start of their keys, each with whether it was used since the last sweep.
+    folders: Mutex<BTreeMap<Vec<u8>, (Arc<Folder>, bool)>>,
     tera: Converted<tera::Value>,
     go: Converted<gotemplate::Value>,
 }
 
-/// The values of one engine.
-pub(crate) struct Converted<V> {
-    /// By key.
-    records: Memo<String, Registration, V>,
-    /// By name, and by whether the value has the instances.
-    routes: Memo<(String, bool), (Route, Vec<Registration>), V>,
-}
+/// One engine's values of routes, by name and by whether the value has the instances. The slots are boxed, because a
+/// route is large and the nodes of a tree are half empty.
+pub(crate) struct Converted<V>(Mutex<BTreeMap<(String, bool), Box<Slot<V>>>>);
 
 /// The value type of a template engine.
 pub(crate) trait EngineValue: Clone + Sized {
     fn among(results: &Results) -> &Converted<Self>;
 }
 
-/// For each key `K`, the last input `I` and the value `V` that was derived from it. The slots are boxed, because a
-/// route is large and the nodes of a tree are half empty.
-struct Memo<K, I, V>(Mutex<BTreeMap<K, Box<Slot<I, V>>>>);
-
-struct Slot<I, V> {
-    input: I,
+struct Slot<V> {
+    route: Route,
+    instances: Vec<Registration>,
     value: V,
     /// Since the last sweep.
     is_used: bool,
@@ -57,39 +51,36 @@ impl Kept {
     /// Call this after the renders of a pass, so that memory follows the present records.
     pub fn sweep(&self) {
         if let Some(results) = &self.0 {
-            results.decoded.sweep();
+            lock(&results.folders).retain(|_, (_, is_used)| std::mem::take(is_used));
             results.tera.sweep();
             results.go.sweep();
         }
     }
 
-    pub(crate) fn decode(&self, value: &Bytes) -> Result<Arc<Record>, String> {
-        let decode = || match Record::from_json(value) {
-            Ok(record) => Ok(Arc::new(record)),
-            Err(error) => Err(error.to_string()),
-        };
-        let Some(results) = &self.0 else {
-            return decode();
-        };
-        let derive = || Ok::<_, Infallible>(((), decode()));
-        let Ok(decoded) = results.decoded.get(value.clone(), |()| true, derive);
-        decoded
-    }
-
-    /// `convert` may depend on nothing but the record.
-    pub(crate) fn record<V: EngineValue, E>(
+    /// The records of `keys`, which are in key order. `name` finds the last version of the folder.
+    pub(crate) fn folder(
         &self,
-        one: &Registration,
-        convert: impl FnOnce() -> Result<V, E>,
-    ) -> Result<V, E> {
+        name: &[u8],
+        scope: &Arc<Scope>,
+        keys: &[(&Bytes, &KeyState)],
+    ) -> Arc<Folder> {
         let Some(results) = &self.0 else {
-            return convert();
+            return Arc::new(Folder::new(scope, keys, None));
         };
-        let derive = || Ok((one.clone(), convert()?));
-        (V::among(results).records).get(one.key.clone(), |kept| kept == one, derive)
+        let mut folders = lock(&results.folders);
+        if let Some((folder, is_used)) = folders.get_mut(name) {
+            if !folder.is_of(scope, keys) {
+                *folder = Arc::new(Folder::new(scope, keys, Some(folder)));
+            }
+            *is_used = true;
+            return folder.clone();
+        }
+        let folder = Arc::new(Folder::new(scope, keys, None));
+        folders.insert(name.to_vec(), (folder.clone(), true));
+        folder
     }
 
-    /// `convert` may depend on nothing but the route's fields and `instances`.
+    /// `convert` may depend on nothing but the route's fields and `instances`, and must not call this method.
     pub(crate) fn route<V: EngineValue, E>(
         &self,
         route: &Route,
@@ -101,27 +92,32 @@ impl Kept {
         };
         let key = (route.name(), instances.is_some());
         let instances = instances.unwrap_or_default();
-        let is_same = |(kept, own): &mut (Route, Vec<Registration>)| {
+        let mut slots = lock(&V::among(results).0);
+        let mut entry = slots.entry(key);
+        if let Entry::Occupied(found) = &mut entry {
+            let slot = found.get_mut();
             // The positions move with every other record, and no value has them.
-            kept.instances.clone_from(&route.instances);
-            kept == route && own.iter().eq(instances.iter().copied())
-        };
-        let derive = || {
-            let own = instances.iter().copied().cloned().collect();
-            Ok(((route.clone(), own), convert()?))
-        };
-        V::among(results).routes.get(key, is_same, derive)
+            slot.route.instances.clone_from(&route.instances);
+            if slot.route == *route && slot.instances.iter().eq(instances.iter().copied()) {
+                slot.is_used = true;
+                return Ok(slot.value.clone());
+            }
+        }
+        let value = convert()?;
+        entry.insert_entry(Box::new(Slot {
+            route: route.clone(),
+            instances: instances.iter().copied().cloned().collect(),
+            value: value.clone(),
+            is_used: true,
+        }));
+        Ok(value)
     }
 
     /// The number of results.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.0.as_ref().map_or(0, |all| {
-            all.decoded.slots().len()
-                + all.tera.records.slots().len()
-                + all.tera.routes.slots().len()
-                + all.go.records.slots().len()
-                + all.go.routes.slots().len()
+            lock(&all.folders).len() + lock(&all.tera.0).len() + lock(&all.go.0).len()
         })
     }
 }
@@ -146,58 +142,16 @@ impl EngineValue for gotemplate::Value {
 
 impl<V> Default for Converted<V> {
     fn default() -> Self {
-        Self {
-            records: Memo::default(),
-            routes: Memo::default(),
-        }
-    }
-}
-
-impl<V: Clone> Converted<V> {
-    fn sweep(&self) {
-        self.records.sweep();
-        self.routes.sweep();
-    }
-}
-
-impl<K, I, V> Default for Memo<K, I, V> {
-    fn default() -> Self {
         Self(Mutex::default())
     }
 }
 
-impl<K: Ord, I, V: Clone> Memo<K, I, V> {
-    /// `derive` must not use this memo.
-    fn get<E>(
-        &self,
-        key: K,
-        is_same: impl FnOnce(&mut I) -> bool,
-        derive: impl FnOnce() -> Result<(I, V), E>,
-    ) -> Result<V, E> {
-        let mut slots = self.slots();
-        let mut entry = slots.entry(key);
-        if let Entry::Occupied(found) = &mut entry
-            && let slot = found.get_mut()
-            && is_same(&mut slot.input)
-        {
-            slot.is_used = true;
-            return Ok(slot.value.clone());
-        }
-        let (input, value) = derive()?;
-        entry.insert_entry(Box::new(Slot {
-            input,
-            value: value.clone(),
-            is_used: true,
-        }));
-        Ok(value)
-    }
-
+impl<V> Converted<V> {
     fn sweep(&self) {
-        let mut slots = self.slots();
-        slots.retain(|_, slot| std::mem::take(&mut slot.is_used));
+        lock(&self.0).retain(|_, slot| std::mem::take(&mut slot.is_used));
     }
+}
 
-    fn slots(&self) -> MutexGuard<'_, BTreeMap<K, Box<Slot<I, V>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,9 +1,10 @@
 //! Pure: Gives other hosts' instances the addresses of the relay, and marks them as down if this host cannot reach them.
 //! `relayed.rs` chooses those addresses, and `catalog::reach` has the rules for all others.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, PoisonError};
 
 use catalog::fleet::Role;
 use catalog::reach::{Network, Place, Refusal, Source, Standing};
@@ -13,6 +14,7 @@ use catalog::relay::Address;
 use crate::render::engine::Host;
 use crate::render::fleet::Fleet;
 use crate::render::instances::{Instance, InstancesRead};
+use crate::render::records::{Folder, Reachability};
 use crate::render::relayed::{Drained, Path, Relayed, Way};
 use crate::render::tree::Registration;
 
@@ -28,7 +30,9 @@ pub(crate) struct Reach {
     /// Without records for the built-in proxy, whose routes report its drains.
     pub(crate) instances: InstancesRead,
     /// Read at the first record of another host, because listing interfaces is slow on a host with many containers.
-    networks: OnceLock<Vec<Network>>,
+    networks: OnceLock<Arc<[Network]>>,
+    /// Read once, because that takes system calls.
+    place: OnceLock<Arc<Place>>,
     /// The networks, by the node of the records.
     pub(crate) unreachable: BTreeMap<String, BTreeSet<String>>,
     /// See [`catalog::agent::Proxy::reached`].
@@ -44,10 +48,76 @@ impl Reach {
         self.drained.keys().partition(|one| self.drained[*one])
     }
 
+    /// If [`Reach::mark`] would change no record of these folders, has its effect without looking at each record, and returns true.
+    pub(crate) fn pass_plain(&mut self, folders: &[Arc<Folder>]) -> bool {
+        let is_alone =
+            self.fleet.is_none() && self.relayed.is_none() && self.unreachable.is_empty();
+        if !is_alone || !folders.iter().all(|folder| self.is_plain(folder)) {
+            return false;
+        }
+        let drained = folders.iter().flat_map(|folder| &folder.drained);
+        self.drained = drained.map(|address| (*address, true)).collect();
+        if !self.way.is_built_in() {
+            for folder in folders {
+                self.instances.records.add(folder.instances());
+            }
+        }
+        true
+    }
+
+    /// Whether a host outside a fleet may use all addresses in the folder. The folder keeps the answer.
+    fn is_plain(&self, folder: &Folder) -> bool {
+        let Some(place) = self.place() else {
+            return !folder.list.records().any(Record::is_unpublished);
+        };
+        let mut known = folder
+            .reachability
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = &*known
+            && known.place == *place
+            && (known.networks.as_ref()).is_none_or(|networks| networks == self.networks())
+        {
+            return known.is_plain;
+        }
+        let needs_networks = Cell::new(false);
+        let networks = || {
+            needs_networks.set(true);
+            &self.networks()[..]
+        };
+        let is_plain = folder.list.records().all(|record| {
+            let source = Source::of(record);
+            let is_usable = |address| {
+                place
+                    .refusal(source, Standing::Alone, address, networks)
+                    .is_none()
+            };
+            !record.is_unpublished()
+                && is_usable(record.address)
+                && record.addresses.iter().all(|one| is_usable(one.address))
+        });
+        *known = Some(Reachability {
+            place: place.clone(),
+            networks: needs_networks.get().then(|| self.networks().clone()),
+            is_plain,
+        });
+        is_plain
+    }
+
+    fn place(&self) -> Option<&Arc<Place>> {
+        let host = self.host.as_ref()?;
+        Some(self.place.get_or_init(|| Arc::new(host.place())))
+    }
+
+    fn networks(&self) -> &Arc<[Network]> {
+        let read = || self.host.iter().flat_map(|host| host.networks()).collect();
+        self.networks.get_or_init(read)
+    }
+
     /// Returns a note for each host or network that it leaves out. `prefix` turns their paths into keys of the store.
     pub(crate) fn mark(&mut self, found: &mut Vec<Registration>, prefix: &str) -> Vec<String> {
         let mut notes = Vec::new();
-        let place = self.host.as_ref().map(|host| host.place());
+        let place = self.place().cloned();
         let fleet = self.fleet.clone();
         let fleet = fleet.as_deref();
         let paths = match &mut self.relayed {
@@ -167,10 +237,17 @@ impl Reach {
         place: &Place,
         standing: Standing<'_>,
     ) -> Option<Refusal> {
-        let host = self.host.as_ref()?;
-        let networks = || &self.networks.get_or_init(|| host.networks())[..];
+        let networks = || &self.networks()[..];
         let refusal = |address| place.refusal(Source::of(record), standing, address, networks);
         let preferred = refusal(record.address);
+        if preferred.is_none()
+            && record
+                .addresses
+                .iter()
+                .all(|one| refusal(one.address).is_none())
+        {
+            return None;
+        }
         let mut usable = record.addresses.clone();
         usable.retain(|one| refusal(one.address).is_none());
         match (preferred, usable.first()) {

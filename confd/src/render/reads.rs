@@ -139,6 +139,11 @@ impl ReadSet {
         self.trees.insert(trimmed(path).to_owned());
     }
 
+    /// Whether everything below this very path was read.
+    pub(crate) fn has_tree(&self, path: &str) -> bool {
+        self.trees.contains(trimmed(path))
+    }
+
     /// Records a read of the time.
     pub fn record_time(&mut self) {
         self.time = true;

@@ -3,6 +3,7 @@
 
 mod optional;
 mod scope;
+mod services;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -72,7 +73,7 @@ pub enum ReadError {
 #[derive(Debug)]
 pub struct Reader {
     snapshot: Snapshot,
-    scope: Scope,
+    scope: Arc<Scope>,
     reads: ReadSet,
     /// One line for each skipped item, such as a record that does not parse.
     notes: Vec<String>,
@@ -101,7 +102,7 @@ impl Reader {
     pub fn new(snapshot: Snapshot, scope: Scope) -> Self {
         Self {
             snapshot,
-            scope,
+            scope: Arc::new(scope),
             reads: ReadSet::default(),
             notes: Vec::new(),
             default: None,
@@ -347,49 +348,6 @@ impl Reader {
         }
         self.reach.instances.merge(instances);
         Ok(Node::Directory(root))
-    }
-
-    /// The native records of one or all services below `root`, sorted by service and instance. An invalid record is
-    /// skipped with a note, so that one bad writer cannot break the whole configuration.
-    pub fn services(&mut self, root: &str, name: Option<&str>) -> Vec<Registration> {
-        self.fleet();
-        let root = clean(root);
-        self.reads.registries.insert(root.clone());
-        let directory = match name {
-            Some(name) => format!("{root}{}", clean(name)),
-            None => root,
-        };
-        self.reads.record_tree(&directory);
-        let mut found = Vec::new();
-        let mut notes = Vec::new();
-        if !self.record_instances(&directory) {
-            notes.push(format!(
-                "no services: the resource's keys do not include {directory}"
-            ));
-        }
-        let pairs = self.stored_below(&directory);
-        for (rest, entry) in pairs.filter(|(rest, entry)| !is_directory_marker(rest, entry)) {
-            let key = format!("{directory}{rest}");
-            match self.kept.decode(&entry.value) {
-                Ok(record) => found.push(Registration {
-                    key,
-                    record,
-                    created: entry.create_revision,
-                    socket: None,
-                }),
-                Err(error) => notes.push(format!("{key} left out: {error}")),
-            }
-        }
-        notes.extend(self.reach.mark(&mut found, &self.scope.prefix));
-        self.notes.extend(notes);
-        found.sort_by(|a, b| {
-            (&a.record.name, &a.record.instance, &a.key).cmp(&(
-                &b.record.name,
-                &b.record.instance,
-                &b.key,
-            ))
-        });
-        found
     }
 
     fn entry(&self, path: &str) -> Option<&KeyState> {

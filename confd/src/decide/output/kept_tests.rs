@@ -77,17 +77,18 @@ fn sealing_key() -> SealingKey {
     SealingKey::parse(&"1".repeat(64)).unwrap()
 }
 
-fn compiled([resource, text]: [&str; 2]) -> (Resource, Box<dyn Template>) {
+pub(super) fn compiled([resource, text]: [&str; 2]) -> (Resource, Box<dyn Template>) {
     let mut resource = parse("r.yaml", resource, &Defaults::default()).unwrap();
     let more = json!({"listen_tls": ["0.0.0.0:443"], "built_in": true});
     resource.vars.extend(more.as_object().unwrap().clone());
     let sources = [(resource.src.clone(), text.as_bytes().to_vec())].into();
     let options = CompileOptions { trim_blocks: true };
-    let template = for_file(&resource.src, None).compile(&resource.src, &sources, &options);
+    let template =
+        for_file(&resource.src, resource.engine).compile(&resource.src, &sources, &options);
     (resource, template.unwrap())
 }
 
-fn snapshot(keys: &BTreeMap<String, String>) -> Snapshot {
+pub(super) fn snapshot(keys: &BTreeMap<String, String>) -> Snapshot {
     let entries = keys.iter().map(|(key, value)| {
         let state = KeyState {
             value: value.clone().into(),
@@ -99,7 +100,7 @@ fn snapshot(keys: &BTreeMap<String, String>) -> Snapshot {
     Snapshot::from_entries(1, entries.collect())
 }
 
-fn record(service: &str, instance: &str, node: &str, more: &[Value]) -> String {
+pub(super) fn record(service: &str, instance: &str, node: &str, more: &[Value]) -> String {
     let mut record = json!({"version": 1, "id": instance, "instance": instance, "name": service, "node": node,
         "address": "10.1.0.2", "addresses": [{"address": "10.1.0.2", "family": "ipv4"}], "port": 80, "proto": "tcp",
         "port_name": "80", "weight": 100, "priority": 10, "state": "up", "tags": [], "meta": {}, "updated_at": ""});
@@ -255,7 +256,11 @@ fn an_unchanged_record_is_decoded_once_and_one_that_has_gone_is_dropped() {
             globals.kept.sweep();
             globals.kept.len()
         };
-        let decoded = || globals.kept.decode(&entry("stays").1.into()).unwrap();
+        let decoded = || {
+            let reader = Reader::new(snapshot(&[entry("stays")].into()), resource.scope());
+            let mut reader = reader.with_kept(globals.kept.clone());
+            reader.services("/services", None).remove(0).record
+        };
         let (at_start, first) = (pass(&["stays"]), decoded());
         for number in 0..20 {
             assert!(pass(&["stays", &format!("s{number}")]) > at_start);

@@ -371,6 +371,13 @@ fn group_by(list: &[Value], kwargs: Kwargs, _: &State) -> TeraResult<Value> {
         if group.is_none() {
             continue;
         }
+        // A list is often sorted by the attribute.
+        if let Some((last, values)) = groups.last_mut()
+            && group.as_str() == Some(last)
+        {
+            values.push(value.clone());
+            continue;
+        }
         let group = group.to_string();
         let index = *indexes.entry(group.clone()).or_insert(groups.len());
         if index == groups.len() {

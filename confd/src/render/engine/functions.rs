@@ -398,18 +398,47 @@ fn services(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     let root: &str = kwargs.get("root")?.unwrap_or(SERVICES_ROOT);
     let name: Option<&str> = kwargs.get("name")?;
     let states = states(&kwargs)?;
-    let (found, kept) =
-        with_frame(|frame| Ok((frame.reader.services(root, name), frame.reader.kept.clone())))?;
-    found
-        .into_iter()
-        .filter(|found| {
-            states
-                .as_ref()
-                .is_none_or(|states| states.contains(&found.record.state.to_string()))
-        })
-        .map(|found| kept.record(&found, || service_value(&found)))
-        .collect::<TeraResult<Vec<_>>>()
-        .map(Value::from)
+    let lists = with_frame(|frame| Ok(frame.reader.service_lists(root, name)))?;
+    let mut values = Vec::with_capacity(lists.iter().map(|list| list.entries.len()).sum());
+    for entry in lists.iter().flat_map(|list| &list.entries) {
+        if (states.as_ref()).is_none_or(|states| states.contains(&entry.record().state.to_string()))
+        {
+            let value = if let Some(value) = entry.tera.get() {
+                value
+            } else {
+                let value = compact(&service_value(&entry.registration)?, values.last());
+                entry.tera.get_or_init(|| value)
+            };
+            values.push(value.clone());
+        }
+    }
+    Ok(Value::from(values))
+}
+
+/// A copy without spare capacity, which shares its keys and equal parts with a similar value. This halves a record's memory.
+/// Equal maps must have the same order, as those of records do.
+fn compact(value: &Value, similar: Option<&Value>) -> Value {
+    if let Some(equal) = similar.filter(|similar| *similar == value) {
+        return equal.clone();
+    }
+    if let Some(items) = value.as_array() {
+        let first = similar.and_then(Value::as_array).and_then(<[Value]>::first);
+        let items: Vec<Value> = items.iter().map(|item| compact(item, first)).collect();
+        return Value::from(items);
+    }
+    let Some(fields) = value.as_map() else {
+        return value.clone();
+    };
+    let (similar, mut map) = (
+        similar.and_then(Value::as_map),
+        Map::with_capacity(fields.len()),
+    );
+    for (key, field) in fields {
+        let known = similar.and_then(|similar| similar.get_key_value(key));
+        let (key, similar) = known.map_or((key, None), |(key, field)| (key, Some(field)));
+        map.insert(key.clone(), compact(field, similar));
+    }
+    Value::from(map)
 }
 
 /// Parses `state`, which is one name or a list of names. Unknown states are rejected.

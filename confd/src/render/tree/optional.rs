@@ -10,7 +10,6 @@ use store_client::mirror::KeyRange;
 
 use super::{Pair, Reader, below, clean, overlap, pair, unread_marker};
 use crate::render::fleet::Fleet;
-use crate::render::instances::Instance;
 use crate::render::relayed::{Relayed, Way};
 
 impl Reader {
@@ -86,12 +85,7 @@ impl Reader {
         self.reach.relayed = relayed;
         let mut read = std::mem::take(&mut self.reach.instances);
         for folder in &read.folders {
-            for (rest, entry) in self.stored_below(folder) {
-                if let Ok(record) = self.kept.decode(&entry.value) {
-                    let key = format!("{}{folder}{rest}", self.scope.prefix);
-                    read.records.entry(key).or_insert(Instance::plain(&record));
-                }
-            }
+            read.records.add_missing(self.folder(folder).instances());
         }
         self.reads.instances = (!read.prefixes.is_empty()).then(|| Arc::new(read));
     }

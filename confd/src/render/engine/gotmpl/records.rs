@@ -60,12 +60,15 @@ fn services(args: &Arguments<'_>) -> Result<Value, Failure> {
             format!("known: {}", STATES.join(", ")),
         ));
     }
-    let (mut found, kept) =
-        read(|reader| Ok((reader.services(&root, name.as_deref()), reader.kept.clone())))?;
-    found
-        .retain(|one| states.is_empty() || states.contains(&one.record.state.to_string().as_str()));
-    let values = found.iter().map(|one| kept.record(one, || Ok(record(one))));
-    values.collect::<Result<Vec<_>, _>>().map(Value::list)
+    let lists = read(|reader| Ok(reader.service_lists(&root, name.as_deref())))?;
+    let entries = lists.iter().flat_map(|list| &list.entries);
+    let values: Vec<Value> = entries
+        .filter(|one| {
+            states.is_empty() || states.contains(&one.record().state.to_string().as_str())
+        })
+        .map(|one| one.go.get_or_init(|| record(&one.registration)).clone())
+        .collect();
+    Ok(Value::list(values))
 }
 
 /// Reads the optional last argument.

@@ -88,16 +88,28 @@ fn service(args: &Arguments<'_>) -> Result {
     if name.trim_matches('/').is_empty() {
         return Ok(Value::list([]));
     }
-    let found = read(|reader| Ok(reader.services(SERVICES_ROOT, Some(name))))?;
-    let mut records = Vec::from_iter(found.iter().map(|one| &*one.record));
-    records.retain(|record| {
+    let (is_repeated, lists) = read(|reader| {
+        let is_repeated = reader.has_read_service(SERVICES_ROOT, name);
+        Ok((is_repeated, reader.service_lists(SERVICES_ROOT, Some(name))))
+    })?;
+    let entries = lists.iter().flat_map(|list| list.by_node());
+    let selected = entries.filter(|entry| {
+        let record = entry.record();
         (filters.contains(&"any") || filters.contains(&status(record)))
             && (tag.is_empty() || record.tags.iter().any(|own| own.eq_ignore_ascii_case(tag)))
     });
-    records.sort_by(|a, b| (&a.node, &a.id).cmp(&(&b.node, &b.id)));
-    Ok(Value::list(Vec::from_iter(
-        records.into_iter().map(instance),
-    )))
+    let values = selected.map(|entry| {
+        // `eq` compares instances by their pointers, which differ between two calls.
+        if is_repeated {
+            instance(entry.record())
+        } else {
+            entry
+                .consul
+                .get_or_init(|| instance(entry.record()))
+                .clone()
+        }
+    });
+    Ok(Value::list(values.collect::<Vec<_>>()))
 }
 
 /// Most templates ignore weights, so an instance with weight 0 must not count as passing.
@@ -137,11 +149,10 @@ fn services(args: &Arguments<'_>) -> Result {
             format!("write service {query:?}"),
         ));
     }
-    let mut tags: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    for one in read(|reader| Ok(reader.services(SERVICES_ROOT, None)))? {
-        tags.entry(one.record.name.clone())
-            .or_default()
-            .extend(one.record.tags.iter().cloned());
+    let lists = read(|reader| Ok(reader.service_lists(SERVICES_ROOT, None)))?;
+    let mut tags: BTreeMap<&str, BTreeSet<&String>> = BTreeMap::new();
+    for (name, own) in lists.iter().flat_map(|list| list.tags()) {
+        tags.entry(name).or_default().extend(own);
     }
     let all = tags
         .into_iter()
