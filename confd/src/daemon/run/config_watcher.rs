@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use notify::{EventKind, RecursiveMode, Watcher};
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::system::file_watch::{self, FileWatcher};
@@ -17,12 +18,18 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 /// A directory that changes continuously is still read at this interval.
 const DEBOUNCE_MAX: Duration = Duration::from_secs(2);
 
+/// How often a missing directory is looked for. A watch of its parent, usually `/etc`, would wake confd whenever any
+/// program opens a file there.
+const MISSING_POLL: Duration = Duration::from_millis(500);
+
 pub(super) struct ConfigWatcher {
     bursts: mpsc::Receiver<()>,
     directory: PathBuf,
-    /// The nearest existing ancestor, watched while the directory does not exist.
-    watched_ancestor: Option<PathBuf>,
-    /// Dropping it ends the debounce task; `None` if nothing is watched.
+    /// The input of the debounce task; `None` if nothing is watched.
+    changes: Option<mpsc::Sender<()>>,
+    /// Has a task while the directory does not exist.
+    search: JoinSet<()>,
+    /// `None` if nothing is watched.
     watcher: Option<FileWatcher>,
     problem: Option<String>,
 }
@@ -34,7 +41,8 @@ impl ConfigWatcher {
         Self {
             bursts,
             directory: PathBuf::new(),
-            watched_ancestor: None,
+            changes: None,
+            search: JoinSet::new(),
             watcher: None,
             problem: None,
         }
@@ -53,7 +61,7 @@ impl ConfigWatcher {
             .and_then(Path::parent)
             .filter(|folder| *folder != directory)
             .map(Path::to_owned);
-        let folder = settings_dir.clone();
+        let (folder, events) = (settings_dir.clone(), sender.clone());
         let on_event = move |event: notify::Result<notify::Event>| {
             // Ignore access events, which confd's own reads cause.
             let is_relevant = |event: notify::Event| {
@@ -66,29 +74,32 @@ impl ConfigWatcher {
                 !matches!(event.kind, EventKind::Access(_)) && !all_unrelated
             };
             if event.is_ok_and(is_relevant) {
-                let _ = sender.try_send(());
+                let _ = events.try_send(());
             }
         };
         let watching = file_watch::watch(on_event, |watcher| {
-            let watched_ancestor = watch_all(watcher, directory)?;
+            let exists = watch_all(watcher, directory)?;
             if let Some(folder) = &settings_dir {
                 watcher.watch(folder, RecursiveMode::NonRecursive)?;
             }
-            Ok(watched_ancestor.filter(|folder| Some(folder) != settings_dir.as_ref()))
+            Ok(exists)
         });
         match watching {
-            Ok((watcher, watched_ancestor, slow)) => {
+            Ok((watcher, exists, slow)) => {
                 tokio::spawn(debounce(changes, burst_sender));
                 if let Some(slow) = &slow {
                     tracing::warn!(hint = slow.hint, "{}", slow.message);
                 }
-                Self {
+                let mut this = Self {
                     bursts,
                     directory: directory.to_owned(),
-                    watched_ancestor,
+                    changes: Some(sender),
+                    search: JoinSet::new(),
                     watcher: Some(watcher),
                     problem: slow.map(|slow| format!("{} ({})", slow.message, slow.hint)),
-                }
+                };
+                this.search_unless(exists);
+                this
             }
             Err(error) => {
                 let problem = format!("cannot watch {} for changes: {error}", directory.display());
@@ -107,17 +118,24 @@ impl ConfigWatcher {
             return;
         };
         match watch_all(watcher.as_mut(), &self.directory) {
-            // Stop watching an ancestor that is no longer needed.
-            Ok(waits_in) if waits_in != self.watched_ancestor => {
-                if let Some(folder) = std::mem::replace(&mut self.watched_ancestor, waits_in) {
-                    // Fails only if the folder was deleted.
-                    let _ = watcher.unwatch(&folder);
-                }
-            }
-            Ok(_) => {}
+            Ok(exists) => self.search_unless(exists),
             Err(error) => {
                 tracing::warn!(%error, "changes in {} may be missed", self.directory.display());
             }
+        }
+    }
+
+    /// Ends an earlier search. A new one reports a change when the directory has appeared.
+    fn search_unless(&mut self, exists: bool) {
+        self.search = JoinSet::new();
+        if let Some(changes) = self.changes.clone().filter(|_| !exists) {
+            let directory = self.directory.clone();
+            self.search.spawn(async move {
+                while !directory.exists() {
+                    tokio::time::sleep(MISSING_POLL).await;
+                }
+                let _ = changes.try_send(());
+            });
         }
     }
 
@@ -135,14 +153,10 @@ impl ConfigWatcher {
 }
 
 /// Watches the directory itself, and `conf.d` and `templates` recursively. Other subfolders are skipped because some
-/// setups write their output there. If the directory is missing, watches and returns its nearest existing ancestor.
-fn watch_all(watcher: &mut dyn Watcher, directory: &Path) -> notify::Result<Option<PathBuf>> {
+/// setups write their output there. Returns whether the directory exists.
+fn watch_all(watcher: &mut dyn Watcher, directory: &Path) -> notify::Result<bool> {
     if !directory.exists() {
-        let absolute = std::path::absolute(directory)?;
-        let parent = absolute.ancestors().find(|folder| folder.is_dir());
-        let parent = parent.unwrap_or(Path::new("/"));
-        watcher.watch(parent, RecursiveMode::NonRecursive)?;
-        return Ok(Some(parent.to_owned()));
+        return Ok(false);
     }
     watcher.watch(directory, RecursiveMode::NonRecursive)?;
     for folder in ["conf.d", "templates"].map(|name| directory.join(name)) {
@@ -150,7 +164,7 @@ fn watch_all(watcher: &mut dyn Watcher, directory: &Path) -> notify::Result<Opti
             watcher.watch(&folder, RecursiveMode::Recursive)?;
         }
     }
-    Ok(None)
+    Ok(true)
 }
 
 /// Sends one message per burst of events. Ends when either channel closes.
@@ -165,6 +179,32 @@ async fn debounce(mut changes: mpsc::Receiver<()>, sender: mpsc::Sender<()>) {
         {}
         if sender.send(()).await.is_err() {
             return;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_directory_is_found_whenever_it_appears_and_is_then_watched() {
+        let parent = tempfile::tempdir().unwrap();
+        let directory = parent.path().join("etc/confd");
+        let mut watcher = ConfigWatcher::watch(&directory, None);
+        let mut follow = async || {
+            let change = tokio::time::timeout(Duration::from_secs(30), watcher.changed());
+            change.await.unwrap();
+            watcher.refresh();
+            watcher.search.len()
+        };
+        for _ in 0..2 {
+            std::fs::create_dir_all(directory.join("conf.d")).unwrap();
+            while follow().await > 0 {}
+            std::fs::write(directory.join("conf.d/a.yaml"), "").unwrap();
+            assert_eq!(follow().await, 0);
+            std::fs::remove_dir_all(&directory).unwrap();
+            while follow().await == 0 {}
         }
     }
 }
