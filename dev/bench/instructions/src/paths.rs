@@ -51,6 +51,10 @@ pub(crate) const PATHS: &[Path] = &[
     disk::RECOVER,
     #[cfg(feature = "agents")]
     agents::RENDER,
+    #[cfg(feature = "agents")]
+    agents::CHANGE_TERA,
+    #[cfg(feature = "agents")]
+    agents::CHANGE_DIALECT,
 ];
 
 /// Requests that come in one turn of a driver with a thousand clients at work (seen: 6 to 100).
