@@ -239,6 +239,11 @@ bench-proxies: ## compare `up --proxy` with Traefik and Caddy
 	$(BENCH) --rounds 3 --seconds 2 $(addprefix --case proxy-,http https post large handshake hop hop-post hop-large hop-closing hop-far hop-far-large routes change certificate)
 	$(BENCH) --rounds 1 --case proxy-hop-memory --case proxy-names --case proxy-sockets-9k --case proxy-sockets-10k --document docs/reference/benchmarks.md
 
+.PHONY: bench-templates
+bench-templates: ## compare confd with consul-template (CONSUL_TEMPLATE=PROGRAM)
+	@$(DEPS) end-to-end consul
+	$(BENCH) --rounds 3 --consul-template $(or $(CONSUL_TEMPLATE),consul-template) $(addprefix --case template-,200 2k 20k haproxy) --document docs/reference/benchmarks.md
+
 .PHONY: bench-fleet
 bench-fleet: ## measure a join beside Docker Swarm's, a fleet of 50 hosts, and growth
 	@$(DEPS) end-to-end

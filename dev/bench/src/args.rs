@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use clap::Parser;
 use clap::builder::{PossibleValue, PossibleValuesParser};
 
-use crate::cases::{CASES, Case, FLEET_CASES, PROXY_CASES};
+use crate::cases::{CASES, Case, FLEET_CASES, PROXY_CASES, Renderer, TEMPLATE_CASES};
 use crate::cluster::Store;
 use crate::proxy::Proxy;
 
-/// Measures muster beside etcd, Traefik and Caddy on this machine
+/// Measures muster beside etcd, Traefik, Caddy and consul-template on this machine
 #[derive(Debug, Parser)]
 #[command(name = "bench", version)]
 pub(crate) struct Args {
@@ -22,6 +22,9 @@ pub(crate) struct Args {
     /// Measure this proxy in the proxy-… cases; repeatable
     #[arg(long = "proxy", value_name = "PROXY", default_values = ["traefik", "caddy", "nginx", "haproxy"])]
     pub(crate) proxies: Vec<Proxy>,
+    /// Measure this agent in the template-… cases; repeatable
+    #[arg(long = "renderer", value_name = "RENDERER", default_values = ["consul-template", "dialect", "tera"])]
+    pub(crate) renderers: Vec<Renderer>,
     /// Runs per case and store or proxy
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) rounds: u16,
@@ -37,6 +40,9 @@ pub(crate) struct Args {
     /// The etcd to compare with
     #[arg(long, value_name = "PROGRAM", default_value = "etcd")]
     pub(crate) etcd: PathBuf,
+    /// The consul-template to compare with
+    #[arg(long, value_name = "PROGRAM", default_value = "consul-template")]
+    pub(crate) consul_template: PathBuf,
     /// The muster to measure
     #[arg(long, value_name = "PROGRAM", default_value = "target/release/muster")]
     pub(crate) muster: PathBuf,
@@ -68,6 +74,7 @@ fn case_names() -> PossibleValuesParser {
     let stores = CASES.iter().map(|case| (case.name, case.about));
     stores
         .chain(PROXY_CASES.iter().map(|case| (case.name, case.about)))
+        .chain(TEMPLATE_CASES.iter().map(|case| (case.name, case.about)))
         .chain(FLEET_CASES.iter().map(|case| (case.name, case.about)))
         .map(|(name, about)| PossibleValue::new(name).help(about))
         .into()

@@ -15,6 +15,7 @@ mod proxies;
 mod requests;
 mod state;
 mod streams;
+mod templates;
 mod two_hosts;
 
 use std::pin::Pin;
@@ -22,6 +23,7 @@ use std::pin::Pin;
 use end_to_end::process::Signal;
 
 use self::failover::Fault;
+pub(crate) use self::templates::Renderer;
 use self::two_hosts::Kind;
 use crate::Result;
 use crate::args::Args;
@@ -43,6 +45,8 @@ pub(crate) struct Case<F = fn(Run<'_>) -> Running<'_>> {
 }
 
 type ProxyCase = Case<fn(&Args, Proxy) -> Running<'_>>;
+
+type TemplateCase = Case<fn(&Args, Renderer) -> Running<'_>>;
 
 type FleetCase = Case<fn(&Args) -> Result<Figures>>;
 
@@ -398,6 +402,39 @@ pub(crate) const PROXY_CASES: &[ProxyCase] = &[
         headline: &[Metric::Held, Metric::Answered],
         by_default: false,
         run: |args, proxy| Box::pin(proxies::websockets(args, proxy, 10_000)),
+    },
+];
+
+const LIST_FIGURES: &[Metric] = &[Metric::ChangeMs, Metric::MedianMs, Metric::AllocatedMib];
+
+pub(crate) const TEMPLATE_CASES: &[TemplateCase] = &[
+    TemplateCase {
+        name: "template-200",
+        about: "200 instances: CPU per change; time until the file has it; allocated memory",
+        headline: LIST_FIGURES,
+        by_default: false,
+        run: |args, renderer| Box::pin(templates::list(args, renderer, 200)),
+    },
+    TemplateCase {
+        name: "template-2k",
+        about: "2,000 instances: CPU per change; time until the file has it; allocated memory",
+        headline: LIST_FIGURES,
+        by_default: false,
+        run: |args, renderer| Box::pin(templates::list(args, renderer, 2_000)),
+    },
+    TemplateCase {
+        name: "template-20k",
+        about: "20,000 instances: CPU per change; time until the file has it; allocated memory",
+        headline: LIST_FIGURES,
+        by_default: false,
+        run: |args, renderer| Box::pin(templates::list(args, renderer, 20_000)),
+    },
+    TemplateCase {
+        name: "template-haproxy",
+        about: "100 new instances in 10 s: median time until haproxy uses one; 99th percentile; reloads",
+        headline: &[Metric::MedianMs, Metric::P99Ms, Metric::Reloads],
+        by_default: false,
+        run: |args, renderer| Box::pin(templates::haproxy(args, renderer)),
     },
 ];
 

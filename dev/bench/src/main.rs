@@ -1,5 +1,6 @@
 //! Measures muster and etcd side by side: the same load, in alternating rounds, on fresh data folders.
-//! Compares muster's proxies with Traefik and Caddy in the same way, and measures fleets in network namespaces.
+//! Compares muster's proxies with Traefik and Caddy, and confd with consul-template, in the same way.
+//! Measures fleets in network namespaces.
 //!
 //! `cases` lists the measurements, `cluster` starts the stores and `proxy` the proxies, `grpc` and `load` generate
 //! the load on one thread, and `report` writes the results.
@@ -18,7 +19,7 @@ use std::process::ExitCode;
 use clap::Parser;
 
 use crate::args::Args;
-use crate::cases::{CASES, FLEET_CASES, PROXY_CASES, Run, Running};
+use crate::cases::{CASES, FLEET_CASES, PROXY_CASES, Run, Running, TEMPLATE_CASES};
 use crate::cluster::Store;
 use crate::report::{Figures, Measurement, Report, Subject};
 
@@ -48,6 +49,10 @@ fn measure(args: &Args) -> Result<()> {
     for case in PROXY_CASES.iter().filter(|case| args.selects(case)) {
         let run = |proxy| run_once((case.run)(args, proxy));
         alternate(args, &mut report, case.name, &args.proxies, run)?;
+    }
+    for case in TEMPLATE_CASES.iter().filter(|case| args.selects(case)) {
+        let run = |renderer| run_once((case.run)(args, renderer));
+        alternate(args, &mut report, case.name, &args.renderers, run)?;
     }
     for case in FLEET_CASES.iter().filter(|case| args.selects(case)) {
         let run = |_| (case.run)(args);

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Result;
 use crate::args::Args;
-use crate::cases::{CASES, Case, FLEET_CASES, PROXY_CASES};
+use crate::cases::{CASES, Case, FLEET_CASES, PROXY_CASES, Renderer, TEMPLATE_CASES};
 use crate::cluster::Store;
 use crate::proxy::Proxy;
 
@@ -19,6 +19,7 @@ const END: &str = "<!-- bench end -->";
 const STORE_HEAD: &str =
     "| case | measures | etcd | muster | ratio (range) |\n|---|---|--:|--:|--:|\n";
 const PROXY_HEAD: &str = "| case | measures | Traefik | Caddy | muster, nginx | muster, haproxy |\n|---|---|--:|--:|--:|--:|\n";
+const TEMPLATE_HEAD: &str = "| case | measures | consul-template | muster, the same template | muster, Tera |\n|---|---|--:|--:|--:|\n";
 const FLEET_HEAD: &str = "| case | measures | figures |\n|---|---|---|\n";
 const GROWTH_HEAD: &str = "| case | size | idle CPU | memory | allocated by `muster up` | CPU per change | nginx's CPU per change |\n\
     |---|---|--:|--:|--:|--:|--:|\n";
@@ -31,6 +32,13 @@ const GROWTH: &str = "growth-";
 pub(crate) enum Subject {
     Store(Store),
     Proxy(Proxy),
+    Renderer(Renderer),
+}
+
+impl From<Renderer> for Subject {
+    fn from(renderer: Renderer) -> Self {
+        Self::Renderer(renderer)
+    }
 }
 
 impl From<Store> for Subject {
@@ -95,8 +103,11 @@ pub(crate) enum Metric {
     MemberProxyMib,
     WorkerMib,
     WorkerProxyMib,
-    /// The anonymous memory of `muster up` itself, without its relay and the program's file.
+    /// The anonymous memory of the process itself, without its children and the program's file.
     AllocatedMib,
+    /// CPU time of an agent for one change.
+    ChangeMs,
+    Reloads,
 }
 
 impl Metric {
@@ -109,6 +120,7 @@ impl Metric {
             | Self::OutageMs
             | Self::NoFaultMs
             | Self::SwarmMs
+            | Self::ChangeMs
             | Self::MemberChangeMs
             | Self::MemberProxyChangeMs
             | Self::WorkerChangeMs
@@ -118,7 +130,12 @@ impl Metric {
             | Self::WorkerIdlePercent
             | Self::WorkerProxyIdlePercent => " %",
             Self::OverFloor | Self::OverSeparateFloor | Self::OverOneRoute => " ×",
-            Self::Held | Self::Answered | Self::Orders | Self::Configurations | Self::Samples => {
+            Self::Held
+            | Self::Answered
+            | Self::Orders
+            | Self::Configurations
+            | Self::Samples
+            | Self::Reloads => {
                 return format!("{value:.0}");
             }
             Self::CpuUs => " µs",
@@ -157,7 +174,8 @@ impl Measurement {
         let cores = std::thread::available_parallelism()?;
         let others = subjects.filter_map(|subject| match subject {
             Subject::Store(Store::Etcd) => Some(version(&args.etcd)),
-            Subject::Store(Store::Muster) => None,
+            Subject::Renderer(Renderer::ConsulTemplate) => Some(version(&args.consul_template)),
+            Subject::Store(Store::Muster) | Subject::Renderer(_) => None,
             Subject::Proxy(proxy) => Some(proxy.version()),
         });
         let versions = std::iter::once(version(&args.muster)).chain(others);
@@ -219,25 +237,44 @@ impl Measurement {
         }
     }
 
-    /// One cell for each proxy. Times are followed by their median ratio to Traefik's.
     fn proxy_cells(&self, metrics: &[Metric]) -> String {
-        let line = |proxy, metric| {
-            let median = self.median(proxy, metric);
-            let is_time = matches!(metric, Metric::CpuUs | Metric::MedianMs);
-            match quantile(&mut self.ratios([Proxy::Traefik, proxy], metric), 0.5) {
-                Some(ratio) if is_time && proxy != Proxy::Traefik => {
+        self.cells_beside_first(
+            &[Proxy::Traefik, Proxy::Caddy, Proxy::Nginx, Proxy::Haproxy],
+            metrics,
+        )
+    }
+
+    fn template_cells(&self, metrics: &[Metric]) -> String {
+        self.cells_beside_first(
+            &[Renderer::ConsulTemplate, Renderer::Dialect, Renderer::Tera],
+            metrics,
+        )
+    }
+
+    /// One cell for each subject. Times are followed by their median ratio to the first subject's.
+    fn cells_beside_first<S: Copy + PartialEq + Into<Subject>>(
+        &self,
+        subjects: &[S],
+        metrics: &[Metric],
+    ) -> String {
+        let line = |subject: S, metric| {
+            let median = self.median(subject, metric);
+            let is_time = matches!(metric, Metric::CpuUs | Metric::ChangeMs | Metric::MedianMs);
+            match quantile(&mut self.ratios([subjects[0], subject], metric), 0.5) {
+                Some(ratio) if is_time && subject != subjects[0] => {
                     format!("{median} ({ratio:.2})")
                 }
                 _ => median,
             }
         };
-        let cell = |proxy| {
-            let lines: Vec<_> = metrics.iter().map(|metric| line(proxy, *metric)).collect();
+        let cell = |subject: &S| {
+            let lines: Vec<_> = metrics
+                .iter()
+                .map(|metric| line(*subject, *metric))
+                .collect();
             lines.join("<br>")
         };
-        [Proxy::Traefik, Proxy::Caddy, Proxy::Nginx, Proxy::Haproxy]
-            .map(cell)
-            .join(" | ")
+        subjects.iter().map(cell).collect::<Vec<_>>().join(" | ")
     }
 
     /// One cell with the name and median of each metric that was measured.
@@ -300,16 +337,18 @@ impl Report {
         self.0.insert(case.to_owned(), measurement);
     }
 
-    /// The tables of the stores, the proxies and the fleets, with the measured cases whose names are wanted.
+    /// The tables of the stores, the proxies, the templates and the fleets, with the measured cases whose names are wanted.
     pub(crate) fn tables(&self, is_wanted: impl Fn(&str) -> bool) -> String {
         let stores = CASES.iter().filter(|case| is_wanted(case.name));
         let proxies = PROXY_CASES.iter().filter(|case| is_wanted(case.name));
+        let templates = TEMPLATE_CASES.iter().filter(|case| is_wanted(case.name));
         let fleets = FLEET_CASES.iter().filter(|case| is_wanted(case.name));
         let (growth, fleets): (Vec<_>, Vec<_>) =
             fleets.partition(|case| case.name.starts_with(GROWTH));
         [
             self.table(STORE_HEAD, stores, Measurement::cells),
             self.table(PROXY_HEAD, proxies, Measurement::proxy_cells),
+            self.table(TEMPLATE_HEAD, templates, Measurement::template_cells),
             self.table(FLEET_HEAD, fleets.into_iter(), Measurement::fleet_cell),
             self.table(GROWTH_HEAD, growth.into_iter(), Measurement::growth_cells),
         ]
@@ -390,16 +429,19 @@ fn version(program: &Path) -> Result<String> {
     let output = Command::new(program).arg("--version").output();
     let output = output.map_err(|error| {
         format!(
-            "failed to run {}: {error}; set --etcd or --muster",
+            "failed to run {}: {error}; set --etcd, --consul-template or --muster",
             program.display()
         )
     })?;
-    let text = String::from_utf8_lossy(&output.stdout);
+    // consul-template prints it on stderr.
+    let text = [output.stdout, output.stderr].concat();
+    let text = String::from_utf8_lossy(&text);
     Ok(text
         .lines()
         .next()
         .unwrap_or_default()
-        .replace(" Version:", ""))
+        .replace(" Version:", "")
+        .replace(" ()", ""))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ pub struct Consul {
     server: u16,
     /// Settings beside the flags, and its access control.
     guard: Option<Guard>,
+    flags: &'static [&'static str],
     process: Option<Process>,
 }
 
@@ -33,7 +34,18 @@ impl Consul {
     #[track_caller]
     #[must_use]
     pub fn start() -> Self {
+        Self::with_flags(&[])
+    }
+
+    /// Like [`Consul::start`], with further flags.
+    ///
+    /// # Panics
+    /// When it does not get ready.
+    #[track_caller]
+    #[must_use]
+    pub fn with_flags(flags: &'static [&'static str]) -> Self {
         let mut consul = Self::prepare();
+        consul.flags = flags;
         consul.restart();
         consul
     }
@@ -44,6 +56,7 @@ impl Consul {
             serf: port::free(),
             server: port::free(),
             guard: None,
+            flags: &[],
             process: None,
         }
     }
@@ -163,6 +176,7 @@ impl Consul {
         command
             .args(["agent", "-dev", "-node", "test", "-bind", "127.0.0.1"])
             .args(["-dns-port=-1", "-grpc-port=-1", "-serf-wan-port=-1"])
+            .args(self.flags)
             .arg(format!("-http-port={}", self.http))
             .arg(format!("-serf-lan-port={}", self.serf))
             .arg(format!("-server-port={}", self.server));

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use end_to_end::fake_engine::{self, FakeEngine};
@@ -148,13 +148,7 @@ pub(super) async fn start_confd(
             text.to_string(),
         )?;
     }
-    let changes = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
-    inotify::add_watch(&changes, &out, WatchFlags::MOVED_TO)?;
-    let changes = Receiver::from_owned_fd_unchecked(changes)?;
-    let mut files = Files {
-        folder: out,
-        changes,
-    };
+    let mut files = Files::watch(&out)?;
     let mut command = cluster.agent(run, "confd");
     command.args(["--watch", "--confdir"]).arg(confdir);
     let agent = Process::spawn("confd", command.arg("--state-dir").arg(state));
@@ -174,6 +168,15 @@ pub(super) struct Files {
 }
 
 impl Files {
+    pub(super) fn watch(folder: &Path) -> Result<Self> {
+        let changes = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
+        inotify::add_watch(&changes, folder, WatchFlags::MOVED_TO)?;
+        Ok(Self {
+            folder: folder.to_owned(),
+            changes: Receiver::from_owned_fd_unchecked(changes)?,
+        })
+    }
+
     pub(super) async fn wait_for(&mut self, resource: usize, part: &str) -> Result<()> {
         let file = self.folder.join(resource.to_string());
         while !fs::read_to_string(&file).is_ok_and(|text| text.contains(part)) {
