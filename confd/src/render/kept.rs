@@ -20,15 +20,20 @@ pub struct Kept(Option<Arc<Results>>);
 
 #[derive(Default)]
 pub(crate) struct Results {
-    /// By the common start of their keys, each with whether it was used since the last sweep.
-    folders: Mutex<BTreeMap<Vec<u8>, (Arc<Folder>, bool)>>,
+    folders: Mutex<Folders>,
     tera: Converted<tera::Value>,
     go: Converted<gotemplate::Value>,
 }
 
-/// One engine's values of routes, by name and by whether the value has the instances. The slots are boxed, because a
-/// route is large and the nodes of a tree are half empty.
-pub(crate) struct Converted<V>(Mutex<BTreeMap<(String, bool), Box<Slot<V>>>>);
+/// By the common start of their keys, each with whether it was used since the last sweep.
+type Folders = BTreeMap<Vec<u8>, (Arc<Folder>, bool)>;
+
+/// One engine's values of routes.
+pub(crate) struct Converted<V>(Mutex<Slots<V>>);
+
+/// By the route's name, and by whether the value has the instances. The slots are boxed, because a route is large and the
+/// nodes of a tree are half empty.
+type Slots<V> = BTreeMap<(String, bool), Box<Slot<V>>>;
 
 /// The value type of a template engine.
 pub(crate) trait EngineValue: Clone + Sized {
