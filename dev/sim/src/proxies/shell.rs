@@ -74,7 +74,7 @@ impl Shell {
         let reports = self.machine.reports();
         reports
             .values()
-            .all(|report| report.phase == Phase::Current)
+            .all(|report| report.phase == Phase::Current && !report.is_reload_due)
     }
 
     fn save(&mut self, manifest: Option<&Manifest>) {
