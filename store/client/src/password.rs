@@ -24,16 +24,32 @@ impl PasswordError {
     }
 }
 
-/// Returns the file's text without its final line breaks. Spaces belong to the password.
+/// Returns the file's text without a byte order mark and final line breaks. Spaces belong to the password.
 pub fn read(path: &Path) -> Result<String, PasswordError> {
     let text = std::fs::read_to_string(path).map_err(|cause| PasswordError::Read {
         path: path.to_owned(),
         reason: cause.to_string(),
     })?;
+    let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
     match text.trim_end_matches(['\r', '\n']) {
         "" => Err(PasswordError::Empty {
             path: path.to_owned(),
         }),
         password => Ok(password.to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_from_any_editor_gives_the_same_password() {
+        let path = std::env::temp_dir().join(format!("muster-password-{}", std::process::id()));
+        for text in ["a b", "a b\n", "a b\r\n\r\n", "\u{feff}a b\r\n"] {
+            std::fs::write(&path, text).unwrap();
+            assert_eq!(read(&path).unwrap(), "a b", "{text:?}");
+        }
+        std::fs::remove_file(path).unwrap();
     }
 }

@@ -43,7 +43,9 @@ impl Check {
 pub(super) fn spec(path: &str) -> Result<CheckSpec, Failure> {
     let labels = [("http", path), ("interval", INTERVAL)];
     let labels = BTreeMap::from(labels.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    let is_path = !path.starts_with("http://")
+    let is_path = !path.is_empty()
+        && !path.starts_with(':')
+        && !path.starts_with("http://")
         && !path.starts_with("https://")
         && http::Uri::try_from(format!("/{path}")).is_ok();
     let spec = CheckSpec::read(&labels, false, &mut Vec::new());
