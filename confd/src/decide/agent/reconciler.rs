@@ -204,10 +204,11 @@ impl Reconciler {
 
     /// Starts an ordinary pass.
     pub(super) fn start_pass(&mut self, now: Duration, pass: u64, keys: &Snapshot) -> Effect {
-        if self.schedule.is_resync_requested {
-            self.fallback.forget_rejection();
-        }
         if self.schedule.is_resync_due(now) {
+            // The service may have failed by chance. One that does not run could not reject the inputs again.
+            if self.absent_at.is_none() {
+                self.fallback.forget_rejection();
+            }
             self.force_compare = true;
             self.culprits.expire();
         }

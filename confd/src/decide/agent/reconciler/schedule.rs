@@ -38,7 +38,7 @@ pub(in crate::decide::agent) struct Schedule {
     pub(super) retry_at: Option<Duration>,
     resync_at: Option<Duration>,
     /// Unlike `resync_at`, this outlasts the end of a running pass.
-    pub(super) is_resync_requested: bool,
+    is_resync_requested: bool,
     /// End of `min_reload_interval` after the last reload of this resource or its group.
     pub(in crate::decide::agent) not_before: Option<Duration>,
 }
