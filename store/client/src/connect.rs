@@ -442,7 +442,7 @@ impl ConnectError {
                     Self::Failed { reason, .. } if reason == failure::HANG_UP => {
                         failure::HANG_UP_HINT
                     }
-                    _ => "check that the store runs there; the agent keeps trying",
+                    _ => "check that the store runs there",
                 };
                 crate::access::grant_hint(endpoint).or_else(|| Some(usual.to_owned()))
             }
