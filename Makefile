@@ -212,9 +212,9 @@ upgrade: ## upgrade and downgrade three store members under load (FROM=42a8863)
 
 # MUSTER_EARLIER names that release's program, if it is built.
 .PHONY: upgrade-fleet
-upgrade-fleet: ## upgrade a fleet of version 0.5 host by host, under requests
+upgrade-fleet: ## upgrade a fleet of version 0.6 host by host, under requests
 	@$(DEPS) end-to-end systemd
-	program=$${MUSTER_EARLIER:-$$(dev/scripts/earlier.sh 0.5)} && MUSTER_EARLIER=$$program $(NEXTEST) --test all --run-ignored only --no-capture -E '$(RELEASED_FLEET_TESTS)'
+	program=$${MUSTER_EARLIER:-$$(dev/scripts/earlier.sh 0.6)} && MUSTER_EARLIER=$$program $(NEXTEST) --test all --run-ignored only --no-capture -E '$(RELEASED_FLEET_TESTS)'
 
 ## Benchmarks
 
