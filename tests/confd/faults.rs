@@ -335,6 +335,33 @@ fn token_ends(store_kind: StoreKind) {
 
 /// confd is paused while more events occur than its connection buffers, and the store compacts them. Its watchers are cancelled,
 /// and it reads everything again at one revision. This holds for every kind of store.
+/// The new store has the same cluster id, and has reached confd's revision when confd connects.
+#[test]
+fn a_store_that_returns_empty_and_repeats_the_revisions_is_read_again() {
+    for store_kind in [StoreKind::Muster(PathBuf::from(MUSTER)), StoreKind::Etcd] {
+        let mut store = Store::start(store_kind);
+        let put = |store: &Store, key| assert_eq!(store.client().run(&["put", key, "x"]), "OK\n");
+        let confdir = Confdir::new();
+        let template =
+            "{% for pair in gets(pattern='/web/*') %}{{ pair.key | base }}{% endfor %}.\n";
+        confdir.add("out", "/web/", template, "");
+        let mut agent = Agent::confd(MUSTER, confdir.path(), &store.endpoint());
+        let process = agent.start();
+        put(&store, "/web/a");
+        put(&store, "/web/b");
+        confdir.becomes("out", "ab.\n");
+        process.signal(Signal::STOP);
+        store.kill();
+        std::fs::remove_dir_all(store.data()).expect("the store's data");
+        store.restart();
+        put(&store, "/web/c");
+        put(&store, "/web/b");
+        process.signal(Signal::CONT);
+        confdir.becomes("out", "bc.\n");
+        agent.stop();
+    }
+}
+
 #[test]
 fn a_watch_overtaken_by_a_compaction_reads_all_keys_again() {
     let muster = StoreKind::Muster(PathBuf::from(MUSTER));

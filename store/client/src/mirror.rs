@@ -1,8 +1,8 @@
 //! A complete, continuously updated copy of some key ranges of the store.
 //!
 //! The mirror lists at one revision, watches from the next, and resumes without a gap after a disconnect. After a
-//! compaction it lists again and reports the differences. [`Mirror`] is the state machine (no sockets, no clock);
-//! [`Feed`] runs it for an agent, and [`Follow`] on a connection that the caller has.
+//! compaction it lists again and reports the differences, as a [`Feed`] also does some time after an outage.
+//! [`Mirror`] is the state machine (no sockets, no clock); [`Feed`] runs it for an agent, and [`Follow`] on a connection that the caller has.
 //! The consumer receives [`Event`]s, each with an immutable [`Snapshot`] at one
 //! revision, so transactions appear atomically.
 //!

@@ -110,6 +110,11 @@ impl Driver {
         self.step(Input::Connected);
     }
 
+    /// See [`Input::Verify`].
+    pub(super) fn verify(&mut self, seed: u64) {
+        self.step(Input::Verify { seed });
+    }
+
     /// Must follow every [`Disconnect`].
     pub(super) fn lost(&mut self) {
         self.step(Input::Lost);

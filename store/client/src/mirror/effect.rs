@@ -44,14 +44,17 @@ pub enum Cause {
     OtherCluster,
     /// The store's revision is lower than the mirror's (a restore from backup, or a lagging member).
     StoreBehind,
+    /// The watch has resumed after an outage, in which the store may have been replaced.
+    Reconnected,
 }
 
 impl Cause {
-    pub const ALL: [Self; 4] = [
+    pub const ALL: [Self; 5] = [
         Self::First,
         Self::Compacted,
         Self::OtherCluster,
         Self::StoreBehind,
+        Self::Reconnected,
     ];
 
     /// The metric label.
@@ -61,6 +64,7 @@ impl Cause {
             Self::Compacted => "compacted",
             Self::OtherCluster => "other_cluster",
             Self::StoreBehind => "store_behind",
+            Self::Reconnected => "reconnected",
         }
     }
 }

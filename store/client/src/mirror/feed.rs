@@ -78,6 +78,8 @@ impl Feed {
             updates,
             report,
             denied: None,
+            seed: options.seed,
+            has_lost_store: false,
         };
         Self {
             events,
@@ -116,6 +118,9 @@ struct Runner {
     report: watch::Sender<FeedStatus>,
     /// The denial that was logged; `None` once keys have been read.
     denied: Option<String>,
+    seed: u64,
+    /// Since the last connection was made. A store that only cancels a watch, as for a slow reader, is still the same one.
+    has_lost_store: bool,
 }
 
 impl Runner {
@@ -137,11 +142,13 @@ impl Runner {
                     // A runtime that shuts down ends the connection's task too, and does not resume this one.
                     tokio::task::yield_now().await;
                     self.driver.lost();
+                    self.has_lost_store = !matches!(lost, Disconnect::Refused(_));
                     self.connector.mark_failed();
                     self.report_loss(&connection.client, &lost).await;
                     self.await_permission(&connection.client).await;
                 }
                 Err(error) => {
+                    self.has_lost_store = true;
                     let reason = Reason::from(error.class());
                     self.report_disconnect(error.to_string(), error.hint(), reason);
                 }
@@ -196,6 +203,9 @@ impl Runner {
     /// Serves one connection until it is lost.
     async fn serve(&mut self, client: &Client) -> Result<Infallible, Disconnect> {
         self.driver.connected();
+        if self.has_lost_store {
+            self.driver.verify(self.seed);
+        }
         loop {
             let event = self.driver.next(client).await?;
             self.backoff.reset();

@@ -30,6 +30,11 @@ pub enum Input {
     Connected,
     /// The connection or stream is gone, along with all requests in flight.
     Lost,
+    /// The store was out of reach before this connection, so it may have been replaced. Follows [`Input::Connected`].
+    Verify {
+        /// Spreads the listings of many agents.
+        seed: u64,
+    },
     /// Response to [`Effect::Read`](super::Effect::Read).
     Page {
         header: Header,

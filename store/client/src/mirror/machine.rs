@@ -14,6 +14,9 @@
 //! covers all watchers of the stream (etcd API guarantees, watch: "bookmarkable"). Servers before 3.4.25 and 3.5.8 may
 //! send that response ahead of events (etcd issue 15220). A late event is applied on arrival, and a fence never
 //! advances the resume revision. Such a server can briefly break atomicity but cannot lose an event.
+//!
+//! A store that was restored or emptied can repeat the mirror's revision with other keys, and no header shows that. So after
+//! an outage the watch resumes at once, and a listing verifies the keys later.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -24,6 +27,7 @@ use super::effect::{Cause, Change, Effect, Event};
 use super::input::{Header, Input, KeyEvent};
 use super::ranges::KeyRange;
 use super::snapshot::{KeyState, Snapshot};
+use crate::backoff::Backoff;
 
 /// Keys per page of a listing. 1,000: a page of small values stays far below gRPC's default limit of 4 MiB.
 const PAGE_KEYS: i64 = 1_000;
@@ -33,6 +37,10 @@ const FENCE_RETRY: Duration = Duration::from_millis(50);
 /// After this time, events are delivered without a fence: a partial transaction is better than stale data. Ten rounds
 /// of the server's catch-up loop.
 const FENCE_WAIT_MAX: Duration = Duration::from_secs(1);
+/// The longest wait before a resumed mirror is verified, and the further wait for each key. The shortest wait is half of that.
+/// So the agents that have lost the same member each ask for about 130 keys a second at most, however many keys they have.
+const VERIFY_WAIT: Duration = Duration::from_secs(1);
+const VERIFY_WAIT_PER_KEY: Duration = Duration::from_millis(15);
 
 /// Counters for metrics; they only grow.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -56,6 +64,8 @@ pub struct Mirror {
     delivered: Option<Snapshot>,
     /// Cluster that `delivered` came from.
     cluster: Option<u64>,
+    /// When the listing for [`Input::Verify`] is due. Any complete listing takes its place.
+    verify_at: Option<Duration>,
     stats: Stats,
 }
 
@@ -113,6 +123,7 @@ impl Mirror {
             state: Phase::Offline(Next::List(Cause::First)),
             delivered: None,
             cluster: None,
+            verify_at: None,
             stats: Stats::default(),
         }
     }
@@ -135,7 +146,10 @@ impl Mirror {
     /// When [`Input::Tick`] is due, if at all.
     pub fn next_deadline(&self) -> Option<Duration> {
         match &self.state {
-            Phase::Watching(watching) => watching.requested_at.map(|(_, last)| last + FENCE_RETRY),
+            Phase::Watching(watching) => {
+                let fence = watching.requested_at.map(|(_, last)| last + FENCE_RETRY);
+                fence.into_iter().chain(self.verify_at).min()
+            }
             _ => None,
         }
     }
@@ -145,6 +159,7 @@ impl Mirror {
         match input {
             Input::Connected => self.on_connected(effects),
             Input::Lost => self.state = Phase::Offline(self.next()),
+            Input::Verify { seed } => self.plan_verification(now, seed),
             Input::Page {
                 header,
                 entries,
@@ -159,8 +174,19 @@ impl Mirror {
             } => self.on_events(now, watch, may_continue, events, effects),
             Input::Progress { watch, revision } => self.on_progress(now, watch, revision, effects),
             Input::WatchCompacted => self.read_again(Cause::Compacted, effects),
+            Input::Tick if self.verify_at.is_some_and(|due| now >= due) => {
+                self.read_again(Cause::Reconnected, effects);
+            }
             Input::Tick => self.tick(now, effects),
         }
+    }
+
+    /// Keeps an earlier plan, so that a connection that keeps failing cannot postpone the listing for ever.
+    fn plan_verification(&mut self, now: Duration, seed: u64) {
+        let keys = self.delivered.as_ref().map_or(0, Snapshot::len);
+        let wait = VERIFY_WAIT + VERIFY_WAIT_PER_KEY * u32::try_from(keys).unwrap_or(u32::MAX);
+        self.verify_at
+            .get_or_insert(now + Backoff::new(wait, wait, seed).delay());
     }
 
     fn on_connected(&mut self, effects: &mut Vec<Effect>) {
@@ -280,7 +306,7 @@ impl Mirror {
         let cause = listing.cause;
         let snapshot = Snapshot::from_entries(header.revision, std::mem::take(&mut listing.staged));
         let changes = difference(self.delivered.as_ref(), &snapshot);
-        self.cluster = Some(header.cluster);
+        (self.cluster, self.verify_at) = (Some(header.cluster), None);
         *self.stats.listings.entry(cause).or_default() += 1;
         self.delivered = Some(snapshot.clone());
         effects.push(Effect::Emit(Event::Listed {

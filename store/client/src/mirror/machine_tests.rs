@@ -345,6 +345,7 @@ impl World {
 enum Op {
     Write(Vec<(u8, Option<u8>)>),
     Connect,
+    Verify,
     Disconnect,
     Compact,
     Read,
@@ -364,6 +365,7 @@ fn op() -> impl Strategy<Value = Op> {
     prop_oneof![
         8 => write.prop_map(Op::Write),
         3 => Just(Op::Connect),
+        1 => Just(Op::Verify),
         1 => Just(Op::Disconnect),
         1 => Just(Op::Compact),
         8 => Just(Op::Read),
@@ -380,6 +382,7 @@ fn run(world: &mut World, ops: Vec<Op>, ticks: bool) {
         match op {
             Op::Write(writes) => world.store.write(&writes),
             Op::Connect => world.connect(),
+            Op::Verify => world.step(Input::Verify { seed: 1 }),
             Op::Disconnect => world.disconnect(),
             Op::Compact => world.store.compacted = world.store.head(),
             Op::Read => world.serve_read(),
@@ -504,6 +507,46 @@ fn a_store_that_went_back_is_read_again_once() {
         Some(&1)
     );
     assert_eq!(world.mirror.snapshot().unwrap().revision(), 3);
+}
+
+#[test]
+fn a_store_that_repeats_the_revisions_with_other_keys_is_read_again_once() {
+    for further_writes in 0..3 {
+        let mut world = watching();
+        world.disconnect();
+        world.store = Store::new();
+        for name in 0..=further_writes {
+            world.store.write(&[(4 + 4 * name, Some(7))]);
+        }
+        world.connect();
+        world.step(Input::Verify { seed: 1 });
+        world.tick();
+        world.settle();
+        let listings = [(Cause::First, 1), (Cause::Reconnected, 1)];
+        assert_eq!(world.mirror.stats().listings, listings.into());
+        assert_eq!(world.mirror.next_deadline(), None);
+    }
+}
+
+#[test]
+fn the_verification_waits_longer_for_more_keys_and_a_further_outage_does_not_postpone_it() {
+    for (keys, seconds) in [(0, 0.5..=1.0), (20_000, 150.5..=301.0)] {
+        let mut world = watching();
+        let state = world.store.states[2][&key(0)].clone();
+        let entries = (0..keys).map(|number| (format!("/a/{number}").into(), state.clone()));
+        world.mirror.delivered = Some(Snapshot::from_entries(2, entries.collect()));
+        let deadlines = [1, 2].map(|seed| {
+            world.disconnect();
+            world.connect();
+            world.step(Input::Verify { seed });
+            world.now += Duration::from_millis(200);
+            world.step(Input::Tick);
+            assert!(world.read.is_none(), "the watch goes on meanwhile");
+            world.mirror.next_deadline().unwrap().as_secs_f64()
+        });
+        assert!(seconds.contains(&deadlines[0]), "{deadlines:?}");
+        assert_eq!(deadlines[0].to_bits(), deadlines[1].to_bits());
+    }
 }
 
 #[test]

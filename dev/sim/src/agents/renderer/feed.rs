@@ -118,6 +118,7 @@ impl Renderer {
                     owed: 0,
                 });
                 self.feed(context, Input::Connected);
+                self.feed(context, Input::Verify { seed: context.now });
             }
             None => self.lost(context),
         }
