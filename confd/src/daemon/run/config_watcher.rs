@@ -18,16 +18,16 @@ const DEBOUNCE: Duration = Duration::from_millis(100);
 /// A directory that changes continuously is still read at this interval.
 const DEBOUNCE_MAX: Duration = Duration::from_secs(2);
 
-/// How often a missing directory is looked for. A watch of its parent, usually `/etc`, would wake confd whenever any
-/// program opens a file there.
-const MISSING_POLL: Duration = Duration::from_millis(500);
+/// How often the directory is looked for while it is missing, or behind a link that may be repointed. A watch of its parent,
+/// usually `/etc`, would wake confd whenever any program opens a file there.
+const SEARCH_POLL: Duration = Duration::from_millis(500);
 
 pub(super) struct ConfigWatcher {
     bursts: mpsc::Receiver<()>,
     directory: PathBuf,
     /// The input of the debounce task; `None` if nothing is watched.
     changes: Option<mpsc::Sender<()>>,
-    /// Has a task while the directory does not exist.
+    /// Has a task while the directory is missing or behind a link.
     search: JoinSet<()>,
     /// `None` if nothing is watched.
     watcher: Option<FileWatcher>,
@@ -78,14 +78,14 @@ impl ConfigWatcher {
             }
         };
         let watching = file_watch::watch(on_event, |watcher| {
-            let exists = watch_all(watcher, directory)?;
+            let target = watch_all(watcher, directory)?;
             if let Some(folder) = &settings_dir {
                 watcher.watch(folder, RecursiveMode::NonRecursive)?;
             }
-            Ok(exists)
+            Ok(target)
         });
         match watching {
-            Ok((watcher, exists, slow)) => {
+            Ok((watcher, target, slow)) => {
                 tokio::spawn(debounce(changes, burst_sender));
                 if let Some(slow) = &slow {
                     tracing::warn!(hint = slow.hint, "{}", slow.message);
@@ -98,7 +98,7 @@ impl ConfigWatcher {
                     watcher: Some(watcher),
                     problem: slow.map(|slow| format!("{} ({})", slow.message, slow.hint)),
                 };
-                this.search_unless(exists);
+                this.search_beyond(target);
                 this
             }
             Err(error) => {
@@ -118,21 +118,22 @@ impl ConfigWatcher {
             return;
         };
         match watch_all(watcher.as_mut(), &self.directory) {
-            Ok(exists) => self.search_unless(exists),
+            Ok(target) => self.search_beyond(target),
             Err(error) => {
                 tracing::warn!(%error, "changes in {} may be missed", self.directory.display());
             }
         }
     }
 
-    /// Ends an earlier search. A new one reports a change when the directory has appeared.
-    fn search_unless(&mut self, exists: bool) {
+    /// Ends an earlier search. A new one reports a change when the directory's path no longer leads to `target`.
+    fn search_beyond(&mut self, target: Option<PathBuf>) {
         self.search = JoinSet::new();
-        if let Some(changes) = self.changes.clone().filter(|_| !exists) {
+        let is_direct = target.is_some() && target == std::path::absolute(&self.directory).ok();
+        if let Some(changes) = self.changes.clone().filter(|_| !is_direct) {
             let directory = self.directory.clone();
             self.search.spawn(async move {
-                while !directory.exists() {
-                    tokio::time::sleep(MISSING_POLL).await;
+                while directory.canonicalize().ok() == target {
+                    tokio::time::sleep(SEARCH_POLL).await;
                 }
                 let _ = changes.try_send(());
             });
@@ -153,18 +154,18 @@ impl ConfigWatcher {
 }
 
 /// Watches the directory itself, and `conf.d` and `templates` recursively. Other subfolders are skipped because some
-/// setups write their output there. Returns whether the directory exists.
-fn watch_all(watcher: &mut dyn Watcher, directory: &Path) -> notify::Result<bool> {
-    if !directory.exists() {
-        return Ok(false);
-    }
+/// setups write their output there. Returns the directory's path without links; `None` if the directory is missing.
+fn watch_all(watcher: &mut dyn Watcher, directory: &Path) -> notify::Result<Option<PathBuf>> {
+    let Ok(target) = directory.canonicalize() else {
+        return Ok(None);
+    };
     watcher.watch(directory, RecursiveMode::NonRecursive)?;
     for folder in ["conf.d", "templates"].map(|name| directory.join(name)) {
         if folder.is_dir() {
             watcher.watch(&folder, RecursiveMode::Recursive)?;
         }
     }
-    Ok(true)
+    Ok(Some(target))
 }
 
 /// Sends one message per burst of events. Ends when either channel closes.
@@ -190,7 +191,7 @@ mod tests {
     #[tokio::test]
     async fn a_directory_is_found_whenever_it_appears_and_is_then_watched() {
         let parent = tempfile::tempdir().unwrap();
-        let directory = parent.path().join("etc/confd");
+        let directory = parent.path().canonicalize().unwrap().join("etc/confd");
         let mut watcher = ConfigWatcher::watch(&directory, None);
         let mut follow = async || {
             let change = tokio::time::timeout(Duration::from_secs(30), watcher.changed());
@@ -205,6 +206,32 @@ mod tests {
             assert_eq!(follow().await, 0);
             std::fs::remove_dir_all(&directory).unwrap();
             while follow().await == 0 {}
+        }
+    }
+
+    #[tokio::test]
+    async fn a_link_that_is_repointed_is_followed() {
+        let parent = tempfile::tempdir().unwrap();
+        let path = |name: &str| parent.path().join(name);
+        let point = |version: &str| {
+            std::os::unix::fs::symlink(version, path("next")).unwrap();
+            std::fs::rename(path("next"), path("current")).unwrap();
+        };
+        for folder in ["1/confd/conf.d", "2/confd/conf.d"] {
+            std::fs::create_dir_all(path(folder)).unwrap();
+        }
+        point("1");
+        let mut watcher = ConfigWatcher::watch(&path("current/confd"), None);
+        let mut follow = async || {
+            let change = tokio::time::timeout(Duration::from_secs(30), watcher.changed());
+            change.await.unwrap();
+            watcher.refresh();
+        };
+        for version in ["2", "1"] {
+            point(version);
+            follow().await;
+            std::fs::write(path(version).join("confd/conf.d/a.yaml"), "").unwrap();
+            follow().await;
         }
     }
 }
