@@ -18,6 +18,8 @@ use crate::render::records::{Folder, Reachability};
 use crate::render::relayed::{Drained, Path, Relayed, Way};
 use crate::render::tree::Registration;
 
+const RELAY_HINT: &str = "; add `reach: fleet` to the resource to reach all TCP ports";
+
 /// What one render has left out.
 #[derive(Debug, Default)]
 pub(crate) struct Reach {
@@ -206,25 +208,30 @@ impl Reach {
     /// The node of a record whose port is not published, and the end of the note; `None` if another note has the reason.
     fn closed_note(&self, record: &Record) -> Option<(String, &'static str)> {
         let fleet = self.fleet.as_deref();
-        let has_relay = fleet.is_none_or(|fleet| is_member(fleet) && fleet.relay(record).is_some());
+        let has_relay = fleet.is_none() || self.has_relay_to(record);
         let is_listed = fleet.is_none_or(|fleet| fleet.hosts().any(|one| one.name == record.node));
         let hint = match self.way {
             Way::Loopback if is_listed => return None,
-            Way::Direct if has_relay => {
-                "; add `reach: fleet` to the resource to reach all TCP ports"
-            }
+            Way::Direct if has_relay => RELAY_HINT,
             _ => "",
         };
         Some((record.node.clone(), hint))
     }
 
+    fn has_relay_to(&self, record: &Record) -> bool {
+        let fleet = self.fleet.as_deref();
+        fleet.is_some_and(|fleet| is_member(fleet) && fleet.relay(record).is_some())
+    }
+
     /// The note for the first record of a node in this network.
     fn local_note(&mut self, record: &Record, network: &str) -> Option<String> {
+        let is_relayable = matches!(self.way, Way::Direct) && self.has_relay_to(record);
+        let hint = if is_relayable { RELAY_HINT } else { "" };
         let networks = self.unreachable.entry(record.node.clone()).or_default();
         networks.insert(network.to_owned()).then(|| {
             format!(
                 "the containers of {} in {network} are left out: that is a local network, whose addresses \
-                 mean other containers on other hosts",
+                 mean other containers on other hosts{hint}",
                 record.node
             )
         })
