@@ -211,3 +211,22 @@ fn a_drain_completes_and_doctor_warns_until_a_restart_freezes_the_file() {
         &[warning[0], warning[1], "keeps its old addresses"],
     );
 }
+
+#[test]
+fn doctor_warns_once_a_restart_freezes_the_file_of_a_resource_that_does_not_load() {
+    for (file, text) in [("templates/web", "{% endfr %}"), ("conf.d/web.yaml", "[")] {
+        let mut site = Site::start(TERA, &resource(DRIVER));
+        let fixture = &site.fixture;
+        fixture.confdir.write(file, text);
+        fixture.await_status(r#""step":"load""#);
+        let failure = "web fails to load";
+        fixture.prints("doctor", &["note: confd on ", failure, "until it restarts"]);
+
+        site.confd.stop();
+        site.confd.start();
+        fixture.await_status(r#""is_frozen_proxy":true"#);
+        let warning = "WARN   agents       confd on ";
+        fixture.prints("doctor", &[warning, failure, "keeps its old addresses"]);
+        fixture.prints("explain web", &[failure]);
+    }
+}

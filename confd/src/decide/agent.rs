@@ -349,10 +349,10 @@ impl Machine {
             let report = self.exec.qualify(reconciler.report(newest, &self.manifest));
             (name.clone(), self.with_start_check(name, report))
         });
-        let broken = self
-            .broken
-            .iter()
-            .map(|(name, fault)| (name.clone(), Report::broken(fault.clone())));
+        let broken = self.broken.iter().map(|(name, fault)| {
+            let unclaimed = self.unclaimed().map(|(dest, _)| dest.clone()).collect();
+            (name.clone(), Report::broken(fault.clone(), unclaimed))
+        });
         reconcilers.chain(broken).collect()
     }
 

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,6 +59,8 @@ pub struct Files {
     pub(crate) is_down: bool,
     /// The records of a stuck `running` that the store no longer has at that address.
     pub(crate) deleted: BTreeSet<String>,
+    /// Only for a resource that has never loaded, whose destination is not known: the files that it may have left behind.
+    pub(crate) unclaimed: Vec<PathBuf>,
 }
 
 /// How a file names an address. The last one wins if it does so in several ways.

@@ -63,6 +63,9 @@ fn failing_file(
         note.text += "; its instances are current";
         hint = "new settings, services and routes wait until you fix that error, and a restart of confd would freeze the file";
     }
+    if step == "load" && resource.state != "broken" {
+        note.text += "; confd uses the previous version until it restarts";
+    }
     let listing = confd.listings.get(name);
     let kind = if resource.proxy.is_some() {
         // The findings of its routes have the same kind and subject, so they are one incident.

@@ -77,13 +77,13 @@ impl Tracked {
         let (listing, to_count) = files.listing();
         self.listing = listing;
         self.listing.contents = files.contents();
-        if files.is_stuck
-            && !files.has_current_instances
-            && files.running.is_none()
-            && let Ok(Ok(on_disk)) = tokio::task::spawn_blocking(|| std::fs::read(dest)).await
-        {
-            self.listing.gone = files.gone_from(&on_disk);
-            self.listing.is_frozen_proxy |= has_servers(&on_disk);
+        if files.is_stuck && !files.has_current_instances && files.running.is_none() {
+            for path in files.unclaimed.iter().cloned().chain([dest.into()]) {
+                if let Ok(Ok(on_disk)) = tokio::task::spawn_blocking(|| std::fs::read(path)).await {
+                    self.listing.gone = files.gone_from(&on_disk);
+                    self.listing.is_frozen_proxy |= has_servers(&on_disk);
+                }
+            }
         }
         let first = || match &files.reload {
             Reload::Driver(driver) if driver.is_for_proxy() => Count::DueAt(Instant::now()),

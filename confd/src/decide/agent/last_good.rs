@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use super::Machine;
+use crate::decide::plan::Record;
 use crate::render::hash::ContentHash;
 
 /// The last good content of a resource.
@@ -58,17 +59,21 @@ impl Machine {
                 is_newest: record.reloaded.is_some(),
             });
         }
-        let all = self.reconcilers.values();
-        let claimed: BTreeSet<&PathBuf> = all.map(|one| &one.resource().dest).collect();
-        for (dest, record) in self.manifest.records() {
-            if record.reloaded.is_some() && !claimed.contains(dest) {
-                files
-                    .named
-                    .extend(record.owner.as_ref().map(|_| dest.clone()));
-                files.unclaimed.push(dest.clone());
-            }
+        for (dest, record) in self.unclaimed() {
+            files
+                .named
+                .extend(record.owner.as_ref().map(|_| dest.clone()));
+            files.unclaimed.push(dest.clone());
         }
         let has_any = !files.resources.is_empty() || !files.named.is_empty() || files.broken > 0;
         has_any.then_some(files)
+    }
+
+    /// The files that a service has run on, and that no loaded resource has as its destination.
+    pub(super) fn unclaimed(&self) -> impl Iterator<Item = (&PathBuf, &Record)> {
+        let all = self.reconcilers.values();
+        let claimed: BTreeSet<&PathBuf> = all.map(|one| &one.resource().dest).collect();
+        let records = self.manifest.records();
+        records.filter(move |(dest, record)| record.reloaded.is_some() && !claimed.contains(dest))
     }
 }

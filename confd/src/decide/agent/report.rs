@@ -174,7 +174,13 @@ pub struct Counts {
 }
 
 impl Report {
-    pub(super) fn broken(fault: Fault) -> Self {
+    /// See [`Files::unclaimed`].
+    pub(super) fn broken(fault: Fault, unclaimed: Vec<PathBuf>) -> Self {
+        let files = (!unclaimed.is_empty()).then(|| Files {
+            is_stuck: true,
+            unclaimed,
+            ..Files::default()
+        });
         Self {
             phase: Phase::Broken,
             dest: None,
@@ -194,7 +200,7 @@ impl Report {
             notes: Vec::new(),
             routing: None,
             relaying: None,
-            files: None,
+            files,
             would_change: false,
         }
     }

@@ -282,7 +282,9 @@ impl Trace {
         // A template that has never rendered has not said what it reads.
         for confd in confds {
             for resource in &confd.resources {
-                if resource.proxy.is_none() && !confd.listings.contains_key(&resource.name) {
+                let listing = confd.listings.get(&resource.name);
+                let has_read = listing.is_some_and(|listing| !listing.drains.prefixes.is_empty());
+                if resource.proxy.is_none() && !has_read {
                     self.stale_file(confd, resource);
                 }
             }
