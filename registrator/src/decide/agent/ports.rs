@@ -23,7 +23,7 @@ const GRACE_MS: u64 = 30_000;
 /// While a listener is missing, the pause between two checks doubles within these limits.
 const RETRY_MS_MIN: u64 = 100;
 const RETRY_MS_MAX: u64 = 5_000;
-/// The pause while all ports have a listener. A check reads two short files.
+/// The pause while all ports have a listener. A check takes milliseconds, because the kernel walks its hash of all connections.
 const INTERVAL_MS: u64 = 30_000;
 
 /// The state of the checks of one run.
