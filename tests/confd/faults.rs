@@ -325,16 +325,25 @@ fn token_ends(store_kind: StoreKind) {
     std::thread::sleep(std::time::Duration::from_secs(2));
     put("two");
     confdir.becomes("out", "two\n");
+    let source = || {
+        let body = http::get(status, "/status").expect("an answer").body;
+        serde_json::from_str::<serde_json::Value>(&body).expect("JSON")["source"].take()
+    };
+    let before = source();
+    assert_eq!(before["listings"], 1, "{before}");
     store.restart();
     put("three");
     confdir.becomes("out", "three\n");
-    let output = http::get(status, "/status").expect("an answer").body;
-    assert!(output.contains("\"listings\": 1,"), "{output}");
+    // The watch resumes. The listing that verifies the keys after an outage follows at a random time.
+    let after = source();
+    assert!(after["resumes"].as_u64() > Some(0), "{after}");
+    for cause in ["first", "compacted", "other_cluster", "store_behind"] {
+        let count = &after["listings_by_cause"][cause];
+        assert_eq!(*count, u64::from(cause == "first"), "{after}");
+    }
     agent.stop();
 }
 
-/// confd is paused while more events occur than its connection buffers, and the store compacts them. Its watchers are cancelled,
-/// and it reads everything again at one revision. This holds for every kind of store.
 /// The new store has the same cluster id, and has reached confd's revision when confd connects.
 #[test]
 fn a_store_that_returns_empty_and_repeats_the_revisions_is_read_again() {
@@ -362,6 +371,8 @@ fn a_store_that_returns_empty_and_repeats_the_revisions_is_read_again() {
     }
 }
 
+/// confd is paused while more events occur than its connection buffers, and the store compacts them. Its watchers are cancelled,
+/// and it reads everything again at one revision. This holds for every kind of store.
 #[test]
 fn a_watch_overtaken_by_a_compaction_reads_all_keys_again() {
     let muster = StoreKind::Muster(PathBuf::from(MUSTER));
