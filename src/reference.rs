@@ -1,5 +1,5 @@
 //! `muster reference`: lists the public interface, one item per line, from the declarations and tables that the program
-//! uses. `tests/cli/reference/` keeps the lists of earlier versions, whose items must stay supported.
+//! uses. `tests/cli/reference/` keeps the list of the last release, whose items must stay supported.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;

@@ -892,7 +892,7 @@ fn a_hostile_name_is_left_out_of_the_hosts_file() {
     );
 }
 
-/// `kept/COMMIT.tar.gz` is `git archive COMMIT templates`. Users have copied these files.
+/// `kept/COMMIT.tar.gz` is `git archive COMMIT templates` of the last release. Users have copied these files.
 #[test]
 fn released_templates_still_give_their_texts() {
     let kept = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kept");

@@ -1,8 +1,6 @@
-//! This version accepts everything that earlier ones did. `tests/cli/reference/` has a list for each version that is kept, in the
-//! form of `muster reference`; the program is shown every entry: commands with their flags here, files, labels and templates
-//! in `reference/files.rs`, routes and metrics in `reference/servers.rs`. A later version may take more.
-//!
-//! `muster reference >tests/cli/reference/COMMIT.txt` keeps another list.
+//! This version accepts everything that the last release did. `tests/cli/reference/6208f88.txt` is that release's output of
+//! `muster reference`, without the entries that were removed on purpose. The binary is shown every entry: commands with their
+//! flags here, files, labels and templates in `reference/files.rs`, routes and metrics in `reference/servers.rs`.
 
 mod files;
 mod servers;
@@ -14,27 +12,14 @@ use std::process::{Command, Output};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
-/// The entries of one kind, of all kept versions.
+/// The last release's entries of one kind.
 fn kept(kind: &str) -> Vec<String> {
-    let lists = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cli/reference");
-    let mut entries = BTreeSet::new();
-    for list in std::fs::read_dir(lists)
-        .expect("the folder of lists")
-        .flatten()
-    {
-        if list
-            .path()
-            .extension()
-            .is_some_and(|ending| ending == "txt")
-        {
-            let text = std::fs::read_to_string(list.path()).expect("a list");
-            let lines = text.lines().filter_map(|line| line.split_once(' '));
-            let of_kind = lines.filter(|(found, _)| *found == kind);
-            entries.extend(of_kind.map(|(_, entry)| entry.to_owned()));
-        }
-    }
+    let lines = include_str!("reference/6208f88.txt").lines();
+    let entries: BTreeSet<&str> = lines
+        .filter_map(|line| line.strip_prefix(kind)?.strip_prefix(' '))
+        .collect();
     assert!(!entries.is_empty(), "no {kind} was kept");
-    entries.into_iter().collect()
+    entries.into_iter().map(str::to_owned).collect()
 }
 
 /// Runs the program in a folder where a file called FILE is empty: examples of flags name it.
