@@ -1,5 +1,5 @@
 //! The units of the single parts under a systemd that has booted: their sandboxing, their users, the restart of one that
-//! hangs, and an upgrade from the package of an earlier release.
+//! hangs, and an upgrade from the package of the last release.
 
 use std::process::Command;
 
@@ -10,7 +10,7 @@ use crate::packaging::machine::{Machine, System};
 use crate::packaging::{MUSTER, TIMEOUT, output_of, package};
 
 /// The release whose package is upgraded.
-const EARLIER: &str = "3bd33fb";
+const EARLIER: &str = "6208f88";
 
 fn only_the_proxy_outlives_confd(machine: &Machine) {
     let shell = |line: &str| machine.until(line);

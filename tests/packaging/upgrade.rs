@@ -12,8 +12,8 @@ use crate::packaging::package;
 use crate::relay::{Session, echo_at, record};
 use crate::routes::node::{Ask, Loop, assert_none_lost};
 
-const EARLIER: &str = "615a3b4";
-const EARLIER_VERSION: &str = "0.6.0";
+const EARLIER: &str = "6208f88";
+const EARLIER_VERSION: &str = "0.7.0";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Three members, then a worker.
 const HOSTS: [&str; 4] = ["h1", "h2", "h3", "w1"];
