@@ -163,6 +163,46 @@ fn a_set_a_file_of_for_each_and_a_program_under_exec_follow_too() {
 }
 
 #[test]
+fn the_only_instance_of_a_file_of_for_each_may_restart() {
+    let each = "src: web\ndest: DIR/{{name}}.conf\nfor_each: /services\nreload_cmd: 'true'";
+    for (file, error) in [
+        (None, "soon"),
+        (Some("templates/web"), "{{ undefined.name }}"),
+        (Some("templates/web"), "{% end %}"),
+    ] {
+        let (fixture, folder) = (
+            Fixture::new(muster()),
+            tempfile::tempdir().expect("a folder"),
+        );
+        let resource = each.replace("DIR", &folder.path().to_string_lossy());
+        let resource = format!("{resource}\nkeys: [/proxy/, /services/]\n");
+        fixture.confdir.write("conf.d/web.yaml", &resource);
+        fixture.confdir.write("templates/web", TERA);
+        fixture.put("/proxy/timeout", "60");
+        let (_confd, dest) = (fixture.agent().started(), folder.path().join("web.conf"));
+        let mut web = Instance::start(&fixture, "web");
+        fixture.await_status(r#""state":"current""#);
+        match file {
+            Some(file) => fixture.confdir.write(file, error),
+            None => fixture.put("/proxy/timeout", error),
+        }
+        fixture.await_status(r#""instances_current":true"#);
+
+        let _new = Instance::start(&fixture, "admin");
+        for _ in 0..2 {
+            let key = format!("/services/web/{}", web.name());
+            assert_eq!(fixture.client.run(&["del", &key]), "1\n");
+            wait::until("the file to go", wait::LONG, || {
+                (!dest.exists()).then_some(()).ok_or_else(String::new)
+            });
+            web = Instance::start(&fixture, "web");
+            web.is_listed(&dest);
+        }
+        assert!(!folder.path().join("admin.conf").exists(), "{error}");
+    }
+}
+
+#[test]
 fn the_guard_applies_to_the_current_instances() {
     let site = Site::start(TERA, &resource(&format!("guard: true\n{DRIVER}")));
     site.fixture.put("/proxy/timeout", "soon");
@@ -218,14 +258,14 @@ fn doctor_warns_once_a_restart_freezes_the_file_of_a_resource_that_does_not_load
         let mut site = Site::start(TERA, &resource(DRIVER));
         let fixture = &site.fixture;
         fixture.confdir.write(file, text);
-        fixture.await_status(r#""step":"load""#);
-        let failure = "web fails to load";
-        fixture.prints("doctor", &["note: confd on ", failure, "until it restarts"]);
+        fixture.await_status(r#""instances_current":true"#);
+        let (warning, failure) = ("WARN   agents       confd on ", "web fails to load");
+        fixture.prints("doctor", &[warning, failure, "until it restarts"]);
 
         site.confd.stop();
         site.confd.start();
+        fixture.await_status(r#""state":"broken""#);
         fixture.await_status(r#""is_frozen_proxy":true"#);
-        let warning = "WARN   agents       confd on ";
         fixture.prints("doctor", &[warning, failure, "keeps its old addresses"]);
         fixture.prints("explain web", &[failure]);
     }

@@ -22,6 +22,7 @@ mod reused;
 mod signals;
 mod values;
 mod verbs;
+mod waiting;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

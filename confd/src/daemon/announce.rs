@@ -242,6 +242,7 @@ fn resource(resource: &Resource, proxy: Option<agent::Proxy>) -> agent::Resource
         succeeded: resource.succeeded_unix_ms.map(format_millis),
         failure,
         reload_due: resource.reload_due,
+        waiting: resource.waiting.as_deref().map(agent::line),
         proxy,
     }
 }
@@ -261,6 +262,7 @@ mod tests {
             succeeded_unix_ms: Some(1_500),
             stale: None,
             reload_due: false,
+            waiting: None,
             load_fault: None,
             attempts: 0,
             applied: Some("0123456789abcdef".to_owned()),

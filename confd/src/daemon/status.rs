@@ -95,6 +95,9 @@ pub struct Resource {
     /// The service does not run, and is reloaded when it appears.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub reload_due: bool,
+    /// One line that names the keys which the file lacks because of an error, and the resource with that error.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waiting: Option<String>,
     /// The reason why a newer version of the resource or template cannot be used.
     pub load_fault: Option<Problem>,
     /// Why the last pass ran.
@@ -138,7 +141,7 @@ pub struct Resource {
 /// Why a file is stale.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub struct Stale {
-    /// The step that failed: `render`, `stage`, `check`, `replace`, `reload`, `verify` or `restore`.
+    /// The step that failed: `load`, `render`, `stage`, `check`, `replace`, `reload`, `verify` or `restore`.
     pub step: &'static str,
     /// The render exceeded a limit.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -383,6 +386,7 @@ mod tests {
                 since_unix_ms: 1,
             }),
             reload_due: false,
+            waiting: None,
             load_fault: None,
             because: "/a changed at revision 7".to_owned(),
             attempts: 3,

@@ -2,7 +2,7 @@
 //! It uses no files, processes, templates or clock: `daemon/run.rs` performs its effects.
 //!
 //! `reconciler.rs` runs the passes of one resource, and `groups.rs` combines the reloads of resources that share a
-//! service.
+//! service. `holds.rs` keeps new instances out of a program's files while one of them fails.
 
 mod changes;
 mod durations;
@@ -10,6 +10,7 @@ mod effect;
 mod exec;
 mod fault;
 mod groups;
+mod holds;
 mod last_good;
 mod proposal;
 mod reconciler;
@@ -27,9 +28,10 @@ pub use self::effect::Effect;
 use self::exec::Exec;
 pub use self::fault::{Absence, Fault};
 use self::groups::{Groups, Reload};
+use self::holds::Broken;
 pub use self::last_good::{LastGood, LastGoodFiles};
 pub(crate) use self::proposal::Values;
-use self::reconciler::{Next, Outcome, Peers, Reconciler};
+use self::reconciler::{Next, Outcome, Peers, Reconciler, Retired};
 pub use self::report::{Phase, Relaying, Report, Routing, Step};
 use crate::decide::plan::{Generation, Manifest};
 use crate::decide::resource::Resource;
@@ -155,7 +157,9 @@ pub struct Machine {
     options: Options,
     reconcilers: BTreeMap<String, Reconciler>,
     /// Resources that have never loaded successfully.
-    broken: BTreeMap<String, Fault>,
+    broken: BTreeMap<String, Broken>,
+    /// The files of `for_each` whose name has vanished during an error, and may return.
+    retired: BTreeMap<String, Retired>,
     /// True once the resources were loaded.
     loaded: bool,
     snapshot: Option<Snapshot>,
@@ -182,6 +186,7 @@ impl Machine {
             options,
             reconcilers: BTreeMap::new(),
             broken: BTreeMap::new(),
+            retired: BTreeMap::new(),
             loaded: false,
             snapshot: None,
             checked: None,
@@ -236,6 +241,7 @@ impl Machine {
         self.blame_change(now, effects);
         self.revive_service(effects);
         self.retry_change(now);
+        self.review_holds(now);
         self.start_passes(now, effects);
         self.start_group_reloads(now, effects);
         self.run_start_checks(now, effects);
@@ -317,14 +323,14 @@ impl Machine {
             .any(|reconciler| reconciler.schedule.is_debouncing())
     }
 
-    /// Number of resources that have loaded. A removed one counts until its pass has ended.
+    /// Number of resources that have loaded. A removed one counts until its pass has ended, or while it may return.
     pub fn resource_count(&self) -> usize {
-        self.reconcilers.len()
+        self.reconcilers.len() + self.retired.len()
     }
 
     /// Whether [`Self::resource_count`] includes this resource.
     pub fn has_resource(&self, name: &str) -> bool {
-        self.reconcilers.contains_key(name)
+        self.reconcilers.contains_key(name) || self.retired.contains_key(name)
     }
 
     /// The current manifest, which the caller saves again at shutdown.
@@ -349,7 +355,7 @@ impl Machine {
             let report = self.exec.qualify(reconciler.report(newest, &self.manifest));
             (name.clone(), self.with_start_check(name, report))
         });
-        let broken = self.broken.iter().map(|(name, fault)| {
+        let broken = self.broken.iter().map(|(name, Broken { fault, .. })| {
             let unclaimed = self.unclaimed().map(|(dest, _)| dest.clone()).collect();
             (name.clone(), Report::broken(fault.clone(), unclaimed))
         });
@@ -389,7 +395,7 @@ impl Machine {
             }
         }
         self.drop_removed();
-        self.broken.clear();
+        let mut was_broken = std::mem::take(&mut self.broken);
         for (name, result) in resources {
             match (result, self.reconcilers.get_mut(&name)) {
                 (Ok(loaded), Some(reconciler)) => reconciler.on_loaded(now, loaded),
@@ -401,15 +407,22 @@ impl Machine {
                     let mut reconciler =
                         Reconciler::new(now, name.clone(), loaded, &self.options, failures);
                     reconciler.exec.begin(self.exec.state_for(&name));
+                    if let Some(retired) = self.retired.remove(&name) {
+                        reconciler.resume(retired);
+                    }
                     self.reconcilers.insert(name, reconciler);
                 }
                 (Err(fault), Some(reconciler)) => reconciler.load_failed(fault),
                 (Err(fault), None) => {
-                    self.broken.insert(name, fault);
+                    let keys = was_broken.remove(&name).and_then(|broken| broken.keys);
+                    self.broken.insert(name, Broken { fault, keys });
                 }
             }
         }
         for (name, reconciler) in &mut self.reconcilers {
+            let base = self.broken.get(reconciler.family());
+            reconciler.set_base_fault(base.map(|broken| broken.fault.clone()));
+            reconciler.review_load(now);
             reconciler.check_keys(self.exec.stand_in_for(name).or(self.snapshot.as_ref()));
         }
     }
@@ -478,11 +491,15 @@ impl Machine {
         peers: Peers,
         effects: &mut Vec<Effect>,
     ) {
+        let holders = match done {
+            Done::Staged(Ok(false)) | Done::Checked(Ok(())) => self.holders_of(&name),
+            _ => Vec::new(),
+        };
         let Some(reconciler) = self.reconcilers.get_mut(&name) else {
             return;
         };
         let next = match reconciler.pass() == pass {
-            true => Some(reconciler.on_step_done(now, done, peers, &mut self.manifest)),
+            true => Some(reconciler.on_step_done(now, done, peers, &holders, &mut self.manifest)),
             false => reconciler.on_abandoned_done(now, pass),
         };
         let Some(next) = next else { return };
@@ -527,8 +544,11 @@ impl Machine {
     }
 
     fn drop_removed(&mut self) {
-        self.reconcilers
-            .retain(|_, reconciler| !reconciler.can_be_dropped());
+        let dropped = self
+            .reconcilers
+            .extract_if(.., |_, reconciler| reconciler.can_be_dropped());
+        let retired = dropped.filter_map(|(name, reconciler)| Some((name, reconciler.retire()?)));
+        self.retired.extend(retired);
     }
 
     /// Whether `fail_fast` has stopped the run.
@@ -585,6 +605,15 @@ impl Machine {
             if self.paused.contains(&name) || (any_isolated && self.must_wait(&name)) {
                 continue;
             }
+            let falls_back = self
+                .reconcilers
+                .get(&name)
+                .is_some_and(Reconciler::is_fallback_due);
+            let holders = if falls_back {
+                self.holders_of(&name)
+            } else {
+                Vec::new()
+            };
             let keys = self.exec.stand_in_for(&name).or(self.checked.as_ref());
             let keys = keys.or(self.snapshot.as_ref());
             let (Some(reconciler), Some(snapshot)) = (self.reconcilers.get_mut(&name), keys) else {
@@ -592,7 +621,7 @@ impl Machine {
             };
             free -= 1;
             self.passes += 1;
-            let fallback = reconciler.start_fallback(now, self.passes, snapshot);
+            let fallback = reconciler.start_fallback(now, self.passes, snapshot, &holders);
             effects.push(
                 fallback.unwrap_or_else(|| reconciler.start_pass(now, self.passes, snapshot)),
             );

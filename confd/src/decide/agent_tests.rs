@@ -9,6 +9,7 @@ use proptest::prelude::*;
 use store_client::mirror::{Change, ChangeKind, KeyState};
 
 use super::*;
+use crate::decide::reader::Reader;
 
 /// A snapshot and its changes against the one before.
 pub(super) fn event(
@@ -48,6 +49,8 @@ pub(super) fn loaded(name: &str, words: &[&str]) -> LoadedResource {
     }
     for word in words {
         match *word {
+            "nginx" => text.push_str("output_format: nginx\n"),
+            "including" => text.push_str("check_cmd: check /dest/*\n"),
             "check" => text.push_str("check_cmd: check\n"),
             "reload" => text.push_str("reload_cmd: reload {{dest}}\n"),
             "shared" => text.push_str("reload_cmd: reload\n"),
@@ -186,7 +189,10 @@ impl Script {
                     let name = parts.next().unwrap();
                     let words: Vec<&str> = parts.collect();
                     let result = match words.first() {
-                        Some(&"bad") => Err(fault("does not parse")),
+                        Some(&"bad") => Err(Fault {
+                            reader: Some(Box::new(Reader::of(&loaded(name, &words).resource))),
+                            ..fault("does not parse")
+                        }),
                         _ => Ok(loaded(name, &words)),
                     };
                     (name.to_owned(), result)
@@ -249,6 +255,9 @@ impl Script {
                     }
                     if report.has_current_instances {
                         out.push_str(" instances-current");
+                    }
+                    if let Some(waiting) = &report.waiting {
+                        write!(out, " ({waiting})").unwrap();
                     }
                     if report.would_change {
                         out.push_str(" would-change");
@@ -337,6 +346,11 @@ impl Script {
                         for (key, value) in snapshot.values() {
                             write!(out, " {}={}", key.escape_ascii(), value.escape_ascii())
                                 .unwrap();
+                        }
+                    } else {
+                        let mut keys = self.keys.keys();
+                        if let Some(key) = keys.find(|key| snapshot.get(key.as_bytes()).is_none()) {
+                            write!(out, " without {key}").unwrap();
                         }
                     }
                     out.push('\n');

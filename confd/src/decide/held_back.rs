@@ -1,21 +1,22 @@
-//! Pure: Combines the keys of an accepted file with the current instances. `agent/reconciler/fallback.rs` renders the result
-//! while the store's own keys fail.
-//!
-//! A service or route that the accepted keys did not serve waits, because its protection may be among the keys that are held
-//! back.
+//! Pure: Combines the keys of an accepted file with the current instances that `followed.rs` admits.
+//! `agent/reconciler/fallback.rs` renders the result while the file's own inputs fail, and `agent/holds.rs` while another file's do.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use bytes::Bytes;
 use catalog::record::{Record, State};
 use catalog::route::lock;
-use store_client::mirror::{KeyState, Snapshot};
+use store_client::mirror::{ChangeKind, KeyState, Snapshot};
 
+use crate::decide::followed::admits;
+use crate::render::reads::ReadSet;
 use crate::render::tree::{Scope, optional_path};
 
 /// The registrator's default prefix.
 pub(crate) const SERVICES_ROOT: &str = "/services";
+/// As many keys as fit into a line of the status.
+const WAITING_NAMED_MAX: usize = 3;
 
 #[derive(Debug)]
 pub(crate) struct Merged {
@@ -27,16 +28,58 @@ pub(crate) struct Merged {
     pub(crate) registries: Registries,
 }
 
+impl Merged {
+    /// The keys that are held back and that a render has read.
+    pub(crate) fn waiting(&self, scope: &Scope, reads: &ReadSet) -> Waiting {
+        let is_read = |path| reads.matches(path, ChangeKind::Created);
+        let keys = self.held_back.iter();
+        let read = keys.filter(|key| scope.path(key).is_some_and(is_read));
+        let entry = |key: &Bytes| (self.registries.service(key).is_none(), key.clone());
+        Waiting(read.map(entry).collect())
+    }
+}
+
+/// Keys that wait, each with whether it is a setting. So the instances come first.
+#[derive(Debug, Default)]
+pub(crate) struct Waiting(BTreeSet<(bool, Bytes)>);
+
+impl Waiting {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn settings(&self) -> impl Iterator<Item = &Bytes> {
+        let settings = self.0.iter().filter(|(is_setting, _)| *is_setting);
+        settings.map(|(_, key)| key)
+    }
+
+    pub(crate) fn extend(&mut self, other: Self) {
+        self.0.extend(other.0);
+    }
+
+    /// The line for the status; `None` if no key waits.
+    pub(crate) fn note(&self, error: &str) -> Option<String> {
+        let named = self.0.iter().take(WAITING_NAMED_MAX);
+        let named: Vec<_> = named.map(|(_, key)| String::from_utf8_lossy(key)).collect();
+        let more = match self.0.len() - named.len() {
+            0 => String::new(),
+            count => format!(" and {count} more"),
+        };
+        (!named.is_empty())
+            .then(|| format!("waits until {error} is fixed: {}{more}", named.join(", ")))
+    }
+}
+
 /// The prefixes below which a resource's view has instances, each with a slash at the end.
 #[derive(Debug)]
 pub(crate) struct Registries(BTreeSet<Vec<u8>>);
 
 impl Registries {
     /// confd is not told the registrator's prefix. So besides the default, any prefix counts below which `keys` has a record.
-    fn find(keys: &Snapshot, scope: &Scope) -> Self {
+    fn find(keys: &[&Snapshot], scope: &Scope) -> Self {
         let defaults = [SERVICES_ROOT.to_owned(), scope.key(SERVICES_ROOT)];
         let mut found = Self(defaults.map(|root| (root + "/").into_bytes()).into());
-        for (key, value) in keys.values() {
+        for (key, value) in keys.iter().flat_map(|keys| keys.values()) {
             if scope.path(key).is_some() && found.service(key).is_none() && is_record(key, value) {
                 let prefix = key.rsplitn(3, |byte| *byte == b'/').nth(2);
                 found.0.extend(prefix.map(|prefix| [prefix, b"/"].concat()));
@@ -64,11 +107,36 @@ fn is_record(key: &[u8], value: &[u8]) -> bool {
             && str::from_utf8(value).is_ok_and(is_address))
 }
 
-/// Returns `current` with the settings of `accepted`, as far as `scope` shows them.
+/// Whether the view has an instance.
+pub(crate) fn has_instances(keys: &Snapshot, scope: &Scope) -> bool {
+    let registries = Registries::find(&[keys], scope);
+    let mut keys = keys.values();
+    keys.any(|(key, _)| registries.service(key).is_some() && scope.path(key).is_some())
+}
+
+/// Returns `current` with the settings of `accepted` and the instances that it admits, as far as `scope` shows them.
 pub(crate) fn merge(accepted: &Snapshot, current: &Snapshot, scope: &Scope) -> Merged {
-    let registries = Registries::find(accepted, scope);
+    let registries = Registries::find(&[accepted], scope);
+    combine(accepted, current, accepted, registries, scope)
+}
+
+/// Like [`merge`], but the settings are those of `current`.
+pub(crate) fn admit_instances(accepted: &Snapshot, current: &Snapshot, scope: &Scope) -> Merged {
+    let registries = Registries::find(&[accepted, current], scope);
+    combine(accepted, current, current, registries, scope)
+}
+
+fn combine(
+    accepted: &Snapshot,
+    current: &Snapshot,
+    settings: &Snapshot,
+    registries: Registries,
+    scope: &Scope,
+) -> Merged {
     let (mut keys, mut held_back) = (current.clone(), Vec::new());
     let mut drained = BTreeSet::new();
+    let mut models: BTreeMap<&[u8], Vec<_>> = BTreeMap::new();
+    let record = |entry: &KeyState| Record::from_json(&entry.value).ok();
     let deleted = accepted
         .iter()
         .filter(|(key, _)| current.get(key).is_none());
@@ -81,13 +149,17 @@ pub(crate) fn merge(accepted: &Snapshot, current: &Snapshot, scope: &Scope) -> M
         let merged = if optional_path(key).is_some() || scope.path(key).is_none() {
             now.filter(|_| !is_new_route).cloned()
         } else if let Some(service) = registries.service(key) {
-            let admitted = now.and_then(|instance| admit(instance, accepted, service));
+            let models = models.entry(service).or_insert_with(|| {
+                let instances = accepted.prefix(service);
+                instances.map(|(_, entry)| record(entry)).collect()
+            });
+            let admitted = now.filter(|instance| admits(models, record(instance).as_ref()));
             if admitted.is_none() && now.is_some_and(is_drained) {
                 drained.insert(String::from_utf8_lossy(key).into_owned());
             }
-            admitted
+            admitted.cloned()
         } else {
-            before.cloned()
+            settings.get(key).cloned()
         };
         if merged.as_ref() != now {
             held_back.push(key.clone());
@@ -110,53 +182,26 @@ fn is_drained(instance: &KeyState) -> bool {
     matches!(state, Ok(State::Draining | State::Maintenance))
 }
 
-/// Returns a new or changed instance without the routes that wait; `None` if its whole service waits.
-fn admit(instance: &KeyState, accepted: &Snapshot, service: &[u8]) -> Option<KeyState> {
-    // Other layouts than the native one have only the instances that are up, and no routes.
-    let served = || {
-        let entries = accepted.prefix(service);
-        let records = entries.map(|(_, entry)| Record::from_json(&entry.value).ok());
-        records.filter(|record| record.as_ref().is_none_or(|known| known.state == State::Up))
-    };
-    served().next()?;
-    let mut instance = instance.clone();
-    if let Ok(mut record) = Record::from_json(&instance.value) {
-        let count = record.routes.len();
-        record.routes.retain(|route| {
-            let mut known = served().flatten().flat_map(|known| known.routes);
-            known.any(|known| known.match_key() == route.match_key())
-        });
-        if record.routes.len() < count {
-            instance.value = record.to_json().into();
-        }
-    }
-    Some(instance)
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::decide::followed::tests::record;
 
     /// Each word is `KEY=VALUE`. The value `@STATE,HOST…` stands for a native record.
     fn snapshot(words: &str) -> Snapshot {
-        let record = |text: &str| {
+        let native = |text: &str| {
             let mut parts = text.split(',');
             let state = parts.next();
             let routes: Vec<_> = parts
                 .map(|host| json!({"host": host, "path": "/"}))
                 .collect();
-            let record = json!({"version": 1, "id": "a", "instance": "a", "name": "web", "node": "here",
-                "address": "10.0.0.1", "addresses": [{"address": "10.0.0.1", "family": "ipv4"}], "port": 80,
-                "proto": "tcp", "port_name": "80", "weight": 100, "priority": 10, "state": state, "tags": [], "meta": {},
-                "routes": routes, "updated_at": ""});
-            let record = Record::from_json(record.to_string().as_bytes());
-            record.unwrap().to_json()
+            record(&json!({"state": state, "routes": routes})).to_json()
         };
         let entries = words.split_whitespace().map(|word| {
             let (key, value) = word.split_once('=').unwrap();
-            let value = value.strip_prefix('@').map_or(value.to_owned(), record);
+            let value = value.strip_prefix('@').map_or(value.to_owned(), native);
             let state = KeyState {
                 value: value.into(),
                 create_revision: 1,
@@ -197,14 +242,14 @@ mod tests {
             (
                 "a new route of a known service",
                 "/services/web/1=@up,a.test LOCK/a=1",
-                "/services/web/2=@up,a.test,b.test LOCK/a=2 LOCK/b=1",
-                "/services/web/2=@up,a.test LOCK/a=2",
+                "/services/web/2=@up,a.test,b.test /services/web/3=@up,a.test LOCK/a=2 LOCK/b=1",
+                "/services/web/3=@up,a.test LOCK/a=2",
             ),
             (
                 "a route that moves to another service",
                 "/services/api/1=@up /services/web/1=@up,a.test",
                 "/services/api/1=@up,a.test",
-                "/services/api/1=@up",
+                "",
             ),
             (
                 "native records below another prefix",
@@ -234,6 +279,33 @@ mod tests {
             let held_back: BTreeSet<_> = merged.held_back.iter().collect();
             assert_eq!(held_back, differing.collect(), "{case}");
         }
+    }
+
+    #[test]
+    fn another_files_error_holds_back_only_instances() {
+        let scope = Scope::new("", &["/".to_owned()]);
+        let accepted = snapshot("/a=1 /b=1 /services/web/1=@up");
+        let current = "/a=2 /my/registry/web/1=@up /services/api/1=@up /services/web/2=@up";
+        let merged = admit_instances(&accepted, &snapshot(current), &scope);
+        let expected = snapshot("/a=2 /services/web/2=@up");
+        assert!(merged.keys.iter().eq(expected.iter()), "{merged:?}");
+    }
+
+    #[test]
+    fn the_status_names_the_waiting_keys_that_were_read() {
+        let scope = Scope::new("", &["/".to_owned()]);
+        let current = snapshot("/a=1 /b=1 /c=1 /d=1 /unread=1 /services/api/1=@up");
+        let merged = merge(&snapshot(""), &current, &scope);
+        let mut reads = ReadSet::default();
+        assert_eq!(merged.waiting(&scope, &reads).note("it"), None);
+        for path in ["/a", "/b", "/c", "/d", "/services"] {
+            reads.record_tree(path);
+        }
+        let note = merged.waiting(&scope, &reads).note("it").unwrap();
+        assert_eq!(
+            note,
+            "waits until it is fixed: /services/api/1, /a, /b and 2 more"
+        );
     }
 
     #[test]

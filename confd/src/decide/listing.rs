@@ -53,7 +53,7 @@ pub struct Files {
     pub(crate) is_stuck: bool,
     /// That file has the current instances nevertheless.
     pub(crate) has_current_instances: bool,
-    /// The drained instances of the services that such a file still lacks.
+    /// The drained instances that wait, and that the file therefore lacks.
     pub(crate) waiting_drained: BTreeSet<String>,
     /// It failed because the service does not run.
     pub(crate) is_down: bool,
@@ -118,7 +118,7 @@ impl Files {
         // A drain skips the servers that a stuck file lacks. This status lags, so a file that still gets new servers is not stuck.
         let gets_servers = self.has_current_instances && !self.is_down;
         listing.stuck = ((self.is_stuck && !gets_servers) || is_slow_list).then(BTreeSet::new);
-        if gets_servers {
+        if gets_servers || !self.is_stuck {
             let waiting = self.waiting_drained.iter();
             listing
                 .drains

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use crate::decide::agent::{Fault, LoadedResource};
 use crate::decide::defaults::Defaults;
 use crate::decide::format::Format;
+use crate::decide::reader::Reader;
 use crate::decide::resource::{self, Resource};
 use crate::decide::vars;
 use crate::render::engine::{self, CompileOptions, EngineName, Sources, Template};
@@ -113,8 +114,10 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, Co
                             );
                         }
                         let source_text = format!("{}\0{}", defaults.fingerprint(), part.source);
+                        let reader = Some(Box::new(Reader::of(&resource)));
                         let mut compiled =
-                            compile_resource(resource, &source_text, &sources, &unreadable)?;
+                            compile_resource(resource, &source_text, &sources, &unreadable)
+                                .map_err(|fault| Fault { reader, ..fault })?;
                         add_warnings(&mut compiled, &sources, &part.source);
                         Ok(compiled)
                     });

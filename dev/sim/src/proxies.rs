@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use confd::decide::agent::{Done, Effect};
 
-use self::inputs::{Inputs, Setup, UPSTREAMS};
+use self::inputs::{Inputs, Setup, TIMEOUTS, UPSTREAMS};
 use self::proxy::{Proxy, check_file};
 use self::shell::Shell;
 use crate::clock::Time;
@@ -58,6 +58,9 @@ pub(crate) struct World {
     shell: Shell,
     /// The services that every file since an accepted one has listed. `None` until the running confd has had a file accepted.
     known: Option<BTreeSet<String>>,
+    /// The services that have had an instance whenever the keys of [`TIMEOUTS`] were valid since then. While that file fails,
+    /// it holds back all others.
+    known_to_timeouts: BTreeSet<String>,
 }
 
 impl World {
@@ -77,6 +80,7 @@ impl World {
             proxy: Proxy::default(),
             shell: Shell::new(seed),
             known: None,
+            known_to_timeouts: BTreeSet::new(),
             setup,
             rng,
         }
@@ -161,6 +165,9 @@ impl World {
                 known.retain(|service| serving.contains(service));
             }
         }
+        if self.inputs.are_timeouts_valid() {
+            self.known_to_timeouts = &self.known_to_timeouts & &self.inputs.content.services();
+        }
     }
 
     fn start_proxy(&mut self) {
@@ -192,6 +199,7 @@ impl World {
         let (calm, is_valid) = (self.now - self.disturbed_at, self.inputs.is_valid());
         if is_valid && file == *current && self.shell.is_confirmed() {
             self.known = Some(file.services());
+            self.known_to_timeouts = file.services();
         } else if let Some(known) = self.known.as_mut().filter(|_| check_file(on_disk).is_err()) {
             // Without a check or a running proxy, confd cannot know that this file is invalid.
             known.retain(|service| file.services().contains(service));
@@ -210,8 +218,16 @@ impl World {
             return Ok(());
         };
         followed::dropped(&file, &self.shell.rendered)?;
+        if let Some(loaded) = self.proxy.loaded() {
+            let content = |name| Content::parse(loaded.get(name).map_or(&[], |file| file));
+            followed::protected(&content(UPSTREAMS), &content(TIMEOUTS))?;
+        }
         if calm >= RENDER_WITHIN && !is_valid {
-            followed::current(&file, current, known)?;
+            if self.inputs.are_timeouts_valid() {
+                followed::current(&file, current, known)?;
+            } else {
+                followed::current(&file, current, &(known & &self.known_to_timeouts))?;
+            }
         }
         Ok(())
     }

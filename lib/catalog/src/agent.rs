@@ -289,6 +289,9 @@ pub struct Resource {
     /// The service does not run, and is reloaded when it appears. Version 0.6 never sets it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reload_due: bool,
+    /// One line that names the keys which the file lacks because of an error, and the resource with that error.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waiting: Option<String>,
     /// Present if the file configures a proxy from routes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proxy: Option<Proxy>,

@@ -6,6 +6,10 @@ use catalog::usage::grant_of_status;
 
 use crate::{Finding, Kind};
 
+/// What to do about a file whose new instances wait for another file.
+pub(crate) const HELD_HINT: &str =
+    "that file may have the protection of these instances; `muster agents` shows its error";
+
 /// The kind of an agent, and its grant if it runs in a container that has one. `key` is that of its status.
 #[must_use]
 pub fn name(key: &str, agent: &Agent) -> String {
@@ -41,6 +45,11 @@ pub fn findings(key: &str, agent: &Agent) -> Vec<Finding> {
     for resource in &confd.resources {
         if let Some(failure) = &resource.failure {
             found.push(failing_file(confd, resource, failure, note));
+        } else if let Some(waiting) = &resource.waiting {
+            let name = &resource.name;
+            let note = note(&format!("{name} {waiting}"));
+            let warning = Finding::warning(note.check, note.text, HELD_HINT);
+            found.push(warning.about(Kind::File, format!("{node}/{name}")));
         }
     }
     found
@@ -59,12 +68,18 @@ fn failing_file(
     }
     let mut note = note(&format!("{name} fails to {step}: {message}"));
     let mut hint = "the proxy keeps its old addresses until you fix that error";
+    if step == "load" && resource.state == "current" {
+        hint = "fix that error before confd restarts, which would freeze the file";
+    }
     if failure.instances_current {
         note.text += "; its instances are current";
-        hint = "new settings, services and routes wait until you fix that error, and a restart of confd would freeze the file";
+        hint = "new settings, services, routes, tags and metadata wait until you fix that error, and a restart of confd would freeze the file";
     }
     if step == "load" && resource.state != "broken" {
         note.text += "; confd uses the previous version until it restarts";
+    }
+    if let Some(waiting) = &resource.waiting {
+        note.text += &format!("; {name} {waiting}");
     }
     let listing = confd.listings.get(name);
     let kind = if resource.proxy.is_some() {

@@ -302,10 +302,16 @@ pub(crate) fn add_confd(board: &mut StatusBoard, status: &confd::Status, locatio
             .stale
             .iter()
             .map(|stale| &stale.problem)
+            .filter(|problem| one.load_fault.as_ref() != Some(problem))
             .chain(&one.load_fault)
         {
             let message = format!("{}: {}", one.name, error.message);
             board.problems.push(problem(message, error.hint.clone()));
+        }
+        if let Some(waiting) = one.waiting.as_ref().filter(|_| one.stale.is_none()) {
+            board
+                .problems
+                .push(problem(format!("{} {waiting}", one.name), None));
         }
     }
     board.problems.extend(

@@ -114,6 +114,10 @@ fn file(node: &str, resource: &Resource, now: i64) -> Vec<Cell> {
         };
         format!("{}{since}{current}: {}", failure.step, failure.message)
     });
+    let failure = match (failure, &resource.waiting) {
+        (Some(failure), Some(waiting)) => Some(format!("{failure}; the file {waiting}")),
+        (failure, waiting) => failure.or_else(|| waiting.clone()),
+    };
     vec![
         node.into(),
         dest.into(),

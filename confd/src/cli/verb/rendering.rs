@@ -241,6 +241,9 @@ fn agent_status(name: &str, status: &Result<String, Fault>) -> String {
             format!("\n  stale: {} failed: {message}", text(&stale["step"]))
         });
     }
+    if let Some(waiting) = found["waiting"].as_str() {
+        out.push_str(&format!("\n  {waiting}"));
+    }
     if let Some(fault) = found["load_fault"].as_object() {
         out.push_str(&format!(
             "\n  newer version not used: {}",

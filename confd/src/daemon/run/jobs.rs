@@ -188,6 +188,7 @@ impl Jobs {
     pub(super) fn retain(&mut self, exists: impl Fn(&str) -> bool) {
         self.jobs.retain(|name, _| exists(name));
         self.renders_inline.retain(|name| exists(name));
+        self.versions.retain(&exists);
         self.grace.retain(|name, _| exists(name));
         self.notes.retain(|name, _| exists(name));
         let parts = self

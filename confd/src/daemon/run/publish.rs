@@ -139,6 +139,7 @@ impl Runner {
                 since_unix_ms: unix_ms(since),
             }),
             reload_due: report.is_reload_due,
+            waiting: report.waiting,
             load_fault: report.load_fault.map(problem),
             because: report.trigger,
             attempts: report.attempts,

@@ -37,8 +37,6 @@ impl Versions {
             .retain(|name, _| compiled_resources.contains_key(name));
         self.active
             .retain(|name, _| compiled_resources.contains_key(name));
-        self.earlier
-            .retain(|name, _| compiled_resources.contains_key(name));
         let valid = compiled_resources
             .iter()
             .filter_map(|(name, compiled)| Some((name, compiled.as_ref().ok()?)));
@@ -49,6 +47,11 @@ impl Versions {
             })
             .map(|(_, compiled)| compiled)
             .collect()
+    }
+
+    /// Forgets the earlier versions of all other resources.
+    pub(super) fn retain(&mut self, exists: impl Fn(&str) -> bool) {
+        self.earlier.retain(|name, _| exists(name));
     }
 
     pub(super) fn newest(&self, name: &str) -> Option<&CompiledResource> {

@@ -94,6 +94,8 @@ impl Machine {
             reconciler.check_keys(self.exec.stand_in_for(name).or(Some(&snapshot)));
             reconciler.follow_keys(now, self.checked.as_ref().unwrap_or(&snapshot));
         }
+        self.retired
+            .retain(|_, retired| !retired.is_outdated_by(changes));
         self.snapshot = Some(snapshot);
         self.is_partial = false;
     }

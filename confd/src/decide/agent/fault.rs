@@ -2,6 +2,7 @@
 //! `deliver/faults.rs` converts the typed errors into it.
 
 use crate::decide::child::Failure;
+use crate::decide::reader::Reader;
 use crate::render::engine::Location;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -12,6 +13,8 @@ pub struct Fault {
     pub hint: Option<String>,
     /// Set for an error in a template.
     pub location: Option<Box<Location>>,
+    /// Set if a resource is valid, and its template does not load.
+    pub(crate) reader: Option<Box<Reader>>,
     /// The step timed out or could not run, so the failure says nothing about the content.
     pub is_inconclusive: bool,
     /// The service was not reached, so it has not seen the content.
@@ -42,6 +45,7 @@ impl Fault {
             message: message.into(),
             hint: None,
             location: None,
+            reader: None,
             is_inconclusive: false,
             is_unheard: false,
             absence: None,

@@ -54,6 +54,12 @@ impl Groups {
         waiting.reloads.push(reload);
     }
 
+    /// Whether the resource's reload has not started yet.
+    pub(super) fn is_waiting(&self, name: &str) -> bool {
+        let mut reloads = self.waiting.values().flat_map(|waiting| &waiting.reloads);
+        reloads.any(|reload| reload.name == name)
+    }
+
     /// The number of passes that are only waiting, and so do not count towards the concurrency limit.
     pub(super) fn waiting_count(&self) -> usize {
         let waiting = self.waiting.values().map(|waiting| waiting.reloads.len());

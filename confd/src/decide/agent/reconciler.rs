@@ -5,13 +5,16 @@
 //! `withdrawal.rs` does that for a file without earlier content, and `trial.rs` for a service that exits after the pass.
 //! `baseline.rs` undoes what proposed values have left in the manifest, and `overtaking.rs` lets a rollback pass a slow step.
 //! `absence.rs` keeps a reload due for a service that does not run, and `fallback.rs` keeps the instances current after a failure.
+//! `hold.rs` leaves out the instances that another file holds back, and `retired.rs` lets a name of `for_each` return.
 
 mod absence;
 mod baseline;
 mod ending;
 mod fallback;
 mod group;
+mod hold;
 mod overtaking;
+mod retired;
 mod rollback;
 mod schedule;
 mod search;
@@ -33,7 +36,10 @@ use store_client::mirror::{ChangeKind, Snapshot};
 use self::baseline::Baseline;
 use self::fallback::Fallback;
 pub(super) use self::group::Peers;
+use self::hold::Hold;
+pub(super) use self::hold::Holder;
 use self::overtaking::Abandoned;
+pub(super) use self::retired::Retired;
 use self::rollback::{Rollback, RollbackPolicy};
 use self::schedule::Schedule;
 use self::search::Occasion;
@@ -85,6 +91,9 @@ pub(super) struct Reconciler {
     /// When the last reload found that the service does not run.
     absent_at: Option<Duration>,
     fallback: Fallback,
+    hold: Hold,
+    /// Set if the name of this `for_each` file has vanished during an error.
+    retired: Option<Retired>,
     first_file: FirstFile,
     trial: Option<Trial>,
     baseline: Option<Baseline>,
@@ -158,6 +167,8 @@ impl Reconciler {
             old_content_error: None,
             absent_at: None,
             fallback: Fallback::default(),
+            hold: Hold::default(),
+            retired: None,
             first_file: FirstFile::No,
             trial: None,
             baseline: None,
@@ -219,7 +230,8 @@ impl Reconciler {
         self.schedule.pass_started(now);
         self.pass = pass;
         self.revision = keys.revision();
-        self.fallback.observe_keys(keys);
+        let snapshot = self.keys_for_pass(keys);
+        self.fallback.observe_keys(&snapshot);
         self.state = PassState::Rendering {
             since: now,
             candidate: self.versions.pending.clone(),
@@ -231,7 +243,7 @@ impl Reconciler {
         Effect::Render {
             name: self.name.clone(),
             pass,
-            snapshot: keys.clone(),
+            snapshot,
             left_out: Arc::new(self.culprits.left_out()),
             accepted: None,
         }
@@ -243,6 +255,7 @@ impl Reconciler {
         now: Duration,
         done: Done,
         peers: Peers,
+        holders: &[Holder],
         manifest: &mut Manifest,
     ) -> Next {
         if let Done::Reloaded(result) = &done {
@@ -250,8 +263,9 @@ impl Reconciler {
             self.absent_at = absence.map(|_| now);
         }
         let was_idle = matches!(self.state, PassState::Idle);
-        let next = self.advance(now, done, peers, manifest);
+        let next = self.advance(now, done, peers, holders, manifest);
         if !was_idle && matches!(self.state, PassState::Idle) {
+            self.hold.end_pass();
             self.end_pass(now, manifest);
         }
         next
@@ -263,6 +277,7 @@ impl Reconciler {
         now: Duration,
         done: Done,
         peers: Peers,
+        holders: &[Holder],
         manifest: &mut Manifest,
     ) -> Next {
         use PassState::*;
@@ -281,7 +296,7 @@ impl Reconciler {
                 self.on_rendered(now, output, &buffered, manifest)
             }
             (Rendering { buffered, .. }, Done::RenderedOlder(output, fault)) => {
-                self.load_failed(*fault);
+                self.versions.render_fault = Some(*fault);
                 if output.reads.depends_on_host() {
                     self.schedule.retry_slowly(now);
                 }
@@ -296,11 +311,13 @@ impl Reconciler {
                 self.succeed(now);
                 Next::Nothing
             }
-            (Staging(hash), Done::Staged(Ok(same))) => self.on_staged(now, hash, same, manifest),
+            (Staging(hash), Done::Staged(Ok(same))) => {
+                self.on_staged(now, hash, same, holders, manifest)
+            }
             (Staging(_), Done::Staged(Err(fault))) | (Comparing, Done::Compared(Err(fault))) => {
                 self.fail(now, Step::Stage, fault)
             }
-            (Checking(hash), Done::Checked(Ok(()))) => self.replace(hash, manifest),
+            (Checking(hash), Done::Checked(Ok(()))) => self.replace(now, hash, holders, manifest),
             (Checking(_), Done::Checked(Err(fault))) => self.on_check_failed(now, fault),
             (Searching(search, occasion), Done::Probed(result)) => {
                 self.on_probed(now, search, occasion, result, manifest)
@@ -396,6 +413,10 @@ impl Reconciler {
             .as_mut()
             .map(|routes| mem::take(&mut routes.claimed));
         self.status.notes = output.notes;
+        if let Some(fault) = self.blocking_edit(manifest) {
+            self.status.is_kept = false;
+            return self.fail(now, Step::Load, fault);
+        }
         self.status.is_kept = output.waits_for.is_some();
         if let Some(key) = output.waits_for {
             let note = format!("key {key} does not exist: the file stays as it is");
@@ -448,6 +469,7 @@ impl Reconciler {
         now: Duration,
         hash: ContentHash,
         same: bool,
+        holders: &[Holder],
         manifest: &mut Manifest,
     ) -> Next {
         match manifest.plan(&self.resource().dest, hash, same, self.has_service()) {
@@ -457,11 +479,20 @@ impl Reconciler {
                 let (name, pass) = self.enter(PassState::Checking(hash));
                 Next::Perform(Effect::Check { name, pass })
             }
-            Plan::Replace => self.replace(hash, manifest),
+            Plan::Replace => self.replace(now, hash, holders, manifest),
         }
     }
 
-    fn replace(&mut self, hash: ContentHash, manifest: &mut Manifest) -> Next {
+    fn replace(
+        &mut self,
+        now: Duration,
+        hash: ContentHash,
+        holders: &[Holder],
+        manifest: &mut Manifest,
+    ) -> Next {
+        if let Some(next) = self.await_holders(now, holders) {
+            return next;
+        }
         self.settled = None;
         self.exec.read_at_start = false;
         self.fallback.is_current &= self.fallback.is_running();

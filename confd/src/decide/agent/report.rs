@@ -125,6 +125,8 @@ pub struct Report {
     pub has_current_instances: bool,
     /// The service does not run, and is reloaded when it appears.
     pub is_reload_due: bool,
+    /// One line that names the keys which the file lacks because of an error, and the resource with that error.
+    pub waiting: Option<String>,
     /// The reason why the newest version of the resource cannot be used.
     pub load_fault: Option<Fault>,
     /// Why the last pass ran.
@@ -188,6 +190,7 @@ impl Report {
             stale: None,
             has_current_instances: false,
             is_reload_due: false,
+            waiting: None,
             load_fault: Some(fault),
             trigger: String::new(),
             attempts: 0,

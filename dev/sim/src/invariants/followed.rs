@@ -15,7 +15,7 @@ pub(crate) type Files = BTreeMap<String, Arc<[u8]>>;
 /// What a file lists.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Content {
-    /// The service and address of each instance that is up.
+    /// Each instance that is up: its service with its routes, and its address.
     servers: BTreeSet<(String, String)>,
     /// The names of those instances' services and routes.
     published: BTreeSet<String>,
@@ -57,11 +57,12 @@ impl Content {
     }
 
     fn add<'a>(&mut self, service: &'a str, address: String, hosts: impl Iterator<Item = &'a str>) {
-        self.servers.insert((service.to_owned(), address));
-        self.published
-            .extend(hosts.chain([service]).map(str::to_owned));
+        let names: Vec<&str> = [service].into_iter().chain(hosts).collect();
+        self.servers.insert((names.join(" "), address));
+        self.published.extend(names.into_iter().map(str::to_owned));
     }
 
+    /// A service counts once for each set of routes, because an instance with other routes waits during an error.
     pub(crate) fn services(&self) -> BTreeSet<String> {
         let servers = self.servers.iter();
         servers.map(|(service, _)| service.clone()).collect()
@@ -104,9 +105,9 @@ pub(crate) fn current(file: &Content, current: &Content, known: &BTreeSet<String
     }
 }
 
-/// No file has a service or route without the protection that was written before it.
-pub(crate) fn protected(file: &Content) -> Check {
-    match file.published.difference(&file.protected).next() {
+/// No file has a service or route whose protection, which was written before it, is missing from `protections`.
+pub(crate) fn protected(file: &Content, protections: &Content) -> Check {
+    match file.published.difference(&protections.protected).next() {
         None => Ok(()),
         Some(name) => broken(
             "nothing new is published with older keys",
@@ -137,12 +138,10 @@ mod tests {
         assert!(current(&old, &new, &known).is_err());
         assert!(current(&file(""), &new, &known).is_err());
 
-        assert_eq!(
-            protected(&file("auth web, auth a, server web 1 a ;")),
-            Ok(())
-        );
-        assert!(protected(&file("auth web, server web 1 a ;")).is_err());
-        assert!(protected(&file("auth a, server web 1 a ;")).is_err());
+        let site = file("server web 1 a ;");
+        assert_eq!(protected(&site, &file("auth web, auth a")), Ok(()));
+        assert!(protected(&site, &file("auth web")).is_err());
+        assert!(protected(&site, &file("auth a")).is_err());
 
         let files = |content: &str| Files::from([("web".to_owned(), content.as_bytes().into())]);
         assert_eq!(loaded(&files("new"), &files("new")), Ok(()));

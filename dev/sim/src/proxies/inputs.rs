@@ -20,7 +20,7 @@ use crate::rng::Rng;
 
 /// The resource that lists the instances.
 pub(super) const UPSTREAMS: &str = "upstreams";
-/// A resource that has only a setting, and shares the reload.
+/// A resource that has a setting and the protections, and shares the reload.
 pub(super) const TIMEOUTS: &str = "timeouts";
 /// The lines that render, and that the proxy rejects.
 pub(super) const REJECTED: [&str; 2] = ["limit 0\n", "keepaliv 32\n"];
@@ -30,17 +30,17 @@ const SETTINGS: [&str; 2] = ["/settings/limit", "/timeouts/limit"];
 /// One value does not render, and the proxy rejects the other.
 const INVALID_VALUES: [&str; 2] = ["many", "0"];
 
-/// The setting, and the rest of [`UPSTREAMS`]. The Tera template reads services, and the Go template plain keys.
-const TERA: [&str; 2] = [
+/// The setting, the protections, and the rest of [`UPSTREAMS`]. The Tera template reads services, and the Go template plain keys.
+const TERA: [&str; 3] = [
     "limit {{ getv(key=\"KEY\") | must_int }}\n",
-    "{% for name in ls(path=\"/settings/auth\") %}auth {{ name }}\n{% endfor %}\
-     {% for instance in services(state=\"up\") %}server {{ instance.name }} {{ instance.address }}\
+    "{% for name in ls(path=\"/settings/auth\") %}auth {{ name }}\n{% endfor %}",
+    "{% for instance in services(state=\"up\") %}server {{ instance.name }} {{ instance.address }}\
      {% for route in instance.routes %} {{ route.host }}{% endfor %} ;\n{% endfor %}",
 ];
-const GO: [&str; 2] = [
+const GO: [&str; 3] = [
     "limit {{atoi (getv \"KEY\")}}\n",
-    "{{range ls \"/settings/auth\"}}auth {{.}}\n{{end}}\
-     {{range getvs \"/services/*/*\"}}{{$record := json .}}{{if eq $record.state \"up\"}}\
+    "{{range ls \"/settings/auth\"}}auth {{.}}\n{{end}}",
+    "{{range getvs \"/services/*/*\"}}{{$record := json .}}{{if eq $record.state \"up\"}}\
      server {{$record.name}} {{$record.address}}{{range $record.routes}} {{.host}}{{end}} ;\n{{end}}{{end}}",
 ];
 
@@ -120,9 +120,15 @@ pub(super) struct Inputs {
 
 impl Inputs {
     pub(super) fn new(setup: &Setup) -> Self {
-        let [setting, rest] = if setup.is_go { GO } else { TERA };
+        let [setting, protections, rest] = if setup.is_go { GO } else { TERA };
         let edition = |line: &str| {
-            let source = [line, &setting.replace("KEY", SETTINGS[0]), rest].concat();
+            let source = [
+                line,
+                &setting.replace("KEY", SETTINGS[0]),
+                protections,
+                rest,
+            ]
+            .concat();
             setup.compile(UPSTREAMS, "[/settings, /services]", source)
         };
         let mut inputs = Self {
@@ -134,7 +140,11 @@ impl Inputs {
             serial: 0,
             editions: EDITIONS.map(edition).into(),
             edition: 0,
-            timeouts: setup.compile(TIMEOUTS, "[/timeouts]", setting.replace("KEY", SETTINGS[1])),
+            timeouts: setup.compile(
+                TIMEOUTS,
+                "[/timeouts, /settings/auth]",
+                setting.replace("KEY", SETTINGS[1]) + protections,
+            ),
         };
         for key in SETTINGS {
             inputs.write(key, Some("60"));
@@ -152,7 +162,11 @@ impl Inputs {
     }
 
     pub(super) fn is_valid(&self) -> bool {
-        self.are_upstreams_valid() && !self.is_invalid(SETTINGS[1])
+        self.are_upstreams_valid() && self.are_timeouts_valid()
+    }
+
+    pub(super) fn are_timeouts_valid(&self) -> bool {
+        !self.is_invalid(SETTINGS[1])
     }
 
     pub(super) fn are_upstreams_valid(&self) -> bool {

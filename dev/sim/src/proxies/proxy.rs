@@ -44,7 +44,9 @@ impl Proxy {
 
     /// Checks the whole configuration, as `nginx -t` does.
     pub(super) fn check(&self, disk: &Files) -> Result<(), String> {
-        disk.values().try_for_each(|file| check_file(file))?;
+        for (name, file) in disk {
+            check_file(file).map_err(|error| format!("{error} in {name}"))?;
+        }
         if self.has_broken_file {
             return Err("another file is invalid".to_owned());
         }

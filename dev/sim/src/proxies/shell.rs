@@ -205,7 +205,8 @@ impl World {
                 shell.save(manifest.as_deref());
                 let original = first.then(|| shell.copy(&name)).flatten();
                 let content = shell.staged[&name].clone();
-                followed::protected(&Content::parse(&content))?;
+                let file = Content::parse(&content);
+                followed::protected(&file, &file)?;
                 let replaced = Replaced {
                     notes: Vec::new(),
                     original,

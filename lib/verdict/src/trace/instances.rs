@@ -198,6 +198,11 @@ impl Trace {
     fn stale_file(&mut self, confd: &Confd, resource: &Resource) -> bool {
         let (node, name) = (&confd.node, &resource.name);
         let Some(failure) = &resource.failure else {
+            if let Some(waiting) = &resource.waiting {
+                let text = format!("{node}/{name} {waiting}");
+                self.note_with_hint("file", text, crate::agents::HELD_HINT);
+                return true;
+            }
             if resource.state == "waiting" {
                 let text =
                     format!("{node}/{name} waits for its keys, or its program has not started");
@@ -207,7 +212,7 @@ impl Trace {
             return false;
         };
         let hint = if failure.instances_current {
-            "the file's instances are current, but a new service or route waits until that is fixed"
+            "the file's instances are current, but one with a new service, route, tag or attribute waits until that is fixed"
         } else {
             "the file is not updated until that is fixed; confd's log has the whole error"
         };

@@ -82,13 +82,13 @@ impl Reconciler {
     pub(super) fn fail(&mut self, now: Duration, step: Step, fault: Fault) -> Next {
         self.end_with_failure();
         self.mark_stale(now, step, fault);
-        if matches!(step, Step::Render | Step::Check) {
+        if matches!(step, Step::Load | Step::Render | Step::Check) {
             self.fallback.failure = Some(Failure::Invalid);
         }
         if !self.options.once {
             let delay = self.schedule.count_failure();
             let reads_host = self.reads.as_ref().is_some_and(ReadSet::depends_on_host);
-            if step == Step::Render && !reads_host {
+            if matches!(step, Step::Load | Step::Render) && !reads_host {
                 // The same keys would fail the same way: wait for a change, a new template or the resync.
                 self.schedule.plan_resync(now, &self.options);
             } else {
@@ -134,6 +134,7 @@ impl Reconciler {
             return self.fallback.succeed();
         }
         self.fallback.end();
+        self.hold.succeed();
         self.status.stale = None;
         self.culprits.accepted();
         self.schedule.reset_backoff();

@@ -1,6 +1,6 @@
 //! Keeps the instances in a file current while its template or settings fail.
 //!
-//! After a failed render or check, or a rollback, a *fallback* pass follows. It renders the version and the keys of the file
+//! After a failed edit, render or check, or a rollback, a *fallback* pass follows. It renders the version and the keys of the file
 //! in place, with the current instances (`decide/held_back.rs`), and takes the usual steps. The failure stays in the status.
 //!
 //! The inputs of earlier files are kept too while a rollback may return to them, as after an exit of the service.
@@ -13,15 +13,13 @@ use std::time::Duration;
 use catalog::hash::fnv_1a;
 use store_client::mirror::{ChangeKind, Snapshot};
 
-use super::{Next, PassState, Reconciler};
+use super::{Holder, Next, PassState, Reconciler};
 use crate::decide::agent::{Effect, Fault, LoadedResource, Output, Step};
-use crate::decide::held_back::{Merged, merge};
+use crate::decide::held_back::{Merged, Waiting, has_instances, merge};
 use crate::decide::plan::Manifest;
 use crate::render::hash::ContentHash;
 use crate::render::reads::ReadSet;
 
-/// As many names as fit into a line of the status.
-const WAITING_NAMES_MAX: usize = 5;
 const NOTE: &str =
     "the file keeps its last accepted template and settings, and its instances are current";
 
@@ -29,6 +27,8 @@ const NOTE: &str =
 pub(super) struct Fallback {
     /// The inputs of the file in place, and of the rollback targets.
     accepted: Vec<(ContentHash, Inputs)>,
+    /// The inputs of this `for_each` file from before its name vanished; see `retired.rs`.
+    pub(super) returning: Option<Inputs>,
     /// The keys of the last ordinary pass.
     keys: Snapshot,
     /// The content that these keys gave; `None` if their render has failed.
@@ -46,8 +46,10 @@ pub(super) struct Fallback {
     pub(super) is_current: bool,
     /// Why the last fallback pass has failed.
     pub(super) fault: Option<Fault>,
-    /// The services with instances or routes that wait.
-    waiting: BTreeSet<String>,
+    /// The keys that the file lacks.
+    waiting: Waiting,
+    /// The failed pass had another version or other settings than the file in place.
+    pub(super) has_new_inputs: bool,
     /// See [`Merged::drained`].
     pub(super) drained: BTreeSet<String>,
     is_logged: bool,
@@ -59,9 +61,9 @@ pub(super) struct Fallback {
 }
 
 #[derive(Debug, Clone)]
-struct Inputs {
+pub(super) struct Inputs {
     version: LoadedResource,
-    keys: Snapshot,
+    pub(super) keys: Snapshot,
     /// The keys hold values that `muster config` has not stored yet.
     is_proposed: bool,
 }
@@ -98,6 +100,10 @@ struct Rejection {
 impl Fallback {
     pub(super) fn is_running(&self) -> bool {
         self.running.is_some()
+    }
+
+    pub(super) fn keys(&self) -> &Snapshot {
+        &self.keys
     }
 
     pub(super) fn due(&self) -> Option<Duration> {
@@ -171,20 +177,17 @@ impl Fallback {
                 "the last accepted template and settings fail with the current instances too: {message}"
             ));
         }
-        if self.is_current && !self.waiting.is_empty() {
-            let names: Vec<&str> = self.waiting.iter().map(String::as_str).collect();
-            notes.push(format!(
-                "new services and routes wait until the error is fixed: {}",
-                names.join(", ")
-            ));
-        }
         notes
+    }
+
+    pub(super) fn waiting(&self) -> Option<String> {
+        self.waiting.note("this error").filter(|_| self.is_current)
     }
 
     /// The line for the log, once for each series of failures.
     pub(super) fn take_news(&mut self) -> Option<String> {
         (self.is_current && !mem::replace(&mut self.is_logged, true))
-            .then(|| format!("{NOTE}; new services and routes wait until the error is fixed"))
+            .then(|| format!("{NOTE}; new settings, services, routes, tags and metadata wait until the error is fixed"))
     }
 }
 
@@ -205,6 +208,7 @@ impl Reconciler {
             || is_pending
             || self.versions.waits_for_keys
             || self.fallback.is_suspended
+            || self.hold.is_active()
         {
             return;
         }
@@ -227,15 +231,21 @@ impl Reconciler {
         fallback.or(self.reads.as_ref())
     }
 
+    pub(in crate::decide::agent) fn is_fallback_due(&self) -> bool {
+        self.fallback.due.is_some()
+    }
+
     /// Starts the fallback pass, if it is due.
     pub(in crate::decide::agent) fn start_fallback(
         &mut self,
         now: Duration,
         pass: u64,
         keys: &Snapshot,
+        holders: &[Holder],
     ) -> Option<Effect> {
         let (_, inputs) = self.fallback.due.take()?;
-        let merged = merge(&inputs.keys, keys, &self.versions.scope);
+        let admitted = self.keys_for_fallback(keys, holders);
+        let merged = merge(&inputs.keys, &admitted, &self.versions.scope);
         let (snapshot, accepted) = (merged.keys.clone(), Some(inputs.version.version));
         self.fallback.fault = None;
         self.fallback.running = Some(Running {
@@ -300,24 +310,17 @@ impl Reconciler {
         Next::Perform(Effect::Stage { name, pass, text })
     }
 
-    /// Notes whether the fallback's render lists instances, and which services it lacks.
+    /// Notes whether the fallback's render lists instances, and which keys it lacks.
     fn note_reads(&mut self, reads: &ReadSet) {
         let Some(running) = &mut self.fallback.running else {
             return;
         };
         let (scope, registries) = (&self.versions.scope, &running.merged.registries);
-        let service_if_read = |key: &[u8]| {
-            let folder = registries.service(key)?.strip_suffix(b"/")?;
-            let name = folder.rsplit(|byte| *byte == b'/').next()?;
-            let is_read = reads.matches(scope.path(key)?, ChangeKind::Created);
-            is_read.then(|| String::from_utf8_lossy(name).into_owned())
-        };
-        let mut accepted = running.inputs.keys.values();
-        let reads_instances = accepted.any(|(key, _)| service_if_read(key).is_some());
-        let held_back = running.merged.held_back.iter();
-        let waiting: BTreeSet<String> = held_back.filter_map(|key| service_if_read(key)).collect();
-        self.fallback.waiting = waiting.into_iter().take(WAITING_NAMES_MAX).collect();
-        running.reads_instances = reads_instances;
+        let is_read = |path| reads.matches(path, ChangeKind::Created);
+        running.reads_instances = running.inputs.keys.values().any(|(key, _)| {
+            registries.service(key).is_some() && scope.path(key).is_some_and(is_read)
+        });
+        self.fallback.waiting = running.merged.waiting(scope, reads);
     }
 
     /// Whether the service is known to reject the content of an ordinary pass. The status then shows that rejection.
@@ -341,13 +344,20 @@ impl Reconciler {
     }
 
     /// The inputs of the file in place, if a fallback can use them. The keys of a wider view are no longer watched.
-    fn inputs_in_place(&self, manifest: &Manifest) -> Option<&Inputs> {
-        let inputs = self.fallback.inputs_of(self.applied(manifest)?)?;
+    pub(super) fn inputs_in_place(&self, manifest: &Manifest) -> Option<&Inputs> {
+        let in_place = self
+            .applied(manifest)
+            .and_then(|content| self.fallback.inputs_of(content));
+        let inputs = self.fallback.returning.as_ref().or(in_place)?;
         let (old, new) = (&inputs.version.resource, self.resource());
         let has_same_files = (old.parts().iter().map(|part| &part.dest))
             .eq(new.parts().iter().map(|part| &part.dest));
         (has_same_files && !new.deleted && self.versions.scope.covers(&old.scope()))
             .then_some(inputs)
+    }
+
+    pub(super) fn keys_in_place(&self, manifest: &Manifest) -> Option<&Snapshot> {
+        self.inputs_in_place(manifest).map(|inputs| &inputs.keys)
     }
 
     /// Whether the file in place is one that a fallback pass repairs and reloads.
@@ -395,6 +405,7 @@ impl Reconciler {
         let may_follow = !self.fallback.is_suspended && self.awaits_retry(manifest).is_none();
         let inputs = self.inputs_in_place(manifest).filter(|_| may_follow);
         let (Some(failure), Some(inputs)) = (failure, inputs.cloned()) else {
+            self.fallback.has_new_inputs |= failure.is_some();
             // A search or a cancelled render says nothing about the file.
             self.fallback.is_current &= failure.is_none() && self.status.stale.is_some();
             return;
@@ -402,9 +413,12 @@ impl Reconciler {
         let merged = self.merge_last_keys(&inputs);
         let held_back = self.fingerprint(&inputs, &merged);
         let scope = &self.versions.scope;
-        let is_instance =
-            |key: &[u8]| merged.registries.service(key).is_some() && scope.path(key).is_some();
-        let has_instances = inputs.keys.values().any(|(key, _)| is_instance(key));
+        let has_settings = |reads| merged.waiting(scope, reads).settings().next().is_some();
+        self.fallback.has_new_inputs = inputs.version.version != self.versions.active.version
+            || self.versions.error().is_some()
+            || self.reads.as_ref().is_some_and(has_settings);
+        let has_instances = has_instances(&inputs.keys, scope);
+        let has_held_back = held_back.is_some() || self.versions.error().is_some();
         if has_instances && failure == Failure::RolledBack {
             self.note_rollback(held_back, manifest);
         }
@@ -412,8 +426,7 @@ impl Reconciler {
             && self.running(manifest).is_none()
             && !self.exec.state.is_enabled()
             && (failure != Failure::RolledBack || self.has_newer_file(manifest));
-        if is_reload_due || (has_instances && (held_back.is_some() || failure != Failure::Invalid))
-        {
+        if is_reload_due || (has_instances && (has_held_back || failure != Failure::Invalid)) {
             self.fallback.due = Some((now, inputs));
         } else {
             self.fallback.is_current = false;
@@ -446,6 +459,7 @@ impl Reconciler {
             let is_target = record.good.iter().any(|good| good.hash == *known);
             Some(*known) != in_place && (is_target || Some(*known) == record.applied)
         });
+        fallback.returning.take_if(|_| in_place.is_some());
         fallback
             .accepted
             .extend(in_place.map(|content| (content, inputs)));

@@ -20,7 +20,7 @@ pub(in crate::decide::agent) enum Peers {
 impl Reconciler {
     pub(in crate::decide::agent) fn group(&self) -> Option<&str> {
         let uses_exec = self.exec.state.is_enabled() && !self.resource().has_reload();
-        let group = self.versions.group.as_deref();
+        let group = self.reader().reload.as_deref();
         group.or(uses_exec.then_some("--exec"))
     }
 

@@ -1,6 +1,7 @@
 //! The results of a resource's past passes, and the [`Report`] built from them.
 //! Only the failure count survives a restart.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,7 +47,16 @@ pub(in crate::decide::agent) struct Status {
 
 impl Status {
     pub(in crate::decide::agent) fn has_file(&self) -> bool {
-        !self.is_kept && !matches!(self.stale, Some((Step::Render | Step::Check, ..)))
+        !self.is_kept
+            && !matches!(
+                self.stale,
+                Some((Step::Load | Step::Render | Step::Check, ..))
+            )
+    }
+
+    /// The last render, if it has read records.
+    pub(super) fn text(&self) -> Option<Cow<'_, str>> {
+        Some(String::from_utf8_lossy(&self.rendered.as_ref()?.text))
     }
 
     pub(super) fn file_applied(&mut self) {
@@ -106,7 +116,7 @@ impl Reconciler {
                 .max(resource.min_reload_interval),
             is_stuck: fault.is_some() || status.is_kept,
             has_current_instances: self.fallback.follows_instances(),
-            waiting_drained: self.fallback.drained.clone(),
+            waiting_drained: &self.fallback.drained | &self.hold.drained,
             is_down: (self.fallback.fault.as_ref().or(fault)).is_some_and(|fault| fault.is_unheard),
             ..Files::default()
         })
@@ -122,7 +132,8 @@ impl Reconciler {
     /// The warnings that have not been logged yet.
     pub(in crate::decide::agent) fn take_news(&mut self) -> Vec<String> {
         let routes = self.culprits.take_news().into_iter();
-        routes.chain(self.fallback.take_news()).collect()
+        let waiting = [self.fallback.take_news(), self.hold.take_news()];
+        routes.chain(waiting.into_iter().flatten()).collect()
     }
 
     /// Whether the service runs on the last render, which may be a fallback.
@@ -208,7 +219,8 @@ impl Reconciler {
             stale: status.stale.clone(),
             has_current_instances: self.fallback.is_current,
             is_reload_due,
-            load_fault: self.versions.fault.clone(),
+            waiting: self.fallback.waiting().or_else(|| self.hold.note()),
+            load_fault: self.versions.fault().cloned(),
             trigger: status.trigger.clone(),
             attempts: schedule.failures().failed,
             due: self.due(),

@@ -1,13 +1,16 @@
 //! Tracks which version of a resource is active. A newly loaded version becomes active as soon as it renders, or when
-//! the active version fails to render too.
+//! the active version fails to render too. Until then, the failed edit is an error like any other for a file with instances.
 
 use std::time::Duration;
 
 use store_client::mirror::Snapshot;
 
 use super::Reconciler;
-use crate::decide::agent::{Fault, LoadedResource};
+use crate::decide::agent::{Fault, LoadedResource, Step};
+use crate::decide::held_back::has_instances;
 use crate::decide::plan::Manifest;
+use crate::decide::reader::Reader;
+use crate::render::hash::ContentHash;
 use crate::render::tree::Scope;
 
 #[derive(Debug)]
@@ -15,12 +18,18 @@ pub(super) struct Versions {
     pub(super) active: LoadedResource,
     /// Key scope of `active`, cached.
     pub(super) scope: Scope,
-    /// Reload group of `active`, cached.
-    pub(super) group: Option<String>,
+    /// The program of `active`, cached.
+    pub(super) reader: Reader,
     /// A newer version that has not rendered yet.
     pub(super) pending: Option<LoadedResource>,
-    /// The reason why the newest version failed to load or render.
-    pub(super) fault: Option<Fault>,
+    /// The newest version that does not delete the file.
+    pub(super) named: ContentHash,
+    /// Why the newest edit does not load.
+    load_fault: Option<Fault>,
+    /// Why `pending` does not render.
+    pub(super) render_fault: Option<Fault>,
+    /// Why the newest edit of the `for_each` that this file belongs to does not load.
+    base_fault: Option<Fault>,
     /// The newest version's backends have not been read yet, so no pass can start.
     pub(super) waits_for_keys: bool,
     /// The resource was deleted. Its reconciler is dropped when the current pass ends.
@@ -31,13 +40,26 @@ impl Versions {
     pub(super) fn new(active: LoadedResource) -> Self {
         Self {
             scope: active.resource.scope(),
-            group: active.resource.group(),
+            reader: Reader::of(&active.resource),
+            named: active.version,
             active,
             pending: None,
-            fault: None,
+            load_fault: None,
+            render_fault: None,
+            base_fault: None,
             waits_for_keys: false,
             removed: false,
         }
+    }
+
+    /// The error of this resource's newest edit.
+    pub(super) fn fault(&self) -> Option<&Fault> {
+        self.load_fault.as_ref().or(self.render_fault.as_ref())
+    }
+
+    /// Why the active version is not the one that the user wants.
+    pub(super) fn error(&self) -> Option<&Fault> {
+        self.fault().or(self.base_fault.as_ref())
     }
 }
 
@@ -45,7 +67,10 @@ impl Reconciler {
     pub(in crate::decide::agent) fn on_loaded(&mut self, now: Duration, loaded: LoadedResource) {
         let versions = &mut self.versions;
         versions.removed = false;
-        versions.fault = None;
+        (versions.load_fault, versions.render_fault) = (None, None);
+        if !loaded.resource.deleted {
+            versions.named = loaded.version;
+        }
         if loaded.version != versions.active.version || versions.pending.is_some() {
             versions.pending = Some(loaded);
             self.schedule.make_urgent(now);
@@ -53,7 +78,32 @@ impl Reconciler {
     }
 
     pub(in crate::decide::agent) fn load_failed(&mut self, fault: Fault) {
-        self.versions.fault = Some(fault);
+        self.versions.load_fault = Some(fault);
+    }
+
+    pub(in crate::decide::agent) fn set_base_fault(&mut self, fault: Option<Fault>) {
+        self.versions.base_fault = fault;
+    }
+
+    /// Call this after each load. Schedules a pass if a failed edit begins to hold the file back, or has changed.
+    pub(in crate::decide::agent) fn review_load(&mut self, now: Duration) {
+        let shown = match &self.status.stale {
+            Some((Step::Load, fault, _)) => Some(fault),
+            _ => None,
+        };
+        let lists_instances = || has_instances(self.fallback.keys(), &self.versions.scope);
+        if shown != self.versions.error() && (shown.is_some() || lists_instances()) {
+            self.schedule.make_urgent(now);
+        }
+    }
+
+    /// The error of an edit that may have the protection of a new instance. A file without instances keeps following its keys
+    /// with the active version, because they may be addresses in a layout that confd does not know.
+    pub(super) fn blocking_edit(&self, manifest: &Manifest) -> Option<Fault> {
+        let fault = self.versions.error().filter(|_| self.may_be_held())?;
+        let mut keys = std::iter::once(self.fallback.keys()).chain(self.keys_in_place(manifest));
+        let is_blocked = keys.any(|keys| has_instances(keys, &self.versions.scope));
+        (is_blocked && !self.resource().deleted).then(|| fault.clone())
     }
 
     pub(in crate::decide::agent) fn mark_removed(&mut self) {
@@ -85,10 +135,13 @@ impl Reconciler {
         loaded: LoadedResource,
         manifest: &mut Manifest,
     ) {
+        if loaded.resource.deleted != self.resource().deleted {
+            self.change_existence(&loaded, manifest);
+        }
         let versions = &mut self.versions;
         if versions.pending.as_ref().map(|new| new.version) == Some(loaded.version) {
             versions.pending = None;
-            versions.fault = None;
+            versions.render_fault = None;
         }
         if loaded.version == versions.active.version {
             return;
@@ -101,9 +154,12 @@ impl Reconciler {
         if scope != versions.scope && !resource.deleted {
             self.schedule.make_urgent(now);
         }
+        if !versions.scope.covers(&scope) && resource.expanded_from.is_none() {
+            self.hold.first_keys = Some(self.fallback.keys().clone());
+        }
         self.schedule.reconfigure(now, resource);
         versions.scope = scope;
-        versions.group = resource.group();
+        versions.reader = Reader::of(resource);
         versions.active = loaded;
         self.settled = None;
         self.force_compare = true;

@@ -1,0 +1,132 @@
+//! Pure: Which program reads a resource's file, as far as the resource shows it. `agent/holds.rs` treats the resources of one
+//! program as a group.
+
+use std::path::Path;
+
+use crate::decide::format::Format;
+use crate::decide::reload::Driver;
+use crate::decide::resource::Resource;
+
+const NGINX: &str = "nginx";
+const HAPROXY: &str = "haproxy";
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Reader {
+    /// See [`Resource::group`].
+    pub(crate) reload: Option<String>,
+    /// The resource has no reload of its own, so a program under `--exec` reads its file.
+    pub(crate) is_passive: bool,
+    proxy: Option<&'static str>,
+}
+
+impl Reader {
+    pub(crate) fn of(resource: &Resource) -> Self {
+        let mut files = std::iter::once(resource).chain(&resource.files);
+        Self {
+            reload: resource.group(),
+            is_passive: !resource.has_reload(),
+            proxy: files.find_map(proxy_of),
+        }
+    }
+
+    /// Whether both files share a reload, or are for the same kind of proxy.
+    pub(crate) fn is_same(&self, other: &Self, has_exec: bool) -> bool {
+        (self.reload.is_some() && self.reload == other.reload)
+            || (self.proxy.is_some() && self.proxy == other.proxy)
+            || (has_exec && self.is_passive && other.is_passive)
+    }
+}
+
+fn proxy_of(resource: &Resource) -> Option<&'static str> {
+    let target = match (&resource.reload, resource.output_format) {
+        (Some(Driver::Nginx(_)), _) | (_, Some(Format::Nginx)) => return Some(NGINX),
+        (Some(Driver::HaproxyMaster { .. } | Driver::HaproxyRuntime { .. }), _)
+        | (_, Some(Format::Haproxy)) => return Some(HAPROXY),
+        (Some(Driver::Signal { pid_file, .. }), _) => pid_file.to_str(),
+        (Some(Driver::Systemd { unit: name, .. } | Driver::Docker { label: name, .. }), _) => {
+            Some(name.as_str())
+        }
+        (Some(Driver::Http { .. }) | None, _) => None,
+    };
+    let texts = [
+        target,
+        resource.reload_cmd.as_deref(),
+        resource.check_cmd.as_deref(),
+        resource.dest.parent().and_then(Path::to_str),
+    ];
+    let texts = texts.into_iter().flatten();
+    let mut words = texts.flat_map(|text| text.split(|letter: char| !letter.is_alphanumeric()));
+    words.find_map(|word| [NGINX, HAPROXY].into_iter().find(|name| *name == word))
+}
+
+/// Whether a configuration or command may include this file: by its name, or by a wildcard in its folder.
+pub(crate) fn includes(text: &str, file: &Path) -> bool {
+    let name = |path: &Path| Some(path.file_name()?.to_str()?.to_owned());
+    let wildcard = file.parent().and_then(name).map(|folder| folder + "/*");
+    let mut mentions = name(file).into_iter().chain(wildcard);
+    mentions.any(|mention| text.contains(&mention))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::decide::defaults::Defaults;
+    use crate::decide::resource::parse;
+
+    fn reader(settings: &str) -> Reader {
+        let dest = if settings.contains("dest") {
+            ""
+        } else {
+            "dest: /srv/a\n"
+        };
+        let text = format!("src: a\nkeys: [/]\n{dest}{settings}");
+        Reader::of(&parse("a.yaml", &text, &Defaults::default()).unwrap())
+    }
+
+    #[test]
+    fn files_have_one_reader_if_they_share_a_reload_or_a_kind_of_proxy() {
+        let (nginx, haproxy) = (
+            "reload: {driver: nginx}",
+            "reload: {driver: haproxy_runtime, socket: /a, master: /b}",
+        );
+        for (first, second, expected) in [
+            ("reload_cmd: reload", "reload_cmd: reload", true),
+            ("reload_cmd: reload a", "reload_cmd: reload b", false),
+            (nginx, "reload_cmd: /usr/sbin/nginx -s reload", true),
+            (nginx, "check_cmd: nginx -t", true),
+            (nginx, "output_format: nginx", true),
+            (nginx, "dest: /etc/nginx/allow.conf", true),
+            (
+                nginx,
+                "reload: {driver: signal, pid_file: /run/nginx.pid}",
+                true,
+            ),
+            (
+                haproxy,
+                "reload: {driver: systemd, unit: haproxy.service}",
+                true,
+            ),
+            (
+                haproxy,
+                "reload: {driver: haproxy_master, socket: /b}",
+                true,
+            ),
+            (nginx, haproxy, false),
+            (nginx, "dest: /etc/prometheus/nginx.json", false),
+            ("", "", false),
+        ] {
+            let is_same = reader(first).is_same(&reader(second), false);
+            assert_eq!(is_same, expected, "{first} and {second}");
+        }
+        assert!(reader("").is_same(&reader(""), true));
+        assert!(!reader("").is_same(&reader("reload_cmd: reload"), true));
+    }
+
+    #[test]
+    fn a_file_is_included_by_its_name_or_its_folder() {
+        let file = Path::new("/etc/nginx/conf.d/web.conf");
+        assert!(includes("include web.conf;", file));
+        assert!(includes("include conf.d/*.conf;", file));
+        assert!(!includes("include {{src}}; include sites/*;", file));
+    }
+}
