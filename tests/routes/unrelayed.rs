@@ -1,4 +1,5 @@
-//! Hosts in the table that have no relay, as version 0.2 wrote them, and entries that are damaged or gone.
+//! Instances that the relay does not lead to: those of a host whose entry is damaged or gone, and those in a custom template
+//! without `reach: fleet`.
 
 use std::net::SocketAddr;
 use std::process::Command;
@@ -10,7 +11,7 @@ use end_to_end::{http, pinned, port, wait};
 use serde_json::json;
 
 use super::service::{Service, put};
-use super::{MUSTER, echo, prints};
+use super::{MUSTER, echo};
 
 /// A user's template that lists the instances that it may use.
 const LISTING: &str = r#"{% for s in services(state="up") %}{{ s.name }} {% endfor %}"#;
@@ -58,6 +59,16 @@ impl FrontEnd {
                 .ok_or(format!("{found}\n{tail}"))
         });
     }
+
+    /// Waits until the custom template lists these services.
+    #[track_caller]
+    fn lists(&self, expected: &str) {
+        wait::until("the custom template", wait::LONG, || {
+            let found = std::fs::read_to_string(self.folder.path().join("list"));
+            let found = found.map_err(|error| error.to_string())?;
+            (found.trim() == expected).then_some(()).ok_or(found)
+        });
+    }
 }
 
 impl Drop for FrontEnd {
@@ -70,7 +81,7 @@ impl Drop for FrontEnd {
 }
 
 #[test]
-fn a_host_without_a_relay_is_reached_only_at_its_own_address() {
+fn without_the_relay_a_host_is_reached_only_at_its_own_address() {
     let store = Store::start(StoreKind::Muster(MUSTER.into()));
     let endpoint = store.endpoint();
     let (service, folder) = (Service::start("a"), Confdir::new());
@@ -80,47 +91,28 @@ fn a_host_without_a_relay_is_reached_only_at_its_own_address() {
         echo::put_value(&endpoint, &key, &entry);
     }
     echo::put_value(&endpoint, "/muster/fleet/hosts/damaged", &json!({}));
-    let hosts = ["plain", "other", "damaged", "outside"];
     // A fleet uses the loopback address of a host that it does not know only if the record ties it to this machine.
     let tied = json!({"origin": {"host": agent::process::boot_id()}});
-    for node in hosts {
+    for node in ["other", "damaged", "outside"] {
         put(&endpoint, (node, node), service.port, &tied);
     }
-    let login = |host: &str| json!({"options": {"forward_auth": {"host": host, "port": service.port, "uri": "/"}}});
-    put(
-        &endpoint,
-        ("own", "plain"),
-        service.port,
-        &login("127.0.0.1"),
-    );
-    put(
-        &endpoint,
-        ("far", "plain"),
-        service.port,
-        &login("127.0.0.2"),
-    );
-    let mut h1 = FrontEnd::start(&endpoint);
-    for (name, expected) in hosts.into_iter().zip(["a", "503", "503", "a"]) {
-        h1.answers(&format!("{name}.test"), expected);
-    }
-    h1.answers("own.test", "a");
-    let text = "far.test answers 503: its forward auth service";
-    h1.process.wait_line(text, wait::LONG);
-    prints(
-        &endpoint,
-        &["explain", "other.test"],
-        1,
-        &["FAILED hop other last ran version 0.2"],
-    );
+    let mut unrouted = tied.clone();
+    unrouted["protected_routes"] = json!([]);
+    put(&endpoint, ("plain", "plain"), service.port, &unrouted);
+    let login = json!({"host": "127.0.0.1", "port": service.port, "uri": "/verify"});
+    let guarded = json!({"options": {"forward_auth": login}});
+    put(&endpoint, ("far", "other"), service.port, &guarded);
+    let h1 = FrontEnd::start(&endpoint);
+    h1.answers("outside.test", "a");
+    h1.answers("damaged.test", "503");
+    // A worker cannot make the proxy connect to an address of its choice.
+    h1.answers("far.test", "503");
+    assert_eq!(service.count("/verify"), 0);
+    h1.lists("outside plain");
 
     let _ = store.client().run(&["del", "/muster/fleet/hosts/other"]);
     put(&endpoint, ("last", "h1"), service.port, &json!({}));
     h1.answers("last.test", "a");
     h1.answers("other.test", "503");
-    wait::until("the user's template", wait::LONG, || {
-        let found = std::fs::read_to_string(h1.folder.path().join("list")).unwrap();
-        (found.trim() == "far last outside own plain")
-            .then_some(())
-            .ok_or(found)
-    });
+    h1.lists("last outside plain");
 }

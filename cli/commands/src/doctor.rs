@@ -263,7 +263,6 @@ async fn drains(globals: &Globals) -> Vec<Finding> {
 async fn check_fleet(hosts: &Fleet, listed: &[Member], globals: &Globals) -> Vec<Finding> {
     let mut found = fleet::host_findings(hosts, now());
     found.extend([fleet::quorum(hosts), fleet::versions(hosts)]);
-    found.extend(fleet::missing_relays(hosts));
     found.extend(clock::of_hosts(hosts));
     found.extend(exposure::client_ports(hosts, listed, globals).await);
     if let Some(probe) = members::probe_contacted(hosts, listed, globals).await {

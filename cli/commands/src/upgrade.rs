@@ -15,10 +15,6 @@ use store_ctl::flags::Globals;
 
 /// This program's version, the default target.
 const OWN_VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The first version with fleets.
-const FLEETS_SINCE: Version = Version(0, 2, 0);
-/// The first version with relays. Only its release also exchanges requests with earlier hosts.
-const RELAYS_SINCE: Version = Version(0, 3, 0);
 
 /// Flags of `muster upgrade`.
 #[derive(Debug, clap::Args)]
@@ -52,11 +48,12 @@ pub(crate) async fn run(mut args: Args, build: &str) -> ExitCode {
         Ok(()) => doctor::identify(&args.globals).await,
         Err(failure) => Err(Finding::error("store", failure.one_line(), "")),
     };
+    let to = args.to.unwrap_or_else(own_version);
     let found = match store {
-        Ok(Store::Fleet(fleet, _)) => evaluate_fleet(&fleet, args.to, now()),
+        Ok(Store::Fleet(fleet, _)) => evaluate_fleet(&fleet, to, now()),
         Ok(Store::Cluster(list)) => {
             let all = doctor::probe_members(list.members, &args.globals).await;
-            let mut found = evaluate(&all, args.to.unwrap_or_else(own_version));
+            let mut found = evaluate(&all, to);
             found.extend(build_findings(&all, build));
             found
         }
@@ -94,7 +91,7 @@ fn version(text: &str) -> Result<Version, String> {
 
 fn own_version() -> Version {
     // cargo accepts only versions of this form.
-    version(OWN_VERSION).unwrap_or(RELAYS_SINCE)
+    version(OWN_VERSION).unwrap_or(Version(0, 0, 0))
 }
 
 /// Reads a member's muster version from its metrics.
@@ -122,10 +119,7 @@ fn evaluate(all: &[MemberProbe], to: Version) -> Vec<Finding> {
     found
 }
 
-/// Without a `target`, the upgrade is to this program.
-fn evaluate_fleet(fleet: &Fleet, target: Option<Version>, now: i64) -> Vec<Finding> {
-    let to = target.unwrap_or_else(own_version);
-    let needs_relays = target.is_none_or(|to| (to.0, to.1) > (RELAYS_SINCE.0, RELAYS_SINCE.1));
+fn evaluate_fleet(fleet: &Fleet, to: Version, now: i64) -> Vec<Finding> {
     let mut found = verdict::hosts::findings::host_findings(fleet, now);
     found.push(match (fleet.is_current, fleet.voters()) {
         (true, (answering, voters)) => margin(answering, voters),
@@ -144,18 +138,7 @@ fn evaluate_fleet(fleet: &Fleet, target: Option<Version>, now: i64) -> Vec<Findi
             continue;
         };
         versions.insert(has);
-        found.push(if to < has.min(FLEETS_SINCE) {
-            let advice = format!("a fleet needs {FLEETS_SINCE} or later");
-            Finding::error("version", format!("{host}: {has} to {to}"), advice)
-        } else if has < RELAYS_SINCE && needs_relays {
-            let advice = format!(
-                "upgrade all hosts to the release {RELAYS_SINCE} first, and go on when its `muster hosts` has no note \
-                 about version 0.2"
-            );
-            Finding::error("version", format!("{host} runs {has}, which has no relay"), advice)
-        } else {
-            evaluate_step(&host, has, to)
-        });
+        found.push(evaluate_step(&host, has, to));
     }
     found.extend(progress(&versions, to));
     found
@@ -326,21 +309,12 @@ mod tests {
     #[test]
     fn a_fleet_is_judged_by_its_table_of_hosts() {
         let worst = |fleet: &Fleet, to| {
-            let found = evaluate_fleet(fleet, version(to).ok(), 0);
+            let found = evaluate_fleet(fleet, version(to).unwrap(), 0);
             found.into_iter().max_by_key(|one| one.severity).unwrap()
         };
         let mut fleet = crate::overview::hosts::tests::three();
         assert_eq!(worst(&fleet, "0.3.0").severity, Severity::Ok);
-        for to in ["this program", "0.4.0"] {
-            let found = worst(&fleet, to);
-            assert_eq!(found.severity, Severity::Error);
-            assert!(
-                found
-                    .hint
-                    .starts_with("upgrade all hosts to the release 0.3.0 first")
-            );
-        }
-        assert_eq!(worst(&fleet, "0.1.0").hint, "a fleet needs 0.2.0 or later");
+        assert_eq!(worst(&fleet, "0.4.0").severity, Severity::Error);
         fleet.rows[2].status.as_mut().unwrap().program = "0.3.0".into();
         assert_eq!(
             worst(&fleet, "0.3.0").text,

@@ -150,7 +150,7 @@ impl Summarizer {
                     old_workers: proxy.http.and(status.old_workers),
                     ..proxy.clone()
                 });
-            let mut new = resource(one, proxy.map(|proxy| self.drains.add_to(&one.name, proxy)));
+            let mut new = resource(one, proxy);
             if let Some(content) = earlier
                 .get(&one.name)
                 .filter(|_| one.state == Phase::Working)

@@ -102,7 +102,7 @@ impl Fleet {
     /// The other host to whose relay this host's connects for a record.
     pub(crate) fn relay(&self, record: &Record) -> Option<&fleet::Host> {
         let host = self.host(&record.node)?;
-        (host.relay && host.name != self.node).then_some(host)
+        (host.name != self.node).then_some(host)
     }
 
     /// Whether `node` is another host of the fleet, or was one when a record was `created`.

@@ -132,9 +132,6 @@ impl Relayed {
                     (Some(own), _) if own.role == Role::Worker => {
                         Some("this host is a worker".to_owned())
                     }
-                    (Some(own), _) if !own.relay => Some(
-                        "this host has no relay; upgrade muster here and on the members".to_owned(),
-                    ),
                     (_, Some(problem)) => Some(problem),
                     (None, None) => Some("the fleet does not list this host".to_owned()),
                     (Some(_), None) => None,
@@ -193,10 +190,11 @@ impl Relayed {
                     )
                 }
                 (true, false) if is_built_in => Path::Closed,
-                _ => {
-                    self.explain(record, is_remote);
+                (true, false) => {
+                    self.explain_direct();
                     Path::Direct
                 }
+                (false, _) => Path::Direct,
             }
         });
         let paths = paths.collect();
@@ -244,19 +242,12 @@ impl Relayed {
         Path::Closed
     }
 
-    /// Notes why `reach: fleet` does not lead to a record, if it is another host's.
-    fn explain(&mut self, record: &Record, has_relay: bool) {
-        let is_host = self.fleet.hosts().any(|host| host.name == record.node);
-        if self.way != Way::Loopback || !is_host || record.node == self.node {
-            return;
+    /// Notes why `reach: fleet` does not lead to another host's record.
+    fn explain_direct(&mut self) {
+        if self.way == Way::Loopback {
+            let note = "`reach: fleet` has no effect on other hosts' ports that are not TCP; publish them there";
+            self.notes.insert(note.to_owned());
         }
-        self.notes.insert(match has_relay {
-            true => "`reach: fleet` has no effect on other hosts' ports that are not TCP; publish them there".to_owned(),
-            false => format!(
-                "`reach: fleet` has no effect on the instances of {:?}: that host has no relay; upgrade muster there",
-                record.node
-            ),
-        });
     }
 }
 

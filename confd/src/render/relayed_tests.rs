@@ -11,7 +11,7 @@ use crate::render::tree::{Reader, Scope};
 const ALL: &str =
     "{% for s in services() %}{{ s.instance }} {{ s.hostport }} {{ s.state }}\n{% endfor %}";
 
-/// The host `here`, in a fleet with `there`, the worker `edge`, and `old`, which has no relay.
+/// The host `here`, in a fleet with `there` and the worker `edge`.
 #[derive(Debug, Clone)]
 struct Machine {
     files: (String, String),
@@ -73,11 +73,10 @@ impl Machine {
             ("here", self.role, &self.files.0),
             ("there", "member", &other),
             ("edge", "worker", &other),
-            ("old", "member", &other),
         ];
         let hosts = hosts.map(|(name, role, certificate)| {
             let host = json!({"version": 1, "id": "0".repeat(32), "name": name, "role": role, "address": "10.0.0.1",
-                "port": 4380, "relay": name != "old", "certificate": certificate, "joined_at": ""});
+                "port": 4380, "relay": true, "certificate": certificate, "joined_at": ""});
             (format!("{HOSTS_PREFIX}{name}"), host.to_string())
         });
         let records = records.iter();
@@ -207,7 +206,6 @@ fn where_the_key_cannot_work_the_file_is_the_same_as_without_it() {
     for (machine, node, proto, reason) in [
         (&worker, "there", "tcp", "this host is a worker"),
         (&separate, "there", "tcp", "cannot use the folder"),
-        (&usual, "old", "tcp", "that host has no relay"),
         (&usual, "there", "udp", "not TCP"),
     ] {
         let records = ["a", "b"].map(|name| record("web", name, node, json!({"proto": proto})));
@@ -278,7 +276,6 @@ fn the_built_in_proxy_falls_back_only_to_instances_with_the_same_routes() {
         ),
         record("web", "guarded", "there", guarded("gate")),
         record("web", "literal", "there", guarded("localhost")),
-        record("web", "outdated", "old", route("web.test")),
         record("login", "gate", "there", json!({})),
         record("db", "unrouted", "there", json!({})),
     ];

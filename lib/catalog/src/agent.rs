@@ -101,7 +101,7 @@ pub struct Registrator {
     /// Whether it also registers the ports that are not published; see [`crate::record::Origin::unpublished`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unpublished: bool,
-    /// Whether it applies [`crate::overrides::Override::stages`]; version 0.2 does not.
+    /// Only written, and as true: `muster deploy` of version 0.7 refuses to run without it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stages: bool,
     /// Whether its process serves a [`crate::stand_in`].

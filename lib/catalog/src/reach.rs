@@ -192,15 +192,6 @@ impl Place {
     }
 }
 
-/// Whether a worker among these hosts may write [`Record::origin`]. A member of version 0.2, which has no relay, refuses a
-/// worker's record with a field that it does not know.
-#[must_use]
-pub fn is_origin_accepted(hosts: &[Host]) -> bool {
-    hosts
-        .iter()
-        .all(|host| host.role == Role::Worker || host.relay)
-}
-
 /// The boot id and the namespace in the name of a host.
 fn split(host: &str) -> (&str, &str) {
     host.split_once('/').unwrap_or((host, ""))

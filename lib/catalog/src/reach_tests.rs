@@ -176,20 +176,3 @@ fn a_bridge_that_may_span_hosts_is_not_an_engines_own() {
         );
     }
 }
-
-#[test]
-fn a_worker_writes_origins_only_while_no_member_is_of_version_0_2() {
-    let host = |role: &str, relay: bool| -> Host {
-        let entry = serde_json::json!({"version": 1, "id": "a", "name": "h", "role": role, "address": "10.0.0.1",
-            "port": 4380, "relay": relay, "certificate": "", "joined_at": ""});
-        serde_json::from_value(entry).unwrap()
-    };
-    assert!(is_origin_accepted(&[
-        host("member", true),
-        host("worker", false)
-    ]));
-    assert!(!is_origin_accepted(&[
-        host("member", true),
-        host("member", false)
-    ]));
-}

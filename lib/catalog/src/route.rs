@@ -155,8 +155,7 @@ impl Route {
     }
 
     /// The route for a reader that would not add its prefix.
-    #[must_use]
-    pub fn closed_without_prefix(&self) -> Self {
+    fn closed_without_prefix(&self) -> Self {
         let mut route = self.clone();
         if !std::mem::take(&mut route.options.prefix).is_empty() {
             route.options.auth = Some(Auth::closed(

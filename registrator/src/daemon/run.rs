@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use catalog::reach::{Place, is_origin_accepted};
 use catalog::route::lock;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -289,8 +288,6 @@ async fn run(
         fleet_address: config.fleet_address.clone(),
         unpublished: config.unpublished.clone(),
         local_proxy: LocalProxy::new(&config, &node, inputs.clone()),
-        worker_of: config.worker_of.clone(),
-        place: place::here(&node),
         preference: config.rules.preference.clone(),
         networks_nanos: 0,
         has_statuses: config.has_statuses(),
@@ -331,7 +328,7 @@ pub(crate) fn rules(config: &Config, node: &str) -> Rules {
     let mut rules = config.rules.clone();
     node.clone_into(&mut rules.node);
     rules.context.definitions.lacks_policies = config.registry == config::Registry::Etcd;
-    rules.place = is_origin_accepted(&config.worker_of.borrow()).then(|| place::here(node));
+    rules.place = place::here(node);
     rules.networks = place::networks();
     rules.chooses_holders = super::single::records_root(config).is_some();
     rules.unpublished.clone_from(&config.unpublished.borrow());
@@ -360,8 +357,6 @@ struct EventLoop {
     fleet_address: watch::Receiver<Option<std::net::IpAddr>>,
     unpublished: watch::Receiver<Option<Demand>>,
     local_proxy: LocalProxy,
-    worker_of: watch::Receiver<std::sync::Arc<Vec<catalog::fleet::Host>>>,
-    place: Place,
     preference: Preference,
     /// Wall time at which the container networks were last read.
     networks_nanos: i64,
@@ -405,12 +400,6 @@ impl EventLoop {
                     let unpublished = self.unpublished.borrow().clone();
                     self.handle_input(Input::Unpublished(unpublished), &mut effects);
                     next_status.get_or_insert(last_status + STATUS_INTERVAL);
-                }
-                // Safe to cancel: a change stays pending.
-                Ok(()) = self.worker_of.changed() => {
-                    let is_accepted = is_origin_accepted(&self.worker_of.borrow());
-                    let place = is_accepted.then(|| self.place.clone());
-                    self.handle_input(Input::Place(place), &mut effects);
                 }
                 // Safe to cancel: they only wait.
                 () = sleep_until_some(deadline) => {

@@ -216,12 +216,6 @@ impl Agent {
                     self.evaluate_all(now, effects);
                 }
             }
-            Input::Place(found) => {
-                if self.rules.place != found {
-                    self.rules.place = found;
-                    self.evaluate_all(now, effects);
-                }
-            }
             Input::Networks(found) => {
                 if self.rules.networks != found {
                     self.rules.networks = found;

@@ -1,5 +1,5 @@
 use catalog::layout::{Kind, Layout};
-use catalog::reach::{self, Place};
+use catalog::reach;
 
 use super::*;
 use crate::decide::agent::tests::web;
@@ -77,10 +77,7 @@ impl Case {
             "desktop" => self.isolation = Some(Isolation::Desktop),
             "agent-in-container" => {
                 rules.host.detected = vec![[172, 17, 0, 2].into()];
-                rules.place = Some(Place {
-                    is_container: true,
-                    ..Place::default()
-                });
+                rules.place.is_container = true;
                 rules.networks = vec![reach::Network {
                     range: "172.17.0.2/16".parse().unwrap(),
                     bridge: None,

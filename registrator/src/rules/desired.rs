@@ -97,8 +97,8 @@ pub struct Rules {
     pub denied_claims: BTreeSet<String>,
     /// The single services that served before they had a holder, each with its place.
     pub serving_copies: BTreeSet<(String, Holder)>,
-    /// Where the agent runs; `None` writes records that a member of version 0.2 accepts: without an origin or path prefixes.
-    pub place: Option<Place>,
+    /// Where the agent runs.
+    pub place: Place,
     /// The container networks that it sees there.
     pub networks: Vec<Network>,
 }
@@ -132,7 +132,7 @@ impl Rules {
             chooses_holders: true,
             denied_claims: BTreeSet::new(),
             serving_copies: BTreeSet::new(),
-            place: None,
+            place: Place::default(),
             networks: Vec::new(),
         }
     }
@@ -296,9 +296,6 @@ fn evaluate_ports(
                 .as_ref()
                 .is_none_or(|allowed| allowed.covers(route))
         });
-        if rules.place.is_none() {
-            *own = own.iter().map(Route::closed_without_prefix).collect();
-        }
     }
     evaluation.warnings.append(&mut claims.faults);
     (evaluation.unsupported, evaluation.unrouted) = (claims.unsupported, claims.rejection);

@@ -97,8 +97,6 @@ pub struct Config {
     pub is_in_fleet: bool,
     /// Whether to take the lease from a running agent with the same node id.
     pub takeover: bool,
-    /// For a worker, the hosts of its fleet; otherwise empty. See [`catalog::reach::is_origin_accepted`].
-    pub worker_of: watch::Receiver<std::sync::Arc<Vec<catalog::fleet::Host>>>,
     /// Whether to adopt the entries that gliderlabs registrator left for this node.
     pub cleanup: bool,
     /// Whether to publish the agent's status in the store, see [`catalog::agent`].
@@ -172,7 +170,6 @@ impl Config {
             state_dir: None,
             is_in_fleet: false,
             takeover: false,
-            worker_of: watch::channel(std::sync::Arc::default()).1,
             cleanup: false,
             publish_status: true,
         }

@@ -108,21 +108,16 @@ impl Node {
         }
     }
 
-    /// Sets [`crate::Fleet::has_relays`]. The saved table counts at once, so that a restart removes no record.
-    pub(crate) fn await_relays(
+    /// Sets [`crate::Fleet::is_listed`]. The saved table counts at once, so that a restart removes no record.
+    pub(crate) fn await_listing(
         &self,
         found: watch::Sender<bool>,
     ) -> impl Future<Output = ()> + use<> {
         let (mut hosts, id) = (self.hosts.subscribe(), self.identity.id.clone());
-        let is_ready = move |hosts: &Arc<Vec<Host>>| {
-            hosts.iter().any(|host| host.id == id && host.relay)
-                && hosts
-                    .iter()
-                    .all(|host| host.relay || host.role == Role::Worker)
-        };
-        found.send_replace(is_ready(&hosts.borrow()));
+        let is_listed = move |hosts: &Arc<Vec<Host>>| hosts.iter().any(|host| host.id == id);
+        found.send_replace(is_listed(&hosts.borrow()));
         async move {
-            if hosts.wait_for(is_ready).await.is_ok() {
+            if hosts.wait_for(is_listed).await.is_ok() {
                 found.send_if_modified(|known| !std::mem::replace(known, true));
             }
         }

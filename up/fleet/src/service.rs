@@ -80,7 +80,7 @@ struct Service {
     tasks: Mutex<JoinSet<()>>,
     removed: CancellationToken,
     own_address: watch::Sender<Option<IpAddr>>,
-    has_relays: watch::Sender<bool>,
+    is_listed: watch::Sender<bool>,
 }
 
 impl Fleet {
@@ -120,7 +120,7 @@ impl Fleet {
                 tasks: Mutex::default(),
                 removed: CancellationToken::new(),
                 own_address: watch::Sender::default(),
-                has_relays: watch::Sender::default(),
+                is_listed: watch::Sender::default(),
             }),
             requests: TaskTracker::new(),
         };
@@ -177,17 +177,10 @@ impl Fleet {
         self.service.own_address.subscribe()
     }
 
-    /// Becomes true once this host and all members have a relay, and then stays true. A member of version 0.2 refuses a
-    /// worker's unpublished ports, and its templates would show those of any host.
+    /// Becomes true once this host is in the fleet's table of hosts, and then stays true.
     #[must_use]
-    pub fn has_relays(&self) -> watch::Receiver<bool> {
-        self.service.has_relays.subscribe()
-    }
-
-    /// The table of hosts; `None` outside a fleet.
-    #[must_use]
-    pub fn hosts(&self) -> Option<watch::Receiver<Arc<Vec<Host>>>> {
-        Some(self.service.node.get()?.hosts.subscribe())
+    pub fn is_listed(&self) -> watch::Receiver<bool> {
+        self.service.is_listed.subscribe()
     }
 
     /// Where this host's clients reach the store. Excludes Unix sockets.
@@ -355,7 +348,7 @@ impl Service {
         tasks.spawn(publish_hosts(Arc::clone(node)));
         tasks.spawn(contact::run(Arc::clone(node)));
         tasks.spawn(contact::retry_direct_ways(Arc::clone(node)));
-        tasks.spawn(node.await_relays(self.has_relays.clone()));
+        tasks.spawn(node.await_listing(self.is_listed.clone()));
         if node.is_member() {
             tasks.spawn(orders::follow_orders(Arc::clone(node)));
             tasks.spawn(orders::follow_table(Arc::clone(node)));

@@ -65,7 +65,8 @@ pub struct Keeper {
     announced: Option<(watch::Sender<StatusValue>, Announcer)>,
     /// [`Usage::template`], and when it was read.
     template: Option<(bool, Instant)>,
-    has_relays: watch::Receiver<bool>,
+    /// See [`Fleet::is_listed`].
+    is_listed: watch::Receiver<bool>,
     /// Whether the registrator should add the ports that are not published.
     pub unpublished: watch::Sender<bool>,
     /// This host's name, while a grant needs its relay.
@@ -112,7 +113,7 @@ impl Keeper {
             sockets: BTreeMap::new(),
             announced: None,
             template: None,
-            has_relays: fleet.has_relays(),
+            is_listed: fleet.is_listed(),
             unpublished: watch::Sender::default(),
             relay_need: watch::Sender::default(),
             problems: watch::Sender::default(),
@@ -128,16 +129,13 @@ impl Keeper {
                 let name = registrator
                     .as_ref()
                     .map(|status| status.borrow().node.clone());
-                // A member of version 0.2 does not let a worker read the grants.
-                if self.host.1 == Role::Member || *self.has_relays.borrow() {
-                    self.sources.refresh();
-                }
+                self.sources.refresh();
                 self.follow_host(name.filter(|name| !name.is_empty()));
                 self.round().await;
                 tokio::select! {
                     // All arms are safe to cancel.
                     () = self.sources.changed() => {}
-                    Ok(()) = self.has_relays.changed() => {}
+                    Ok(()) = self.is_listed.changed() => {}
                     () = tokio::time::sleep(ROUND) => {}
                 }
             }
@@ -148,7 +146,7 @@ impl Keeper {
     /// Takes the host's name, and tells the registrator and the relay what the grants need.
     fn follow_host(&mut self, registered: Option<String>) {
         let (in_fleet, has_services) = (self.port.host(), self.sources.has_services());
-        let is_unpublished = *self.has_relays.borrow() || (in_fleet.is_none() && has_services);
+        let is_unpublished = *self.is_listed.borrow() || (in_fleet.is_none() && has_services);
         let host = in_fleet.or(registered.zip(Some(Role::Member)));
         if let Some(host) = host.filter(|host| *host != self.host) {
             (self.host, self.announced) = (host, None);

@@ -135,9 +135,6 @@ impl Parts {
                     config.unpublished =
                         super::demand::follow(relay, grants.unpublished.subscribe());
                 }
-                if let Some(hosts) = fleet.hosts().filter(|_| is_worker) {
-                    config.worker_of = hosts;
-                }
             }
             let agent = Registrator::start(config)
                 .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
@@ -476,8 +473,7 @@ fn is_first_start_of_boot(data_dir: &Path) -> bool {
     let last = std::fs::read_to_string(&file);
     // Without the file, the next registrator only starts later.
     let _ = std::fs::write(&file, &mark);
-    // Version 0.2 wrote only the boot id.
-    last.is_ok_and(|last| last != mark && last != boot)
+    last.is_ok_and(|last| last != mark)
 }
 
 /// Waits until the records are current, unless the engine or the store is away. Until then, a container whose process is not
@@ -527,13 +523,9 @@ mod tests {
     fn another_kernel_or_pid_namespace_is_another_boot() {
         let (folder, boot) = (tempfile::tempdir().unwrap(), agent::process::boot_id());
         assert!(!is_first_start_of_boot(folder.path()));
-        for (last, is_other) in [
-            (boot.to_owned(), false),
-            ("another".to_owned(), true),
-            (format!("{boot} pid:[1]"), true),
-        ] {
+        for last in ["another".to_owned(), format!("{boot} pid:[1]")] {
             std::fs::write(folder.path().join("boot"), &last).unwrap();
-            assert_eq!(is_first_start_of_boot(folder.path()), is_other, "{last}");
+            assert!(is_first_start_of_boot(folder.path()), "{last}");
             assert!(!is_first_start_of_boot(folder.path()), "{last}");
         }
     }

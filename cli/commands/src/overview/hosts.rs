@@ -115,11 +115,6 @@ pub(crate) fn json(fleet: &Fleet, now: i64) -> Value {
             "id": row.host.id,
             "address": row.host.address,
             "port": row.host.port,
-            // Released fields that no longer have a meaning, like `uses_hop`.
-            "hop_port": null,
-            "tunnel_port": null,
-            "relay": row.host.relay,
-            "uses_hop": false,
             "unreached": row.status.as_ref().map(|one| &one.unreached),
             "role": row.host.role,
             "leaving": row.host.leaving,

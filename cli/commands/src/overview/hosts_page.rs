@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use catalog::fleet::Vote;
-use verdict::hosts::findings::{drain, missing_relays, quorum, relay_errors, versions};
+use verdict::hosts::findings::{drain, quorum, relay_errors, versions};
 use verdict::hosts::{Fleet, Row};
 
 use super::hosts::{NO_FLEET, cells, role, vote};
@@ -51,9 +51,7 @@ fn table(fleet: &Fleet, is_shown: impl Fn(&Row) -> bool, now: i64, style: Style)
     let rows = fleet.rows.iter();
     let drains = rows.filter_map(|row| Some(drain(&row.host.name, row.drained?)));
     let notes = drains.chain([quorum(fleet), versions(fleet)]);
-    let notes = notes
-        .chain(relay_errors(fleet))
-        .chain(missing_relays(fleet));
+    let notes = notes.chain(relay_errors(fleet));
     for note in notes.filter(|note| !note.hint.is_empty()) {
         // Writing to a string cannot fail.
         let _ = write!(text, "\nnote: {}\nhint: {}", note.text, note.hint);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use catalog::agent::{Drains, Proxy};
+use catalog::agent::Drains;
 
 use crate::daemon::status::Status;
 use crate::decide::agent::Relaying;
@@ -66,20 +66,6 @@ impl Counts {
         let all = self.0.iter();
         all.map(|(name, (_, drains))| (name.clone(), drains.clone()))
             .collect()
-    }
-
-    /// Adds the connections through the relay to a proxy's counts by address, which the `drain` of version 0.2 reads.
-    pub(super) fn add_to(&self, name: &str, mut proxy: Proxy) -> Proxy {
-        let Some((relaying, drains)) = self.0.get(name) else {
-            return proxy;
-        };
-        for (key, one) in &relaying.read.drained {
-            if let (Path::Relay(_), Some(count)) = (&one.path, proxy.drained.get_mut(&one.address))
-            {
-                *count += drains.open.get(key).unwrap_or(&1);
-            }
-        }
-        proxy
     }
 }
 

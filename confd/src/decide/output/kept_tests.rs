@@ -152,10 +152,9 @@ fn key_changes(key: String, values: Vec<String>) -> impl Strategy<Value = Change
 }
 
 fn host_changes(name: &str, certificate: &str) -> impl Strategy<Value = Change> + use<> {
-    let kinds = [("member", true), ("member", false), ("worker", true)];
-    let hosts = kinds.map(|(role, relay)| {
+    let hosts = ["member", "worker"].map(|role| {
         json!({"version": 1, "id": "0".repeat(32), "name": name, "role": role, "address": "10.0.0.1", "port": 4380,
-            "relay": relay, "certificate": certificate, "joined_at": ""})
+            "relay": true, "certificate": certificate, "joined_at": ""})
         .to_string()
     });
     key_changes(format!("{HOSTS_PREFIX}{name}"), hosts.into())

@@ -38,8 +38,6 @@ pub enum Exclusion {
     NotInvited(String, String),
     #[error("{0} is not a host of this fleet; register it there through a grant with --register")]
     UnknownHost(String),
-    #[error("{0} runs muster 0.2; upgrade it")]
-    NoRelay(String),
     #[error("its host {0} is silent")]
     Silent(String),
     #[error("its state is {0}")]
@@ -207,7 +205,6 @@ fn check_host(record: &Record, hosts: &[Host], own: Option<&str>) -> Result<(), 
         Some(host) if !host.is_trusted_with(&record.name) => {
             Err(Exclusion::NotInvited(node(), record.name.clone()))
         }
-        Some(host) if !host.relay => Err(Exclusion::NoRelay(node())),
         Some(_) => Ok(()),
     }
 }

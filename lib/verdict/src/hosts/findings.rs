@@ -217,26 +217,6 @@ pub fn relay_errors(fleet: &Fleet) -> Vec<Finding> {
     found
 }
 
-/// Names the hosts whose entry version 0.2 wrote last. This version shares no way for requests with it.
-#[must_use]
-pub fn missing_relays(fleet: &Fleet) -> Option<Finding> {
-    let hosts = names(fleet, |row| !row.host.relay);
-    if hosts.is_empty() {
-        return None;
-    }
-    let detail = format!(
-        "no relay is known on {hosts}, as in version 0.2, so requests between the hosts reach only published ports"
-    );
-    Some(
-        Finding::error(
-            "version",
-            detail,
-            format!("upgrade {hosts} to 0.3.0 first, or remove them"),
-        )
-        .about("no-relay", ""),
-    )
-}
-
 /// Major and minor.
 #[must_use]
 pub fn release(version: &str) -> (u64, u64) {

@@ -168,14 +168,3 @@ fn a_port_that_is_blocked_in_one_direction_is_named_with_both_hosts() {
     fleet.rows[2].status.as_mut().unwrap().silent_since = Some(String::new());
     assert_eq!(lines(&fleet), [""; 0]);
 }
-
-#[test]
-fn the_hosts_without_a_relay_are_named() {
-    let mut fleet = three();
-    assert_eq!(missing_relays(&fleet), None);
-    (fleet.rows[1].host.relay, fleet.rows[2].host.relay) = (false, false);
-    assert_eq!(
-        missing_relays(&fleet).unwrap().hint,
-        "upgrade h2 and h3 to 0.3.0 first, or remove them"
-    );
-}

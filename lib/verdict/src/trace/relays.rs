@@ -49,14 +49,6 @@ impl Trace {
     /// Follows the way from each front end's relay to that of `host`. `fault` says why its port took no connection.
     pub fn hop(&mut self, fleet: &Fleet, host: &Host, fault: Option<String>) -> Option<()> {
         let (name, port, at) = (&host.name, host.port, host.socket());
-        if !host.relay {
-            let text = format!("{name} last ran version 0.2, which has no relay");
-            return self.fail(
-                "hop",
-                text,
-                format!("upgrade {name} to 0.3.0 first, or remove it from the fleet"),
-            );
-        }
         if let Some(fault) = fault {
             let hint = format!(
                 "check that `muster up` runs there, and open TCP port {port} for the other hosts"
@@ -205,9 +197,5 @@ mod tests {
             status(fleet, "h3").silent_since = Some(String::new());
         });
         assert_eq!(outdated, open);
-        assert_eq!(
-            steps(None, |fleet| fleet.hosts[1].relay = false),
-            "FAILED hop h2 last ran version 0.2, which has no relay hint upgrade h2 to 0.3.0 first, or remove it from the fleet"
-        );
     }
 }

@@ -89,8 +89,6 @@ pub enum Input {
         check: Box<PortCheck>,
         dead: Vec<(u16, String)>,
     },
-    /// Where the agent runs; `None` while its records must have no origin.
-    Place(Option<catalog::reach::Place>),
     /// The lease is held, with these keys attached. Replaces the agent's view of the store.
     Leased {
         lease: i64,

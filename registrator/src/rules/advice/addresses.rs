@@ -25,10 +25,9 @@ pub(crate) fn lacks_host_address(rules: &Rules, containers: &[Container]) -> Opt
 
 /// A command may run elsewhere than the agent, whose address it has read from the store.
 fn runs_in_container(rules: &Rules, containers: &[Container]) -> bool {
-    let is_contained = rules.place.as_ref().is_some_and(|place| place.is_container);
     rules.host.detected.first().is_some_and(|address| {
         let mut own = rules.networks.iter().map(|network| network.range.addr());
-        (is_contained && own.any(|own| own == *address))
+        (rules.place.is_container && own.any(|own| own == *address))
             || (containers.iter()).any(|container| network_of(container, *address).is_some())
     })
 }
@@ -64,10 +63,9 @@ fn isolated_engine(subject: &Subject<'_>) -> Option<String> {
     // A container with the "host" network of rootless Docker is beside the engine's bridges. Another engine on the real
     // host may have bridges with the same ranges.
     let is_beside_bridge = |address: IpAddr| {
-        let mut seen = rules.place.iter().zip(&container.engine);
         isolation == Isolation::Rootless
             && container.process.is_some()
-            && seen.any(|(place, engine)| place.sees_engine(engine))
+            && (container.engine.as_ref()).is_some_and(|engine| rules.place.sees_engine(engine))
             && (rules.networks.iter()).any(|network| network.range.contains(&address))
     };
     let is_unreachable = subject.registered().any(|(_, record)| {

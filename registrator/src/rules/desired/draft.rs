@@ -46,7 +46,7 @@ fn engine(container: &Container, endpoint: &Endpoint) -> Option<String> {
 
 /// See [`Record::origin`].
 fn origin(container: &Container, endpoint: &Endpoint, rules: &Rules) -> Option<Origin> {
-    let (place, address) = (rules.place.as_ref()?, endpoint.addresses[0]);
+    let (place, address) = (&rules.place, endpoint.addresses[0]);
     if container.image.is_empty() {
         return place.origin(address, &rules.networks);
     }
@@ -190,10 +190,7 @@ impl Draft<'_> {
             origin: origin(container, endpoint, rules),
             updated_at: self.conditions.updated_at.to_owned(),
         };
-        if settings.name.is_some()
-            && rules.place.is_some()
-            && catalog::merged::may_have_image_name(&record)
-        {
+        if settings.name.is_some() && catalog::merged::may_have_image_name(&record) {
             record.origin.get_or_insert_default().named = true;
         }
         (record, out)

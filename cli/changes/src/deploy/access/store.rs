@@ -84,9 +84,7 @@ impl Registry {
             status_key: registrator_key(node.config.node_id.as_deref().unwrap_or(node.name())),
         };
         match registry.agent().await? {
-            Some(agent) if agent.stages => Ok(registry),
-            Some(_) => Err(Failure::new("the muster that runs on this host is older than this command")
-                .hint("restart it with this version")),
+            Some(_) => Ok(registry),
             None => Err(Failure::new(format!("no registrator runs on {}", node.name()))
                 .hint("start `muster up --proxy` on this host, or pass --node with its name in `muster agents`")),
         }
