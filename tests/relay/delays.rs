@@ -11,9 +11,8 @@ use catalog::relay::{HOSTS_FILE, Hosts};
 use end_to_end::process::{Signal, kill_by_pid};
 use end_to_end::wait;
 use rustix::fs::{CWD, FileType, Mode};
-use transport::socket_table::tcp_listeners;
 
-use super::life::{await_exit, await_held, await_other_relay, other_build, sockets};
+use super::life::{await_exit, await_held, await_other_relay, other_build};
 use super::{
     Host, Session, await_refused, echo_at, echo_through, folder, listen, loopback, pair, record,
     register, replace_file, state,
@@ -162,22 +161,8 @@ fn a_host_that_no_relay_reaches_delays_no_upgrade() {
     await_other_relay(&h1, pids[0]);
 }
 
-/// Waits until the host's relay has closed its copy of the fleet's port.
-fn await_port_released(host: &Host) {
-    let pid = state(host).pid;
-    let address = SocketAddr::from((host.address, host.port));
-    wait::until("the release of the port", wait::LONG, || {
-        let listeners = tcp_listeners("self").unwrap();
-        let listener = listeners.iter().find(|one| one.local == address);
-        let socket = listener.ok_or("no listener")?.link();
-        (!sockets(pid).contains(&socket))
-            .then_some(())
-            .ok_or(socket)
-    });
-}
-
-/// Upgrades the second host, whose muster gets `signal` before the first has dialled its new relay. That relay answers no
-/// dial either. Returns the address of a server there, and the replaced relay.
+/// Upgrades the second host, whose muster gets `signal` before the first has dialled its new relay.
+/// Returns the address of a server there, and the replaced relay.
 fn interrupt_upgrade([h1, h2]: &mut [Host; 2], signal: Signal) -> (SocketAddr, i32) {
     let address = echo_through(h1, "h2", b'a');
     let (caller, replaced) = (state(h1).pid, state(h2).pid);
@@ -187,63 +172,9 @@ fn interrupt_upgrade([h1, h2]: &mut [Host; 2], signal: Signal) -> (SocketAddr, i
     signal_relay(caller, Signal::STOP);
     h2.start();
     await_other_relay(h2, replaced);
-    await_port_released(h2);
     h2.process.as_mut().unwrap().signal(signal);
     signal_relay(caller, Signal::CONT);
     (address, replaced)
-}
-
-/// Restarts the second host, whose program must have changed. Its muster gets `signal` right after the handover, before the
-/// first host has dialled again.
-fn assert_dial_is_answered([h1, h2]: &mut [Host; 2], signal: Signal) {
-    let address = echo_through(h1, "h2", b'a');
-    let (caller, replaced) = (state(h1).pid, state(h2).pid);
-    h2.stop();
-    signal_relay(caller, Signal::STOP);
-    h2.spawn(&[]);
-    await_other_relay(h2, replaced);
-    h2.process.as_mut().unwrap().signal(signal);
-    signal_relay(caller, Signal::CONT);
-    // The caller leaves it only for the successor, or at once if it has version 0.3.
-    await_exit(replaced);
-    Session::open(address).unwrap().close();
-}
-
-#[test]
-fn a_new_relay_answers_the_first_dials_if_muster_ends_or_hangs() {
-    for signal in [Signal::KILL, Signal::TERM, Signal::STOP] {
-        let mut hosts = pair();
-        hosts[1].program = other_build(&hosts[1]);
-        assert_dial_is_answered(&mut hosts, signal);
-        // The relay usually still has the port.
-        hosts[1].kill();
-        hosts[1].start();
-    }
-}
-
-#[test]
-fn the_port_is_free_for_an_earlier_version_when_muster_has_stopped() {
-    let [_h1, mut h2] = pair();
-    let replaced = state(&h2).pid;
-    upgrade(&mut h2);
-    await_other_relay(&h2, replaced);
-    h2.stop();
-    TcpListener::bind((h2.address, h2.port)).unwrap();
-}
-
-#[test]
-#[ignore = "run by `make upgrade-fleet`"]
-fn a_released_fleet_reaches_a_host_whose_muster_ends_right_after_its_upgrade() {
-    let released = std::env::var_os("MUSTER_EARLIER").expect("the last release's binary");
-    for signal in [Signal::KILL, Signal::TERM, Signal::STOP] {
-        let [mut h1, mut h2] = ["h1", "h2"].map(Host::new);
-        let current = h2.program.clone();
-        (h1.program, h2.program) = (released.clone().into(), released.clone().into());
-        h1.start();
-        h2.join(&h1.invite(&[]));
-        h2.program = current;
-        assert_dial_is_answered(&mut [h1, h2], signal);
-    }
 }
 
 #[test]

@@ -102,7 +102,7 @@ fn a_killed_relay_is_back_within_a_second_and_its_connections_are_reset() {
 }
 
 /// The sockets that a process has open.
-pub(super) fn sockets(pid: i32) -> BTreeSet<String> {
+fn sockets(pid: i32) -> BTreeSet<String> {
     let files = std::fs::read_dir(format!("/proc/{pid}/fd"))
         .into_iter()
         .flatten()

@@ -50,7 +50,7 @@ pub use self::grant_port::{GrantConnection, GrantPort, GrantServer};
 pub use self::join::enter;
 pub use self::message::{Command, GrantCaller, Invite, Outcome};
 pub use self::recovery::{Restore, restore};
-pub use self::relay_port::{RelayCallers, RelayPort, RelayReport, await_free_port};
+pub use self::relay_port::{RelayCallers, RelayPort, RelayReport};
 pub use self::service::{Fleet, Status};
 pub use self::token::{Token, TokenError};
 pub use self::voter_call::VoterCall;

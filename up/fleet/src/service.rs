@@ -304,7 +304,7 @@ impl Service {
         let wanted = self.config.address.map(Given::socket);
         let wanted = wanted.filter(|_| given.is_some() || state.is_own_address);
         let (listener, clients) = (
-            relay_port::listen(folder, wanted.unwrap_or(state.socket)).await?,
+            wire::listen(wanted.unwrap_or(state.socket))?,
             client_port::bind(&self.config.store.listen_client)?,
         );
         if let Some(socket) = wanted {
@@ -337,12 +337,8 @@ impl Service {
 
     fn run(&self, node: &Arc<Node>, listener: Listener, clients: Vec<Listener>) {
         let mut tasks = lock(&self.tasks);
-        let shared = self.relay.share(&listener);
-        let listen = listener::run(Arc::clone(node), listener, Arc::clone(&self.grants));
-        tasks.spawn(async move {
-            listen.await;
-            drop(shared);
-        });
+        let grants = Arc::clone(&self.grants);
+        tasks.spawn(listener::run(Arc::clone(node), listener, grants));
         tasks.spawn(client_port::run(Arc::clone(node), clients));
         tasks.spawn(client_port::search_leader(Arc::clone(node)));
         tasks.spawn(publish_hosts(Arc::clone(node)));

@@ -100,7 +100,7 @@ pub(crate) fn tune(socket: &Socket) {
 }
 
 /// A host listens on all addresses, so that the announced one may change or be a router's. A loopback address is bound alone.
-pub(crate) fn bound_address(announced: SocketAddr) -> SocketAddr {
+fn bound_address(announced: SocketAddr) -> SocketAddr {
     let ip: IpAddr = match announced.ip() {
         ip if ip.is_loopback() => ip,
         IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),

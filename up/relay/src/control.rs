@@ -97,7 +97,7 @@ pub(crate) async fn copy(folder: &Folder) -> io::Result<Sockets> {
     )
 }
 
-/// `last` is the control socket in a handover, and the fleet's port for a relay that starts.
+/// `last` is the control socket in a handover.
 pub(crate) fn send_listeners<'a>(
     stream: UnixStream,
     listeners: impl Iterator<Item = (&'a Listener, BorrowedFd<'a>)>,
@@ -138,11 +138,11 @@ pub(crate) fn receive_listeners(
 
 /// Like [`receive_listeners`], for a stream that stays open. After a failure it discards the rest, because a socket that
 /// waits in the stream would keep its port for the life of this process.
-pub(crate) fn receive_input(mut stream: UnixStream) -> io::Result<(Sockets, Option<OwnedFd>)> {
+pub(crate) fn receive_input(mut stream: UnixStream) -> io::Result<Sockets> {
     let received = receive_listeners(stream.try_clone()?, u64::MAX);
     stream.shutdown(Shutdown::Read)?;
     io::copy(&mut stream, &mut io::sink())?;
-    received
+    Ok(received?.0)
 }
 
 fn blocking(stream: UnixStream) -> io::Result<UnixStream> {

@@ -6,7 +6,7 @@
 //! ```
 //! The relay is a process of its own (`process`), which carries all connections on one thread. It outlives the `muster up` that runs its `supervisor`.
 //!
-//! Each module imports only from those before it: `limits`, `budget`, `table`, `control`, `wire`, `pipe`, `calls`, `link_socket`, `instances`, `stand_ins`, `choice`, `connection`, `peer`, `service_sockets`, `receiver`, `fleet_port`, `sender`, `listeners`, `commands`, `process`, `supervisor`.
+//! Each module imports only from those before it: `limits`, `budget`, `table`, `control`, `wire`, `pipe`, `calls`, `link_socket`, `instances`, `stand_ins`, `choice`, `connection`, `peer`, `service_sockets`, `receiver`, `sender`, `listeners`, `commands`, `process`, `supervisor`.
 
 mod budget;
 mod calls;
@@ -14,7 +14,6 @@ mod choice;
 mod commands;
 mod connection;
 mod control;
-mod fleet_port;
 mod instances;
 mod limits;
 mod link_socket;

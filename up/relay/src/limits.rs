@@ -12,10 +12,6 @@ pub(crate) const SILENT_TICKS: u32 = 12;
 pub(crate) const SOLE_HOST_SILENCE_TICKS_MAX: u32 = 40;
 /// 60 s without a byte end a peer connection.
 pub(crate) const SILENCE_TICKS_MAX: u32 = 240;
-/// For 3 s after a handover, the new relay watches the fleet's port. Callers dial again within the first second.
-pub(crate) const FLEET_PORT_TICKS: u32 = 12;
-/// A working muster leaves no connection in that port's backlog for 500 ms.
-pub(crate) const BACKLOG_TICKS_MAX: u32 = 2;
 
 /// For TCP, TLS and the first answer together. Allows one lost SYN, which is sent again after a second.
 pub(crate) const DIAL_TIMEOUT: Duration = Duration::from_millis(2500);

@@ -1,7 +1,7 @@
 //! The relay's process: it takes over from an earlier one, follows its table, and ends with its last connection once another
 //! has taken its place. It needs nothing from muster but the connections to the fleet's port.
 
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::fd::AsFd as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -25,7 +25,6 @@ use tokio::time::{sleep, timeout};
 use crate::budget::Budget;
 use crate::commands::{ControlSocket, Queue};
 use crate::control::{self, COPY, STOP, TAKE_OVER, WAIT};
-use crate::fleet_port;
 use crate::instances::Instances;
 use crate::limits::{COMMAND_TIMEOUT, DIAL_TIMEOUT, OFFER_TIMEOUT, ORPHAN_TIMEOUT, STOP_TIMEOUT};
 use crate::listeners::Listeners;
@@ -206,11 +205,7 @@ impl Relay {
             }
         }
         // Without them, the table's addresses are opened again.
-        let port = self.adopt_held(inherited.is_none()).unwrap_or_default();
-        let has_callers = has_earlier && !self.hosts.borrow().others.is_empty();
-        if let Some(port) = port.filter(|_| has_callers) {
-            spawn_local(fleet_port::stand_in(port.into(), Rc::clone(&self.receiver)));
-        }
+        let _ = self.adopt_held(inherited.is_none());
         let control = inherited.map(Ok).unwrap_or_else(|| {
             // Left by a killed relay, if it exists. Any other failure recurs in the next step.
             let _ = fs::remove_file(&path);
@@ -224,18 +219,17 @@ impl Relay {
     }
 
     /// Takes the listeners of a killed relay, which the supervisor has kept open and sends to the standard input. They
-    /// are read even if they are not needed, or they would stay open. Returns the listener of the fleet's port, which follows them.
-    fn adopt_held(&mut self, is_needed: bool) -> io::Result<Option<OwnedFd>> {
+    /// are read even if they are not needed, or they would stay open.
+    fn adopt_held(&mut self, is_needed: bool) -> io::Result<()> {
         let input = io::stdin().as_fd().try_clone_to_owned()?;
-        let (held, port) = control::receive_input(input.into())?;
-        for (listener, socket) in held {
+        for (listener, socket) in control::receive_input(input.into())? {
             // The relay may have shut it down since it was copied.
             let mut ends = [PollFd::new(&socket, PollFlags::RDHUP)];
             if is_needed && poll(&mut ends, Some(&Timespec::default()))? == 0 {
                 self.listeners.add(listener, Some(socket));
             }
         }
-        Ok(port)
+        Ok(())
     }
 
     async fn read_table(&mut self) -> io::Result<()> {

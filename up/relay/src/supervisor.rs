@@ -9,7 +9,6 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::Weak;
 use std::time::Duration;
 use std::{fs, io};
 
@@ -99,13 +98,13 @@ impl Supervisor {
         Ok(())
     }
 
-    /// Keeps a relay of this build running. Cancelling it leaves the relay as it is. `port` listens on the fleet's port.
-    pub async fn run(&self, port: Weak<OwnedFd>) {
+    /// Keeps a relay of this build running. Cancelling it leaves the relay as it is.
+    pub async fn run(&self) {
         let (mut delay, mut held) = (Duration::ZERO, Sockets::new());
         let mut earlier = None;
         loop {
             let since = Instant::now();
-            let problem = match self.adopt_or_start(std::mem::take(&mut held), &port).await {
+            let problem = match self.adopt_or_start(std::mem::take(&mut held)).await {
                 Ok(state) if state.build != self.build => {
                     if earlier.replace(state.pid) != Some(state.pid) {
                         tracing::warn!(
@@ -143,17 +142,17 @@ impl Supervisor {
     }
 
     /// The state is that of another build if the new relay has left that one in place.
-    async fn adopt_or_start(&self, held: Sockets, port: &Weak<OwnedFd>) -> io::Result<State> {
+    async fn adopt_or_start(&self, held: Sockets) -> io::Result<State> {
         if let Some(state) = self.current().await {
             return Ok(state);
         }
         let mut command = (self.command)()?;
         command.process_group(0);
-        let ((own, input), port) = (UnixStream::pair()?, port.upgrade());
+        let (own, input) = UnixStream::pair()?;
         command.stdin(OwnedFd::from(input)).stdout(Stdio::null());
         tokio::task::spawn_blocking(move || {
             let listeners = held.iter().map(|(one, socket)| (one, socket.as_fd()));
-            control::send_listeners(own, listeners, port.as_ref().map(|one| one.as_fd())).map(drop)
+            control::send_listeners(own, listeners, None).map(drop)
         });
         let mut child = tokio::process::Command::from(command).spawn()?;
         let answer = async {

@@ -76,12 +76,9 @@ pub fn run(
     };
     let status = runtime.block_on(serve(args, &program));
     if let Ok(data_dir) = args.data_dir() {
-        let _renewal = Renewal::start(data_dir.clone());
+        let _renewal = Renewal::start(data_dir);
         // After an interrupted start, this waits until the store has opened.
         drop(runtime);
-        if status.as_ref().is_ok_and(|code| *code == ExitCode::SUCCESS) {
-            fleet::await_free_port(&fleet::Folder(data_dir));
-        }
     }
     status
 }

@@ -211,7 +211,6 @@ async fn serve(
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     };
-    let listener = port.listener.borrow().clone();
     let pass_hosts = async {
         while port.hosts.changed().await.is_ok() {
             let write = || {
@@ -243,7 +242,7 @@ async fn serve(
         }
     };
     tokio::join!(
-        supervisor.run(listener),
+        supervisor.run(),
         pass_hosts,
         pass_state,
         pass_stand_ins,
