@@ -120,11 +120,3 @@ fn a_slow_start_keeps_no_record_if_the_relay_has_ended_too() {
     let _stall = start_slowly(&mut h2);
     await_expiry(&h1, &key);
 }
-
-#[test]
-fn renewing_by_hand_fails_for_a_wrong_folder() {
-    let error = Host::new("h1")
-        .try_ask(&["up", "--renew-leases"])
-        .unwrap_err();
-    assert!(error.contains("no relay runs for this folder"), "{error}");
-}

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::fleet::{Host, Role};
+use crate::fleet::Host;
 use crate::hash::fnv_1a;
 use crate::instance::{LABEL_BYTES_MAX, label};
 use crate::record::{Record, State};
@@ -116,7 +116,6 @@ pub struct Registrator {
     /// At most [`WITHHELD_MAX`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unrouted: Vec<Unrouted>,
-    /// Version 0.3 writes none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub report: Option<Box<Report>>,
 }
@@ -419,22 +418,20 @@ pub struct FrontEnd {
 }
 
 impl FrontEnd {
-    /// Leaves out the proxy that a worker of version 0.3 runs, which takes no clients. Gives the others the address of their host.
+    /// Gives each proxy that listens on all addresses the address of its host.
     #[must_use]
     pub fn in_fleet(hosts: &[Host], mut proxies: Vec<Self>) -> Vec<Self> {
-        proxies.retain_mut(|front_end| {
-            let node = front_end.name.split('/').next();
+        for Self { name, proxy, .. } in &mut proxies {
+            let node = name.split('/').next();
             let Some(host) = hosts.iter().find(|host| Some(&*host.name) == node) else {
-                return true;
+                continue;
             };
-            let proxy = &mut front_end.proxy;
             for address in proxy.http.iter_mut().chain(&mut proxy.https) {
                 if address.ip().is_unspecified() {
                     address.set_ip(host.address);
                 }
             }
-            host.role == Role::Member || !front_end.name.ends_with("/proxy")
-        });
+        }
         proxies
     }
 

@@ -296,11 +296,10 @@ impl<'a> Graph<'a> {
         let mut all = Vec::from_iter(unread.map(|prefix| format!("{prefix} could not be read")));
         let gap = |host: &str| {
             let status = self.keys.registrators.iter().find(|one| one.node == host);
-            match status.map(|one| &one.report) {
+            match status.and_then(|one| one.report.as_ref()) {
                 _ if self.keys.places.silent.contains(host) => Some("silent"),
                 None => Some("no registrator reports there"),
-                Some(None) => Some("muster 0.3 or earlier does not report them"),
-                Some(Some(report)) => report.partial.then_some("too many to report"),
+                Some(report) => report.partial.then_some("too many to report"),
             }
         };
         for reason in BTreeSet::from_iter(hosts.iter().filter_map(|host| gap(host))) {

@@ -18,7 +18,6 @@ impl From<&Holderless> for Finding {
             word(&service),
             word(&place)
         );
-        let on_member = "on a member with muster 0.4 or later";
         let reason = line(&one.failure.to_string());
         let (effect, hint) = match (&one.failure, &one.reserved_for, one.serves) {
             (ClaimFailure::Unsupported, ..) => (
@@ -35,14 +34,14 @@ impl From<&Holderless> for Finding {
                 format!(
                     "has only a reservation, which does not keep out a copy without the label muster.single. Its holder cannot be stored: {reason}"
                 ),
-                format!("if this copy has the data, run {name_it} {on_member}"),
+                format!("if this copy has the data, run {name_it} on a member"),
             ),
             (_, Some(first), false) => {
                 let first = line(&first.to_string());
                 (
                     format!("gets no connections: this single service is reserved for {first}"),
                     format!(
-                        "remove this copy if {first} has the data; otherwise stop that one if it still runs, and run {name_it} {on_member}"
+                        "remove this copy if {first} has the data; otherwise stop that one if it still runs, and run {name_it} on a member"
                     ),
                 )
             }
@@ -175,7 +174,6 @@ impl Graph<'_> {
     #[must_use]
     pub fn second_copies(&self) -> BTreeSet<Finding> {
         let all = self.copies();
-        let has_old_host = (self.keys.registrators.iter()).any(|one| one.report.is_none());
         let serves = |service: &str, container: &str, place: &Holder| {
             let mut records = self.records.get(service).into_iter().flatten();
             records.any(|one| {
@@ -214,17 +212,6 @@ impl Graph<'_> {
                     format!(
                         "let that registrator's user read {}, and keep this copy's data, which may hold writes",
                         catalog::overrides::PREFIX
-                    ),
-                )
-            } else if has_old_host && serves(service, container, place) {
-                (
-                    format!(
-                        ", which belongs to {holder}; routes, DNS, and the links of hosts with muster 0.3 or earlier still reach it"
-                    ),
-                    format!(
-                        "on {}, run `muster drain {}`, and keep its data, which may hold writes",
-                        place.host,
-                        word(container)
                     ),
                 )
             } else if self

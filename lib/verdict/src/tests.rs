@@ -164,7 +164,7 @@ fn a_cause_fails_a_trace_only_if_the_route_fails() {
 }
 
 #[test]
-fn a_circle_ends_and_an_old_host_is_named() {
+fn a_circle_ends() {
     let circle = status(
         "h3",
         &json!({"callers": [link("db", "web"), link("db", "db")]}),
@@ -174,13 +174,6 @@ fn a_circle_ends_and_an_old_host_is_named() {
     assert_eq!(
         (chain.nodes.len(), chain.calls.len(), chain.causes.len()),
         (4, 4, 0)
-    );
-
-    let keys = shop([status("h2", &Value::Null)]);
-    let chain = Graph::new(&keys).chain("web");
-    assert_eq!(
-        chain.unseen,
-        ["calls from h2 may be missing: muster 0.3 or earlier does not report them"]
     );
 }
 
@@ -274,12 +267,6 @@ fn a_copy_that_may_get_connections_is_not_said_to_get_none() {
     let denied = json!({"holderless": [{"service": "db", "place": {"host": "h1"}, "serves": true, "failure": "denied"}]});
     for (changes, expected) in [
         (vec![], None),
-        (
-            vec![record("db", "h1", "postgres"), status("h1", &Value::Null)],
-            Some(
-                "db-1 on h1 is a second copy of db, which belongs to h3/shop/db; routes, DNS, and the links of hosts with muster 0.3 or earlier still reach it",
-            ),
-        ),
         (
             vec![record("db", "h1", "postgres"), status("h1", &denied)],
             Some(

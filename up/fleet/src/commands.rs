@@ -195,7 +195,6 @@ async fn invite(
         invitation: Box::new(invitation),
         host: (name, socket),
         has_proxy: role == Role::Member && parts.any(|part| part == "proxy"),
-        has_one_port: true,
     })
 }
 

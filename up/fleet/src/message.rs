@@ -232,9 +232,6 @@ pub enum Outcome {
         host: (String, SocketAddr),
         /// Whether the invited host should run a proxy.
         has_proxy: bool,
-        /// Always true. Without it, a host of version 0.3 would name three ports.
-        #[serde(default)]
-        has_one_port: bool,
     },
     Invitations(Vec<Invitation>),
     Revoked,

@@ -202,7 +202,7 @@ async fn tell_refusals(link: &Link, before: &Survey) {
 impl Add {
     async fn run(&self, link: &Link) -> Result<Survey, Failure> {
         if !serves_grants(link).await? {
-            return Err(Failure::error("this store is not that of `muster up` 0.3 or later, so no host would serve the grant's sockets").hint(
+            return Err(Failure::error("this store is not that of `muster up`, so no host would serve the grant's sockets").hint(
                 "with an external store, limit keys with etcd's users and roles (`muster ctl role --help`), and publish a \
                  service's port on a private network: the relay behind --connect needs the host keys of a fleet",
             ));

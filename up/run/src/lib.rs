@@ -66,10 +66,6 @@ pub fn run(
     if args.proxy_stop {
         return runtime.block_on(stop_kept(args));
     }
-    if args.renew_leases {
-        runtime.block_on(renewal::run(&args.data_dir()?, print_line))?;
-        return Ok(ExitCode::SUCCESS);
-    }
     let program = Program {
         build,
         log_flags: logging.flags(),

@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use agent::Failure;
 use catalog::fleet::Role;
 use catalog::grant;
 use etcd_client::{Client, GetOptions};
@@ -36,8 +35,8 @@ impl Renewal {
             let mut runtime = tokio::runtime::Builder::new_current_thread();
             runtime.enable_all().build()?.block_on(async {
                 tokio::select! {
-                    // Both are safe to cancel. A failure means that there is nothing to renew.
-                    _ = Box::pin(run(&data_dir, |_| {})) => {}
+                    // Both are safe to cancel.
+                    () = Box::pin(run(&data_dir)) => {}
                     _ = ended => {}
                 }
             });
@@ -49,24 +48,14 @@ impl Renewal {
     }
 }
 
-/// Fails unless the host is in a fleet and its relay runs. `report` gets a line when the renewals begin.
-pub(crate) async fn run(data_dir: &Path, report: fn(&str)) -> Result<(), Failure> {
-    let failure = |cause: &str| {
-        Failure::new(format!(
-            "renew the leases for {}: {cause}",
-            data_dir.display()
-        ))
-        .hint("give the --data-dir of a `muster up` that runs in a fleet")
-    };
+/// Returns at once unless the host is in a fleet and its relay runs.
+async fn run(data_dir: &Path) {
     if !relay::is_listening(data_dir).await {
-        return Err(failure("no relay runs for this folder"));
+        return;
     }
-    let voters = VoterCall::new(&Folder(data_dir.to_owned()))?;
-    let voters = voters.ok_or_else(|| failure("this host is not in a fleet"))?;
-    let name = &voters.state.name;
-    report(&format!(
-        "renewing the leases of {name}; restart muster now, then end this command"
-    ));
+    let Ok(Some(voters)) = VoterCall::new(&Folder(data_dir.to_owned())) else {
+        return;
+    };
     // A member may renew any lease. A worker renews that of a sidecar through the sidecar's grant.
     let grants = match voters.state.role {
         Role::Member => Vec::new(),
@@ -85,7 +74,6 @@ pub(crate) async fn run(data_dir: &Path, report: fn(&str)) -> Result<(), Failure
         }
     };
     let _ = timeout(DURATION_MAX, rounds).await;
-    Ok(())
 }
 
 fn grant_names(data_dir: &Path) -> Vec<String> {

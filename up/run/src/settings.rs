@@ -161,10 +161,6 @@ pub struct Args {
     #[arg(long)]
     pub(crate) proxy_stop: bool,
 
-    /// Only renew the leases of this host's records, for up to 10 minutes; for an upgrade from version 0.3
-    #[arg(long)]
-    pub(crate) renew_leases: bool,
-
     /// Addresses or networks of proxies in front of this one, comma-separated; their X-Forwarded-… headers are passed
     /// on [default: none]
     #[arg(long, value_name = "NETWORKS", env = "MUSTER_TRUSTED_PROXIES")]

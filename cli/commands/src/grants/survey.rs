@@ -173,7 +173,7 @@ impl Survey {
         for host in self.late_hosts(name, 0) {
             let text = match self.keys.places.silent.contains(&host) {
                 true => "no report, because the host is silent",
-                false => "no report; check that `muster up` 0.3 or later runs there",
+                false => "no report; check that `muster up` runs there",
             };
             hosts.entry(text.to_owned()).or_default().push(host);
         }

@@ -52,15 +52,9 @@ impl Figures {
         findings.extend(graph.broken_calls());
         findings.retain(|one| is_wanted(&one.service));
         let causes = causes.collect();
-        let counted = summary.connections.take();
-        if counted.is_none() && service.is_some() {
-            let reason = "the member that answered is of an earlier version";
-            summary
-                .uncounted
-                .insert("all hosts".to_owned(), reason.to_owned());
-        }
+        let counted = summary.connections.take().unwrap_or_default();
         Self {
-            rows: rows(counted.unwrap_or_default(), graph, is_wanted),
+            rows: rows(counted, graph, is_wanted),
             summary,
             requests,
             causes,

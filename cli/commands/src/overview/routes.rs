@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use catalog::agent::{CONFD_PREFIX, FrontEnd, REGISTRATOR_PREFIX, Unrouted, Withheld};
-use catalog::fleet::Role;
 use catalog::record::{Record, State};
 use catalog::route::{Route, internal, lock};
 use catalog::table::{ServedRoute, Table};
@@ -53,8 +52,6 @@ enum Shown {
     /// The instances with routes that one registrator keeps out of the registry, and its containers with a missing
     /// route.
     Withheld(Vec<Withheld>, Vec<Unrouted>),
-    /// The name of a worker, whose built-in proxy is no front end.
-    Worker(String),
 }
 
 impl Routes {
@@ -110,8 +107,6 @@ impl Routes {
         }
         if let Some(record) = keys.records.pop() {
             (!record.routes.is_empty()).then(|| Shown::Claim(Box::new(record), created))
-        } else if let Some(host) = keys.places.hosts.pop() {
-            (host.role == Role::Worker).then_some(Shown::Worker(host.name))
         } else if keys.proxies.is_empty() {
             keys.locks.pop().map(|lock| Shown::Lock(Box::new(lock)))
         } else {
@@ -257,17 +252,6 @@ fn front_ends_cell(front_ends: &[&FrontEnd], route: &Route) -> Cell {
     }
 }
 
-/// With the addresses at which they listen.
-fn front_ends<'a>(keys: &'a Keys, verdict: &Verdict<'_>) -> Vec<&'a FrontEnd> {
-    let takes_clients = |one: &&FrontEnd| {
-        verdict
-            .front_ends
-            .iter()
-            .any(|other| other.name == one.name)
-    };
-    keys.proxies.iter().filter(takes_clients).collect()
-}
-
 /// `n1/proxy, n2/proxy (stale: check fails)`.
 fn front_ends_text<'a>(front_ends: impl Iterator<Item = &'a FrontEnd>) -> String {
     let names = front_ends.map(|one| match &one.failure {
@@ -345,7 +329,7 @@ impl View for Routes {
     fn page(&self, rows: &Rows<Row>, _: i64, style: Style) -> String {
         let keys = self.keys_with_traffic(rows);
         let verdict = judge(&keys);
-        let (table, all) = (&verdict.table, front_ends(&keys, &verdict));
+        let (table, all) = (&verdict.table, Vec::from_iter(&keys.proxies));
         // A route that waits for its withheld instances has their rows.
         let served = listed(&verdict)
             .filter(|one| !one.instances().is_empty() || one.states().next().is_none());
@@ -419,7 +403,6 @@ impl View for Routes {
                 return printable(&format!("withheld {}", Vec::from_iter(all).join(", ")));
             }
             Shown::Lock(lock) => return format!("{} owned by {}", lock.0, lock.1),
-            Shown::Worker(name) => return format!("worker {name}, which is no front end"),
             Shown::FrontEnds(all) => return format!("front end {}", front_ends_text(all.iter())),
         };
         let routes = record.routes.iter().map(ToString::to_string);
@@ -436,7 +419,6 @@ impl View for Routes {
             Shown::Claim(record, _) => record,
             Shown::Withheld(all, _) => return json!({"withheld": all}),
             Shown::Lock(lock) => return json!({"lock": lock::name(&lock.0), "owner": lock.1}),
-            Shown::Worker(name) => return json!({"worker": name}),
             Shown::FrontEnds(all) => return json!({"front_ends": front_ends_json(all.iter())}),
         };
         json!({"routes": record.routes, "service": record.name, "instance": record.instance, "state": record.state})
@@ -445,7 +427,7 @@ impl View for Routes {
     fn list(&self, rows: &Rows<Row>, _: i64) -> Value {
         let keys = self.keys_with_traffic(rows);
         let verdict = judge(&keys);
-        let (table, all) = (&verdict.table, front_ends(&keys, &verdict));
+        let (table, all) = (&verdict.table, Vec::from_iter(&keys.proxies));
         let served = listed(&verdict).map(|served| {
             let instances = served.instances().iter();
             let instances = instances.map(|one| json!({"instance": one.instance, "state": one.state,

@@ -212,30 +212,15 @@ fn an_instance_on_a_host_without_a_proxy_is_reached_through_its_relay() {
     let pairs = [
         record("web", 1, "up", &route("a.test")),
         ("/muster/fleet/hosts/n1".to_owned(), host),
-    ];
-    let report = ask(&pairs, "a.test/", &[]).unwrap();
-    let steps = lines(&report["route"]["steps"], &["verdict", "name"]);
-    assert!(steps.iter().any(|step| step == "ok hop"), "{steps:?}");
-}
-
-#[test]
-fn a_workers_proxy_is_no_front_end() {
-    let host = json!({"version": 1, "id": "1", "name": "n1", "role": "worker", "address": "10.1.0.1", "port": 4380,
-        "relay": true, "certificate": "", "joined_at": ""});
-    let pairs = [
-        record("web", 1, "up", &route("a.test")),
-        front_end(json!({})),
-        ("/muster/fleet/hosts/n1".to_owned(), host),
         (
             "/muster/fleet/status/n1".to_owned(),
             json!({"silent_since": "2020-01-01T00:00:00.000Z"}),
         ),
     ];
-    for (count, verdict, state) in [(3, "ok hop", "joining"), (4, "failed hop", "silent")] {
+    for (count, verdict, state) in [(2, "ok hop", "joining"), (3, "failed hop", "silent")] {
         let report = ask(&pairs[..count], "a.test/", &[]).unwrap();
         let steps = lines(&report["route"]["steps"], &["verdict", "name"]);
         assert!(steps.iter().any(|step| step == verdict), "{steps:?}");
-        assert_eq!(report["route"]["front_ends"], json!([]));
         assert_eq!(lines(&report["hosts"], &["state"]), [state]);
     }
 }

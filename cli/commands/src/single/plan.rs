@@ -310,7 +310,7 @@ fn refusal(text: &str, hint: &str) -> Failure {
 
 fn not_single(service: &str) -> Failure {
     Failure::error(format!("{service:?} is not a single service with a holder"))
-        .hint("give its container the label muster.single=true, on a host with muster 0.4 or later; if it has the label, see the log of that host")
+        .hint("give its container the label muster.single=true; if it has the label, see the log of its host")
 }
 
 #[cfg(test)]

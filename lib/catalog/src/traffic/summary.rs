@@ -28,7 +28,7 @@ pub struct Summary {
     pub partial: BTreeMap<String, String>,
     /// Failing routes first, and otherwise by name.
     pub routes: Vec<RouteSummary>,
-    /// Present if they were asked for, and the member knows them.
+    /// Present if they were asked for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connections: Option<Vec<super::Connections>>,
     /// The hosts whose connections are missing, each with the reason.
