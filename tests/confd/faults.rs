@@ -264,7 +264,7 @@ fn an_expired_token_is_replaced_without_a_gap_in_the_watch() {
 }
 
 #[test]
-fn a_refused_login_with_two_passwords_is_explained() {
+fn a_refused_login_does_not_show_a_password_in_the_user_name() {
     let store = Store::start(StoreKind::Muster(MUSTER.into()));
     for words in [
         &["put", "/name", "one"][..],
@@ -286,11 +286,10 @@ fn a_refused_login_with_two_passwords_is_explained() {
     for mode in ["--onetime", "diff"] {
         let (is_done, stderr) = run(&[mode, "--password=other", "--startup-timeout=2s"]);
         assert!(!is_done, "{stderr}");
-        assert!(stderr.contains("remove the separate password"), "{stderr}");
         assert!(!stderr.contains("s3cret"), "{stderr}");
     }
     let (is_done, stderr) = run(&["--onetime"]);
-    assert!(is_done && !stderr.contains("separate password"), "{stderr}");
+    assert!(is_done, "{stderr}");
     confdir.becomes("out", "one\n");
 }
 

@@ -173,7 +173,7 @@ fn build_findings(all: &[MemberProbe], own: &str) -> Vec<Finding> {
         let has = match build {
             Some(build) if build == own => format!("{own}, the same as this program"),
             Some(build) => format!("{build}; this program is {own}"),
-            None => format!("an earlier build without a name; this program is {own}"),
+            None => format!("unknown; this program is {own}"),
         };
         let detail = format!("{} at {}: {has}", member.name, member.endpoint);
         found.push(Finding::ok(CHECK, detail));
@@ -340,7 +340,7 @@ mod tests {
         let endings = [
             ": new, the same as this program",
             ": old; this program is new",
-            ": an earlier build without a name; this program is new",
+            ": unknown; this program is new",
             "only between members of one build",
         ];
         assert_eq!(found.len(), endings.len());

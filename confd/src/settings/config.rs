@@ -374,7 +374,6 @@ impl Args {
             .or(file.text("state_dir")?.map(PathBuf::from));
         let backend = self.backend(&file)?;
         let is_store = matches!(backend, BackendKind::Store(_));
-        let login_note = self.login_note(&file)?.filter(|_| is_store);
         Ok(Config {
             backend,
             layers: access::layers(&file)?,
@@ -432,7 +431,6 @@ impl Args {
                 file.notes()?,
                 self.ignored(&file),
                 self.misplaced_flags(is_store),
-                Vec::from_iter(login_note),
             ]
             .concat(),
             fingerprint: self.fingerprint(&file),
@@ -526,18 +524,6 @@ impl Args {
             .rsplit_once("conf.d/")
             .map_or(given.as_str(), |(_, name)| name);
         Some(resource::without_extension(name).to_owned())
-    }
-
-    /// Explains a refused login to users of muster 0.1.0, which split the name even with a separate password. The name is
-    /// left out, because it may contain a password.
-    fn login_note(&self, file: &File) -> Result<Option<String>, ConfigError> {
-        let has_colon = self.user(file)?.is_some_and(|(name, _)| name.contains(':'));
-        Ok(has_colon.then(|| {
-            "the user has a colon and a separate password, so all of it is the name; muster 0.1.0 read it as \
-             NAME:PASSWORD. If the login is refused, remove the separate password (--password, CONFD_PASSWORD or the \
-             setting password)"
-                .to_owned()
-        }))
     }
 
     fn connect(&self, file: &File) -> Result<connect::Options, ConfigError> {

@@ -16,8 +16,7 @@ pub struct Config {
     pub members: Vec<MemberInfo>,
     /// This member joins an existing cluster: it starts empty and waits for a snapshot. Ignored if the disk has data.
     pub joining: bool,
-    /// Run the admission check of `admission.rs`. False only when joining members of an older version, which do not
-    /// respond to it.
+    /// Run the admission check of `admission.rs`. Only the simulation turns it off, to plant a bug.
     pub admission_check: bool,
     /// Leader's heartbeat period. etcd's default 100.
     pub heartbeat_ms: u64,

@@ -417,7 +417,6 @@ fn member_config(config: &StoreConfig, bootstrap: Bootstrap) -> Config {
     Config {
         members: bootstrap.members,
         joining: bootstrap.joining,
-        admission_check: bootstrap.admission_check,
         strict_reconfig: config.strict_reconfig,
         learners_max: config.learners_max,
         learners_checked: config.dialer.manager.is_none(),

@@ -33,8 +33,6 @@ pub(crate) struct MemberList {
     pub(crate) responder: Identity,
     /// All members, including the responder.
     pub(crate) members: Vec<MemberInfo>,
-    /// Whether the responder supports `store_member::peer::admission`. Earlier versions do not.
-    pub(crate) supports_admission: bool,
 }
 
 #[derive(Debug, Error)]
@@ -65,13 +63,8 @@ pub(crate) async fn fetch_members(
             Err(error) => return Err(error.into()),
         }
         let responder = HelloReply::decode(&response, &Hello::INQUIRY)?;
-        let (members, supports_admission) =
-            read(&mut stream).await?.ok_or(HandshakeError::Unknown)?;
-        Ok(MemberList {
-            responder,
-            members,
-            supports_admission,
-        })
+        let members = read(&mut stream).await?.ok_or(HandshakeError::Unknown)?;
+        Ok(MemberList { responder, members })
     };
     timeout(CONNECT_TIMEOUT, request)
         .await
@@ -81,7 +74,7 @@ pub(crate) async fn fetch_members(
 /// Encodes the handshake reply, followed by the member list.
 pub(super) fn encode_response(responder: Identity, members: Vec<MemberInfo>) -> Vec<u8> {
     let list = pb::MemberListResponse {
-        // The header signals admission support. Earlier versions omit and ignore it.
+        // Without the header, a member of version 0.7 would join without the admission check.
         header: Some(pb::ResponseHeader {
             cluster_id: responder.cluster,
             member_id: responder.member,
@@ -97,10 +90,8 @@ pub(super) fn encode_response(responder: Identity, members: Vec<MemberInfo>) -> 
     out
 }
 
-/// Reads the member list and whether the sender supports admission. Returns `None` for invalid data.
-async fn read(
-    stream: &mut (impl AsyncRead + Unpin),
-) -> io::Result<Option<(Vec<MemberInfo>, bool)>> {
+/// Reads the member list. Returns `None` for invalid data.
+async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<Vec<MemberInfo>>> {
     let length = stream.read_u32().await? as usize;
     let checksum = stream.read_u32().await?;
     if length > LIST_BYTES_MAX {
@@ -112,10 +103,7 @@ async fn read(
         return Ok(None);
     }
     let list = pb::MemberListResponse::decode(&list[..]).ok();
-    Ok(list.map(|list| {
-        let members = list.members.into_iter().map(member_info::info);
-        (members.collect(), list.header.is_some())
-    }))
+    Ok(list.map(|list| list.members.into_iter().map(member_info::info).collect()))
 }
 
 #[cfg(test)]
@@ -137,7 +125,9 @@ mod tests {
         };
         let bytes = encode_response(by, members.clone());
         let list = &bytes[REPLY_BYTES..];
-        assert_eq!(read(&mut &*list).await.unwrap(), Some((members, true)));
+        assert_eq!(read(&mut &*list).await.unwrap(), Some(members));
+        let sent = pb::MemberListResponse::decode(&list[8..]).unwrap();
+        assert!(sent.header.is_some(), "version 0.7 needs the header");
         for length in 0..list.len() {
             assert!(read(&mut &list[..length]).await.is_err(), "{length}");
         }

@@ -97,8 +97,6 @@ pub(super) struct Bootstrap {
     /// The cluster id derived from the flags, if it differs from the folder's. Only the log can show whether it is the
     /// same cluster: see [`check_cluster`].
     pub(super) unverified_cluster: Option<u64>,
-    /// See `store_member::Config::admission_check`.
-    pub(super) admission_check: bool,
 }
 
 /// Resolves identity and membership. `found` is the identity stored in the data folder.
@@ -138,7 +136,6 @@ pub(super) fn resolve(
             members,
             joining: false,
             unverified_cluster: None,
-            admission_check: true,
         });
     };
     let mut unverified_cluster = None;
@@ -160,7 +157,6 @@ pub(super) fn resolve(
         members,
         joining: config.cluster_state == ClusterState::Existing || found != expected,
         unverified_cluster,
-        admission_check: true,
     })
 }
 

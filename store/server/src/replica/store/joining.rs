@@ -128,10 +128,6 @@ pub(super) fn join(config: &StoreConfig, found: Option<Identity>) -> Result<Boot
         let mut refusal = None;
         let (mut settled, mut mismatch) = (None, None);
         let member_list = query_peers(&urls, &config.dialer)?;
-        let admission_check = member_list
-            .iter()
-            .flatten()
-            .all(|member_list| member_list.supports_admission);
         for (url, member_list) in urls.iter().zip(member_list) {
             match member_list.map(|member_list| resolve(config, found, &member_list)) {
                 Ok(Ok(bootstrap)) => settled = Some(bootstrap),
@@ -144,10 +140,7 @@ pub(super) fn join(config: &StoreConfig, found: Option<Identity>) -> Result<Boot
             }
         }
         if let Some(bootstrap) = settled {
-            return Ok(Bootstrap {
-                admission_check,
-                ..bootstrap
-            });
+            return Ok(bootstrap);
         }
         if let Some(error) = mismatch {
             return Err(error);
@@ -285,7 +278,6 @@ fn resolve(
         members: members.collect(),
         joining: true,
         unverified_cluster: None,
-        admission_check: true,
     })
 }
 
@@ -356,7 +348,6 @@ mod tests {
                 member: 1,
             },
             members: members.iter().map(info).collect(),
-            supports_admission: true,
         }
     }
 
