@@ -38,9 +38,6 @@ pub(crate) struct Server {
     sticky_id: Option<String>,
     /// On a sticky route: the `hostport` of the servers that get its clients if it fails.
     fallbacks: Vec<String>,
-    /// Always none, like the next field. Copies of released templates read them.
-    check: (),
-    avoid_seconds: (),
     /// `HOST:CONTAINER`, only for the built-in proxy.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) log_name: Option<String>,
@@ -77,9 +74,6 @@ pub(crate) struct Tuning {
     /// Whether only a [`catalog::stand_in`] takes its requests.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     waits: bool,
-    /// Always none, and the next field is always empty. Copies of released templates read them.
-    connect_seconds: (),
-    check_rules: &'static [&'static str],
 }
 
 impl Endpoint {
@@ -166,8 +160,6 @@ pub(super) fn servers(endpoints: Vec<Endpoint>, is_sticky: bool, spans_hosts: bo
         log_address: None,
         log_suffix: None,
         address: one.address,
-        check: (),
-        avoid_seconds: (),
     });
     let mut servers = Vec::from_iter(servers);
     if is_sticky {

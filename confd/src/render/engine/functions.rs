@@ -12,7 +12,7 @@ mod routing;
 use jiff::tz::TimeZone;
 use tera::{Error, Kwargs, Map, State, Tera, TeraResult, Value};
 
-use self::routing::{route_allow, route_certificates, route_hop, routes, routing};
+use self::routing::{route_allow, route_certificates, routes, routing};
 use super::host::{SrvRecord, sorted_services, srv_name};
 use super::tera::with_frame;
 use crate::render::tree::{Node, Pair, ReadError, Reader, Registration};
@@ -52,7 +52,6 @@ pub(super) const NAMES: &[&str] = &[
     "routing",
     "route_allow",
     "route_certificates",
-    "route_hop",
     "range",
     "throw",
 ];
@@ -83,7 +82,6 @@ pub(super) fn register(tera: &mut Tera) {
     tera.register_function("routing", routing);
     tera.register_function("route_allow", route_allow);
     tera.register_function("route_certificates", route_certificates);
-    tera.register_function("route_hop", route_hop);
 }
 
 /// An error with a hint.

@@ -23,14 +23,7 @@ const CERTIFICATE_FOLDER: &str = "muster-certs";
 /// The routes that records claim. The routes in `fixed`, a list of maps with `host`, `path` and `service`, take
 /// precedence.
 pub(super) fn routes(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
-    let own = [
-        "fixed",
-        "certificates",
-        "certificate_folder",
-        "https",
-        // Accepted for copies of released templates.
-        "hop_sockets",
-    ];
+    let own = ["fixed", "certificates", "certificate_folder", "https"];
     check("routes", &kwargs, &[&ARGUMENTS[..], &own].concat())?;
     let request = Request {
         fixed: fixed_routes(kwargs.get::<Value>("fixed")?.as_ref())?,
@@ -93,12 +86,6 @@ pub(super) fn route_certificates(kwargs: Kwargs, _: &State) -> TeraResult<Value>
     let found = with_frame(|frame| Ok(frame.certificates.clone()))?;
     let found = found.ok_or_else(|| Error::message("call `routes` before `route_certificates`"))?;
     Value::try_from_serializable(&found)
-}
-
-/// Always none. Copies of the templates of version 0.2 call it.
-pub(super) fn route_hop(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
-    check("route_hop", &kwargs, &[])?;
-    Ok(Value::none())
 }
 
 /// Reads [`ARGUMENTS`].
