@@ -121,7 +121,7 @@ fn with_json_standard_output_holds_only_json() {
     let address = format!("127.0.0.1:{}", port::free());
     let invited = json(&format!("invite DATA --fleet-address={address} --json"));
     assert!(invited["token"].is_string(), "{invited}");
-    assert_eq!(json("invite --list DATA --json")[0]["id"], invited["id"]);
+    assert_eq!(json("invite list DATA --json")[0]["id"], invited["id"]);
     let id = invited["id"].as_str().expect("an id");
     assert_eq!(
         json(&format!("invite rm {id} DATA --json"))["result"],

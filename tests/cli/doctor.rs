@@ -43,16 +43,16 @@ fn about<'f>(found: &'f [Value], what: &str) -> &'f Value {
 fn answers(found: &[Value]) {
     let member = about(found, "member");
     let detail = member["detail"].to_string();
-    assert_ne!(member["state"], "wrong", "{found:?}");
+    assert_ne!(member["severity"], "wrong", "{found:?}");
     assert!(detail.contains("a read takes"), "{found:?}");
 }
 
 /// The state of the worst finding, as an exit status.
 fn status_of(found: &[Value]) -> i32 {
-    if found.iter().any(|one| one["state"] == "wrong") {
+    if found.iter().any(|one| one["severity"] == "wrong") {
         3
     } else {
-        i32::from(found.iter().any(|one| one["state"] == "warning"))
+        i32::from(found.iter().any(|one| one["severity"] == "warning"))
     }
 }
 
@@ -76,7 +76,7 @@ fn doctor_checks_both_muster_and_etcd() {
         assert_eq!(output.status.code(), Some(status_of(&found)), "{found:?}");
         answers(&found);
         for what in ["quorum", "version", "quota"] {
-            assert_eq!(about(&found, what)["state"], "ok", "{found:?}");
+            assert_eq!(about(&found, what)["severity"], "ok", "{found:?}");
         }
         let clocks = found.iter().filter(|one| one["what"] == "clock");
         let clocks: Vec<String> = clocks.map(|one| one["detail"].to_string()).collect();
@@ -157,7 +157,7 @@ fn an_expiring_certificate_is_reported_from_file_and_handshake() {
     answers(&found);
     let mut seen = Vec::new();
     for one in found.iter().filter(|one| one["what"] == "certificate") {
-        seen.push((one["state"].to_string(), one["detail"].to_string()));
+        seen.push((one["severity"].to_string(), one["detail"].to_string()));
     }
     for (state, name) in [
         (
@@ -257,7 +257,7 @@ fn common_problems_of_the_local_machine_are_found() {
             let mentions =
                 |key: &str, text: &str| one[key].as_str().is_some_and(|had| had.contains(text));
             one["what"] == what
-                && one["state"] == "wrong"
+                && one["severity"] == "wrong"
                 && mentions("detail", detail)
                 && mentions("advice", advice)
         };
@@ -281,10 +281,10 @@ fn found_here(command: &mut Command, what: &str, flags: &[String]) -> Value {
 }
 
 #[track_caller]
-fn assert_finding(found: &Value, state: &str, detail: &str, advice: &str) {
+fn assert_finding(found: &Value, severity: &str, detail: &str, advice: &str) {
     let text = |key: &str| found[key].as_str().unwrap_or_default().to_owned();
     assert!(
-        text("state") == state
+        text("severity") == severity
             && text("detail").contains(detail)
             && text("advice").contains(advice),
         "{found}"
@@ -374,7 +374,7 @@ fn a_clock_that_is_off_is_found() {
     store.restart();
     let found = findings(&doctor(&url, &["--json"]));
     let clocks: Vec<&Value> = found.iter().filter(|one| one["what"] == "clock").collect();
-    let off = clocks.iter().find(|one| one["state"] == "wrong");
+    let off = clocks.iter().find(|one| one["severity"] == "wrong");
     let off = off.unwrap_or_else(|| panic!("{found:?}"));
     assert_finding(off, "wrong", " s ", "synchronize the clocks");
 }
@@ -418,11 +418,12 @@ fn doctor_names_a_template_that_does_not_load() {
     let detail = found[0]["detail"].as_str().unwrap();
     assert!(
         found.len() == 1
-            && detail.starts_with("note: confd on h1: bad fails to load: ")
+            && detail.starts_with("confd on h1: bad fails to load: ")
+            && found[0]["severity"] == "note"
             && found[0]["ok"] == true,
         "{found:?}"
     );
     let mut strict = findings(&doctor(&store.endpoint(), &["--json", "--strict"]));
     strict.retain(|one| one["what"] == "agents");
-    assert_eq!(strict[0]["state"], "warning", "{strict:?}");
+    assert_eq!(strict[0]["severity"], "warning", "{strict:?}");
 }

@@ -126,7 +126,7 @@ fn services_agents_and_status_are_shown_for_muster_and_etcd() {
         let _ = store.client().run(&["compaction", "2"]);
         let status = json(&endpoint, &["status"]);
         assert_eq!(
-            (&status["well"], &status["compacted_revision"]),
+            (&status["healthy"], &status["compacted_revision"]),
             (&Value::Bool(true), &Value::from(1)),
             "{status}"
         );
@@ -229,7 +229,7 @@ fn a_member_is_found_where_it_was_asked() {
     assert_eq!(printed["members"][0]["role"], "leader", "{printed}");
     let printed = output(&store.endpoint(), &["doctor", "--json"]);
     let found: Value = serde_json::from_slice(&printed.stdout).expect("JSON");
-    let wrong = |one: &&Value| one["what"] != "address" && one["state"] == "wrong";
+    let wrong = |one: &&Value| one["what"] != "address" && one["severity"] == "wrong";
     let found = found.as_array().expect("a list");
     assert_eq!(found.iter().find(wrong), None);
 }

@@ -79,7 +79,7 @@ fn up_registers_renders_prints_its_status_and_stops_in_order() {
     let address = format!("{}:8080", container.address());
     fixture.confdir.becomes("list", &format!("{address}\n"));
     process.wait_line(
-        &format!("service {}: 1 instance(s), + {address}", service.name()),
+        &format!("service {}: 1 instance, + {address}", service.name()),
         wait::LONG,
     );
     container.docker(&["kill"]);

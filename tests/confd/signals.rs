@@ -208,7 +208,7 @@ fn the_logs_name_a_manual_rollback_and_a_snapshot_s_revision() {
     fixture
         .store
         .process()
-        .wait_line("the snapshot of this revision", wait::LONG);
+        .wait_line("snapshot_revision", wait::LONG);
 }
 
 #[test]

@@ -100,7 +100,7 @@ fn the_watch_tells_each_change_once_and_repeats_a_failed_message() {
     host.install(&program);
     let failing = |count, name| {
         let detail = format!("{count} requests to {name} failed");
-        json!([{"what": "traffic", "kind": "route", "subject": name, "state": "warning", "detail": detail, "advice": "a hint"}]).to_string()
+        json!([{"what": "traffic", "kind": "route", "subject": name, "severity": "warning", "detail": detail, "advice": "a hint"}]).to_string()
     };
     let first = "muster on h1: warning\nWARN   traffic      4 requests to h2 failed\n                    → a hint";
     let crash = "muster on h1: wrong\nWRONG  doctor       ended with status 1: a crash";

@@ -134,7 +134,9 @@ impl Site {
                     one["text"] == *route && one["tone"] == tone
                 })
             };
-            let is_named = |one: &Value| one["detail"].as_str().unwrap().starts_with(route);
+            let is_named = |one: &Value| {
+                one["severity"] != "note" && one["detail"].as_str().unwrap().starts_with(route)
+            };
             let subject = if has_board { route } else { "h2" };
             let explained = run(&self.node, &format!("explain {route} {}", self.engine));
             for (view, found, expected) in [
@@ -229,7 +231,7 @@ fn ask_every_view(
         .for_each(|action| engine.emit_action(action, "removed"));
     wait::until("the hold", wait::LONG, || {
         let routes = site.json("routes crashed --json")?;
-        let is_due = routes[0]["counts"] == false && routes[0]["held"] == (dead_status == "503");
+        let is_due = routes[0]["why"].is_string() && routes[0]["held"] == (dead_status == "503");
         is_due.then_some(()).ok_or(routes.to_string())
     });
     wait::until("one verdict without clients", wait::LONG * 2, || {

@@ -129,7 +129,7 @@ fn a_container_on_an_internal_network_gets_no_outside_names() {
             .arg(folder.path().join("data"))
             .env("MUSTER_DNS_FORWARD", "127.0.0.1:5353");
         let mut up = Process::spawn("muster up", &mut command);
-        up.wait_line("service(s) below muster.internal", wait::LONG);
+        up.wait_line(" below muster.internal", wait::LONG);
         up
     };
     // The exit status of nslookup is ignored; the result is in its output.

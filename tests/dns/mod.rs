@@ -736,7 +736,7 @@ fn up_answers_for_its_services() {
         .env("MUSTER_DNS_DOMAIN", "test.internal");
     let mut up = Process::spawn("muster up", &mut command);
     up.wait_line("muster is up", wait::LONG);
-    up.wait_line("0 service(s) below test.internal", wait::LONG);
+    up.wait_line("0 services below test.internal", wait::LONG);
     let client = Etcdctl::new(Release::V3_5, &endpoint);
     put(&client, "/services/shop/h:a:80", "10.0.0.1:80");
     wait::until("the service to have a name", wait::LONG, || {

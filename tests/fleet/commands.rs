@@ -58,7 +58,7 @@ fn a_worker_sees_the_hosts_the_voters_and_who_is_silent() {
     }
     let status: Value =
         serde_json::from_str(&worker.try_run(&["status", "--json"]).unwrap()).unwrap();
-    assert_eq!(status["well"], true, "{status}");
+    assert_eq!(status["healthy"], true, "{status}");
     assert_eq!(status["members"][0]["name"], "h1", "{status}");
     assert_eq!(status["hosts"][3]["role"], "worker", "{status}");
 

@@ -59,7 +59,7 @@ fn a_running_host_opens_no_port_until_it_invites_and_then_shares_its_keys() {
     let sealing_key = |host: &Host| fs::read(host.data().join("sealing.key")).unwrap();
     assert_eq!(sealing_key(&h2), sealing_key(&h1));
     // The flag is harmless later, also after the token was revoked.
-    h2.ask(&["invite", "--revoke", token]);
+    h2.ask(&["invite", "remove", token]);
     h2.stop();
     h2.join(token);
     h2.put("new", "value");
@@ -88,8 +88,8 @@ fn a_bad_token_is_refused_with_its_reason() {
     assert_refused(&h1, &h2, "SWMTKN-1-abc", "not a token");
     assert_refused(&h1, &h2, &once[..once.len() - 3], "cut off");
     assert_refused(&h1, &h2, &brief, "the token expired at");
-    assert_eq!(h1.ask(&["invite", "--list"]).lines().count(), 4);
-    h1.ask(&["invite", "--revoke", &revoked]);
+    assert_eq!(h1.ask(&["invite", "list"]).lines().count(), 4);
+    h1.ask(&["invite", "remove", &revoked]);
     assert_refused(&h1, &h2, &revoked, "wrong, or was revoked");
     assert_refused(&h1, &Host::new("H1"), &once, "already has a host called h1");
     let taken = std::net::TcpListener::bind(h2.endpoint.trim_start_matches("http://")).unwrap();
@@ -97,7 +97,7 @@ fn a_bad_token_is_refused_with_its_reason() {
     drop(taken);
     h2.join(&once);
     assert_refused(&h1, &Host::new("h3"), &once, "used as often as it allows");
-    assert_eq!(h1.ask(&["invite", "--list"]).lines().count(), 2);
+    assert_eq!(h1.ask(&["invite", "list"]).lines().count(), 2);
     h2.stop();
     assert!(
         h2.refused(&other.invite(&[]))
@@ -126,7 +126,7 @@ fn the_secret_is_not_sent_to_another_host_at_the_members_address() {
 fn repeated_wrong_tokens_are_slowed_down() {
     let [h1] = fleet_of();
     let (token, host) = (h1.invite(&[]), Host::new("h2"));
-    h1.ask(&["invite", "--revoke", &token]);
+    h1.ask(&["invite", "remove", &token]);
     let answers: Vec<bool> = (0..10)
         .map(|_| host.refused(&token).contains("too many wrong tokens"))
         .collect();
@@ -262,7 +262,7 @@ fn a_removed_host_is_refused_every_invitation_that_is_older_than_its_removal() {
     let later = h1.invite(&[]);
     h2.join(&later);
     for token in [&used, &unused, &later] {
-        h1.ask(&["invite", "--revoke", token]);
+        h1.ask(&["invite", "remove", token]);
     }
     h1.ask(&["hosts", "remove", "h2"]);
     assert_eq!(h1.entries("removed").unwrap().len(), 0);

@@ -259,7 +259,7 @@ fn a_refused_record_is_reported_and_stops_no_other() {
         &["api.team.test/", "api.team.test/#w"],
     );
 
-    worker.await_line("registrator: 2 instance(s) registered");
+    worker.await_line("registrator: 2 instances registered");
     prints(
         &member.host,
         &["agents"],

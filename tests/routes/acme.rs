@@ -231,7 +231,7 @@ fn a_public_name_gets_one_certificate_which_outlives_a_restart() {
             .ok_or_else(String::new)
     });
     assert_eq!(redirect, format!("https://{SHOP}:{}/a", host.https.port()));
-    let row = host.row(SHOP, |row| row["front_ends"] != json!([]));
+    let row = host.row(SHOP, |row| row["proxies"] != json!([]));
     assert_eq!(
         (&row["source"], &row["problem"]),
         (&json!("acme"), &Value::Null)
@@ -332,7 +332,7 @@ fn a_short_lived_certificate_is_renewed_at_half_of_its_lifetime() {
         "{first:?} {second:?}"
     );
     host.row(SHOP, |row| {
-        row["front_ends"] != json!([]) && row["source"] == "acme"
+        row["proxies"] != json!([]) && row["source"] == "acme"
     });
 }
 

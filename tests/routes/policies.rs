@@ -43,7 +43,7 @@ fn a_route_follows_its_policy_as_it_is_applied_changed_and_deleted() {
     fixture.prints(
         &["registrator", "lint", container.id()],
         0,
-        &["nothing is wrong"],
+        &["no label is invalid"],
     );
     fixture.prints(&["policy", "list"], 0, &["staff basicauth"]);
 

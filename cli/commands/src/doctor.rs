@@ -124,7 +124,7 @@ pub struct Args {
     /// Also warn of a host or route that is drained or in maintenance, and of each agent's problems
     #[arg(long)]
     strict: bool,
-    /// Print JSON: a list of objects with the fields what, kind, subject, ok, state, severity, detail and advice
+    /// Print JSON: a list of objects with the fields what, kind, subject, ok, severity, detail and advice
     #[arg(long)]
     json: bool,
     /// For watch.sh: check nothing, read a report from standard input, and tell the changes that have lasted this long

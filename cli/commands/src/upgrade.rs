@@ -36,7 +36,7 @@ pub struct Args {
     /// Target version [default: this program]
     #[arg(long, value_name = "VERSION", value_parser = version)]
     to: Option<Version>,
-    /// Print JSON: a list of objects with the fields what, ok, state, detail and advice
+    /// Print JSON: a list of objects with the fields what, kind, subject, ok, severity, detail and advice
     #[arg(long)]
     json: bool,
 }

@@ -112,7 +112,7 @@ fn is_url(text: &str) -> bool {
 
 /// Whether the previous argument is one of our flags that may take a URL as its value.
 fn takes_value(before: Option<&OsString>) -> bool {
-    const URLS: [&str; 4] = ["--docker-host", "--docker", "--endpoints", "--config"];
+    const URLS: [&str; 3] = ["--docker-host", "--endpoints", "--config"];
     before.is_some_and(|arg| URLS.iter().any(|flag| arg == flag))
 }
 

@@ -161,7 +161,7 @@ fn registrations_go_on(store: &Store, folder: &Path) {
 
 /// Stored records give the same routes, and a stored lock holds its route against a new claim while the owner is down.
 fn routes_keep_their_owners_and_passwords(store: &Store, folder: &Path) {
-    // The fields `counts` and `auth` of a service's claim.
+    // Whether a service's claim counts, and whether it has basic auth.
     let claim = |service: &str, path: &str| {
         let output = Command::new(MUSTER)
             .args(["routes", "--json", "--prefix", ROUTED])
@@ -171,7 +171,7 @@ fn routes_keep_their_owners_and_passwords(store: &Store, folder: &Path) {
         let routes: Vec<Value> = serde_json::from_slice(&output.stdout).expect("a list");
         let mut of_host = routes.iter().filter(|route| route["host"] == "shop.test");
         let found = of_host.find(|route| route["service"] == service && route["path"] == path);
-        found.map(|route| (route["counts"] == true, route["auth"] == true))
+        found.map(|route| (route["why"].is_null(), route["auth"] == true))
     };
     assert_eq!(claim("shop", "/"), Some((true, false)));
     assert_eq!(claim("admin", "/admin"), Some((true, true)));

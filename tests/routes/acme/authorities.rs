@@ -278,7 +278,7 @@ fn a_certificate_without_a_root_of_the_system_counts_as_one_of_a_test_ca() {
     gate.set("/certZ", issued_by(b"Other  In"));
     claim(&host.store, "blog", &["blog.example.com"]);
     host.row("blog.example.com", |row| {
-        row["source"] == "acme" && row["front_ends"] != json!([])
+        row["source"] == "acme" && row["proxies"] != json!([])
     });
     gate.set("/certZ", issued_by(b"Other  In"));
     let (_, text) = host.certs(&["renew", SHOP]);

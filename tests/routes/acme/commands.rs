@@ -32,7 +32,7 @@ fn an_imported_certificate_is_served_instead_of_an_order_until_it_is_deleted() {
     import(&host, "*.example.com");
     claim(&host.store, "shop", &[SHOP, "example.org"]);
     host.serves("example.org");
-    let row = host.row("*.example.com", |row| row["front_ends"] != json!([]));
+    let row = host.row("*.example.com", |row| row["proxies"] != json!([]));
     assert_eq!([&row["source"], &row["issuer"]], ["imported", "Old CA"]);
     assert_eq!(host.pebble.counts(), (1, 1));
     let other = host.folder.path().join("other.key");

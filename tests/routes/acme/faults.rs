@@ -163,7 +163,7 @@ fn certificates_are_ordered_again_after_the_sealing_key_is_lost() {
     host.start(&mut host.with_acme(&host.pebble.directory()));
     host.successor(SHOP, &first);
     host.row(SHOP, |row| {
-        row["source"] == "acme" && row["front_ends"] != json!([])
+        row["source"] == "acme" && row["proxies"] != json!([])
     });
     assert_eq!(
         host.running().lines_with("their names are ordered again"),
@@ -178,7 +178,7 @@ fn a_process_with_another_sealing_key_than_a_front_end_orders_nothing() {
     claim(&host.store, "shop", &[SHOP]);
     host.serves(SHOP);
     host.start(&mut host.command());
-    let first = host.row(SHOP, |row| row["front_ends"] != json!([]));
+    let first = host.row(SHOP, |row| row["proxies"] != json!([]));
     std::fs::write(host.folder.path().join("sealing.key"), "9".repeat(64)).unwrap();
     let flags = acme_flags(&host.pebble, &host.pebble.directory());
     let mut odd = part(host.folder.path(), "odd", &host.store, &flags);

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 
+use catalog::text::plural;
+
 pub(crate) use cli::printable;
 use verdict::Finding;
 
@@ -165,7 +167,7 @@ pub(crate) fn changes(before: &StatusBoard, now: &StatusBoard) -> Vec<String> {
     for (service, instances) in &now.services {
         let old = before.services.get(service).map_or(&[][..], Vec::as_slice);
         if old != instances.as_slice() {
-            let mut line = format!("service {service}: {} instance(s)", instances.len());
+            let mut line = format!("service {service}: {}", plural(instances.len(), "instance"));
             for instance in instances.iter().filter(|instance| !old.contains(instance)) {
                 let _ = write!(line, ", + {instance}");
             }
@@ -315,7 +317,7 @@ hint: run it by hand
         assert_eq!(
             actual,
             [
-                "service web: 2 instance(s), + 10.0.0.4:80 (starting), - 10.0.0.3:80",
+                "service web: 2 instances, + 10.0.0.4:80 (starting), - 10.0.0.3:80",
                 "resource nginx: reload failed",
                 "wrong: reload failed",
             ]

@@ -172,7 +172,7 @@ impl Frame {
         let columns = self.size.columns;
         let mut lines = Vec::new();
         let (mut line, mut is_fresh) = (first.to_owned(), true);
-        for word in plurals(&printable(text)).split_whitespace() {
+        for word in printable(text).split_whitespace() {
             if !is_fresh && width(&line) + 1 + width(word) > columns {
                 lines.push(std::mem::replace(&mut line, indent.to_owned()));
             } else if !is_fresh {
@@ -225,22 +225,6 @@ fn table(rows: Vec<(Tone, &str, String)>) -> Vec<Vec<Line>> {
         vec![(tone, format!("  {first}{gap}  {second}"))]
     };
     rows.into_iter().map(line).collect()
-}
-
-/// Resolves "1 service(s)", which the lines for pipes keep because scripts match them.
-fn plurals(text: &str) -> String {
-    let mut pieces = text.split("(s)");
-    let mut resolved = pieces.next().unwrap_or_default().to_owned();
-    for piece in pieces {
-        let count = resolved.rsplit(' ').nth(1).map(str::parse::<u64>);
-        resolved.push_str(match count {
-            Some(Ok(1)) => "",
-            Some(Ok(_)) => "s",
-            _ => "(s)",
-        });
-        resolved.push_str(piece);
-    }
-    resolved
 }
 
 /// An upper bound: East Asian scripts and emoji take two columns.
@@ -317,7 +301,7 @@ mod tests {
             file: "/run/nginx.cfg".into(),
             ..board.resources[0].clone()
         });
-        board.parts[1].state = "1 instance(s) registered".into();
+        board.parts[1].state = "1 instance registered".into();
         let starting = Instance {
             address: "10.0.0.9:80".into(),
             state: "starting".into(),
@@ -386,13 +370,5 @@ parts
                 }
             }
         }
-    }
-
-    #[test]
-    fn plurals_follow_their_number() {
-        assert_eq!(
-            plurals("1 service(s), 0 of 11 instance(s), http(s)"),
-            "1 service, 0 of 11 instances, http(s)"
-        );
     }
 }

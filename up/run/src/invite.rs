@@ -53,12 +53,6 @@ pub struct InviteArgs {
     /// Print only the token
     #[arg(long, short, conflicts_with = "json")]
     quiet: bool,
-    /// The same as `muster invite list`
-    #[arg(long, conflicts_with_all = ["worker", "lifetime", "uses", "replace", "fleet_address", "revoke"])]
-    list: bool,
-    /// The same as `muster invite remove ID`
-    #[arg(long, value_name = "ID", conflicts_with_all = ["worker", "lifetime", "uses", "replace", "fleet_address"])]
-    revoke: Option<String>,
     #[command(flatten)]
     running: Request,
 }
@@ -72,7 +66,11 @@ enum Action {
         running: Request,
     },
     /// Revoke an invitation; hosts that have joined with it stay
-    #[command(visible_aliases = ["rm", "revoke"], alias = "delete", after_help = "Example:\n  muster invite rm 3fa85f64")]
+    #[command(
+        visible_alias = "rm",
+        alias = "delete",
+        after_help = "Example:\n  muster invite rm 3fa85f64"
+    )]
     Remove {
         /// The invitation's id in `muster invite list`, or its token
         id: String,
@@ -108,14 +106,15 @@ pub(crate) fn short(time: Duration) -> String {
 }
 
 pub async fn run(mut args: InviteArgs) -> Result<(), Failure> {
-    match args.action.take() {
-        Some(Action::List { running }) => (args.list, args.running) = (true, running),
-        Some(Action::Remove { id, running }) => (args.revoke, args.running) = (Some(id), running),
-        None => {}
-    }
-    let command = match args.revoke {
-        Some(id) => Command::Revoke { id },
-        None if args.list => Command::Invitations,
+    let command = match args.action.take() {
+        Some(Action::List { running }) => {
+            args.running = running;
+            Command::Invitations
+        }
+        Some(Action::Remove { id, running }) => {
+            args.running = running;
+            Command::Revoke { id }
+        }
         None => Command::Invite(Invite {
             worker: args.worker,
             limits: Limits {

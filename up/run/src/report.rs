@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use catalog::route::Tls;
+use catalog::text::plural;
 use confd::decide::agent::Phase;
 use confd::render::reads::HttpsRead;
 use registrator::Status as RegistratorStatus;
@@ -137,12 +138,13 @@ pub(crate) fn add_registrator(board: &mut StatusBoard, status: &RegistratorStatu
     } else if !status.store.up {
         "waiting for the store".to_owned()
     } else if status.pending > 0 {
+        let registered = instances.saturating_sub(status.pending);
         format!(
-            "{} of {instances} instance(s) registered",
-            instances.saturating_sub(status.pending)
+            "{registered} of {} registered",
+            plural(instances, "instance")
         )
     } else {
-        format!("{instances} instance(s) registered")
+        format!("{} registered", plural(instances, "instance"))
     };
     board.parts.push(Part {
         name: "registrator",
@@ -229,8 +231,8 @@ pub(crate) fn add_dns(board: &mut StatusBoard, status: &dns::Status) {
     };
     let state = match status.ready {
         true => format!(
-            "{} service(s) below {}",
-            status.services,
+            "{} below {}",
+            plural(status.services, "service"),
             status.domains.join(", ")
         ),
         false => "waiting for the store".to_owned(),

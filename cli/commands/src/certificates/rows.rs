@@ -218,7 +218,7 @@ impl Row {
             "not_before": leaf.map(|leaf| timestamp(leaf.not_before)),
             "not_after": leaf.map(|leaf| timestamp(leaf.not_after)),
             "routed": self.is_routed,
-            "front_ends": self.front_ends,
+            "proxies": self.front_ends,
             "problem": self.problem,
             "next_attempt": self.next_attempt.map(timestamp),
         })

@@ -25,6 +25,8 @@ pub(super) struct Reported {
     what: String,
     kind: String,
     subject: String,
+    /// `doctor` prints it as `severity`, and the stored format has `state`.
+    #[serde(alias = "severity")]
     state: Severity,
     detail: String,
     advice: String,

@@ -1,5 +1,5 @@
 //! Pure: prints a finding as a line, in the format of `registrator doctor`, or as JSON.
-//! Scripts know a note as a passed check whose text begins with `note:`.
+//! A line shows a note as a passed check whose text begins with `note:`.
 
 use serde_json::{Value, json};
 use verdict::{Finding, Severity};
@@ -15,7 +15,7 @@ const SHOWN_MAX: usize = 5;
 /// The findings that are left out are still named if they are no more than this.
 const NAMED_MAX: usize = 10;
 
-/// The word at the start of a line, and the value of `state` in JSON.
+/// The word at the start of a line, and the word in the alert timer's message.
 pub(super) const fn words(severity: Severity) -> (&'static str, &'static str) {
     match severity {
         Severity::Ok | Severity::Note => ("ok", "ok"),
@@ -25,28 +25,24 @@ pub(super) const fn words(severity: Severity) -> (&'static str, &'static str) {
     }
 }
 
-fn detail(finding: &Finding) -> String {
-    let is_note = finding.severity == Severity::Note;
-    let prefix = if is_note { "note: " } else { "" };
-    format!("{prefix}{}", printable(&finding.text))
-}
-
 pub(super) fn to_json(finding: &Finding) -> Value {
     json!({
         "what": finding.check,
         "kind": finding.kind,
         "subject": printable(&finding.subject),
         "ok": !finding.is_warning(),
-        "state": words(finding.severity).1,
         "severity": finding.severity,
-        "detail": detail(finding),
+        "detail": printable(&finding.text),
         "advice": printable(&finding.hint),
     })
 }
 
 fn lines(finding: &Finding) -> String {
     let (label, check) = (words(finding.severity).0, finding.check);
-    let mut text = format!("{label:<6} {check:<12} {}\n", detail(finding));
+    let is_note = finding.severity == Severity::Note;
+    let prefix = if is_note { "note: " } else { "" };
+    let detail = printable(&finding.text);
+    let mut text = format!("{label:<6} {check:<12} {prefix}{detail}\n");
     if !finding.hint.is_empty() {
         text += &format!("{:<19} → {}\n", "", printable(&finding.hint));
     }
@@ -114,11 +110,11 @@ mod tests {
     }
 
     #[test]
-    fn a_note_has_its_own_severity_beside_the_released_fields() {
+    fn a_note_has_a_prefix_in_a_line_and_a_severity_in_json() {
         let note = Finding::note("drain", "h1");
         assert_eq!(lines(&note), "ok     drain        note: h1\n");
-        let expected = json!({"what": "drain", "kind": "drain", "subject": "", "ok": true, "state": "ok",
-            "severity": "note", "detail": "note: h1", "advice": ""});
+        let expected = json!({"what": "drain", "kind": "drain", "subject": "", "ok": true,
+            "severity": "note", "detail": "h1", "advice": ""});
         assert_eq!(to_json(&note), expected);
     }
 

@@ -403,7 +403,7 @@ impl View for Routes {
                 return printable(&format!("withheld {}", Vec::from_iter(all).join(", ")));
             }
             Shown::Lock(lock) => return format!("{} owned by {}", lock.0, lock.1),
-            Shown::FrontEnds(all) => return format!("front end {}", front_ends_text(all.iter())),
+            Shown::FrontEnds(all) => return format!("proxy {}", front_ends_text(all.iter())),
         };
         let routes = record.routes.iter().map(ToString::to_string);
         let routes = routes.collect::<Vec<_>>().join(", ");
@@ -419,7 +419,7 @@ impl View for Routes {
             Shown::Claim(record, _) => record,
             Shown::Withheld(all, _) => return json!({"withheld": all}),
             Shown::Lock(lock) => return json!({"lock": lock::name(&lock.0), "owner": lock.1}),
-            Shown::FrontEnds(all) => return json!({"front_ends": front_ends_json(all.iter())}),
+            Shown::FrontEnds(all) => return json!({"proxies": front_ends_json(all.iter())}),
         };
         json!({"routes": record.routes, "service": record.name, "instance": record.instance, "state": record.state})
     }
@@ -433,8 +433,8 @@ impl View for Routes {
             let instances = instances.map(|one| json!({"instance": one.instance, "state": one.state,
                 "address": std::net::SocketAddr::new(one.address, one.port)}));
             let mut value = json!({"host": served.route.host, "path": served.route.path, "exact": served.route.exact,
-                "service": served.service, "counts": !served.instances().is_empty(), "auth": served.route.options.auth.is_some(),
-                "closed": served.route.closed_reason(), "priority": served.route.options.priority, "front_ends": front_ends_json(all.iter().copied())});
+                "service": served.service, "auth": served.route.options.auth.is_some(),
+                "closed": served.route.closed_reason(), "priority": served.route.options.priority, "proxies": front_ends_json(all.iter().copied())});
             value["instances"] = instances.collect();
             let options = &served.route.options;
             value["protected"] = json!(options.is_protected());
@@ -456,14 +456,14 @@ impl View for Routes {
         });
         let refused = table.rejected.iter().map(|refused| {
             let value = json!({"host": refused.route.host, "path": refused.route.path, "exact": refused.route.exact,
-                "service": refused.record.name, "counts": false, "why": refused.reason,
+                "service": refused.record.name, "ready": false, "why": refused.reason,
                 "instances": [{"instance": refused.record.instance, "state": refused.record.state}]});
             (refused.route.to_string(), refused.record.name.as_str(), value)
         });
         let withheld = withheld(&verdict).map(|(judged, one)| {
             let route = judged.route;
             let value = json!({"host": route.host, "path": route.path, "exact": route.exact, "service": one.service,
-                "counts": false, "why": one.reason, "withheld": true, "container": one.container, "instances": [],
+                "ready": false, "why": one.reason, "withheld": true, "container": one.container, "instances": [],
                 "state": judged.condition});
             (route.to_string(), one.service.as_str(), value)
         });
@@ -623,7 +623,7 @@ shop.test      thief    1 up              does not count: service web had it bef
         );
         let list = view(&["ill"]).list(&rows, 0);
         assert_eq!(
-            (&list[0]["counts"], &list[0]["withheld"]),
+            (&list[0]["ready"], &list[0]["withheld"]),
             (&json!(false), &json!(true))
         );
         // Other instances serve that route.
@@ -644,22 +644,13 @@ shop.test      thief    1 up              does not count: service web had it bef
         assert_eq!(list.as_array().map(Vec::len), Some(2), "{list}");
         assert_eq!(list[0]["instances"][0]["address"], "10.0.0.5:80");
         assert_eq!(
-            (&list[1]["counts"], &list[1]["why"]),
+            (&list[1]["ready"], &list[1]["why"]),
             (&json!(false), &json!("service web had it before"))
         );
         assert_eq!(list[0]["left_out"], json!({"n1/a": "no"}));
         assert_eq!(view(&["wiki"]).list(&rows(), 0)[0]["held"], true);
-        for (text, counts, ready) in [
-            ("wiki", false, false),
-            ("api", true, false),
-            ("web", true, true),
-        ] {
-            let route = &view(&[text]).list(&rows(), 0)[0];
-            assert_eq!(
-                [&route["counts"], &route["ready"]],
-                [&json!(counts), &json!(ready)],
-                "{text}"
-            );
+        for (text, ready) in [("wiki", false), ("api", false), ("web", true)] {
+            assert_eq!(view(&[text]).list(&rows(), 0)[0]["ready"], ready, "{text}");
         }
         let change = view(&[]).line(&rows()[&b"/services/api/d"[..]], 0);
         assert_eq!(change, "shop.test/api api down d");

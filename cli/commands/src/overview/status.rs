@@ -337,13 +337,13 @@ impl ClusterStatus {
             });
             json!({
                 "count": leases.count,
-                "looked_at": leases.queried,
-                "ending": expiring.collect::<Vec<_>>(),
+                "queried": leases.queried,
+                "expiring": expiring.collect::<Vec<_>>(),
             })
         });
         let mut all = json!({
             "cluster": format!("{:x}", self.cluster),
-            "well": self.is_healthy(),
+            "healthy": self.is_healthy(),
             "revision": self.revision,
             "compacted_revision": self.compacted.as_ref().ok(),
             "term": self.term,

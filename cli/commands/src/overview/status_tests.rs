@@ -95,10 +95,14 @@ fn the_status_is_rendered_as_json_and_as_changes() {
     let before = cluster_status();
     let json = before.json(0);
     assert_eq!(
-        (&json["well"], &json["leader"], &json["members"][2]["error"]),
+        (
+            &json["healthy"],
+            &json["leader"],
+            &json["members"][2]["error"]
+        ),
         (&json!(false), &json!("n1"), &json!("connection refused"))
     );
-    assert_eq!(json["leases"]["ending"][0]["left_seconds"], 4);
+    assert_eq!(json["leases"]["expiring"][0]["left_seconds"], 4);
     let mut after = before.clone();
     after.leader = 0xa2;
     after.revision += 1;

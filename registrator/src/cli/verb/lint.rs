@@ -126,13 +126,10 @@ fn report(found: &BTreeMap<String, Vec<String>>, remarks: &Remarks, json: bool) 
         ));
     }
     let clean = found.values().all(Vec::is_empty);
-    if clean {
-        let scope = if warnings.is_empty() && remarks.advice.is_empty() {
-            ""
-        } else {
-            " in the labels"
-        };
-        text.push_str(&format!("nothing is wrong{scope}\n"));
+    if clean && warnings.is_empty() && remarks.advice.is_empty() {
+        text.push_str("nothing is wrong\n");
+    } else if clean {
+        text.push_str("no label is invalid\n");
     }
     let all = remarks.advice.iter().chain(warnings);
     for warning in all.map(|warning| printable(warning)) {

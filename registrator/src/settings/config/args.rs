@@ -29,12 +29,7 @@ pub struct Args {
     /// Container engines, comma-separated: unix:///path, tcp://host:port, http(s)://host:port or
     /// ssh://[user@]host[:port]. NODE=URL sets an engine's node name; "none" registers only --services [default:
     /// unix:///var/run/docker.sock]
-    #[arg(
-        long,
-        visible_alias = "docker",
-        value_name = "URL",
-        env = "DOCKER_HOST"
-    )]
+    #[arg(long, value_name = "URL", env = "DOCKER_HOST")]
     pub docker_host: Option<String>,
     /// Use TLS for tcp:// engines, with the certificates in --docker-cert-path
     #[arg(long, value_name = "1", env = "DOCKER_TLS_VERIFY")]
@@ -77,7 +72,7 @@ pub struct Args {
     pub node_id: Option<String>,
     /// Addresses of this host for published ports, comma-separated [default: the port's bind address, else that of the
     /// default route]
-    #[arg(long, visible_alias = "host-ip", value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS")]
     pub ip: Option<String>,
     /// Register container addresses and ports instead of published ones
     #[arg(long)]

@@ -297,10 +297,11 @@ impl Store {
         tracing::info!(
             cluster = format!("{:016x}", identity.cluster),
             member = format!("{:016x}", identity.member),
-            revision = machine.revision().0,
+            // The entries of the log are applied later.
+            snapshot_revision = machine.revision().0,
             entries = recovered.entries.len(),
             ms = took.as_millis(),
-            "recovered the snapshot of this revision, and the log entries after it"
+            "recovered"
         );
         let member = Member::open(member_config, machine, recovered, moment(epoch))?;
         bootstrap::check_folder(config, identity.member, &member.machine().members())?;

@@ -149,6 +149,12 @@ fn a_warning_of_the_previous_version_gets_its_end() {
 }
 
 #[test]
+fn the_stored_format_is_read_and_written_unchanged() {
+    let saved = r#"{"told":{"route a":{"what":"routes","kind":"route","subject":"a","state":"warning","detail":"down","advice":"","seen_without":[]}},"differs_since":{},"owes_verdict":false,"looked_at":60}"#;
+    assert_eq!(serde_json::to_string(&Alarm::parse(saved)).unwrap(), saved);
+}
+
+#[test]
 fn a_new_problem_looks_as_in_doctor() {
     let wrong = Finding::error("quota", "full", "delete keys").about("quota", "h1");
     let found = [&Finding::ok("a", ""), &Finding::skipped("b", ""), &wrong];
