@@ -1,7 +1,7 @@
 //! Pure: Merges the operator's additions into the rendered configuration of the built-in proxy, so the templates need not
 //! know them. Each file is a suspect for `culprits.rs`. One that is left out falls back to its last good content, and
 //! without that closes its hosts, since it may have been a protection. A line that would only defeat the relay, the counting
-//! or a label is refused alone, and the rest of its file applies: earlier versions accepted it, and no site may close for it.
+//! or a label is refused alone, and the rest of its file applies, because such a line is no protection.
 //!
 //! With `include`, one header would drop all inherited ones, a new location would have no password, and a bad file
 //! would stop every reload.

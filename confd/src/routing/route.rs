@@ -1,4 +1,5 @@
-//! Pure: A route as templates get it. `docs/reference/functions.md` describes each field; a released field keeps its name and meaning.
+//! Pure: A route as templates get it. `docs/reference/functions.md` describes each field. Custom templates read the fields
+//! that it describes, so a change to one needs an upgrade step in the changelog.
 
 use catalog::route::lookalike::Lookalike;
 use catalog::route::{self, ANY_HOST, Headers, Keep, SameSite, Tls};

@@ -1,6 +1,6 @@
 //! Pure: Selects the template engine for a TOML resource that names none.
 //!
-//! The original confd reads every template as Go, whatever its name, and muster 0.1.0 read all but `*.tmpl` as Tera. Go
+//! The original confd reads every template as Go, whatever its name, but a TOML resource may also have a Tera template. Go
 //! accepts Tera's tags as plain text, so a wrong choice would write a template's source into a live file. The content
 //! decides:
 //!

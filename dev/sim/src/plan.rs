@@ -27,7 +27,7 @@ pub(crate) struct Plan {
     pub(crate) one_way: bool,
     /// Connections between running members are reset, and new ones may be refused for a while.
     pub(crate) resets: bool,
-    /// Bit `n % 64` is set if the member at place `n` never learns that a peer is down, like one of version 0.5.
+    /// Bit `n % 64` is set if the member at place `n` never learns that a peer is down, like one behind a TCP proxy.
     pub(crate) old_members: u64,
     pub(crate) pauses: bool,
     pub(crate) slow_disks: bool,

@@ -240,13 +240,13 @@ pub struct Listing {
     /// Present while the file cannot be updated soon: the enabled servers of a proxy that runs on it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stuck: Option<BTreeSet<String>>,
-    /// The last pass has left an older file in use, and that file configures a proxy. Version 0.5 never sets it.
+    /// The last pass has left an older file in use, and that file configures a proxy.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_frozen_proxy: bool,
     /// The addresses in a stuck file whose instances are no longer registered.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub gone: BTreeSet<SocketAddr>,
-    /// Absent if the file is not known, or beyond [`CONTENTS_MAX`]. Version 0.5 writes none.
+    /// Absent if the file is not known, or beyond [`CONTENTS_MAX`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub contents: Option<Contents>,
 }
@@ -285,7 +285,7 @@ pub struct Resource {
     /// Why the file may be stale.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
-    /// The service does not run, and is reloaded when it appears. Version 0.6 never sets it.
+    /// The service does not run, and is reloaded when it appears.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reload_due: bool,
     /// One line that names the keys which the file lacks because of an error, and the resource with that error.
@@ -463,7 +463,7 @@ pub struct Failure {
     /// Start of the failure, RFC 3339; absent if the resource failed to load.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<String>,
-    /// The file keeps its last accepted template and settings, and has the current instances. Version 0.6 never sets it.
+    /// The file keeps its last accepted template and settings, and has the current instances.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub instances_current: bool,
 }

@@ -48,7 +48,7 @@ pub struct Proposed {
     pub existed: bool,
 }
 
-/// The part of a confd's status that concerns changes. Version 0.2 has none.
+/// The part of a confd's status that concerns changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Reader {

@@ -101,7 +101,7 @@ pub enum ContainerState {
     Gone,
     /// Its host has no status any more. Only readers set this.
     HostLost,
-    /// Also for version 0.5, which does not say.
+    /// Also for a missing or unknown value.
     #[default]
     #[serde(other)]
     Exited,
@@ -118,7 +118,7 @@ pub enum Ending {
     /// An operator has stopped, paused or drained it, or it is a site that has never worked.
     Stopped,
     Removed,
-    /// Nothing is expected of it. Also for earlier versions, which do not say.
+    /// Nothing is expected of it. Also for a missing or unknown value.
     #[default]
     #[serde(other)]
     Unknown,

@@ -2,7 +2,7 @@
 //! The holder is an override without a lease, so that an outage cannot hand the service to an empty copy.
 //!
 //! A registrator keeps any other copy out of the registry, and so out of DNS and routes. The hosts of the callers check it too,
-//! because a record may come from an earlier version, or outlive its registrator.
+//! because a record may come from another writer, or outlive its registrator.
 
 use std::collections::BTreeMap;
 use std::fmt;

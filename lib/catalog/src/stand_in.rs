@@ -1,5 +1,5 @@
 //! A stand-in is an instance at which connections wait while `muster deploy` replaces a service's only container. It is a
-//! socket of the relay with an ordinary record, so proxies, links and hosts of earlier versions need to know nothing of it.
+//! socket of the relay with an ordinary record, so proxies, links and other hosts need to know nothing of it.
 //!
 //! | its record is | written by | meaning |
 //! |---|---|---|

@@ -11,7 +11,7 @@
 //! 2. **Join.** An added member with an empty disk queries the members that have served clients; their responses name
 //!    the voters among them. It participates once a majority of those voters has responded and no peer holds a promise
 //!    from it. If it has served before, one voter of that majority has the entry that published its name. Learners
-//!    need not have that entry, so they do not count. A peer of an older version names them too.
+//!    need not have that entry, so they do not count.
 //! 3. **Restart.** A member with data participates at once, but also queries its peers. It exits if a peer holds a
 //!    later promise from it than its disk records, because the disk is then a stale copy.
 //!
@@ -63,8 +63,7 @@ const READY: Vote = Vote {
 /// Number of initial query rounds, sent one heartbeat apart so that members started together become ready quickly.
 const QUICK_ROUNDS: u32 = 20;
 
-/// Number of query rounds after a restart with data. The member then stops waiting for peers that are down or run an
-/// older version.
+/// Number of query rounds after a restart with data. The member then stops waiting for peers that are down.
 const RESTART_ROUNDS: u32 = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -57,7 +57,7 @@ impl Member {
         let Some(last_seen) = self.last_seen.get(&peer) else {
             return;
         };
-        // The further heartbeat lets the last requests reach voters that only wait for their timeout, as those of 0.5 do.
+        // The further heartbeat lets the last requests reach voters that only wait for their timeout, as behind a TCP proxy.
         let ends_at = last_seen.plus_ms(self.config.election_ms + self.config.heartbeat_ms);
         if now >= ends_at {
             return;

@@ -108,7 +108,7 @@ pub(crate) enum Reply {
     Joined {
         table: Table,
         sealing_key: Option<String>,
-        /// Any member may lead and compact, so all keep the same history. Version 0.5 does not send it.
+        /// Any member may lead and compact, so all keep the same history.
         #[serde(default)]
         has_short_history: bool,
     },

@@ -87,7 +87,7 @@ impl Process {
             && self.sockets.iter().all(|one| front.sockets().contains(one))
     }
 
-    /// False for the proxy that a worker of version 0.3 leaves, which has no port.
+    /// False for a proxy that has no port.
     fn has_closed_ports(&self) -> bool {
         !self.sockets.is_empty() && self.sockets.iter().all(is_free)
     }

@@ -3,7 +3,7 @@
 //! Each side sends two *marks*. The first announces them, and the second says that its data is complete. Data that ends
 //! between the two was cut off, also by SIGKILL. A mark is one byte that carries a file descriptor, so no data can look like one.
 //!
-//! Other programs and earlier versions never get a mark. The relay sends its first only to a socket with a link's name, and
+//! Other programs never get a mark. The relay sends its first only to a socket with a link's name, and
 //! the link sends its first only in reply.
 
 use std::future::poll_fn;
@@ -80,7 +80,7 @@ impl LinkSocket {
     pub async fn reset(mut self) {
         let announce = poll_fn(|cx| {
             if !self.may_mark {
-                // Data or an end before any mark shows a relay of an earlier version.
+                // Data or an end before any mark shows that the other end sends no marks.
                 let read = Pin::new(&mut self).poll_read(cx, &mut ReadBuf::new(&mut [0]));
                 if read.is_pending() && !self.may_mark {
                     return Poll::Pending;

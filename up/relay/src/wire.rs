@@ -38,7 +38,7 @@ pub(crate) enum Stage {
 }
 
 impl Stage {
-    /// Version 0.3 knows only the byte 1, after which it opens no further stream.
+    /// Part of the protocol between relays, which may be of different versions.
     const fn bytes(self) -> &'static [u8] {
         match self {
             Self::Current => &[0],

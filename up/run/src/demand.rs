@@ -21,8 +21,8 @@ pub(super) fn follow(
 ) -> watch::Receiver<Option<Demand>> {
     let (file, store) = (settings.data_dir.join(SAVED_FILE), settings.store.clone());
     let saved = saved(&file);
-    // Version 0.3.0 ran a relay, registered all ports and saved no demand. Its front ends do not say what they need, so this
-    // run keeps all.
+    // A host that ran with --proxy has had a relay, has registered all ports and has saved no demand. Other hosts may use any
+    // of those ports, so this run keeps all.
     let relay = settings.data_dir.join(catalog::relay::FOLDER);
     let keeps_all =
         saved.is_none() && relay.exists() && !relay.join(catalog::relay::STAND_INS_FILE).exists();

@@ -456,11 +456,11 @@ async fn report_cut_off(mut status: watch::Receiver<RegistratorStatus>, flag: Ar
     flag.store(false, Ordering::Relaxed);
 }
 
-/// Version 0.3 ran a proxy on a worker, and `--proxy-keep` has left it running.
+/// A worker runs no proxy, but `--proxy-keep` may have left one from before the host joined.
 fn stop_kept_proxy(state_dir: PathBuf) {
     tokio::task::spawn_blocking(move || {
         if let Err(error) = proxy::stop(Some(&state_dir)) {
-            tracing::debug!(%error, "cannot look for a proxy of an earlier version");
+            tracing::debug!(%error, "cannot look for a kept proxy");
         }
     });
 }

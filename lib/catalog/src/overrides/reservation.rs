@@ -1,5 +1,5 @@
 //! A registrator that may not store the holder of a single service stores a reservation: the same place, in an override of its
-//! own host. Voters of version 0.3 let a worker write those too.
+//! own host. Voters let a worker write those.
 //!
 //! A reservation binds only copies with the label, so it takes no service from a host that has not asked for a holder.
 

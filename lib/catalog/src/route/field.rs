@@ -1,6 +1,7 @@
 //! The JSON field for a record's routes. Its name tells which protection they have, so a reader that would ignore that
 //! protection sees no route to the instance: `protected_routes` for a password, `guarded_routes` for an address list, a
-//! login service, or a redirect, which also keeps requests from the instance.
+//! login service, or a redirect, which also keeps requests from the instance. The names are also part of the protocol: a
+//! member accepts a worker's record only if it would write the same JSON itself.
 //!
 //! A route that adds a path prefix is closed in that field, and its real form is in `prefixed_routes`.
 //!

@@ -44,7 +44,7 @@ impl Trace {
 #[must_use]
 pub fn differences(all: &[FrontEnd], host: Option<&str>) -> Vec<String> {
     let applies = |one: &Addition| host.is_none_or(|host| covers(&one.host, host));
-    // Version 0.2 reports neither its program nor additions. A failing front end may not have reported its files yet.
+    // Only a built-in proxy reports its program and additions. A failing one may not have reported its files yet.
     let known = Vec::from_iter(all.iter().filter(|one| {
         let proxy = &one.proxy;
         proxy.program.is_some() && one.failure.is_none() && proxy.additions.len() < RESOURCES_MAX

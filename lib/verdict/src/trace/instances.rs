@@ -187,7 +187,7 @@ impl Trace {
                     None if is_stale => {}
                     None => self.note(
                         "file",
-                        format!("{file} reads the service, but its confd does not report the addresses: it is starting, is of an earlier version, or has too many instances"),
+                        format!("{file} reads the service, but its confd does not report the addresses: it is starting, or has too many instances"),
                     ),
                 }
             }

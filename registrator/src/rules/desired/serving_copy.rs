@@ -8,7 +8,7 @@ use super::Rules;
 use crate::rules::check::is_key_of;
 
 impl Rules {
-    /// Where no choice can be stored, every copy serves, as in version 0.3. One that was kept only in memory would give the
+    /// Where no choice can be stored, every copy serves. A choice that was kept only in memory would give the
     /// service to another copy after a restart.
     pub(super) fn ignores_single(&self, service: &str) -> bool {
         !self.chooses_holders || self.denied_claims.contains(service)
@@ -24,8 +24,8 @@ impl Rules {
             }
     }
 
-    /// Lets a copy of a single service without a holder go on serving if the `stored` keys have it as up. A release that
-    /// ignores the label leaves such keys, and so does `--forget-holder`. Returns whether the rules have changed.
+    /// Lets a copy of a single service without a holder go on serving if the `stored` keys have it as up. `--forget-holder`
+    /// leaves such keys. Returns whether the rules have changed.
     pub fn adopt_serving_copy<'a>(
         &mut self,
         record: &Record,

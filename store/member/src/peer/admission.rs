@@ -1,7 +1,7 @@
 //! Messages of the startup admission check (the crate's `admission.rs`) and their encoding.
 //!
-//! They travel in the context of a raft `MsgPropose`. Members never accept that message from a peer, so older versions
-//! ignore it, whereas an unknown message kind would close their stream.
+//! They travel in the context of a raft `MsgPropose`. Members never accept that message from a peer, so it has no
+//! other meaning.
 
 use bytes::Bytes;
 use protobuf::Message as _;
@@ -25,7 +25,7 @@ pub enum AdmissionMessage {
         promise: Promise,
         /// The responder's applied index.
         applied: u64,
-        /// Voters that had served as of `applied`. Older versions include learners.
+        /// Voters that had served as of `applied`.
         started: Vec<u64>,
     },
 }

@@ -308,7 +308,7 @@ fn no_lease_expires_early_after_a_failover() {
     }
 }
 
-/// A member of 0.5 behaves like one that is never told of the crash.
+/// A member behind a TCP proxy is never told of the crash.
 #[test]
 fn a_mixed_cluster_elects_at_once_with_a_new_majority_and_else_after_the_timeout() {
     for (members, new, within_ms) in [

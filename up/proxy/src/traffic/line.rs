@@ -6,8 +6,8 @@
 //! <70>1 "MARK ROUTE 200 0.012 -GET 10.0.0.1:80, 10.0.0.2:80"
 //! ```
 //!
-//! The method follows haproxy's termination state, and `/asset` marks the request for an icon, a style sheet or the like. A proxy that
-//! an earlier version has configured leaves both out.
+//! The method follows haproxy's termination state, and `/asset` marks the request for an icon, a style sheet or the like. Both are
+//! optional.
 
 /// nginx's status for a client that has left before the response.
 const CLIENT_LEFT: u16 = 499;

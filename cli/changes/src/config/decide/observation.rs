@@ -8,7 +8,7 @@ use catalog::record::{Record, State};
 
 #[derive(Clone, Debug, Default)]
 pub struct Observation {
-    /// The agents that may read a changed key, by [`Reader::run`]. An older agent has the key of its status instead.
+    /// The agents that may read a changed key, by [`Reader::run`]. An agent without a reader has the key of its status instead.
     pub agents: BTreeMap<String, AgentStatus>,
     /// By key.
     pub records: BTreeMap<String, Record>,
@@ -22,7 +22,7 @@ pub struct AgentStatus {
     pub confdir: String,
     /// It writes its status through a grant, so it speaks only for its own host.
     pub is_granted: bool,
-    /// `None` for an older agent.
+    /// `None` if the agent's status has none.
     pub reader: Option<Reader>,
 }
 
