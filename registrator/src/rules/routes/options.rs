@@ -97,7 +97,7 @@ pub(super) fn private_networks() -> Vec<String> {
 pub(super) fn allow(text: &str) -> Result<Options, String> {
     let network = |item: &str| {
         let address = item.parse::<IpAddr>().map(IpNet::from);
-        let network = address.or_else(|_| item.parse());
+        let network = address.or_else(|_| without_leading_zeros(item).parse());
         network.map_err(|_| format!("{item:?} is not an address or a network such as 10.0.0.0/8"))
     };
     let networks: Vec<IpNet> = items(text).map(network).collect::<Result<_, _>>()?;
@@ -108,6 +108,19 @@ pub(super) fn allow(text: &str) -> Result<Options, String> {
         allow: canonical(&networks),
         ..Options::default()
     })
+}
+
+/// Turns `192.168.001.0/24` into `192.168.1.0/24`. `ipnet` refuses the first spelling, but a stored policy keeps its text as it
+/// was written, and a list that does not parse closes its routes.
+fn without_leading_zeros(network: &str) -> String {
+    let mut stripped = String::new();
+    for mut number in network.split_inclusive(['.', ':']) {
+        while let [b'0', b'0'..=b'9', ..] = number.as_bytes() {
+            number = &number[1..];
+        }
+        stripped.push_str(number);
+    }
+    stripped
 }
 
 fn canonical(networks: &Vec<IpNet>) -> Vec<String> {
@@ -242,7 +255,17 @@ mod tests {
 
     #[test]
     fn a_network_with_leading_zeros_is_decimal() {
-        let options = allow("192.168.010.000/24").unwrap();
-        assert_eq!(options.allow, ["192.168.10.0/24"]);
+        for (text, network) in [
+            ("192.168.010.000/24", "192.168.10.0/24"),
+            ("010.100.00.0/16", "10.100.0.0/16"),
+            ("0.0.0.0/0", "0.0.0.0/0"),
+            ("::ffff:010.000.001.0/120", "::ffff:10.0.1.0/120"),
+            ("fd00:00a0:0000::/48", "fd00:a0::/48"),
+        ] {
+            assert_eq!(allow(text).unwrap().allow, [network], "{text}");
+        }
+        for text in ["0x10.0.0.0/8", "10..0.0/8", "10.0.0.0256/32"] {
+            assert!(allow(text).is_err(), "{text}");
+        }
     }
 }
