@@ -6,7 +6,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-cp -R ARCHITECTURE.md CONTRIBUTING.md README.md SECURITY.md UPGRADING.md deploy docs "$1/"
+cp -R ARCHITECTURE.md CHANGELOG.md CONTRIBUTING.md README.md SECURITY.md deploy docs "$1/"
 # Only the package's build reads this folder.
 rm -r "$1/deploy/debian"
 dev/scripts/notices.sh >"$1/THIRD-PARTY-NOTICES"

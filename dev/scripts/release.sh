@@ -52,7 +52,7 @@ for program in muster etcd etcdctl etcdutl registrator confd; do
         "$binary" completions $shell --name $program >"$folder/completions/$program.$shell"
     done
 done
-cp -R CHANGELOG.md LICENSE-APACHE LICENSE-MIT templates "$folder/"
+cp -R LICENSE-APACHE LICENSE-MIT templates "$folder/"
 dev/scripts/copy-docs.sh "$folder"
 chmod -R u=rwX,go=rX "$folder"
 chmod 755 "$folder/muster"
