@@ -36,12 +36,17 @@ def help_block(words: list[str]) -> str:
     return f"```text\n{muster(*words, '--help').rstrip()}\n```\n"
 
 
+def is_listed(words: list[str]) -> bool:
+    """Whether a line in the help of the command above begins with this one. No line does for an alias or a hidden command."""
+    return re.search(rf"^(  | +- ){words[-1]}(:| |$)", muster(*words[:-1], "--help"), re.MULTILINE) is not None
+
+
 def page(name: str, subcommands: list[list[str]]) -> str:
     own = help_block([name])
     parts = [f"# muster {name}\n", own]
     for words in subcommands:
         # A word such as the backend in `muster confd consul` has no help of its own.
-        if (block := help_block(words)) != own:
+        if is_listed(words) and (block := help_block(words)) != own:
             parts += [f"## muster {' '.join(words)}\n", block]
     return "\n".join(parts)
 

@@ -89,8 +89,12 @@ enum Action {
         name: String,
     },
     /// Remove a name's imported and ordered certificates
-    #[command(visible_aliases = ["remove", "rm"], after_help = "Example:\n  muster certs rm shop.example.com")]
-    Delete {
+    #[command(
+        visible_alias = "rm",
+        alias = "delete",
+        after_help = "Example:\n  muster certs rm shop.example.com"
+    )]
+    Remove {
         /// The name in `muster certs list`
         #[arg(value_name = "NAME")]
         name: String,
@@ -176,7 +180,7 @@ async fn perform(args: Args) -> Result<Outcome, Failure> {
             trust::add(&survey, &private_domains, print)
         }
         Action::Renew { name } => renew::run(&connect().await?, &canonical(&name)?).await,
-        Action::Delete { name } => delete(&connect().await?, prefix, &canonical(&name)?).await,
+        Action::Remove { name } => delete(&connect().await?, prefix, &canonical(&name)?).await,
         Action::List => {
             let all = survey::rows(&connect().await?, prefix).await?;
             let style = Style::detect(std::io::stdout().is_terminal(), |name| {

@@ -61,8 +61,12 @@ enum Action {
         name: String,
     },
     /// Remove a policy, which closes the routes that use it
-    #[command(visible_aliases = ["remove", "rm"], after_help = "Example:\n  muster policy rm office")]
-    Delete {
+    #[command(
+        visible_alias = "rm",
+        alias = "delete",
+        after_help = "Example:\n  muster policy rm office"
+    )]
+    Remove {
         /// The name in `muster policy list`
         #[arg(value_name = "NAME")]
         name: String,
@@ -91,7 +95,7 @@ pub(crate) async fn run(args: Args) -> Result<ExitCode, Failure> {
         Action::Apply { .. } => return store.apply(read.unwrap_or_default()).await,
         Action::List => store.list().await?,
         Action::Show { name } => store.show(&policy::canonical_name(&name)).await?,
-        Action::Delete { name } => store.delete(&policy::canonical_name(&name)).await?,
+        Action::Remove { name } => store.delete(&policy::canonical_name(&name)).await?,
     }
     Ok(ExitCode::SUCCESS)
 }

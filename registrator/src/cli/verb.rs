@@ -93,20 +93,18 @@ pub fn clap_command(name: &str) -> Option<clap::Command> {
     let operands = verb.operands();
     let all = <Args as clap::Args>::augment_args(clap::Command::new("registrator"));
     let is_relevant = |id: &str| COMMON_FLAGS.contains(&id) || flags_of(verb).contains(&id);
-    let (program, about, examples) = match verb {
+    let (about, examples) = match verb {
         Verb::Drain => (
-            "muster",
             "Take a container, a service or a host out of traffic".to_owned(),
             DRAIN_EXAMPLES,
         ),
         Verb::Undrain => (
-            "muster",
             verb.description(),
             "Examples:\n  muster undrain shop-web-1\n  muster undrain service/shop\n  muster undrain node/h2\n\n",
         ),
-        _ => ("muster registrator", verb.description(), ""),
+        _ => (verb.description(), ""),
     };
-    let usage = format!("{program} {name} [OPTIONS] {operands}");
+    let usage = format!("{} [OPTIONS] {operands}", verb.command());
     let targets = match operands.contains("<target>") {
         true => {
             "A target is a container of this node (see --node), service/<name>, or node/<name>.\n"
@@ -153,7 +151,7 @@ fn run(args: &Args) -> Option<ExitCode> {
     let wanted = verb.operands();
     let count = wanted.matches('<').count();
     if operands.len() != count {
-        let usage = format!("usage: muster registrator {verb} {wanted}");
+        let usage = format!("usage: {} {wanted}", verb.command());
         return Some(fail(
             2,
             &format!(

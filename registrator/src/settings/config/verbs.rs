@@ -3,7 +3,8 @@
 
 use clap::ValueEnum;
 
-/// A command to run instead of the agent.
+/// A command to run instead of the agent. The help leaves out the hidden ones, because `muster services`, `muster drain` and
+/// `muster undrain` do their jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Verb {
     /// Explain why a container is or is not registered
@@ -13,6 +14,7 @@ pub enum Verb {
     /// Compare another registrator's keys with those this one would write; exit status 2 if there are changes
     CheckMigration,
     /// List this node's registrations
+    #[value(hide = true)]
     List,
     /// Check labels; exit status 1 if there are problems
     Lint,
@@ -21,8 +23,10 @@ pub enum Verb {
     /// Check the engine, the store and this host's addresses
     Doctor,
     /// Take out of traffic; --wait, --then stop or remove, --unless-last, --for, --reason
+    #[value(hide = true)]
     Drain,
     /// Remove a drain, maintenance or weight override
+    #[value(hide = true)]
     Undrain,
     /// Put into maintenance; --for, --reason
     Maintenance,
@@ -57,6 +61,18 @@ impl Verb {
         }
     }
 
+    /// The words that the manual uses to run it.
+    pub(crate) fn command(self) -> String {
+        match self {
+            Self::Drain | Self::Undrain => format!("muster {self}"),
+            _ => format!("muster registrator {self}"),
+        }
+    }
+
+    fn is_hidden(self) -> bool {
+        self.to_possible_value().unwrap_or_default().is_hide_set()
+    }
+
     pub(crate) fn description(self) -> String {
         let value = self.to_possible_value().unwrap_or_default();
         value
@@ -72,15 +88,38 @@ impl std::fmt::Display for Verb {
     }
 }
 
-/// All verbs, for `--help`.
+/// The verbs that are not hidden, for `--help`.
 pub(crate) fn verbs() -> String {
     let mut text = "verbs:".to_owned();
-    for verb in Verb::value_variants() {
+    for verb in Verb::value_variants()
+        .iter()
+        .filter(|verb| !verb.is_hidden())
+    {
         let call = format!("{verb} {}", verb.operands());
         text.push_str(&format!("\n  {call:<36} {}", verb.description()));
     }
     text.push_str(
-        "\nA target is a container of this node (see --node), or service/<name>, or node/<name>.",
+        "\nA target is a container of this node (see --node), or service/<name>, or node/<name>.\n\
+         `muster undrain <target>` ends its maintenance, and restores its weight.",
     );
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hidden_verbs_are_accepted_but_not_listed() {
+        let help = verbs();
+        for (word, is_listed) in [
+            ("drain", false),
+            ("undrain", false),
+            ("list", false),
+            ("maintenance", true),
+        ] {
+            assert_eq!(Verb::parse(word).unwrap().to_string(), word);
+            assert_eq!(help.contains(&format!("\n  {word} ")), is_listed, "{help}");
+        }
+    }
 }
