@@ -59,7 +59,7 @@ pub struct Args {
     /// Zone of this host; instances with this zone attribute come next [default: the zone of this host's instances]
     #[arg(long, value_name = "NAME", env = "MUSTER_DNS_ZONE")]
     pub zone: Option<String>,
-    /// Address to serve /healthz, /readyz, /metrics and /status at [default: none]
+    /// Address to serve /livez, /readyz, /metrics and /status at [default: none]
     #[arg(long, value_name = "ADDRESS", env = "MUSTER_DNS_STATUS_LISTEN")]
     pub status_listen: Option<String>,
     /// The registry to serve.

@@ -99,7 +99,7 @@ Examples:
   muster registrator                          register published ports
   muster registrator --internal               register the containers' addresses
   muster registrator --endpoints HOST:2379    in a store on another host
-  muster registrator explain web-1            why it is registered, or is not
+  muster explain web-1                        why it is registered, or is not
 
 `muster registrator --help` lists all flags.";
 

@@ -43,7 +43,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A registrator reports errors.
-          description: '{{ $value }} faults on {{ $labels.instance }}: `muster registrator explain` and /status list them.'
+          description: '{{ $value }} faults on {{ $labels.instance }}: `muster explain CONTAINER` and /status list them.'
       - alert: MusterRegistratorWritesFail
         expr: 'increase(muster_registrator_failures_total{job="muster-registrator"}[10m]) > 5'
         for: 5m

@@ -94,7 +94,7 @@ tests:
           - exp_labels: {instance: "a", job: "muster-registrator", severity: "warning"}
             exp_annotations:
               summary: A registrator reports errors.
-              description: '2 faults on a: `muster registrator explain` and /status list them.'
+              description: '2 faults on a: `muster explain CONTAINER` and /status list them.'
       - eval_time: 0m
         alertname: MusterRegistratorFaults
         exp_alerts: []

@@ -318,8 +318,7 @@ fn source(text: &str) -> Result<Source, String> {
         "container" => Ok(Source::Container),
         other => match other.strip_prefix("network:") {
             Some(name) if !name.is_empty() => Ok(Source::Network(name.to_owned())),
-            _ => literal(other)
-                .map_err(|_| invalid_value(text, "host, container, network:<name> or an address")),
+            _ => literal(other).map_err(|_| invalid_value(text, "host or container")),
         },
     }
 }

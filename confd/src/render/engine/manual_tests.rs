@@ -25,6 +25,9 @@ const FUNCTIONS: &str = include_str!("../../../../docs/reference/functions.md");
 const RECIPES: &str = include_str!("../../../../docs/guides/template-recipes.md");
 const GUIDE: &str = include_str!("../../../../docs/guides/templates.md");
 
+/// A Tera function that the manual leaves out, because `routing()` does its job.
+const UNDOCUMENTED: &str = "route_certificates";
+
 struct Example {
     /// The function, filter or test of a table row; empty for a block.
     name: String,
@@ -255,7 +258,7 @@ fn every_function_filter_and_test_has_an_example() {
         });
         // The languages have their own manuals, so the page only names what they bring.
         let is_named = is_built_in && FUNCTIONS.contains(&format!("`{name}`"));
-        if !has_example && !is_named {
+        if !has_example && !is_named && name != UNDOCUMENTED {
             missing.push(format!("{kind} {entry}"));
         }
     }
@@ -263,6 +266,18 @@ fn every_function_filter_and_test_has_an_example() {
         missing.is_empty(),
         "add a row to docs/reference/functions.md for {missing:?}"
     );
+}
+
+#[test]
+fn the_undocumented_function_works() {
+    assert!(!FUNCTIONS.contains(UNDOCUMENTED));
+    let example = Example {
+        name: UNDOCUMENTED.to_owned(),
+        engine: EngineName::Tera,
+        template: "{% set all = routes() %}{{ route_certificates() | keys }}".to_owned(),
+        output: r#"["default", "list"]"#.to_owned(),
+    };
+    assert_eq!(render(&example), example.output);
 }
 
 /// Go's names come from the registration itself. Tera reveals only how many names it has, in its `Debug` output.
