@@ -101,6 +101,35 @@ fn up_registers_renders_prints_its_status_and_stops_in_order() {
 }
 
 #[test]
+fn a_deep_key_fails_only_the_render_that_nests_it_also_after_a_restart() {
+    let fixture = Fixture::new();
+    let (confdir, client) = (&fixture.confdir, fixture.client());
+    confdir.add("nested", "/app", "{{ tree(prefix='/app') | length }}", "");
+    confdir.add("flat", "/app", "{{ ls(path='/app') | length }}", "");
+    let start = || {
+        let mut command = fixture.command();
+        let mut process = Process::spawn("muster up", command.arg("--without=registrator"));
+        process.wait_line("muster is up", wait::LONG);
+        process
+    };
+    let mut process = start();
+    assert_eq!(client.run(&["put", "/app/x", "1"]), "OK\n");
+    confdir.becomes("nested", "1");
+    let deep = format!("/app{}", "/a".repeat(60_000));
+    assert_eq!(client.run(&["put", &deep, "1"]), "OK\n");
+    process.wait_line("deeper than the limit of 200 levels", wait::LONG);
+    confdir.becomes("flat", "2");
+    stop(process);
+
+    let _process = start();
+    assert_eq!(client.run(&["put", "/app/y", "1"]), "OK\n");
+    confdir.becomes("flat", "3");
+    assert_eq!(confdir.rendered("nested").as_deref(), Some("1"));
+    assert_eq!(client.run(&["del", &deep]), "1\n");
+    confdir.becomes("nested", "2");
+}
+
+#[test]
 fn a_quick_restart_rewrites_no_registration() {
     let fixture = Fixture::new();
     let service = Service::new(fixture.client());

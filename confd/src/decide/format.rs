@@ -3,6 +3,7 @@
 
 mod haproxy;
 mod nginx;
+mod toml;
 
 use std::fmt;
 
@@ -72,19 +73,12 @@ impl Format {
                     serde::Deserialize::deserialize(document).map(|serde::de::IgnoredAny| ())
                 })
                 .map_err(|error| fault(&error)),
-            Self::Toml => toml::from_str::<toml::Table>(text)
-                .map(drop)
-                .map_err(|error| {
-                    let line = error
-                        .span()
-                        .map_or(1, |span| text[..span.start].matches('\n').count() + 1);
-                    fault(&format_args!("{} in line {line}", error.message()))
-                }),
             Self::Env => dotenv::entries(text, Dialect::Literal)
                 .try_for_each(|entry| entry.map(drop))
                 .map_err(|cause| fault(&cause)),
-            Self::Xml | Self::Nginx | Self::Haproxy => {
+            Self::Toml | Self::Xml | Self::Nginx | Self::Haproxy => {
                 let read = match self {
+                    Self::Toml => toml::check,
                     Self::Nginx => nginx::check,
                     Self::Haproxy => haproxy::check,
                     _ => xml,

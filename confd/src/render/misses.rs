@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use store_client::mirror::Snapshot;
+use syntax::depth::is_too_deep;
 use syntax::spelling::nearest;
 
 use crate::render::explain::covers;
@@ -118,6 +119,10 @@ fn starting<'a>(paths: &'a BTreeSet<&'a str>, start: &'a str) -> impl Iterator<I
 
 /// Corrects the path name by name. A name may also lack a part, as `web` does for `shop-web` or `web-80`.
 fn nearest_path(path: &str, paths: &BTreeSet<&str>) -> Option<String> {
+    // Each level costs a search with the whole path so far.
+    if is_too_deep(path) {
+        return None;
+    }
     let mut found = String::new();
     for name in path.split('/').skip(1) {
         let folder = format!("{found}/");

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::ops::Bound::{Included, Unbounded};
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -251,21 +252,25 @@ fn trimmed(path: &str) -> &str {
     path.trim_end_matches('/')
 }
 
-/// True if `path` or a directory above it is in the set.
+/// True if `path` or a directory above it is in the set. A lookup for each level would take quadratic time for a deep key.
 fn contains_ancestor(set: &BTreeSet<String>, path: &str) -> bool {
-    if set.is_empty() {
-        return false;
-    }
     let mut at = trimmed(path);
-    loop {
-        if set.contains(at) {
+    while let Some(before) = set.range::<str, _>((Unbounded, Included(at))).next_back() {
+        if before == at {
             return true;
         }
-        match at.rfind('/') {
+        // An ancestor in the set sorts no later than `before`, so it is a prefix of both.
+        let bytes = before.bytes().zip(at.bytes());
+        let shared = bytes.take_while(|(one, other)| one == other).count();
+        match at.as_bytes()[..=shared]
+            .iter()
+            .rposition(|byte| *byte == b'/')
+        {
             Some(slash) => at = &at[..slash],
             None => return false,
         }
     }
+    false
 }
 
 #[cfg(test)]
@@ -323,6 +328,22 @@ mod tests {
         // Another file of the set may see other records.
         reads.merge(reads.clone());
         assert_eq!(matches(&reads), [true; 2]);
+    }
+
+    #[test]
+    fn an_ancestor_is_found_among_any_neighbours() {
+        let paths = [
+            "", "/a", "/a-", "/a//b", "/a/a", "/a/b", "/a/b/c", "/ab", "/é", "/ê/a",
+        ];
+        for chosen in 0..1_u32 << paths.len() {
+            let members = (0..paths.len()).filter(|at| chosen & (1 << at) != 0);
+            let set: BTreeSet<String> = members.map(|at| paths[at].to_owned()).collect();
+            for path in paths {
+                let is_ancestor = |folder| format!("{path}/").starts_with(&format!("{folder}/"));
+                let expected = set.iter().any(is_ancestor);
+                assert_eq!(contains_ancestor(&set, path), expected, "{path} in {set:?}");
+            }
+        }
     }
 
     #[test]

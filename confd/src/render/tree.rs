@@ -13,6 +13,7 @@ use catalog::record::Record;
 use catalog::route::lock;
 use catalog::table::Table;
 use store_client::mirror::{KeyState, Snapshot};
+use syntax::depth::{TooDeep, is_too_deep};
 
 pub(crate) use self::optional::optional_path;
 pub use self::scope::{Scope, UNLISTED, UNREAD, unread_marker};
@@ -26,6 +27,9 @@ use crate::render::reach::Reach;
 use crate::render::reads::{HttpsRead, ReadSet};
 use crate::render::relayed::Way;
 pub use crate::routing::Registration;
+
+/// The hint for [`ReadError::TooDeep`].
+pub(crate) const TOO_DEEP_HINT: &str = "delete the key, or read a folder that does not contain it";
 
 /// A key and its value.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,6 +71,8 @@ pub enum ReadError {
     },
     #[error(transparent)]
     Pattern(#[from] GlobError),
+    #[error(transparent)]
+    TooDeep(#[from] TooDeep),
 }
 
 /// Reads keys from one snapshot for one render, and records the reads.
@@ -332,11 +338,12 @@ impl Reader {
         directories(self.below(&directory))
     }
 
-    /// Reads everything below a path as a nested map. Fails if a value is not UTF-8.
-    pub fn tree(&mut self, path: &str) -> Result<Node, ReadError> {
+    /// Reads everything below a path, in key order. Each value has its relative path, like `/a/b`. Fails if a value is
+    /// not UTF-8.
+    pub(crate) fn descendants(&mut self, path: &str) -> Result<Vec<(String, String)>, ReadError> {
         let directory = clean(path);
         self.reads.record_tree(&directory);
-        let mut root = BTreeMap::new();
+        let mut found = Vec::new();
         let mut instances = InstancesRead::default();
         let pairs = self.below(&directory);
         for (rest, entry) in pairs.filter(|(rest, entry)| !is_directory_marker(rest, entry)) {
@@ -344,9 +351,21 @@ impl Reader {
             if value.starts_with('{') {
                 instances.record_value(&[&directory, rest].concat(), &entry.value);
             }
-            insert_path(&mut root, rest, value);
+            found.push((rest.to_owned(), value));
         }
         self.reach.instances.merge(instances);
+        Ok(found)
+    }
+
+    /// Reads everything below a path as a nested map. Fails if a value is not UTF-8, or a key is too deep below the path.
+    pub fn tree(&mut self, path: &str) -> Result<Node, ReadError> {
+        let mut root = BTreeMap::new();
+        for (rest, value) in self.descendants(path)? {
+            if is_too_deep(&rest) {
+                return Err(TooDeep::new(&(clean(path) + &rest)).into());
+            }
+            insert_path(&mut root, &rest, value);
+        }
         Ok(Node::Directory(root))
     }
 

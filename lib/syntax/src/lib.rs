@@ -1,6 +1,7 @@
 //! Parsers for input that users type or save: durations, command lines, URLs, text files, `.env` and YAML.
 //! They know the syntax, never the meaning.
 
+pub mod depth;
 pub mod dotenv;
 pub mod duration;
 pub mod flags;

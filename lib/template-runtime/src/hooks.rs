@@ -4,10 +4,11 @@
 use std::io::{self, Write};
 
 use gotemplate::Size;
+use syntax::depth::DEPTH_MAX;
 use tera::{Context, Kwargs, State, Tera, TeraResult, Value};
 
 use crate::instrument::{Insertions, instrument};
-use crate::limits::{self, Account, DEPTH_MAX, Exceeded, charge};
+use crate::limits::{self, Account, Exceeded, charge};
 
 /// Tera's parser takes over 10 KiB of stack for each `elif` in a debug build. A source with more than 32 is compiled on a
 /// thread of its own, whose stack holds all that [`crate::check_nesting`] allows.

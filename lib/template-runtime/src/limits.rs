@@ -7,11 +7,9 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use gotemplate::{ELEMENT_BYTES, FORMATTED_BYTES_MAX, Meter, Size, Usage};
+use syntax::depth::DEPTH_MAX;
 
 use crate::hooks::Sites;
-
-/// Levels of nested lists and maps. Printing and dropping a value take stack for each; JSON parsers stop at 128.
-pub const DEPTH_MAX: usize = 200;
 
 /// All values together may be this many times larger than one, because shared parts count once per variable.
 const HELD_FACTOR: usize = 4;

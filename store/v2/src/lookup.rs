@@ -1,4 +1,4 @@
-//! Looks up a path and all its ancestors in one read-only transaction.
+//! Looks up a path and its ancestors in one read-only transaction.
 //! Listings and writes start from the result.
 
 use bytes::Bytes;

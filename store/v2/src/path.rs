@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use store_machine::request::{KeyRange, RangeEnd};
+use syntax::depth::DEPTH_MAX;
 
 /// An absolute, clean path: `/`, or names that are not empty, `.` or `..`, each after a slash.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,11 +73,13 @@ impl Path {
         }
     }
 
-    /// Returns the ancestors, outermost first, excluding `/`.
+    /// Returns the ancestors, outermost first, excluding `/`. Each is a copy, and a write may store a marker for each, so
+    /// only the first [`DEPTH_MAX`] count. Deeper ancestors exist only through the keys below them.
     pub(crate) fn ancestors(&self) -> impl Iterator<Item = Self> {
         let slashes = self.0.char_indices().skip(1);
         let ends = slashes.filter(|(_, character)| *character == '/');
-        ends.map(|(at, _)| Self(self.0[..at].to_owned()))
+        ends.take(DEPTH_MAX)
+            .map(|(at, _)| Self(self.0[..at].to_owned()))
     }
 
     /// Returns the path for `key` and whether the key is a directory marker; `None` if it is not a valid path.

@@ -7,8 +7,10 @@ use bytes::Bytes;
 use store_machine::reply::{KeyValue, RangeReply};
 use store_machine::request::{KeyRange, RangeRequest};
 use store_machine::revision::{LeaseId, Revision};
+use syntax::depth::{DEPTH_MAX, TooDeep};
 
 use crate::action::Action;
+use crate::error::{Code, Error};
 use crate::lookup::Lookup;
 use crate::node::{Clock, KeysResponse, LeaseTtls, Node};
 use crate::path::Path;
@@ -22,6 +24,7 @@ struct ListingNode {
     file: Option<KeyValue>,
     /// The first pair at or below the marker.
     first: Option<KeyValue>,
+    /// The children, except hidden ones. Invariant: at most [`DEPTH_MAX`] levels, because every pass recurses.
     below: BTreeMap<String, Self>,
 }
 
@@ -60,13 +63,14 @@ impl Listing {
         })
     }
 
-    /// Adds a page to the tree.
-    pub fn add_page(&mut self, page: RangeReply) {
+    /// Adds a page to the tree. Fails if it would show a key more than [`DEPTH_MAX`] levels below the directory.
+    pub fn add_page(&mut self, page: RangeReply) -> Result<(), Error> {
         self.next = None;
         let base = self.lookup.path.marker();
         let last = page.kvs.last().map(|pair| pair.key.clone());
         for pair in page.kvs {
-            self.insert(&pair);
+            self.insert(&pair)
+                .map_err(|cause| self.lookup.refuse(Code::InvalidField, cause.to_string()))?;
         }
         if let Some(last) = last.filter(|_| page.more) {
             let rest = &last[base.len()..];
@@ -83,20 +87,24 @@ impl Listing {
                 _ => [&last[..], b"\0"].concat().into(),
             });
         }
+        Ok(())
     }
 
-    fn insert(&mut self, pair: &KeyValue) {
+    fn insert(&mut self, pair: &KeyValue) -> Result<(), TooDeep> {
         let Some((path, marker)) = Path::from_key(&pair.key) else {
-            return;
+            return Ok(());
         };
         let base = self.lookup.path.marker().len();
         let Some(rest) = path.as_str().get(base..) else {
             // This is the listed directory's own marker.
-            return;
+            return Ok(());
         };
         let mut entry = &mut self.root;
-        let mut names = rest.split('/').peekable();
-        while let Some(name) = names.next() {
+        let mut names = rest.split('/').enumerate().peekable();
+        while let Some((depth, name)) = names.next_if(|(_, name)| !name.starts_with('_')) {
+            if depth == DEPTH_MAX {
+                return Err(TooDeep::new(path.as_str()));
+            }
             entry = entry.below.entry(name.to_owned()).or_default();
             if names.peek().is_some() || marker {
                 entry.first.get_or_insert_with(|| pair.clone());
@@ -104,9 +112,10 @@ impl Listing {
                 entry.file = Some(pair.clone());
             }
             if !self.recursive {
-                return;
+                break;
             }
         }
+        Ok(())
     }
 
     /// Returns the distinct v3 leases whose TTL must be queried for the response.
@@ -155,10 +164,9 @@ impl ListingNode {
         self.below.values().for_each(|entry| entry.leases(leases));
     }
 
-    /// Returns the children, except hidden ones.
     fn nodes(&self, path: &Path, clock: &Clock<'_>, inherited: &[LeaseId]) -> Vec<Node> {
-        let visible = self.below.iter().filter(|(name, _)| !name.starts_with('_'));
-        visible
+        self.below
+            .iter()
             .filter_map(|(name, entry)| entry.node(&path.child(name), clock, inherited))
             .collect()
     }
@@ -176,5 +184,57 @@ impl ListingNode {
         }
         node.nodes = self.nodes(path, clock, &inherited);
         Some(node)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lookup::PathKeys;
+
+    /// Lists `/` while the store has only this key.
+    fn list(key: &str, recursive: bool) -> Result<String, Error> {
+        let lookup = Lookup {
+            path: Path::parse("/"),
+            ancestors: Vec::new(),
+            stored: PathKeys::default(),
+            revision: 1,
+        };
+        let mut listing = Listing::new(lookup, recursive);
+        let pair = KeyValue {
+            key: key.to_owned().into(),
+            ..KeyValue::default()
+        };
+        listing.add_page(RangeReply {
+            kvs: vec![pair],
+            more: false,
+            count: 1,
+        })?;
+        assert_eq!(listing.foreign_leases(), []);
+        Ok(listing.finish(&LeaseTtls::new(), 0).json())
+    }
+
+    #[test]
+    fn a_key_or_marker_at_the_depth_limit_is_listed() {
+        let path = "/a".repeat(DEPTH_MAX);
+        for key in [path.clone(), format!("{path}/")] {
+            assert!(list(&key, true).unwrap().contains(&format!("\"{path}\"")));
+        }
+    }
+
+    #[test]
+    fn a_deeper_key_fails_only_a_listing_that_would_show_it() {
+        for levels in [DEPTH_MAX + 1, 700_000] {
+            let key = "/a".repeat(levels);
+            let error = list(&key, true).unwrap_err();
+            assert_eq!(error.cause, TooDeep::new(&key).to_string());
+            let only_top = r#""nodes":[{"key":"/a","dir":true}]"#;
+            assert!(list(&key, false).unwrap().contains(only_top));
+            assert!(
+                list(&format!("/a/_hidden{key}"), true)
+                    .unwrap()
+                    .contains(only_top)
+            );
+        }
     }
 }

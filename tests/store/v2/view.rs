@@ -231,3 +231,34 @@ fn watchers_see_the_node_that_a_marker_replaced() {
         assert!(event.contains(wanted), "{writes}: {event}");
     }
 }
+
+#[test]
+fn a_deep_key_fails_only_a_recursive_listing_and_can_be_deleted() {
+    let store = start_muster();
+    let client = store.client();
+    let deep = format!("/app{}/end", "/a".repeat(3000));
+    let list_all = || ask(&store, "GET /?recursive=true");
+    put(&client, &deep, "1");
+    let refused = list_all();
+    assert_eq!(refused.status, 400);
+    for part in [
+        "the key /app/a/a/",
+        "/a/end is nested",
+        "limit of 200 levels",
+    ] {
+        assert!(refused.body.contains(part), "{}", refused.body);
+    }
+    assert_eq!(ask(&store, "GET /app").status, 200);
+    assert!(
+        ask(&store, &format!("GET {deep}"))
+            .body
+            .contains(r#""value":"1""#)
+    );
+    // The directories that a delete leaves behind can be listed.
+    assert_eq!(ask(&store, &format!("DELETE {deep}")).status, 200);
+    assert_eq!(list_all().status, 200);
+    assert_eq!(ask(&store, &format!("PUT {deep} value=2")).status, 201);
+    assert_eq!(list_all().status, 400);
+    assert_eq!(ask(&store, "DELETE /app?recursive=true").status, 200);
+    assert_eq!(client.keys("/"), Ok(Vec::new()));
+}

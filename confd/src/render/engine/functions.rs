@@ -15,7 +15,7 @@ use tera::{Error, Kwargs, Map, State, Tera, TeraResult, Value};
 use self::routing::{route_allow, route_certificates, routes, routing};
 use super::host::{SrvRecord, sorted_services, srv_name};
 use super::tera::with_frame;
-use crate::render::tree::{Node, Pair, ReadError, Reader, Registration};
+use crate::render::tree::{Node, Pair, ReadError, Reader, Registration, TOO_DEEP_HINT};
 
 /// Separates message and hint inside a Tera error, which carries only one string.
 pub(super) const HINT_MARK: &str = "\u{1f}";
@@ -122,6 +122,7 @@ fn read_error(error: &ReadError) -> Error {
         ReadError::Binary { .. } => {
             error_with_hint(error, "Tera templates can only read UTF-8 values")
         }
+        ReadError::TooDeep(_) => error_with_hint(error, TOO_DEEP_HINT),
         ReadError::Pattern(_) => error_with_hint(
             error,
             "patterns support * ? [a-z] [^a-z], and \\ to escape them",

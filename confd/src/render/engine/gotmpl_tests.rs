@@ -745,3 +745,85 @@ fn reads_are_recorded_as_in_tera() {
     assert!(rendered.reads.matches("/never", ChangeKind::Created));
     assert!(!rendered.reads.matches("/json", ChangeKind::Modified));
 }
+
+/// Renders while the only key is `levels` below `/app`.
+fn render_deep(
+    engine: EngineName,
+    text: &str,
+    levels: usize,
+    value: &str,
+) -> Result<String, String> {
+    let key = format!("/app{}", "/a".repeat(levels));
+    let template = compile(engine, &[("t.tmpl", text)]).unwrap();
+    let rendered = template.render(reader(&[(&key, value)]), &Globals::default());
+    assert!(rendered.reads.matches(&key, ChangeKind::Deleted));
+    let output = rendered.result.map_err(|error| shown(&error))?;
+    Ok(String::from_utf8_lossy(&output).into_owned())
+}
+
+#[test]
+fn keys_are_nested_up_to_the_limit_and_a_deeper_key_is_named() {
+    for (engine, text) in [
+        (
+            EngineName::Tera,
+            "{% set app = tree(prefix='/app') %}{{ app }}{{ app == tree(prefix='/app') }}{{ app | json_encode }}",
+        ),
+        (
+            EngineName::ConsulTemplate,
+            r#"{{$app := tree "app" | explode}}{{$app}}{{printf "%#v" $app}}{{toJSON $app}}"#,
+        ),
+    ] {
+        let json = format!("{}\"v\"{}", "{\"a\":".repeat(200), "}".repeat(200));
+        assert!(
+            render_deep(engine, text, 200, "v")
+                .unwrap()
+                .ends_with(&json)
+        );
+        for levels in [201, 700_000] {
+            let error = render_deep(engine, text, levels, "v").unwrap_err();
+            assert!(error.len() < 500, "{} bytes", error.len());
+            for part in [
+                "the key /app/a/a/",
+                "the limit of 200 levels",
+                "delete the key",
+            ] {
+                assert!(error.contains(part), "{error}");
+            }
+        }
+    }
+}
+
+#[test]
+fn reads_that_do_not_nest_accept_a_key_of_any_depth() {
+    for (engine, text, expected) in [
+        (EngineName::Tera, "{{ lsdir(path='/app') | first }}", "a"),
+        (
+            EngineName::GoTemplates,
+            r#"{{ls "/app"}}{{gets "/app/*"}}"#,
+            "[a][]",
+        ),
+        (
+            EngineName::ConsulTemplate,
+            r#"{{range tree "app"}}{{len .Key}}={{.Value}}{{end}} {{len (byKey (tree "app"))}}"#,
+            "1399999=v 1",
+        ),
+    ] {
+        assert_eq!(render_deep(engine, text, 700_000, "v").unwrap(), expected);
+    }
+}
+
+#[test]
+fn the_depths_of_a_key_and_its_json_value_share_the_limit() {
+    let value = format!("{}{}", "[".repeat(127), "]".repeat(127));
+    let render = |levels| {
+        let key = format!("/app{}", "/a".repeat(levels));
+        let text = format!(
+            "{{% set v = json(key='{key}') %}}{{% for _ in range(end={levels}) %}}\
+             {{% set_global v = [v] %}}{{% endfor %}}{{{{ v | json_encode }}}}"
+        );
+        render_deep(EngineName::Tera, &text, levels, &value)
+    };
+    assert!(render(73).unwrap().contains(&value));
+    let error = render(200).unwrap_err();
+    assert!(error.contains("limit of 200 nested levels"), "{error}");
+}

@@ -16,7 +16,7 @@ use super::arguments::{
     Arguments, Function, error_with_hint, function, no_frame_error, string, strings, variadic,
 };
 use super::json;
-use crate::render::tree::{Pair, ReadError, Reader};
+use crate::render::tree::{Pair, ReadError, Reader, TOO_DEEP_HINT};
 
 type Result<T = Value> = std::result::Result<T, Failure>;
 
@@ -249,13 +249,14 @@ pub(super) fn read<T>(
 }
 
 /// Uses the original's wording, which users know and can search for.
-fn read_error(error: &ReadError) -> Failure {
+pub(super) fn read_error(error: &ReadError) -> Failure {
     match error {
         ReadError::NotFound { key } => error_with_hint(
             format!("key does not exist: {key}"),
             "use getv \"/key\" \"default\" if the key is optional",
         ),
         ReadError::Binary { .. } => Failure::new(error.to_string()),
+        ReadError::TooDeep(_) => error_with_hint(error.to_string(), TOO_DEEP_HINT),
         ReadError::Pattern(_) => error_with_hint(
             format!("syntax error in pattern: {error}"),
             "patterns support * ? [a-z] [^a-z], and \\ to escape them",

@@ -4,12 +4,11 @@
 use std::collections::BTreeMap;
 
 use gotemplate::{Layout, Map, Text, Type, Value};
-use template_runtime::limits::DEPTH_MAX;
+use syntax::depth::{TooDeep, is_too_deep};
 
 use super::super::arguments::{Arguments, Function, error_with_hint, function, string};
-use super::super::functions::read;
+use super::super::functions::{read, read_error};
 use super::{ANY, Result, STRING, STRINGS, field, pointer, reject_selectors};
-use crate::render::tree::Node;
 
 const PAIR: Layout = Layout {
     name: "dependency.KeyPair",
@@ -30,16 +29,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("safeLs", STRING, |args| safe_list(args, children)),
     function("safeTree", STRING, |args| safe_list(args, descendants)),
     function("byKey", ANY, by_key),
-    function("explode", ANY, |args| {
-        let mut pairs = Pairs::new();
-        for item in args.list(0)?.items() {
-            pairs.insert(
-                field(item, "Key")?.display(0),
-                field(item, "Value")?.value(0).clone(),
-            );
-        }
-        nest(pairs, 0)
-    }),
+    function("explode", ANY, explode),
 ];
 
 /// Values by their keys relative to a folder.
@@ -122,23 +112,9 @@ fn children(folder: &str) -> Result<Pairs> {
 }
 
 fn descendants(folder: &str) -> Result<Pairs> {
-    let mut pairs = Pairs::new();
-    let mut pending = vec![(String::new(), read(|reader| reader.tree(folder))?)];
-    while let Some((path, node)) = pending.pop() {
-        match node {
-            Node::Leaf(value) => {
-                pairs.insert(path.trim_matches('/').to_owned(), value.into());
-            }
-            Node::Directory(nodes) => {
-                pending.extend(
-                    nodes
-                        .into_iter()
-                        .map(|(name, node)| (format!("{path}/{name}"), node)),
-                );
-            }
-        }
-    }
-    Ok(pairs)
+    let pairs = read(|reader| reader.descendants(folder))?.into_iter();
+    let pairs = pairs.map(|(path, value)| (path.trim_matches('/').to_owned(), value.into()));
+    Ok(pairs.collect())
 }
 
 /// Groups pairs by their first folder, and drops those without one.
@@ -166,10 +142,21 @@ fn by_key(args: &Arguments<'_>) -> Result {
     )))
 }
 
-fn nest(pairs: Pairs, depth: usize) -> Result {
-    if depth > DEPTH_MAX {
-        return Err(format!("a key has more than {DEPTH_MAX} levels").into());
+fn explode(args: &Arguments<'_>) -> Result {
+    let mut pairs = Pairs::new();
+    for item in args.list(0)?.items() {
+        let key = field(item, "Key")?.display(0);
+        if is_too_deep(&format!("/{key}")) {
+            let path = field(item, "Path").map_or(key, |path| format!("/{}", path.display(0)));
+            return Err(read_error(&TooDeep::new(&path).into()));
+        }
+        pairs.insert(key, field(item, "Value")?.value(0).clone());
     }
+    nest(pairs)
+}
+
+/// Recurses for each level of a key, so the caller must limit the depth.
+fn nest(pairs: Pairs) -> Result {
     let mut map: BTreeMap<Text, Value> = BTreeMap::new();
     let mut folders: BTreeMap<String, Pairs> = BTreeMap::new();
     for (key, value) in pairs {
@@ -182,10 +169,7 @@ fn nest(pairs: Pairs, depth: usize) -> Result {
         };
     }
     for (name, pairs) in folders {
-        if map
-            .insert(name.as_bytes().into(), nest(pairs, depth + 1)?)
-            .is_some()
-        {
+        if map.insert(name.as_bytes().into(), nest(pairs)?).is_some() {
             return Err(format!("{name:?} is both a key and a folder").into());
         }
     }

@@ -253,7 +253,7 @@ async fn get(api: &Api, caller: &V2Caller, params: &Params) -> Result<Listed, Er
             match handle.range(page, Consistency::Serializable).await {
                 Ok(page) => {
                     memory.add(&page.body).await?;
-                    listing.add_page(page.body);
+                    listing.add_page(page.body)?;
                 }
                 // The revision was compacted during the read. Restart at the latest one.
                 Err(Failure::Refused(Refusal::Compacted)) => {
