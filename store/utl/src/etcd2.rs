@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use agent::Failure;
 
 use self::message::{ConfChange, ConfChangeKind, EntryKind, Proposal};
+use self::tree::Unreadable;
 pub(crate) use self::tree::{Content, Node, Tree};
 
 pub(crate) struct V2Data {
@@ -35,11 +36,13 @@ pub(crate) fn read(dir: &Path, wal: Option<&Path>) -> Result<V2Data, Failure> {
     let (start, skipped) = snapshot::newest(&base.join("snap"))?;
     let log = log::read(&wal, (start.index, start.term))?;
     let mut tree = match &start.tree {
-        Some((bytes, file)) => Tree::from_json(bytes).map_err(|expected| {
-            damaged(
+        Some((bytes, file)) => Tree::from_json(bytes).map_err(|cause| match cause {
+            Unreadable::Expected(expected) => damaged(
                 file,
                 format_args!("expected {expected} in the tree of keys"),
-            )
+            ),
+            Unreadable::TooDeep(cause) => Failure::new(format!("read {}: {cause}", file.display()))
+                .hint("delete the key in etcd (without the leading /1), and let etcd write a new snapshot"),
         })?,
         None => Tree::new(),
     };

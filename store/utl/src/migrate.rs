@@ -85,7 +85,9 @@ impl Migrate {
         let found = etcd2::read(&from, self.wal_dir.as_deref())?;
         let mut converted = Converted::default();
         if let Some(root) = found.tree.get(KEYS) {
-            converted.convert(root, &mut Vec::new(), self.no_ttl);
+            root.walk(Vec::new(), |node, path| {
+                converted.convert(node, path, self.no_ttl)
+            });
         }
         let named = |path| found.tree.get(path).map_or(0, |dir| dir.children().count());
         let (users, roles) = (named(USERS), named(ROLES));
@@ -145,30 +147,24 @@ impl Migrate {
 }
 
 impl Converted {
-    fn convert(&mut self, node: &Node, path: &mut Vec<u8>, no_ttl: bool) {
+    /// Converts one node without its children. Returns false if those must be skipped.
+    fn convert(&mut self, node: &Node, path: &[Vec<u8>], no_ttl: bool) -> bool {
         if node.expiry.is_some() {
             self.expiring += 1;
             if no_ttl {
-                return;
+                return false;
             }
         }
+        let key = |end: &[u8]| [b"/".as_slice(), &path.join(&b'/'), end].concat();
         match &node.content {
-            Content::File(value) => self.add(node, path.clone(), value.clone()),
-            Content::Dir(children) => {
-                if children.is_empty() && !path.is_empty() {
-                    self.dirs += 1;
-                    let key = [path, b"/".as_slice()].concat();
-                    self.add(node, key, Bytes::new());
-                }
-                for (name, child) in children {
-                    let length = path.len();
-                    path.push(b'/');
-                    path.extend_from_slice(name);
-                    self.convert(child, path, no_ttl);
-                    path.truncate(length);
-                }
+            Content::File(value) => self.add(node, key(b""), value.clone()),
+            Content::Dir(children) if children.is_empty() && !path.is_empty() => {
+                self.dirs += 1;
+                self.add(node, key(b"/"), Bytes::new());
             }
+            Content::Dir(_) => {}
         }
+        true
     }
 
     fn add(&mut self, node: &Node, key: Vec<u8>, value: Bytes) {

@@ -11,6 +11,7 @@ use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use hyper::{Method, Request, Response};
 use serde_json::Value;
+use syntax::depth::TooDeep;
 use syntax::percent;
 
 use super::Flags;
@@ -190,8 +191,14 @@ async fn parse_response(response: Response<Incoming>) -> Result<KeysResponse, Fa
     let index = index.and_then(|index| index.to_str().ok()?.parse().ok());
     let succeeded = response.status().is_success();
     let text = text(response).await?;
-    let value: Value = serde_json::from_str(&text)
-        .map_err(|_| Failure::bad_feature(format!(" the response is not valid JSON: {text:?}")))?;
+    let value: Value = serde_json::from_str(&text).map_err(|error| {
+        // The listed directory is the response's field `node`.
+        let too_deep = TooDeep::in_v2_json(&text, &error.to_string(), error.column(), "key", 2);
+        Failure::bad_feature(match too_deep {
+            Some(cause) => format!(" {cause}; list a subdirectory, or use the v3 API"),
+            None => format!(" the response is not valid JSON: {text:?}"),
+        })
+    })?;
     if succeeded {
         let index = index.unwrap_or_default();
         return Ok(KeysResponse { value, index });

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::message::{RaftEntry, Record, Request, Snapshot, SnapshotFile, SnapshotMetadata};
-use super::{Content, V2Data, read};
+use super::{Content, Tree, Unreadable, V2Data, read};
 
 const ENTRY: i64 = 2;
 
@@ -176,4 +176,53 @@ fn a_record_that_ends_in_a_zero_is_not_torn_if_its_sector_goes_on() {
     assert!(!super::log::never_written(&file, 480, 33));
     file[512..].fill(0);
     assert!(super::log::never_written(&file, 480, 33));
+}
+
+#[test]
+fn keys_of_any_depth_in_the_log_are_replayed() {
+    let deep = |top: &str| format!("/1/{top}{}", "/a".repeat(100_000));
+    let delete = Request {
+        method: Bytes::from_static(b"DELETE"),
+        recursive: true,
+        ..put("/1/gone", "")
+    };
+    let requests = [put(&deep("kept"), "1"), put(&deep("gone"), "2"), delete];
+    let folder = tempfile::tempdir().unwrap();
+    written(folder.path(), &log(1, &requests), None);
+    let found = read(folder.path(), None).unwrap();
+    assert_eq!(value(&found, &deep("kept")).as_deref(), Some("1"));
+    let mut depths = Vec::new();
+    found.tree.get("/1").unwrap().walk(Vec::new(), |_, path| {
+        depths.push(path.len());
+        true
+    });
+    assert!(depths.into_iter().eq(0..=100_001));
+}
+
+#[test]
+fn a_snapshot_that_is_too_deep_is_refused_with_the_key_and_the_limit() {
+    let parse = |levels: usize| {
+        let paths = (0..=levels).map(|level| format!("/1{}", "/a".repeat(level)));
+        let node = |path: &str, children: &str| {
+            format!(
+                r#"{{"Path":"{path}","CreatedIndex":1,"ModifiedIndex":1,"ExpireTime":"0001-01-01T00:00:00Z","Value":"","Children":{{{children}}}}}"#
+            )
+        };
+        let children = paths.rev().fold(String::new(), |children, path| {
+            format!(
+                r#""{}":{}"#,
+                &path[path.len() - 1..],
+                node(&path, &children)
+            )
+        });
+        let json = format!(r#"{{"Root":{},"CurrentIndex":1}}"#, node("/", &children));
+        Tree::from_json(json.as_bytes())
+    };
+    assert!(parse(61).is_ok());
+    let Err(Unreadable::TooDeep(cause)) = parse(62) else {
+        panic!("62 levels are too deep");
+    };
+    let message = cause.to_string();
+    assert!(message.starts_with("the key /1/a/a/"), "{message}");
+    assert!(message.ends_with("limit of 61 levels"), "{message}");
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use serde_json::Value;
+use syntax::depth::TooDeep;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
@@ -13,8 +14,7 @@ use super::message::{Method, Request};
 /// 2000-01-01 in nanoseconds since 1970. An earlier expiry time means "never".
 const EXPIRY_NANOS_MIN: i128 = 946_684_800_000_000_000;
 
-/// A file or a directory.
-#[derive(Debug, PartialEq, Eq)]
+/// A file or a directory. The log can nest nodes to any depth, so no pass over them may recurse, nor may a derived trait.
 pub(crate) struct Node {
     pub(crate) created: u64,
     pub(crate) modified: u64,
@@ -23,13 +23,11 @@ pub(crate) struct Node {
     pub(crate) content: Content,
 }
 
-#[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Content {
     File(Bytes),
     Dir(BTreeMap<Vec<u8>, Node>),
 }
 
-#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Tree {
     root: Node,
     /// Index of the last change.
@@ -38,10 +36,30 @@ pub(crate) struct Tree {
     expiring: BTreeSet<(i128, Names)>,
 }
 
+/// Why a snapshot cannot be read.
+pub(super) enum Unreadable {
+    /// This element is missing or invalid.
+    Expected(&'static str),
+    TooDeep(TooDeep),
+}
+
 /// The segments of a path.
-type Names = Vec<Vec<u8>>;
+pub(crate) type Names = Vec<Vec<u8>>;
 
 struct Refused;
+
+impl Drop for Content {
+    fn drop(&mut self) {
+        let take_children = |content: &mut Self| match content {
+            Self::Dir(children) => std::mem::take(children),
+            Self::File(_) => BTreeMap::new(),
+        };
+        let mut pending: Vec<Node> = take_children(self).into_values().collect();
+        while let Some(mut node) = pending.pop() {
+            pending.extend(take_children(&mut node.content).into_values());
+        }
+    }
+}
 
 impl Node {
     fn dir(index: u64, expiry: Option<i128>) -> Self {
@@ -64,6 +82,27 @@ impl Node {
             Content::File(_) => None,
         };
         children.into_iter().flatten()
+    }
+
+    /// Visits this node and those below it, each with its path, which starts with `path`. The children of a node are
+    /// skipped if `visit` returns false.
+    pub(crate) fn walk(&self, mut path: Names, mut visit: impl FnMut(&Self, &Names) -> bool) {
+        if !visit(self, &path) {
+            return;
+        }
+        let mut open = vec![self.children()];
+        while let Some(children) = open.last_mut() {
+            if let Some((name, child)) = children.next() {
+                path.push(name.clone());
+                if visit(child, &path) {
+                    open.push(child.children());
+                    continue;
+                }
+            } else {
+                open.pop();
+            }
+            path.pop();
+        }
     }
 
     fn child(&mut self, name: &[u8]) -> Option<&mut Self> {
@@ -92,9 +131,19 @@ impl Tree {
         }
     }
 
-    /// Parses etcd's JSON snapshot. The error names the element that was expected.
-    pub(super) fn from_json(bytes: &[u8]) -> Result<Self, &'static str> {
-        let saved: Value = serde_json::from_slice(bytes).map_err(|_| "JSON")?;
+    /// Parses etcd's JSON snapshot.
+    pub(super) fn from_json(bytes: &[u8]) -> Result<Self, Unreadable> {
+        let saved: Value = serde_json::from_slice(bytes).map_err(|error| {
+            let json = String::from_utf8_lossy(bytes);
+            // The user keys are in `Root.Children.1`.
+            TooDeep::in_v2_json(&json, &error.to_string(), error.column(), "Path", 4)
+                .map_or(Unreadable::Expected("JSON"), Unreadable::TooDeep)
+        })?;
+        Self::from_value(&saved).map_err(Unreadable::Expected)
+    }
+
+    /// The error names the element that was expected.
+    fn from_value(saved: &Value) -> Result<Self, &'static str> {
         let index = saved["CurrentIndex"].as_u64().ok_or("its index")?;
         let mut tree = Self {
             root: Node::dir(0, None),
@@ -109,6 +158,7 @@ impl Tree {
         }
     }
 
+    /// The JSON parser limits the depth of this recursion.
     fn node(&mut self, saved: &Value, names: &mut Names) -> Result<Node, &'static str> {
         let number = |name: &str| saved[name].as_u64().ok_or("the indexes of a node");
         let expiry = saved["ExpireTime"]
@@ -330,18 +380,12 @@ impl Tree {
             return;
         };
         if let Some(node) = children.remove(name) {
-            self.remove_expiries(&node, &mut path.to_vec());
-        }
-    }
-
-    fn remove_expiries(&mut self, node: &Node, path: &mut Names) {
-        if let Some(expiry) = node.expiry {
-            self.expiring.remove(&(expiry, path.clone()));
-        }
-        for (name, child) in node.children() {
-            path.push(name.clone());
-            self.remove_expiries(child, path);
-            path.pop();
+            node.walk(path.to_vec(), |node, path| {
+                if let Some(expiry) = node.expiry {
+                    self.expiring.remove(&(expiry, path.clone()));
+                }
+                true
+            });
         }
     }
 
