@@ -451,6 +451,22 @@ fn the_page_shows_that_a_member_has_no_leader() {
 }
 
 #[test]
+fn the_keys_view_lists_and_opens_a_very_deep_key() {
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
+    let folder = format!("/app{}/", "/a".repeat(60_000));
+    run_commands(&store, &[&["put", &format!("{folder}end"), "deep value"]]);
+    let browser = Browser::start();
+    browser.open(&format!("{}/ui/#/keys//app/", store.endpoint()));
+    browser.wait("main .entries", "a/");
+    browser.run(&format!("location.hash = '#/keys/{folder}'"));
+    browser.wait("main .entries", "end");
+    browser.click("main .entries a");
+    browser.wait("main .detail pre", "deep value");
+    let crumbs = browser.run("return document.querySelectorAll('.crumbs a').length");
+    assert_eq!(crumbs, 21);
+}
+
+#[test]
 fn the_page_reloads_its_data_from_a_recreated_store() {
     let mut store = Store::start(StoreKind::Muster(MUSTER.into()));
     let old: &[&str] = &["put", "/services/db/n2:db:5432", "10.0.0.7:5432"];

@@ -13,6 +13,8 @@ import { number, plural } from "./format.js";
 const ENTRIES = 100;
 // 500 ms between a change and the next read: two refreshes per second are enough under constant churn.
 const REFRESH_MS = 500;
+// Breadcrumbs link the 20 innermost folders. Each link holds its whole path, and a key can have 700,000 levels.
+const CRUMBS_MAX = 20;
 
 export class Keys {
   static hint = "Go to keys that begin with…";
@@ -159,8 +161,10 @@ const above = (bytes) => bytes.slice(0, bytes.lastIndexOf("/", bytes.length - 2)
 
 const crumbs = (folder) => {
   const links = [h("a", { href: "#/keys/" }, "all keys")];
-  let at = 0;
-  for (const part of folder.match(/[^/]*\//g) ?? []) {
+  const parts = folder.match(/[^/]*\//g) ?? [];
+  let at = parts.slice(0, -CRUMBS_MAX).join("").length;
+  if (at > 0) links.push(h("span", "…/"));
+  for (const part of parts.slice(-CRUMBS_MAX)) {
     at += part.length;
     links.push(h("a", { href: `#/keys/${toPath(folder.slice(0, at))}` }, shown(part)));
   }
