@@ -35,8 +35,8 @@ readonly RESOLVED_DIR="$CACHE/resolved"
 # Client libraries in other languages, for tests. `tests/store/clients` pins them and their dependencies.
 readonly CLIENTS="$CACHE/clients"
 readonly CLIENT_PINS="tests/store/clients"
-# The linter for the web page.
-readonly LINT="$CACHE/lint" LINT_PINS="cli/commands/lint"
+# The linters and type checkers of dev/scripts/lint.sh.
+readonly LINT="$CACHE/lint" PYTHON_LINT="$CACHE/lint-python" LINT_PINS="dev/lint"
 
 consul_installed() { [ -x "$CONSUL_DIR/consul" ]; }
 compose_installed() { [ -x "${MUSTER_TEST_COMPOSE:-$COMPOSE}" ]; }
@@ -48,9 +48,12 @@ resolved_installed() { [ -x "$RESOLVED_DIR/lib/systemd/systemd-resolved" ]; }
 etcd_installed() { [ -x "$ETCD_DIR/etcd" ] && [ -x "$ETCD_DIR/etcdctl" ] && [ -x "$ETCD_DIR/etcdutl" ]; }
 
 client_pins() { cat "$CLIENT_PINS"/*.txt "$CLIENT_PINS/package-lock.json" | sha256sum; }
-oxlint_installed() {
+js_linters_installed() {
     cmp -s "$LINT/package-lock.json" "$LINT_PINS/package-lock.json" && compgen -G "$LINT/node_modules/@oxlint/binding-*" >/dev/null
 }
+# mypy is compiled for one version of Python.
+python_linter_pins() { python3 -c 'import sys; print(sys.version_info[:2])' 2>/dev/null; cat "$LINT_PINS/python.txt"; }
+python_linters_installed() { [ "$(cat "$PYTHON_LINT/pins" 2>/dev/null)" = "$(python_linter_pins)" ]; }
 clients_installed() { [ "$(cat "$CLIENTS/pins" 2>/dev/null)" = "$(client_pins)" ]; }
 mdbook_installed() { cmp -s "$CLIENTS/mdbook/pins" "$CLIENT_PINS/mdbook.txt"; }
 nextest_installed() { [ -x "$CACHE/cargo-nextest-$NEXTEST_VERSION/bin/cargo-nextest" ] && [ -x "$CACHE/bin/cargo-nextest" ]; }
@@ -260,13 +263,20 @@ install_resolved() {
     mv "$new" "$RESOLVED_DIR"
 }
 
-install_oxlint() {
+install_js_linters() {
     rm -rf "$LINT"
     mkdir -p "$LINT"
     cp "$LINT_PINS/package.json" "$LINT"
     # oxlint asks for Node 20, so npm would silently omit its native part on Debian 12. It also runs on that release's Node 18.
     sed 's/"node": ".*"/"node": "*"/' "$LINT_PINS/package-lock.json" >"$LINT/npm-shrinkwrap.json"
-    fetch oxlint npm ci --ignore-scripts --no-audit --no-fund --prefix "$LINT"
+    fetch "oxlint and TypeScript" npm ci --ignore-scripts --no-audit --no-fund --prefix "$LINT"
     # This file marks a complete installation.
     cp "$LINT_PINS/package-lock.json" "$LINT"
+}
+
+install_python_linters() {
+    rm -rf "$PYTHON_LINT"
+    fetch "ruff and mypy" pip install --target "$PYTHON_LINT" -r "$LINT_PINS/python.txt"
+    # This file marks a complete installation.
+    python_linter_pins >"$PYTHON_LINT/pins"
 }
