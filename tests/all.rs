@@ -1,5 +1,6 @@
 //! The end-to-end tests of the `muster` program, in one binary, with one module for each part.
-//! `cargo test --test all confd::verbs::` runs one suite. The crates `harness/` and `parts/` start the real programs.
+//! `cargo test --test all confd::verbs::` runs one suite, and `.config/nextest.toml` gives each test its tier.
+//! The crates `harness/` and `parts/` start the real programs.
 
 mod cli;
 mod cluster;

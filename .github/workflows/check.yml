@@ -34,7 +34,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
-      - if: inputs.command == 'make peers'
+      - if: inputs.command == 'make tier TIER=peers'
         uses: actions/setup-go@v6
         with:
           go-version: stable

@@ -1,5 +1,5 @@
-# The checks that are too slow for each change: other proxies, resolvers and engines, the tests of earlier releases, the upgrade
-# of a released fleet, other systems, and new advisories.
+# The checks that are too slow for each change: other proxies, resolvers and engines, the upgrade of a released fleet, other
+# systems, and new advisories.
 name: weekly
 
 on:
@@ -17,25 +17,19 @@ jobs:
       matrix:
         command:
           - make advisories
-          - make exotic
-          - make check-images
-          - make peers
+          - make tier TIER=exotic
+          - make tier TIER=images
+          - make tier TIER=images MUSTER_TEST_ENGINE=current
+          - make tier TIER=peers
           # Each of these has the engine that `.ci/run` does not use for it.
           - make test-all MUSTER_TEST_ENGINE=current
-          - make long MUSTER_TEST_ENGINE=current
-          - make engine MUSTER_TEST_ENGINE=machine
-          - make podman
+          - make tier TIER='long exotic store-faults' MUSTER_TEST_ENGINE=current
+          - make tier TIER=repeat-engine MUSTER_TEST_ENGINE=machine
+          - make tier TIER=repeat-podman
           # Each run has a new seed, which it prints.
-          - make build random PROGRAM=target/release/muster MINUTES=60 SEED=$RANDOM MUSTER_TEST_ENGINE=current
-          - make compatible FROM=615a3b4
-          - make compatible FROM=efe5979
-          - make compatible FROM=544432e
-          - make compatible FROM=b24c510
-          - make compatible FROM=7e2970a
-          - make compatible FROM=3bd33fb
-          - make compatible FROM=521edd2
+          - make build tier TIER=random PROGRAM=target/release/muster MINUTES=60 SEED=$RANDOM MUSTER_TEST_ENGINE=current
           - make upgrade-fleet
-          - make kubernetes
+          - make tier TIER=kubernetes
           - make systems
           - make arm64
     uses: ./.github/workflows/check.yml

@@ -1,26 +1,16 @@
 # shellcheck shell=bash
 # Unpacks and builds an earlier commit without touching the current build's results. Sourced from the repository's root by
-# dev/scripts/earlier.sh and dev/scripts/compatible.sh.
+# dev/scripts/earlier.sh.
 
 export PATH="${HOME:-/root}/.cargo/bin:$PATH"
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
-# Prints the commit of each release, newest first.
-releases() { basename -s .txt tests/differences/*.txt | xargs git rev-list --no-walk; }
+# Version 0.7.0. The upgrade tests start from it.
+readonly LAST_RELEASE=6208f88e
 
-version_of() { git show "$1:Cargo.toml" | sed -n '0,/^version = /s/^version = "\(.*\)"/\1/p'; }
-
-# resolve COMMIT|VERSION: prints the commit's full name. A version such as 0.5, 0.5.0 or v0.5.0 means its newest release.
+# resolve [COMMIT]: prints the full name of the commit, or of the last release.
 resolve() {
-    local release version versions=()
-    if [[ $1 =~ ^v?([0-9]+(\.[0-9]+){1,2})$ ]]; then
-        for release in $(releases); do
-            version=$(version_of "$release")
-            [[ $version. != "${BASH_REMATCH[1]}".* ]] || { echo "$release" && return; }
-            [[ " ${versions[*]} " == *" $version "* ]] || versions+=("$version")
-        done
-        [ ${#versions[@]} = 0 ] || { printf 'error: no release has the version %s\nhint: use one of %s\n' "$1" "${versions[*]}" >&2 && return 1; }
-    fi
+    set -- "${1:-$LAST_RELEASE}"
     git rev-parse --verify --quiet "$1^{commit}" || {
         echo "error: commit $1 not found" >&2
         echo "hint: fetch the full history with git fetch --unshallow --tags" >&2

@@ -2,7 +2,7 @@
 # Runs a command with the engine that MUSTER_TEST_ENGINE names. dev/scripts/run-built.sh starts the tests through it.
 #
 #   machine   the engine that runs on this machine; the default
-#   current   the Docker that `make engine` has unpacked, with containerd's image store and no API before 1.44, like a new
+#   current   the Docker that `make deps` has unpacked, with containerd's image store and no API before 1.44, like a new
 #             Docker 29. The engines that tests start themselves are of that kind too, and `docker-compose` is a current one
 #   podman    the machine's Podman, as root. The engines that tests start themselves remain the machine's Docker
 #

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs a command beside a new Kubernetes cluster of one node, for `make kubernetes`. To try the manual's guide by hand:
+# Runs a command beside a new Kubernetes cluster of one node, for `make tier TIER=kubernetes`. To try the manual's guide by hand:
 #
 #   dev/scripts/deps.sh kubernetes && cargo build -p muster && dev/scripts/kubernetes.sh bash
 #

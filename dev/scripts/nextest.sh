@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Runs tests with cargo-nextest, on the engine that MUSTER_TEST_ENGINE names, and fails if they leave a process behind. The
-# arguments are those of `cargo nextest run`, and .config/nextest.toml has the schedule.
+# arguments are those of `cargo nextest run`, and .config/nextest.toml has the schedule. dev/scripts/tier.sh runs whole tiers.
 #
-#   dev/scripts/nextest.sh --test all confd::verbs::
+#   dev/scripts/nextest.sh --test all confd::verbs::    the tests with that in their names, whichever tier they have
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 cache=${MUSTER_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/muster}

@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Fetches the programs for `make peers` and `make bench-proxies` into the cache: those that Debian 12 lacks or has too old.
+# Fetches the programs for the tier peers and `make bench SET=proxies` into the cache: those that Debian 12 lacks or has too old.
 set -euo pipefail
 peers=${MUSTER_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/muster}/peers
 
 for tool in micromamba go; do
-    command -v $tool >/dev/null || { echo "error: $tool is not installed; make peers needs micromamba and Go" >&2; exit 1; }
+    command -v $tool >/dev/null || { echo "error: $tool is not installed; dev/scripts/peers.sh needs micromamba and Go" >&2; exit 1; }
 done
 for package in nginx=1.31.1 traefik=3.7.1 caddy=2.11.2 oauth2-proxy=7.15.1 coredns=1.8.4; do
     name=${package%=*}

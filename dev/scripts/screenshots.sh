@@ -1,9 +1,14 @@
 #!/usr/bin/env bash
-# Takes the manual's pictures of the web page (`make screenshots`): starts a store, its agents and some containers on
-# loopback, and writes docs/images/. Usage: screenshots.sh MUSTER DEMO_WEB
+# Takes the manual's pictures of the web page: starts a store, its agents and some containers on loopback, and writes docs/images/.
 set -euo pipefail
-muster=$(realpath "$1") web=$(realpath "$2")
 cd "$(dirname "$0")/../.."
+export PATH="$HOME/.cargo/bin:$PATH:/usr/local/sbin:/usr/sbin:/sbin"
+if [ "${1-}" != --built ]; then
+    dev/scripts/deps.sh demo docker chromium curl
+    cargo build -p muster -p demo-web
+    exec dev/scripts/with-docker.sh dev/scripts/screenshots.sh --built
+fi
+muster=$PWD/target/debug/muster web=$PWD/target/debug/demo-web
 
 # Marks this run's image and containers.
 readonly RUN="screenshots-$$"

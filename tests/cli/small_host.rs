@@ -191,7 +191,6 @@ fn a_host_that_joins_keeps_as_much_history_as_its_fleet() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn only_a_new_folder_without_keys_of_users_compacts_its_history_early() {
     let (old, mut used, mut new) = (upgraded_host(), Host::new("used"), Host::new("new"));
     let value = "x".repeat(120 << 10);
@@ -216,7 +215,6 @@ fn only_a_new_folder_without_keys_of_users_compacts_its_history_early() {
 
 /// `RUNS` sets another number. One job in a hundred has a port, and so an instance.
 #[test]
-#[ignore = "run by `make long`"]
 fn a_hundred_thousand_jobs_leave_the_host_small() {
     let runs = std::env::var("RUNS").map_or(100_000, |runs| runs.parse().expect("a number"));
     let engine = FakeEngine::start();

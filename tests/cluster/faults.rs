@@ -140,7 +140,6 @@ fn hold(span: Duration) {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn members_that_are_killed() {
     scenario("killed", || {
         let mut run = Scenario::start(three());
@@ -165,7 +164,6 @@ fn members_that_are_killed() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn members_that_are_paused() {
     scenario("paused", || {
         let mut run = Scenario::start(three());
@@ -197,7 +195,6 @@ fn members_that_are_paused() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn members_that_are_cut_off() {
     scenario("cut off", || {
         let run = Scenario::start(three());
@@ -264,7 +261,6 @@ fn changes_and_failures(cluster: &Cluster, member: usize) -> [u64; 2] {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn connections_that_are_reset_every_second() {
     scenario("resets", || {
         // Room for a stall of the machine. A longer timeout would raise the TTL of the traffic's leases.
@@ -299,7 +295,6 @@ fn connections_that_are_reset_every_second() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn links_that_lose_and_delay() {
     scenario("lossy", || {
         let run = Scenario::start(three());
@@ -338,7 +333,6 @@ fn until_full(run: &Scenario, member: usize, disk: &SmallDisk) {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_member_whose_disk_is_full() {
     const SMALL: usize = 0;
     scenario("full disk", || {
@@ -388,7 +382,6 @@ fn ask(run: &Scenario, at: usize, words: &[&str]) {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn members_that_come_and_go() {
     let [first, second, third, fourth, fifth] = [0, 1, 2, 3, 4];
     scenario("come and go", || {

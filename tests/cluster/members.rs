@@ -52,7 +52,6 @@ fn start_first(mut cluster: Cluster) -> Cluster {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_cluster_grows_to_five_and_shrinks_to_one_under_load() {
     let mut cluster = start_first(Cluster::prepare(Path::new(MUSTER), 5).without_reconfig_check());
     // The writers know the first member and the last, which stays.

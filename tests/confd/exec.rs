@@ -182,7 +182,6 @@ fn returns_at_once(fixture: &Fixture) {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn files_that_changed_together_are_rolled_back_together_and_the_good_ones_return() {
     std::thread::scope(|scope| {
         for is_c_verified in [false, true] {

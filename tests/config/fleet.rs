@@ -145,7 +145,6 @@ fn try_values(hosts: &[Host]) {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn three_copies_with_a_grant_lose_no_request_to_a_good_a_rejected_or_a_fatal_value() {
     let net = Net::new(3);
     let mut hosts = hosts_in::<3>(&net);
@@ -183,7 +182,6 @@ fn three_copies_with_a_grant_lose_no_request_to_a_good_a_rejected_or_a_fatal_val
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn containers_that_the_confd_of_up_restarts_lose_no_request() {
     let net = Net::new(2);
     let mut hosts = hosts_in::<2>(&net);

@@ -79,7 +79,6 @@ fn a_mirror_begins_with_the_revision_that_is_asked_for() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_store_is_checked_and_left_as_it_was() {
     let store = Store::start(StoreKind::Muster(env!("CARGO_BIN_EXE_muster").into()));
     let (_, out, _) = outcome(

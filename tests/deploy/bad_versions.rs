@@ -48,7 +48,6 @@ fn the_old_version_answers_for_one_that_dies_during_the_watch() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_version_that_passes_its_check_and_answers_500_is_out_within_five_seconds() {
     let site = Site::serving("nginx", CHECKED);
     let answers = site.under(&["GET /", "POST /"], || {

@@ -21,7 +21,6 @@ services:
     deploy: {update_config: {order: stop-first, monitor: 1s}}";
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_build_replaces_only_what_it_changes_and_keeps_the_way_back() {
     let mut site = Site::with_stand_ins();
     let is_known = |line: &&str| builders().is_some() || !line.contains("additional_contexts");

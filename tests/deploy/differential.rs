@@ -173,7 +173,6 @@ fn describe(found: &Value) -> Value {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn jobs_builds_orphans_dependents_hooks_profiles_and_files_end_as_under_compose() {
     let pair = Pair::new();
     let build = |text: &str| {
@@ -259,7 +258,6 @@ fn generate(shape: u64, versions: u64) -> String {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn generated_projects_end_as_under_compose() {
     let seeds = std::env::var("MUSTER_TEST_SEEDS").unwrap_or_else(|_| "1..3".to_owned());
     let (from, to) = seeds.split_once("..").expect("FROM..TO");

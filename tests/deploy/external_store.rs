@@ -7,7 +7,6 @@ use super::site::Site;
 use crate::grants::store::await_text;
 
 #[test]
-#[ignore = "run by `make long`"]
 fn on_etcd_the_5xx_of_real_clients_roll_a_version_back_and_show_in_traffic_and_doctor() {
     let (etcd, mut site) = (Store::start(StoreKind::Etcd), Site::new());
     site.add_host(&["--proxy", "nginx", "--endpoints", &etcd.endpoint()], &[]);

@@ -84,7 +84,6 @@ impl Drop for Registry<'_> {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_moved_tag_is_pulled_unless_it_is_a_databases_or_older_than_this_hosts_image() {
     let site = Site::with_stand_ins();
     let registry = Registry::start(&site);

@@ -17,7 +17,6 @@ const STEPS: [&str; 5] = [
 ];
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_kill_at_each_step_loses_no_request_and_the_next_run_cleans_up() {
     let site = Site::serving("nginx", "services: {}");
     site.without_loss(|| {
@@ -34,7 +33,6 @@ fn a_kill_at_each_step_loses_no_request_and_the_next_run_cleans_up() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_second_run_is_refused_and_a_killed_one_returns_the_traffic_by_itself() {
     let site = Site::serving("haproxy", "services: {}");
     let line = "INSTANCE=v2 MONITOR=10m";
@@ -55,7 +53,6 @@ fn a_second_run_is_refused_and_a_killed_one_returns_the_traffic_by_itself() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn without_a_majority_no_container_is_removed_or_started() {
     let mut site = Site::new();
     site.add_host(&["--without=registrator"], &[]);
@@ -82,7 +79,6 @@ fn without_a_majority_no_container_is_removed_or_started() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn the_old_version_stays_for_a_proxy_whose_muster_is_stopped() {
     let site = Site::serving("nginx", "services: {}");
     let mut other =

@@ -141,7 +141,6 @@ fn a_version_that_only_a_pooling_caller_shows_to_be_bad_is_taken_back() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_killed_update_is_undone_and_a_good_version_replaces_a_failing_one() {
     let shop = Shop::start();
     let (site, old) = (&shop.site, shop.site.containers());
@@ -166,7 +165,6 @@ fn a_killed_update_is_undone_and_a_good_version_replaces_a_failing_one() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_bad_version_goes_if_the_command_is_killed_after_its_verdict() {
     let shop = Shop::start();
     let old = shop.site.containers();
@@ -180,7 +178,6 @@ fn a_bad_version_goes_if_the_command_is_killed_after_its_verdict() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_killed_stop_first_update_is_resumed_and_judged_as_it_began() {
     let shop = Shop::start();
     let site = &shop.site;

@@ -113,7 +113,6 @@ fn a_refused_plan_names_every_obstacle_and_runs_no_job_until_a_person_agrees() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_caller_that_keeps_an_address_is_restarted_and_a_version_that_breaks_it_goes_back() {
     let site = Site::with_stand_ins();
     site.write_project(CALLING);
@@ -129,7 +128,6 @@ fn a_caller_that_keeps_an_address_is_restarted_and_a_version_that_breaks_it_goes
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_version_that_only_the_next_version_of_its_caller_can_use_stays_unless_the_route_still_fails() {
     let site = Site::with_stand_ins();
     site.write_project(CALLING);
@@ -151,7 +149,6 @@ fn a_version_that_only_the_next_version_of_its_caller_can_use_stays_unless_the_r
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn an_inner_nginx_follows_its_backend_without_a_failed_request() {
     let site = Site::with_stand_ins();
     // The machine's own nginx. muster's requests to `/` never reach the backend.

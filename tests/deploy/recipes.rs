@@ -15,7 +15,6 @@ fn recipe(info: &str) -> String {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn the_recipes_migrate_and_update_one_host_after_another_and_take_all_back_after_a_failure() {
     let sites = [Site::with_stand_ins(), Site::with_stand_ins()];
     let file = recipe("yml migrations").replace(

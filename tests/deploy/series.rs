@@ -30,7 +30,6 @@ fn replicas_are_replaced_without_loss_and_get_their_configs() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn an_update_on_a_worker_loses_no_request_and_its_errors_are_seen() {
     let mut site = Site::new();
     site.add_host(&["--proxy", "nginx", "--without=registrator"], &[]);
@@ -98,7 +97,6 @@ fn composes_flags_apply_a_job_runs_first_and_an_idle_watch_is_reported() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn an_update_waits_for_a_connection_through_a_grant() {
     let site = Site::serving("nginx", "services: {web: {labels: {muster.name: $NAME}}}");
     site.host()

@@ -76,7 +76,6 @@ fn a_bad_version_is_replaced_by_the_old_one_with_its_volumes_even_if_the_tag_has
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_version_that_has_failed_gets_no_second_trial_after_a_kill() {
     let site = Site::serving("nginx", SINGLE);
     let before = attachments(&site);
@@ -96,7 +95,6 @@ fn a_version_that_has_failed_gets_no_second_trial_after_a_kill() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn the_watchdog_of_a_killed_run_keeps_a_version_that_was_started_later() {
     let site = Site::serving("nginx", SINGLE);
     let mut run = site.spawn("INSTANCE=v2 MONITOR=5s");

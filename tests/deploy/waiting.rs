@@ -88,7 +88,6 @@ fn requests_wait_before_an_inner_proxy() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn both_proxies_and_a_link_wait_for_a_service_on_a_worker() {
     let mut site = patient(Site::new());
     site.write("compose.override.yaml", SINGLE);
@@ -120,7 +119,6 @@ fn both_proxies_and_a_link_wait_for_a_service_on_a_worker() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn after_a_kill_a_waiting_request_is_still_delivered_or_ends_at_the_limit() {
     let site = patient(Site::serving(
         "haproxy",
@@ -143,7 +141,6 @@ fn after_a_kill_a_waiting_request_is_still_delivered_or_ends_at_the_limit() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn haproxy_drops_the_waiting_request_of_a_client_that_has_left() {
     let site = Site::serving("haproxy", SINGLE);
     let mut run = site.spawn(&format!("START_MS=999999 --timeout=5m {PATIENT}"));
@@ -166,7 +163,6 @@ fn haproxy_drops_the_waiting_request_of_a_client_that_has_left() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn with_a_separate_registrator_the_update_has_its_gap_and_the_plan_says_so() {
     let mut site = Site::new();
     site.write("compose.override.yaml", SINGLE);

@@ -213,7 +213,6 @@ fn a_registrator_that_can_store_nothing_registers_its_copy_and_warns() {
 }
 
 #[test]
-#[ignore = "run by `make upgrade-fleet`"]
 fn a_released_fleet_keeps_the_single_service_of_a_worker_that_is_upgraded_first() {
     let released = std::env::var_os("MUSTER_EARLIER").expect("the last release's binary");
     let net = Net::new(2);

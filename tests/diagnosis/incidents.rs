@@ -143,7 +143,6 @@ fn look_at_the_missing_cache(host: &Host, browser: &Browser) {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn each_view_names_the_cause_of_each_incident_first() {
     let net = Net::new(3);
     let mut hosts = hosts_in::<3>(&net);

@@ -31,7 +31,6 @@ fn follow_recipe(host: &Host) {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_second_copy_gets_no_write_and_the_recipe_moves_the_database_without_a_split_write() {
     let net = Net::new(3);
     let [mut new, _, mut old] = hosts_in(&net);

@@ -309,7 +309,6 @@ fn haproxy_follows_instances_by_itself() {
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn nginx_follows_instances_by_itself() {
     let fixture = Fixture::new(&[]);
     let endpoint = fixture.store.endpoint();

@@ -126,7 +126,6 @@ fn musl_resolves() {
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn go_resolves() {
     let host = Host::start(53);
     let lookup = host.build(
@@ -151,7 +150,6 @@ fn dnsmasq_forwards_to_muster() {
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn coredns_forwards_to_muster() {
     let mut host = Host::start(5353);
     host.write(

@@ -332,7 +332,6 @@ fn of_two_running_hosts_with_one_key_the_listed_one_stays_and_the_other_is_named
 
 /// The first host is the hardest case: its store has the client port since before the fleet.
 #[test]
-#[ignore = "run by `make long`"]
 fn a_voter_with_a_full_disk_uses_the_others_and_is_named() {
     let disk = end_to_end::small_disk::SmallDisk::new(256);
     let mut hosts = ["h1", "h2", "h3"].map(Host::new);

@@ -237,7 +237,6 @@ fn follow_tutorial(hosts: &[Host], projects: &[Projects]) -> (usize, String) {
 
 /// `LINK_IDLE_SECONDS=1200` adds the idle time, which is too long for each run.
 #[test]
-#[ignore = "run by `make long`"]
 fn the_tutorial_connects_three_hosts_and_a_database_session_lasts() {
     let net = Net::new(3);
     let mut hosts = hosts_in::<3>(&net);

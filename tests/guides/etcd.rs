@@ -187,7 +187,6 @@ fn follow_under_load(machines: &mut [Machine], name: &str, part: &str) {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_fleet_moves_to_etcd_with_tls_and_users_and_back_without_a_failed_request() {
     let (net, folder) = (Net::new(3), tempfile::tempdir().unwrap());
     let shared = folder.path().display().to_string();

@@ -73,7 +73,6 @@ answered by v1 v2 v3 v4
 ```"#;
 
 #[test]
-#[ignore = "run by `make long`"]
 fn the_compose_script_leaves_only_the_new_version_and_keeps_the_old_one_if_that_crashes() {
     let text = document(DOCUMENT);
     let fences = fences(&text);

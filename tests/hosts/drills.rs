@@ -346,7 +346,6 @@ fn secrets(fleet: &Fleet, token: &str) -> Vec<Vec<u8>> {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn one_host_grows_to_three_that_serve_through_outages_and_send_nothing_in_the_clear() {
     let mut fleet = Fleet::new();
     let capture = Capture::start(&fleet.net);

@@ -14,7 +14,6 @@ use super::{await_instances, hosts_in};
 const BLOCKED: [(&str, u16); 2] = [("INPUT", 4380), ("OUTPUT", 4380)];
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_join_through_a_blocked_port_names_it_and_leaves_nothing_behind() {
     let net = Net::new(1 + BLOCKED.len());
     let [mut first, mut others @ ..]: [Host; 1 + BLOCKED.len()] = hosts_in(&net);
@@ -63,7 +62,6 @@ fn a_join_through_a_blocked_port_names_it_and_leaves_nothing_behind() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_port_that_is_blocked_in_one_direction_is_named_with_both_hosts() {
     let net = Net::new(3);
     let mut hosts: [Host; 3] = hosts_in(&net);
@@ -124,7 +122,6 @@ fn start_three_voters(hosts: &mut [Host; 3]) {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_voter_that_only_the_leader_cannot_reach_still_registers() {
     let net = Net::new(3);
     let mut hosts: [Host; 3] = hosts_in(&net);
@@ -173,7 +170,6 @@ fn cut_off_worker(first: &mut Host, second: &mut Host, port: u16) -> PlayedEngin
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn the_leader_keeps_the_records_of_a_worker_whose_own_store_port_is_blocked() {
     let net = Net::new(2);
     let [mut first, mut second]: [Host; 2] = hosts_in(&net);
@@ -191,7 +187,6 @@ fn the_leader_keeps_the_records_of_a_worker_whose_own_store_port_is_blocked() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_worker_that_reaches_no_voter_is_called_back_and_reported() {
     let net = Net::new(2);
     let [mut first, mut second]: [Host; 2] = hosts_in(&net);
@@ -224,7 +219,6 @@ fn a_worker_that_reaches_no_voter_is_called_back_and_reported() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_voter_that_reaches_no_other_host_is_called_back() {
     let net = Net::new(3);
     let mut hosts: [Host; 3] = hosts_in(&net);

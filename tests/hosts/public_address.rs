@@ -88,7 +88,6 @@ fn assert_client_finds_a_front_end(net: &Net, order: [usize; 3]) {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn clients_reach_a_living_front_end_by_a_floating_address_and_by_several_records() {
     let net = Net::new(3);
     let mut hosts: [Host; 3] = hosts_in(&net);

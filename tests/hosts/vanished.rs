@@ -103,7 +103,6 @@ fn unplug_third_host(net: &Net, hosts: &[Host; 3], drill: &str) {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn no_request_fails_four_seconds_after_a_host_has_vanished_and_none_waits_long() {
     let net = Net::new(3);
     let mut hosts: [Host; 3] = hosts_in(&net);

@@ -1,4 +1,4 @@
-//! The files of `deploy/kubernetes/` and their guide, on the real cluster that `make kubernetes` starts with
+//! The files of `deploy/kubernetes/` and their guide, on the real cluster that `make tier TIER=kubernetes` starts with
 //! `dev/scripts/kubernetes.sh`. The tests run on its node, one at a time, and print how many requests failed in each event.
 
 #![expect(clippy::unwrap_used, reason = "an error in a test ends it")]
@@ -127,7 +127,6 @@ impl Site {
 }
 
 #[test]
-#[ignore = "run by `make kubernetes`"]
 fn the_cluster_enforces_pod_security_and_cannot_change_the_kernel() {
     let namespace = Namespace::create("security");
     let plain_pod = ["run", "plain", "--image=nginx:stable", "--dry-run=server"];
@@ -149,7 +148,6 @@ fn the_cluster_enforces_pod_security_and_cannot_change_the_kernel() {
 }
 
 #[test]
-#[ignore = "run by `make kubernetes`"]
 fn no_request_fails_in_a_rolling_update() {
     let site = Site::start("updates");
     let namespace = &site.namespace;
@@ -177,7 +175,6 @@ fn no_request_fails_in_a_rolling_update() {
 }
 
 #[test]
-#[ignore = "run by `make kubernetes`"]
 fn no_request_fails_when_confd_restarts_and_a_pod_starts_without_the_store() {
     let site = Site::start("outage");
     for _ in 0..RUNS {
@@ -203,7 +200,6 @@ fn no_request_fails_when_confd_restarts_and_a_pod_starts_without_the_store() {
 }
 
 #[test]
-#[ignore = "run by `make kubernetes`"]
 fn a_pod_whose_check_fails_leaves_the_upstream_and_returns() {
     let site = Site::start("check");
     let pods = site.namespace.pods("web");
@@ -225,7 +221,6 @@ fn a_pod_whose_check_fails_leaves_the_upstream_and_returns() {
 }
 
 #[test]
-#[ignore = "run by `make kubernetes`"]
 fn an_invalid_template_leaves_the_pods_serving_when_confd_restarts() {
     let site = Site::start("template");
     site.with_invalid_templates(|line| {
@@ -236,7 +231,6 @@ fn an_invalid_template_leaves_the_pods_serving_when_confd_restarts() {
 }
 
 #[test]
-#[ignore = "run by `make kubernetes`"]
 fn an_invalid_template_keeps_the_instances_current() {
     let site = Site::start("instances");
     site.with_invalid_templates(|line| {
@@ -247,7 +241,6 @@ fn an_invalid_template_keeps_the_instances_current() {
 }
 
 #[test]
-#[ignore = "run by `make kubernetes`"]
 fn the_guide_works_as_written() {
     const GUIDE: &str = "guides/kubernetes.md";
     let namespace = Namespace::of_guide("muster");

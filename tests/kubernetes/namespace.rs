@@ -25,7 +25,7 @@ impl Namespace {
         // Without this check, the tests would use whichever cluster the developer's kubectl knows.
         assert!(
             std::env::var_os("MUSTER_TEST_CLUSTER").is_some(),
-            "this test needs the cluster of dev/scripts/kubernetes.sh\nhint: run `make kubernetes`"
+            "this test needs the cluster of dev/scripts/kubernetes.sh\nhint: run `make tier TIER=kubernetes`"
         );
         Self(name.to_owned())
     }

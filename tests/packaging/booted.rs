@@ -41,7 +41,6 @@ fn only_the_proxy_outlives_confd(machine: &Machine) {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn the_units_run_and_a_store_that_hangs_is_started_again() {
     let machine = Machine::with_package();
     // As shipped but for the time after which one hangs.
@@ -118,7 +117,6 @@ fn the_units_run_and_a_store_that_hangs_is_started_again() {
 /// The earlier package is made by its own script from its own files, and the data was written by its program. That program
 /// takes minutes to build, so the package holds the current one unless `MUSTER_EARLIER` names it (`dev/scripts/earlier.sh`).
 #[test]
-#[ignore = "run by `make long`"]
 fn an_installed_earlier_release_upgrades_with_its_data_and_settings() {
     let work = tempfile::tempdir().unwrap();
     let program = std::env::var("MUSTER_EARLIER").unwrap_or_else(|_| MUSTER.to_owned());

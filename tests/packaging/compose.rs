@@ -111,7 +111,6 @@ fn proxy(socket: &Path) -> Process {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_host_with_its_front_ends_serves_through_a_rolling_update() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::set_permissions(folder.path(), Permissions::from_mode(0o755)).unwrap();
@@ -199,7 +198,6 @@ fn a_host_with_its_front_ends_serves_through_a_rolling_update() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn three_hosts_survive_the_loss_of_any_one() {
     // Loopback addresses represent the hosts'; each is its own for the members of this process.
     let third = std::process::id() % 250 + 1;

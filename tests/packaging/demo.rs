@@ -10,13 +10,14 @@ use end_to_end::process::{Process, Signal};
 use end_to_end::small_disk::SmallDisk;
 use end_to_end::{programs, wait, web};
 
-/// The flags of [`program`], in one line.
+/// The flags of [`become_demo_if_asked`], in one line.
 const FLAGS: &str = "MUSTER_DEMO";
 
-/// The demo itself, run by this binary for the tests below: a package's tests get no program of another package.
-#[test]
-#[ignore = "a program of the tests below"]
-fn program() {
+/// The test that begins with [`become_demo_if_asked`].
+const DEMO_TEST: &str = "packaging::demo::local_processes_show_records_a_template_and_a_reload";
+
+/// The tests start their own binary as the demo, because a package's tests get no program of another package.
+fn become_demo_if_asked() {
     if let Some(flags) = std::env::var_os(FLAGS) {
         let flags = flags.to_string_lossy().into_owned();
         let words = std::iter::once("demo").chain(flags.split_whitespace());
@@ -35,12 +36,7 @@ impl Demo {
         let muster = env!("CARGO_BIN_EXE_muster");
         let this = std::env::current_exe().expect("this test's own program");
         let mut command = Command::new(this);
-        command.args([
-            "--exact",
-            "packaging::demo::program",
-            "--ignored",
-            "--nocapture",
-        ]);
+        command.args(["--exact", DEMO_TEST, "--nocapture"]);
         let flags = format!("--muster {muster} --web {} {flags}", web.display());
         Self {
             process: Process::spawn("demo", command.env(FLAGS, flags)),
@@ -124,7 +120,6 @@ fn shows_the_four_screens(lines: &[String]) {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn runs_beside_ten_containers_with_its_ports_taken_and_beside_another() {
     let engine = Engine::of_machine();
     let others: Vec<_> = (0..10).map(|_| web::start(&engine, "web")).collect();
@@ -165,7 +160,6 @@ fn runs_beside_ten_containers_with_its_ports_taken_and_beside_another() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn an_interrupt_at_any_stage_leaves_nothing_behind() {
     for moment in [
         "starting muster",
@@ -183,6 +177,7 @@ fn an_interrupt_at_any_stage_leaves_nothing_behind() {
 
 #[test]
 fn local_processes_show_records_a_template_and_a_reload() {
+    become_demo_if_asked();
     let mut demo = Demo::start("--local --once");
     assert!(demo.process.wait_exit(wait::LONG * 2).success());
     let text = demo.process.lines().join("\n");

@@ -343,7 +343,6 @@ impl Drop for Site {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn every_example_serves_through_a_stop_a_slow_start_a_dead_host_and_an_engine_restart() {
     // A registrator that waited for its predecessor's lease would outlast every wait below.
     let mut site = Site::start("- --ttl=20m");
@@ -398,7 +397,6 @@ fn every_example_serves_through_a_stop_a_slow_start_a_dead_host_and_an_engine_re
 /// Counts the wrong answers of each proxy of the Compose files, and of the migration page's, after each restart.
 /// `docs/reference/benchmarks.md` has a result.
 #[test]
-#[ignore = "run by `make torture`"]
 fn twenty_engine_restarts_give_no_answer_of_the_wrong_service() {
     /// Requests go on for this long after the right instances have answered.
     const AFTERWARDS: Duration = Duration::from_secs(3);

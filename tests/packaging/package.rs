@@ -161,7 +161,6 @@ fn lintian(options: &[&str], package: &Path) -> (bool, String) {
 }
 
 #[test]
-#[ignore = "builds a static program and renders every manual page; run by `make long`"]
 fn lintian_accepts_the_package() {
     let work = tempfile::tempdir().unwrap();
     let first = build(work.path());
@@ -187,7 +186,6 @@ fn lintian_accepts_the_package() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn the_package_installs_upgrades_and_uninstalls() {
     let work = tempfile::tempdir().unwrap();
     let first = build(work.path());

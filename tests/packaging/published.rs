@@ -66,7 +66,6 @@ fn assert_three_parts_serve(host: &Host) {
 }
 
 #[test]
-#[ignore = "run by `make check-images`"]
 fn the_compose_files_serve_through_each_proxy() {
     let host = Host::with_images(|engine, base| {
         make(engine, &["image", "image-nginx", &format!("BASE={base}")]);

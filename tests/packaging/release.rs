@@ -49,7 +49,7 @@ fn a_tag_must_match_the_version_and_have_changes() {
 }
 
 #[test]
-fn a_release_is_found_by_its_version() {
+fn the_earlier_commit_is_the_last_release_unless_another_is_named() {
     let resolve = |name: &str| {
         let script = ". dev/scripts/earlier-tree.sh; resolve $0 2>&1 || echo failed";
         let mut bash = Command::new("bash");
@@ -57,13 +57,9 @@ fn a_release_is_found_by_its_version() {
         output_of(bash.current_dir(programs::source()))
     };
     for (name, start) in [
-        ("0.6", "615a3b4a"),
-        ("0.5", "efe5979a"),
-        ("0.5.0", "efe5979a"),
-        ("v0.4.0", "544432ee"),
-        ("0.1", "3bd33fbb"),
+        ("", "6208f88e"),
         ("521edd2", "521edd2"),
-        ("0.50", "error: no release has the version 0.50\nhint: "),
+        ("0.50", "error: commit 0.50 not found\nhint: "),
     ] {
         assert!(resolve(name).starts_with(start), "{}", resolve(name));
     }
@@ -113,29 +109,31 @@ fn workflow(name: &str) -> serde_yaml::Value {
 }
 
 #[test]
-fn the_scheduled_workflow_runs_existing_targets_and_the_tests_of_every_release() {
+fn the_scheduled_workflow_runs_existing_targets_and_tiers() {
     let weekly = workflow("weekly.yml");
     assert!(weekly["on"]["schedule"][0]["cron"].is_string());
     let commands = weekly["jobs"]["check"]["strategy"]["matrix"]["command"].clone();
     let commands: Vec<String> = serde_yaml::from_value(commands).unwrap();
     for command in &commands {
-        shell(programs::source(), &format!("{command} --dry-run"));
+        let recipe = shell(programs::source(), &format!("{command} --dry-run"));
+        if let Some((_, rest)) = recipe.split_once("tier.sh '") {
+            let (tiers, _) = rest.split_once('\'').unwrap();
+            let line = format!("bash -c '. dev/scripts/profiles.sh; filter_of {tiers}'");
+            shell(programs::source(), &line);
+        }
     }
-    let releases = shell(programs::source(), "basename -s .txt tests/differences/*");
-    let compatible = |release| format!("make compatible FROM={release}");
-    let others = [
+    for command in [
         "make advisories",
         "make arm64",
-        "make check-images",
-        "make exotic",
-        "make peers",
         "make systems",
-        "make podman",
         "make test-all MUSTER_TEST_ENGINE=current",
-    ];
-    let others = others.map(str::to_owned);
-    for command in releases.lines().map(compatible).chain(others) {
-        assert!(commands.contains(&command), "{command}");
+        "make tier TIER=exotic",
+        "make tier TIER=images",
+        "make tier TIER=peers",
+        "make tier TIER=repeat-podman",
+        "make upgrade-fleet",
+    ] {
+        assert!(commands.iter().any(|one| one == command), "{command}");
     }
 }
 

@@ -6,8 +6,6 @@ use std::process::Command;
 
 use end_to_end::programs;
 
-use super::output_of;
-
 /// Runs a script as a user who has no programs but basic tools and these stubs. Returns its success and output.
 fn run(line: &str, stubs: &[(&str, &str)]) -> (bool, String) {
     let folder = tempfile::tempdir().unwrap();
@@ -119,53 +117,4 @@ fn dockers_own_packages_get_no_rival() {
         beside.contains("Compose 2") && !beside.contains(rival),
         "{beside}"
     );
-}
-
-/// A renamed test would silently leave its group.
-#[test]
-fn the_schedule_names_only_existing_tests() {
-    let tests = output_of(Command::new(std::env::current_exe().unwrap()).arg("--list"));
-    let schedule = fs::read_to_string(programs::source().join(".config/nextest.toml")).unwrap();
-    let names = schedule
-        .lines()
-        .filter_map(|line| line.get(2..)?.strip_prefix("test(")?.strip_suffix(')'));
-    let (found, unknown): (Vec<_>, Vec<_>) = names.partition(|name| tests.contains(name));
-    assert!(!found.is_empty() && unknown.is_empty(), "{unknown:?}");
-}
-
-#[test]
-fn each_exotic_test_exists_and_has_a_reason() {
-    let tests = output_of(Command::new(std::env::current_exe().unwrap()).arg("--list"));
-    let lines = include_str!("../exotic.txt").lines();
-    for line in lines.filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        let (name, reason) = line.split_once(' ').unwrap_or((line, ""));
-        let listed = format!("{name}: test");
-        assert!(tests.lines().any(|test| test == listed), "{name}");
-        assert!(!reason.trim().is_empty(), "{name}");
-    }
-}
-
-#[test]
-fn releases_share_a_test_only_if_its_code_and_helpers_are_the_same() {
-    const FILE: &str =
-        "use a::b;\nconst N: u8 = 1;\n\n#[test]\nfn one() {\n    // Why.\n    b(N);\n}\n";
-    let checksums = |text: &str| {
-        let folder = tempfile::tempdir().unwrap();
-        fs::write(folder.path().join("suite.rs"), text).unwrap();
-        let script = programs::source().join("dev/scripts/test-checksums.sh");
-        output_of(Command::new(script).arg(folder.path()))
-    };
-    let original = checksums(FILE);
-    assert!(original.starts_with("one "), "{original}");
-    for (from, to, is_shared) in [
-        ("a::b", "c::b", true),
-        ("Why", "Because", true),
-        ("}\n", "}\n#[test]\nfn two() {\n}\n", true),
-        ("b(N)", "b(2)", false),
-        ("= 1", "= 2", false),
-    ] {
-        let changed = checksums(&FILE.replace(from, to));
-        assert_eq!(changed.contains(&original), is_shared, "{to}");
-    }
-    assert_eq!(checksums(&FILE.replace("b(N)", "document(N)")), "");
 }

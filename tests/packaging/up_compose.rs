@@ -151,7 +151,6 @@ fn the_compose_file_passes_on_every_setting_for_certificates() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn the_compose_file_serves_another_project_over_https_and_forms_a_fleet() {
     let host = Host::new();
     let docker = host.engine.engine();

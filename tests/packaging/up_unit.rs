@@ -49,7 +49,6 @@ fn timers_deliver_their_mail(machine: &Machine) {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn the_packaged_unit_serves_https_and_dns_and_keeps_its_proxy_through_restarts() {
     let machine = Machine::with_package();
     let name = format!("unit{}", std::process::id());
@@ -138,7 +137,6 @@ fn the_packaged_unit_serves_https_and_dns_and_keeps_its_proxy_through_restarts()
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_host_joins_with_the_token_in_its_settings_and_stays_down_once_it_is_removed() {
     let (system, work) = (
         System::import(&Engine::of_machine()),
@@ -167,7 +165,6 @@ fn a_host_joins_with_the_token_in_its_settings_and_stays_down_once_it_is_removed
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn the_readme_runs_muster_beside_the_sites_of_an_existing_nginx() {
     let machine = Machine::with_package();
     let site = "pid /run/site.pid; events {} http { access_log off; server { listen 80; return 200 site; } }";

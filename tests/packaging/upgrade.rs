@@ -118,7 +118,6 @@ fn kept(member: &Machine) -> String {
 }
 
 #[test]
-#[ignore = "run by `make upgrade-fleet`"]
 fn an_installed_fleet_keeps_its_data_certificates_and_hosts() {
     let released =
         std::env::var("MUSTER_EARLIER").expect("MUSTER_EARLIER names the last release's binary");

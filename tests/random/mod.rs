@@ -283,7 +283,6 @@ fn run(rounds: impl Iterator<Item = Round>, duration: Duration) -> (Vec<Round>, 
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn the_first_rounds_of_fixed_seeds_keep_the_invariants() {
     // The first round of the third seed has only steps that the others have too.
     let rounds = [(1, 0), (2, 0), (3, 1)]
@@ -295,7 +294,6 @@ fn the_first_rounds_of_fixed_seeds_keep_the_invariants() {
 }
 
 #[test]
-#[ignore = "run by `make random`"]
 fn a_fleet_keeps_its_invariants() {
     let number = |name: &str, default: u64| {
         let parse = |text: String| {
@@ -325,7 +323,7 @@ fn a_fleet_keeps_its_invariants() {
     }
     assert!(
         violations.is_empty(),
-        "seed {seed}:\n{}\nrepeat the first failing round with: make random ROUNDS='{}'",
+        "seed {seed}:\n{}\nrepeat the first failing round with: make tier TIER=random ROUNDS='{}'",
         violations.join("\n"),
         steps::text(&rounds)
     );

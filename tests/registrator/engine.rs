@@ -50,7 +50,6 @@ impl Fixture {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn registrations_converge_after_engine_restarts_under_churn() {
     let mut fixture = Fixture::new(&[]);
     let returns: Vec<Container> = (0..3).map(|_| fixture.web("--restart=always")).collect();
@@ -102,7 +101,6 @@ fn changes_made_while_a_killed_engine_was_down_are_detected() {
 const AWAY: Duration = Duration::from_secs(30);
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_long_engine_outage_removes_no_registration() {
     let mut fixture = Fixture::new(&["--live-restore"]);
     let stays = fixture.web("--restart=no");

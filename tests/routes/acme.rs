@@ -337,7 +337,6 @@ fn a_short_lived_certificate_is_renewed_at_half_of_its_lifetime() {
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn peer_a_certificate_of_160_hours_is_renewed_in_the_window_that_the_ca_sets() {
     let profiles = json!({"default": {"validityPeriod": 90 * 86_400}, "shortlived": {"validityPeriod": 160 * 3_600}});
     let mut host = Host::prepare(Release::Newest, &json!({"profiles": profiles}));

@@ -168,7 +168,6 @@ fn haproxy_checks_passwords() {
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn envoy_checks_passwords_and_limits_internal_names() {
     let (store, confdir) = (
         Store::start(StoreKind::Muster(MUSTER.into())),

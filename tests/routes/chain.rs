@@ -166,7 +166,6 @@ fn each_part_killed_at_each_stage_converges_on_our_store() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn each_part_killed_at_each_stage_converges_on_etcd() {
     killed_at_every_stage(StoreKind::Etcd);
 }

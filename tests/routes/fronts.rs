@@ -29,7 +29,7 @@ pub(super) enum Kind {
     BuiltIn(&'static str),
     /// `--proxy` with additions in every place, which should change no result.
     Extended(&'static str),
-    /// `--proxy` with the newest nginx of `make peers`.
+    /// `--proxy` with the newest nginx of `dev/scripts/peers.sh`.
     NewNginx,
     Shipped(&'static str),
     /// The built-in proxy of a fleet's member. The instances are on another host, which has no proxy.

@@ -264,7 +264,6 @@ fn drain_waits_for_requests_and_names_what_it_cuts(hosts: &Hosts) {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn no_request_is_lost_between_hosts() {
     let mut hosts = Hosts::start();
     let (plain, outside) = (hosts.net.address(PLAIN), hosts.net.outside());
@@ -394,7 +393,6 @@ fn only_requests_on_the_open_connections_of_a_vanished_host_wait() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn haproxy_repeats_a_get_on_a_connection_to_a_vanished_host() {
     let (mut hosts, _servers) = with_two_instances();
     // A server that was added without a reload lacks the limit. A new route causes a reload.

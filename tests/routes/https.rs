@@ -253,7 +253,6 @@ fn the_shipped_templates_serve_each_host_as_it_asks() {
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn peer_nginx_serves_each_host_as_it_asks() {
     serves_each_host_as_it_asks(Kind::NewNginx);
 }

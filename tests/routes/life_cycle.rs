@@ -446,7 +446,6 @@ fn workers_read_their_files_under_a_strict_umask() {
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn newest_nginx_starts_although_its_compiled_in_group_is_missing() {
     let program = programs::peer("nginx/bin/nginx");
     let mut site = Site::new(Shape::Confd, "nginx");
@@ -463,7 +462,6 @@ fn newest_nginx_starts_although_its_compiled_in_group_is_missing() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_reload_that_takes_long_is_not_rolled_back() {
     let mut site = Site::new(Shape::Confd, "nginx");
     site.start(&[]);

@@ -154,7 +154,6 @@ fn assert_login(proxy: SocketAddr, ports: &Ports, flow: Flow) {
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn a_browser_logs_in_through_nginx_and_arrives_at_its_page() {
     let (fixture, ports) = (Fixture::without_engine("nginx", &[]), Ports::new());
     let login = json!({"host": "127.0.0.1", "port": ports.login, "uri": "/", "headers": HEADERS});
@@ -182,7 +181,6 @@ fn a_browser_logs_in_through_nginx_and_arrives_at_its_page() {
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn a_browser_logs_in_through_traefik_in_the_same_way() {
     let (folder, ports) = (tempfile::tempdir().expect("a folder"), Ports::new());
     let url = |port: u16| format!("http://127.0.0.1:{port}/");

@@ -93,7 +93,6 @@ fn a_router_of_another_container_closes_what_it_protects_while_it_runs() {
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn peer_traefik_keeps_the_same_requests_from_the_open_containers() {
     let proxy = SocketAddr::from(([127, 0, 0, 1], port::free()));
     let _containers = start(proxy.port());

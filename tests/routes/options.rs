@@ -218,14 +218,12 @@ fn the_options_hold_between_hosts() {
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn peer_nginx_enforces_the_options() {
     options_hold_for(Kind::NewNginx);
     settings_hold_for(Kind::NewNginx);
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn peer_traefik_gives_the_reference_results() {
     options_hold_for(Kind::Traefik);
 }

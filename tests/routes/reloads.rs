@@ -118,7 +118,6 @@ fn the_oldest_workers_end_at_the_limit() {
 }
 
 #[test]
-#[ignore = "run by `make torture`"]
 fn five_hundred_changes_stay_within_the_limit() {
     memory_is_bounded("nginx", 500, 256);
     memory_is_bounded("haproxy", 500, 256);

@@ -321,13 +321,11 @@ fn two_hosts_give_the_same_results() {
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn peer_nginx_gives_the_same_results() {
     table_holds_without_trusted_proxies(Kind::NewNginx);
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn traefik_gives_the_reference_results() {
     table_holds_without_trusted_proxies(Kind::Traefik);
 }

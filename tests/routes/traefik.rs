@@ -98,7 +98,6 @@ fn gets(proxy: SocketAddr, address: &str, headers: &str, status: u16) -> http::R
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn both_providers_serve_routes() {
     let fixture = Fixture::start("traefik.test");
     let proxies = fixture.proxies.map(|[web, _]| web);
@@ -151,7 +150,6 @@ fn both_providers_serve_routes() {
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn the_layout_passes_on_what_traefik_can_resolve() {
     let mut fixture = Fixture::start("passed.test");
     // No route exists yet.
@@ -181,7 +179,6 @@ fn the_layout_passes_on_what_traefik_can_resolve() {
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn both_providers_apply_the_options_of_a_route() {
     let fixture = Fixture::start("options.test");
     let start = |route: &str, options: &[(&str, &str)]| {

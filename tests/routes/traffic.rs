@@ -326,13 +326,11 @@ fn the_shipped_haproxy_template_carries_the_traffic() {
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn peer_nginx_carries_the_traffic() {
     table_holds_for(Kind::NewNginx);
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn peer_traefik_gives_the_reference_results() {
     table_holds_for(Kind::Traefik);
 }
@@ -361,7 +359,6 @@ fn more_websockets_than_the_soft_limit_of_files_are_held() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn an_idle_websocket_outlasts_the_usual_timeouts() {
     let fronts = ["nginx", "haproxy"].map(|proxy| Traffic::start(Kind::BuiltIn(proxy)));
     let sockets = fronts.each_ref().map(|traffic| traffic.socket("site.test"));

@@ -105,19 +105,16 @@ fn seat(front_end: &Node, cookie: &str) -> (String, String) {
 }
 
 #[test]
-#[ignore = "run by `make upgrade-fleet`"]
 fn a_released_fleet_loses_no_request_with_its_leader_first() {
     a_released_fleet_upgrades(["nginx", "haproxy", "nginx", "haproxy"], [0, 1, 2]);
 }
 
 #[test]
-#[ignore = "run by `make upgrade-fleet`"]
 fn a_released_fleet_loses_no_request_with_its_leader_last() {
     a_released_fleet_upgrades(["haproxy", "nginx", "haproxy", "nginx"], [2, 1, 0]);
 }
 
 #[test]
-#[ignore = "run by `make upgrade-fleet`"]
 fn a_released_fleet_loses_no_request_with_its_leader_between() {
     a_released_fleet_upgrades(["nginx"; 4], [1, 0, 2]);
 }

@@ -74,7 +74,6 @@ async fn every_answer_is_that_of_etcd_3_5() {
 }
 
 #[tokio::test]
-#[ignore = "run by `make long`"]
 async fn every_answer_is_that_of_etcd_3_4() {
     same(Series::V3_4).await;
 }

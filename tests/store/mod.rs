@@ -194,7 +194,6 @@ fn a_clock_that_jumps_ends_no_lease_and_loses_nothing() {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn disk_use_stays_bounded_by_snapshots() {
     let mut store = Store::prepare(muster());
     for option in [

@@ -26,7 +26,6 @@ const LEADER: &str = "/service/loop/leader";
 const USER: &str = "postgres";
 
 #[test]
-#[ignore = "run by `make long`"]
 fn over_the_keys_api_of_etcd_2() {
     let store = Store::start(StoreKind::Muster(env!("CARGO_BIN_EXE_muster").into()));
     let driver = format!("etcd: {{host: '127.0.0.1:{}'}}", store.port());
@@ -35,7 +34,6 @@ fn over_the_keys_api_of_etcd_2() {
 
 /// With a password, so that a restarted store must still accept the login.
 #[test]
-#[ignore = "run by `make long`"]
 fn over_the_json_gateway() {
     let store = Store::start(StoreKind::Muster(env!("CARGO_BIN_EXE_muster").into()));
     let client = store.client();

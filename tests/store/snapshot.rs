@@ -586,7 +586,6 @@ fn inspect_folder(dir: &Path, expected: &(Value, Value)) -> Left {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn a_killed_restore_leaves_nothing_a_detectable_partial_or_all_data() {
     /// Kills spread over the bytes that a restore writes.
     const KILLS: u64 = 10;

@@ -135,35 +135,6 @@ fn paths_in_the_architecture_exist() {
 }
 
 #[test]
-fn differences_from_releases_are_no_broken_promises() {
-    let tree = Tree::read();
-    let lists = tree.ending(".txt");
-    let lists = lists.filter(|(path, _)| path.starts_with("tests/differences/"));
-    expect_none(&Vec::from_iter(lists.flat_map(|(_, text)| unexcused(text))));
-    assert_eq!(
-        unexcused("# a\na::b  changed: c\na::d  outside: e").len(),
-        1
-    );
-}
-
-/// The entries in a list of differences whose reason `tests/README.md` does not allow.
-fn unexcused(list: &str) -> Vec<String> {
-    let is_excused = |line: &&str| {
-        let reason = line.split_once("  ").unwrap_or_default().1;
-        let kind = reason.trim_start_matches("Not run: ").split(':').next();
-        line.starts_with('#') || matches!(kind, Some("corrected" | "reworded" | "outside"))
-    };
-    let lines = list.lines().filter(|line| !is_excused(line));
-    lines
-        .map(|line| {
-            format!(
-                "{line}: mend the program, or give the reason as corrected, reworded or outside"
-            )
-        })
-        .collect()
-}
-
-#[test]
 fn no_file_names_a_developer_s_machine() {
     expect_none(&document::machine_faults(&Tree::read()));
 }

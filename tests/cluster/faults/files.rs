@@ -629,7 +629,6 @@ fn run_seed(seed: u64) {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn files_match_the_keys_after_any_faults() {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse().ok());
     let long = Duration::from_secs(60 * number("FAULT_MINUTES").unwrap_or_default());

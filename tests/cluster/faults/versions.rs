@@ -1,7 +1,7 @@
 //! Members go to another version one after the other, as the operator page describes, and back again, under traffic: each version
 //! works with the other's logs, snapshots and messages.
 //!
-//! `make upgrade FROM=<commit>` has the program of an earlier commit built, and this test run with it. Without one, a copy of the
+//! `make upgrade-fleet` has the program of the last release built, and this test run with it. Without one, a copy of the
 //! program acts as another version and reports the next number.
 
 use std::path::{Path, PathBuf};
@@ -116,7 +116,6 @@ fn bring(run: &mut Scenario, from: &Version, to: &Version) {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn members_that_go_to_another_version_and_back() {
     let folder = tempfile::tempdir().expect("a folder");
     let (other, own) = (Version::other(&folder), Version::of(Path::new(MUSTER)));

@@ -16,7 +16,7 @@ use crate::{http, port, programs, wait};
 pub enum Release {
     /// 2.4 in Debian 12.
     Distribution,
-    /// The one of `make peers`, which has renewal windows and profiles.
+    /// The one of `dev/scripts/peers.sh`, which has renewal windows and profiles.
     Newest,
 }
 

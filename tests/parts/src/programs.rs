@@ -42,7 +42,7 @@ pub fn peer(path: &str) -> PathBuf {
     let program = cache().join("peers").join(path);
     assert!(
         program.is_file(),
-        "{} is missing\nhint: `make peers` installs it",
+        "{} is missing\nhint: `dev/scripts/peers.sh` installs it",
         program.display()
     );
     program

@@ -52,7 +52,6 @@ fn put(key: &str, value: &[u8]) -> String {
 }
 
 #[test]
-#[ignore = "run by `make long`"]
 fn large_answers_take_a_bounded_memory() {
     let mut store = Store::prepare(muster()).with_option(BUDGET);
     store.restart();

@@ -25,7 +25,6 @@ fn good_clients_lose_nothing_beside_bad_ones() {
 }
 
 #[test]
-#[ignore = "run by `make torture`"]
 fn good_clients_lose_nothing_beside_bad_ones_for_long() {
     for seed in [2, 3] {
         check(seed, 45);

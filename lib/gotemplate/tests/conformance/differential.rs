@@ -250,8 +250,8 @@ fn has_address(line: &str) -> bool {
         })
 }
 
+/// Needs Go 1.24 or later. `SEED` chooses other templates.
 #[test]
-#[ignore = "needs Go 1.24 or later; run with --ignored where it is installed (SEED=… for other templates)"]
 fn templates_from_a_seed_render_as_in_go() {
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut writer = Writer {

@@ -128,7 +128,6 @@ fn a_further_request_that_began_before_a_reload_does_not_reach_an_ended_containe
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn newest_nginx_keeps_an_idle_connection_from_an_ended_container() {
     let site = site_with_nginx(&programs::peer("nginx/bin/nginx"));
     let request = "GET / HTTP/1.1\r\nHost: gone.test\r\nConnection: close\r\n\r\n";
@@ -199,7 +198,6 @@ fn debian_13s_nginx_passes_no_request_to_the_next_container_at_an_address() {
 }
 
 #[test]
-#[ignore = "run by `make peers`"]
 fn newest_nginx_passes_no_request_to_the_next_container_at_an_address() {
     assert_no_connection_reaches_the_next_container(&programs::peer("nginx/bin/nginx"), false);
 }
