@@ -88,7 +88,10 @@ struct Site {
 
 impl Site {
     fn start(proxy: &'static Proxy) -> Self {
-        let (fixture, folder) = (Fixture::new(muster()), tempfile::tempdir().unwrap());
+        let (fixture, folder) = (
+            Fixture::new(muster()),
+            tempfile::tempdir().expect("a folder"),
+        );
         let mut site = Self {
             confd: fixture.agent(),
             _proxies: (None, None),
@@ -102,7 +105,7 @@ impl Site {
         // nginx's workers have another user, and connect to the socket of the sites.
         let path = site.folder.path().to_owned();
         let open = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-        std::fs::set_permissions(&path, open).unwrap();
+        std::fs::set_permissions(&path, open).expect("a mode");
         site.fixture.put("/proxy/timeout", "60");
         site.edit("", "");
         site.write("templates/allow", proxy.allowlists);
@@ -112,14 +115,14 @@ impl Site {
         site.write("conf.d/allow.yaml", &allow);
         if proxy.name == "nginx" {
             let first = "server { listen PORT; }".replace("PORT", &site.address.to_string());
-            std::fs::write(path.join("allow.conf"), first).unwrap();
+            std::fs::write(path.join("allow.conf"), first).expect("a file");
             let main = format!("pid nginx.pid; events {{}} http {{ {NGINX_BASICS} }}");
             site._proxies.0 = Some(Nginx::start(&path, &main, site.address.port()));
         } else {
             let files: PathBuf = path.join("files");
-            std::fs::create_dir(&files).unwrap();
+            std::fs::create_dir(&files).expect("a folder");
             let first = format!("listen allow\n bind {}\n", site.address);
-            std::fs::write(files.join("allow.cfg"), first).unwrap();
+            std::fs::write(files.join("allow.cfg"), first).expect("a file");
             site._proxies.1 = Some(Haproxy::start(&files));
         }
         site.confd.start();
@@ -148,7 +151,7 @@ impl Site {
             ..
         } = self.proxy;
         let shipped = programs::source().join("templates").join(template);
-        let shipped = std::fs::read_to_string(shipped).unwrap();
+        let shipped = std::fs::read_to_string(shipped).expect("the template");
         assert!(shipped.contains(anchor), "{shipped}");
         let basics = if *name == "nginx" { NGINX_BASICS } else { "" };
         let edited = shipped.replace(anchor, &format!("{anchor}{basics}{lines}"));
@@ -165,7 +168,7 @@ impl Site {
     }
 
     fn get(&self, url: &str) -> Result<http::Response, String> {
-        let (host, path) = url.split_at(url.find('/').unwrap());
+        let (host, path) = url.split_at(url.find('/').expect("a path"));
         http::get_from(self.address, host, path)
     }
 
@@ -222,9 +225,9 @@ fn register(fixture: &Fixture, service: &str, fields: &Value) -> String {
     let port = serve(move || name.wait().clone());
     let instance = format!("{service}{port}");
     let key = sender.get_or_init(|| format!("/services/{service}/{instance}"));
-    let mut value: Value = record(port).parse().unwrap();
+    let mut value: Value = record(port).parse().expect("JSON");
     (value["name"], value["instance"]) = (json!(service), json!(instance));
-    for (field, content) in fields.as_object().unwrap() {
+    for (field, content) in fields.as_object().expect("fields") {
         value[field] = content.clone();
     }
     fixture.put(key, &value.to_string());
@@ -310,7 +313,7 @@ fn a_new_site_waits_while_the_file_with_its_allowlist_fails(proxy: &'static Prox
         _ => "files/sites.cfg",
     });
     wait::until("the setting", wait::LONG, || {
-        let text = std::fs::read_to_string(&file).unwrap();
+        let text = std::fs::read_to_string(&file).expect("the file");
         text.contains("# 31").then_some(()).ok_or(text)
     });
 
