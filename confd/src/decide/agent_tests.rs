@@ -226,49 +226,7 @@ impl Script {
                 }
                 format!("back to generation {}\n", good.number)
             }
-            "report" => {
-                let mut out = String::new();
-                for (name, report) in self.agent.reports() {
-                    write!(out, "{name} {}", report.phase.as_str()).unwrap();
-                    if report.phase != Phase::Broken {
-                        write!(
-                            out,
-                            " revision={} attempts={}",
-                            report.revision, report.attempts
-                        )
-                        .unwrap();
-                    }
-                    if let Some((step, fault, since)) = &report.stale {
-                        write!(
-                            out,
-                            " stale={}({}) since={since:?}",
-                            step.as_str(),
-                            fault.message
-                        )
-                        .unwrap();
-                    }
-                    if let Some(fault) = &report.load_fault {
-                        write!(out, " load({})", fault.message).unwrap();
-                    }
-                    if report.is_reload_due {
-                        out.push_str(" reload-due");
-                    }
-                    if report.has_current_instances {
-                        out.push_str(" instances-current");
-                    }
-                    if let Some(waiting) = &report.waiting {
-                        write!(out, " ({waiting})").unwrap();
-                    }
-                    if report.would_change {
-                        out.push_str(" would-change");
-                    }
-                    out.push('\n');
-                }
-                if let Some(finished) = self.agent.finished() {
-                    writeln!(out, "finished {finished}").unwrap();
-                }
-                out
-            }
+            "report" => self.report(),
             step => {
                 let name = rest[0].to_owned();
                 let head = rest[1];
@@ -324,6 +282,50 @@ impl Script {
                 self.step(Input::Done { name, pass, done })
             }
         }
+    }
+
+    fn report(&self) -> String {
+        let mut out = String::new();
+        for (name, report) in self.agent.reports() {
+            write!(out, "{name} {}", report.phase.as_str()).unwrap();
+            if report.phase != Phase::Broken {
+                write!(
+                    out,
+                    " revision={} attempts={}",
+                    report.revision, report.attempts
+                )
+                .unwrap();
+            }
+            if let Some((step, fault, since)) = &report.stale {
+                write!(
+                    out,
+                    " stale={}({}) since={since:?}",
+                    step.as_str(),
+                    fault.message
+                )
+                .unwrap();
+            }
+            if let Some(fault) = &report.load_fault {
+                write!(out, " load({})", fault.message).unwrap();
+            }
+            if report.is_reload_due {
+                out.push_str(" reload-due");
+            }
+            if report.has_current_instances {
+                out.push_str(" instances-current");
+            }
+            if let Some(waiting) = &report.waiting {
+                write!(out, " ({waiting})").unwrap();
+            }
+            if report.would_change {
+                out.push_str(" would-change");
+            }
+            out.push('\n');
+        }
+        if let Some(finished) = self.agent.finished() {
+            writeln!(out, "finished {finished}").unwrap();
+        }
+        out
     }
 
     fn step(&mut self, input: Input) -> String {
