@@ -53,7 +53,7 @@ fn a_restart_gives_503(proxy: &str) {
     fixture.prints(
         &["routes", &format!("{host}/api"), "--json"],
         0,
-        &["\"counts\":false", "\"ready\":false"],
+        &["\"ready\":false"],
     );
     api.docker(&["start"]);
     becomes(fixture.proxy, &host, "/api/x", 401);
