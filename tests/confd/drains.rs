@@ -31,7 +31,7 @@ impl Fixture {
         });
     }
 
-    fn muster_command(&self, words: &str) -> Command {
+    pub(super) fn muster_command(&self, words: &str) -> Command {
         let mut command = Command::new(MUSTER);
         command
             .args(words.split(' '))

@@ -74,6 +74,16 @@ const HAPROXY: Proxy = Proxy {
     ],
 };
 
+impl Proxy {
+    fn sites_with(&self, keys: &str) -> String {
+        format!("src: sites\nkeys: [{keys}]\n{}\n", self.sites)
+    }
+
+    fn allow_with(&self, settings: &str) -> String {
+        format!("src: allow\nkeys: [/allow/]\n{}\n{settings}", self.allow)
+    }
+}
+
 /// A proxy with two files, which serves `shop.test`. The service `blog` shows when confd has caught up.
 struct Site {
     confd: Agent,
@@ -88,6 +98,11 @@ struct Site {
 
 impl Site {
     fn start(proxy: &'static Proxy) -> Self {
+        Self::start_with(proxy, "")
+    }
+
+    /// `settings` are further ones of the resource `allow`.
+    fn start_with(proxy: &'static Proxy, settings: &str) -> Self {
         let (fixture, folder) = (
             Fixture::new(muster()),
             tempfile::tempdir().expect("a folder"),
@@ -109,10 +124,11 @@ impl Site {
         site.fixture.put("/proxy/timeout", "60");
         site.edit("", "");
         site.write("templates/allow", proxy.allowlists);
-        let sites = format!("src: sites\nkeys: [/proxy/, /services/]\n{}", proxy.sites);
-        site.write("conf.d/sites.yaml", &sites);
-        let allow = format!("src: allow\nkeys: [/allow/]\n{}", proxy.allow);
-        site.write("conf.d/allow.yaml", &allow);
+        site.write(
+            "conf.d/sites.yaml",
+            &proxy.sites_with("/proxy/, /services/"),
+        );
+        site.write("conf.d/allow.yaml", &proxy.allow_with(settings));
         if proxy.name == "nginx" {
             let first = "server { listen PORT; }".replace("PORT", &site.address.to_string());
             std::fs::write(path.join("allow.conf"), first).expect("a file");
@@ -257,6 +273,10 @@ with_each_proxy!(
     a_new_site_waits_while_the_file_with_its_allowlist_fails,
     a_new_site_waits_while_the_edit_with_its_allowlist_does_not_parse_or_render,
     a_host_name_in_new_metadata_waits,
+    a_new_site_waits_while_the_file_with_its_allowlist_fails_its_verification,
+    edits_of_the_resources_release_nothing,
+    a_new_site_waits_for_a_new_resource_that_does_not_parse,
+    an_instance_that_waits_is_no_replacement,
 );
 
 fn an_instance_with_a_new_protected_path_waits_as_a_whole(proxy: &'static Proxy) {
@@ -305,6 +325,10 @@ fn a_new_site_waits_while_the_file_with_its_allowlist_fails(proxy: &'static Prox
     let warning = format!("sites waits until the error of allow is fixed: {key}");
     site.fixture.await_status("the error of allow");
     site.fixture.prints("doctor", &["WARN   agents", &warning]);
+    site.fixture
+        .prints("routes", &["sites (stale: publish fails)"]);
+    site.fixture
+        .prints("explain admin.test", &["FAILED publish", &key]);
 
     // The settings of the file that works still apply.
     site.fixture.put("/proxy/timeout", "31");
@@ -360,4 +384,89 @@ fn a_host_name_in_new_metadata_waits(proxy: &'static Proxy) {
 
     site.fixture.put("/proxy/timeout", "30");
     site.answers("admin.test/", 200);
+}
+
+fn a_new_site_waits_while_the_file_with_its_allowlist_fails_its_verification(
+    proxy: &'static Proxy,
+) {
+    // The verification takes long enough for the other file to get ahead.
+    let verify = "verify_cmd: sleep 1; ! grep -q fatal {{dest}}\n";
+    let mut site = Site::start_with(proxy, verify);
+    site.fixture.put("/allow/fatal.test", OFFICE);
+    site.fixture.await_status(r#""step":"verify""#);
+    let key = register(&site.fixture, "admin", &routes("admin.test"));
+    site.fixture.await_status("the error of allow");
+    for host in ["admin.test", "other.test"] {
+        site.fixture.put(&format!("/allow/{host}"), OFFICE);
+        site.waits("admin.test/", &key);
+    }
+
+    site.remove("/allow/fatal.test");
+    site.remove("/allow/admin.test");
+    site.answers("admin.test/", 200);
+}
+
+fn edits_of_the_resources_release_nothing(proxy: &'static Proxy) {
+    let mut site = Site::start(proxy);
+    site.fixture.put("/allow/admin.test", "192.0.2.0/33");
+    let key = register(&site.fixture, "admin", &routes("admin.test"));
+    site.waits("admin.test/", &key);
+
+    site.write(
+        "conf.d/sites.yaml",
+        &proxy.sites_with("/proxy/, /services/, /more/"),
+    );
+    site.waits("admin.test/", &key);
+    let folder = site.fixture.confdir.path().join("conf.d");
+    for (old, new) in [("allow", "networks"), ("sites", "hosts")] {
+        let file = |name| folder.join(format!("{name}.yaml"));
+        std::fs::rename(file(old), file(new)).expect("a rename");
+        site.fixture.await_status(&format!(r#""name":"{new}""#));
+        site.waits("admin.test/", &key);
+    }
+
+    site.remove("/allow/admin.test");
+    site.answers("admin.test/", 200);
+}
+
+fn a_new_site_waits_for_a_new_resource_that_does_not_parse(proxy: &'static Proxy) {
+    for mistake in ["mdoe: '0600'", "["] {
+        let mut site = Site::start(proxy);
+        site.write("conf.d/more.yaml", &proxy.allow_with(mistake));
+        site.fixture.await_status(r#""state":"broken""#);
+        let key = register(&site.fixture, "admin", &routes("admin.test"));
+        site.waits("admin.test/", &key);
+
+        let file = site.fixture.confdir.path().join("conf.d/more.yaml");
+        std::fs::remove_file(file).expect("a removal");
+        site.answers("admin.test/", 200);
+    }
+}
+
+fn an_instance_that_waits_is_no_replacement(proxy: &'static Proxy) {
+    let site = Site::start(proxy);
+    site.fixture.put("/proxy/timeout", "soon");
+    site.fixture.await_status(r#""instances_current":true"#);
+    let mut fields = routes("blog.test");
+    fields["node"] = json!("h2");
+    register(&site.fixture, "blog", &fields);
+    fields["routes"][0]["host"] = json!("shop.test");
+    fields["tags"] = json!(["new"]);
+    let key = register(&site.fixture, "shop", &fields);
+    site.fixture
+        .await_status(&format!(r#""waiting":["{key}"]"#));
+
+    let drain = "drain node/h1 --unless-last --timeout 1s --docker-host none";
+    let output = site
+        .fixture
+        .muster_command(drain)
+        .output()
+        .expect("muster runs");
+    let refusal = format!("sites gives its replacement {key} no requests");
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains(&refusal),
+        "{output:?}"
+    );
+    assert_eq!(output.status.code(), Some(1));
+    site.answers("shop.test/", 200);
 }

@@ -12,6 +12,7 @@ mod fault;
 mod groups;
 mod holds;
 mod last_good;
+mod loading;
 mod proposal;
 mod reconciler;
 mod report;
@@ -383,50 +384,6 @@ impl Machine {
         )
     }
 
-    fn resources(
-        &mut self,
-        now: Duration,
-        resources: BTreeMap<String, Result<LoadedResource, Fault>>,
-    ) {
-        self.loaded = true;
-        for (name, reconciler) in &mut self.reconcilers {
-            if !resources.contains_key(name) {
-                reconciler.mark_removed();
-            }
-        }
-        self.drop_removed();
-        let mut was_broken = std::mem::take(&mut self.broken);
-        for (name, result) in resources {
-            match (result, self.reconcilers.get_mut(&name)) {
-                (Ok(loaded), Some(reconciler)) => reconciler.on_loaded(now, loaded),
-                (Ok(loaded), None) => {
-                    let dest = &loaded.resource.dest;
-                    self.manifest
-                        .clear_bad_of_other_version(dest, loaded.version);
-                    let failures = self.manifest.failures(dest);
-                    let mut reconciler =
-                        Reconciler::new(now, name.clone(), loaded, &self.options, failures);
-                    reconciler.exec.begin(self.exec.state_for(&name));
-                    if let Some(retired) = self.retired.remove(&name) {
-                        reconciler.resume(retired);
-                    }
-                    self.reconcilers.insert(name, reconciler);
-                }
-                (Err(fault), Some(reconciler)) => reconciler.load_failed(fault),
-                (Err(fault), None) => {
-                    let keys = was_broken.remove(&name).and_then(|broken| broken.keys);
-                    self.broken.insert(name, Broken { fault, keys });
-                }
-            }
-        }
-        for (name, reconciler) in &mut self.reconcilers {
-            let base = self.broken.get(reconciler.family());
-            reconciler.set_base_fault(base.map(|broken| broken.fault.clone()));
-            reconciler.review_load(now);
-            reconciler.check_keys(self.exec.stand_in_for(name).or(self.snapshot.as_ref()));
-        }
-    }
-
     fn on_step_done(
         &mut self,
         now: Duration,
@@ -541,14 +498,6 @@ impl Machine {
             group.is_some() && *other != name && reconciler.group() == group
         })
         .map(|(_, reconciler)| reconciler)
-    }
-
-    fn drop_removed(&mut self) {
-        let dropped = self
-            .reconcilers
-            .extract_if(.., |_, reconciler| reconciler.can_be_dropped());
-        let retired = dropped.filter_map(|(name, reconciler)| Some((name, reconciler.retire()?)));
-        self.retired.extend(retired);
     }
 
     /// Whether `fail_fast` has stopped the run.

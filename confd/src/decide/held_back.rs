@@ -53,6 +53,11 @@ impl Waiting {
         settings.map(|(_, key)| key)
     }
 
+    pub(crate) fn instances(&self) -> impl Iterator<Item = &Bytes> {
+        let instances = self.0.iter().filter(|(is_setting, _)| !is_setting);
+        instances.map(|(_, key)| key)
+    }
+
     pub(crate) fn extend(&mut self, other: Self) {
         self.0.extend(other.0);
     }

@@ -16,6 +16,8 @@ use crate::render::instances::InstancesRead;
 
 /// 1,000 servers of a stuck file, about 50 KiB of the status. A drain of a further one is reported as not checked.
 const STUCK_MAX: usize = 1_000;
+/// As many instances that wait for an error. `muster drain` would take a further one for a replacement.
+pub(crate) const WAITING_MAX: usize = STUCK_MAX;
 /// 10 addresses fill a line of `muster doctor`.
 const GONE_MAX: usize = 10;
 /// A drain does not wait for a list whose own settings can hold it back for longer: a third of the 90 s after which a
@@ -53,6 +55,8 @@ pub struct Files {
     pub(crate) is_stuck: bool,
     /// That file has the current instances nevertheless.
     pub(crate) has_current_instances: bool,
+    /// The instances that the file lacks until an error is fixed.
+    pub(crate) waiting: BTreeSet<String>,
     /// The drained instances that wait, and that the file therefore lacks.
     pub(crate) waiting_drained: BTreeSet<String>,
     /// It failed because the service does not run.
@@ -125,8 +129,12 @@ impl Files {
                 .open
                 .extend(waiting.map(|key| (key.clone(), 0)));
         }
-        let mut files = self.running.iter().chain(&self.rendered);
-        listing.is_frozen_proxy = self.is_stuck && files.any(|file| file.is_for_proxy());
+        let is_for_proxy =
+            || (self.running.iter().chain(&self.rendered)).any(|file| file.is_for_proxy());
+        listing.is_frozen_proxy = self.is_stuck && is_for_proxy();
+        if !self.waiting.is_empty() && is_for_proxy() {
+            listing.waiting.clone_from(&self.waiting);
+        }
         let has_work = |file: &&Arc<File>| {
             self.is_stuck || file.read.records.values().any(|one| one.is_drained)
         };

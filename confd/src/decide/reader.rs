@@ -29,6 +29,16 @@ impl Reader {
         }
     }
 
+    /// For a resource file that does not parse: what its words show.
+    pub(crate) fn guess(text: &str) -> Self {
+        let lines = text.lines().filter_map(|line| line.split('#').next());
+        Self {
+            reload: None,
+            is_passive: !lines.clone().any(|line| line.contains("reload")),
+            proxy: named_proxy(lines),
+        }
+    }
+
     /// Whether both files share a reload, or are for the same kind of proxy.
     pub(crate) fn is_same(&self, other: &Self, has_exec: bool) -> bool {
         (self.reload.is_some() && self.reload == other.reload)
@@ -54,7 +64,10 @@ fn proxy_of(resource: &Resource) -> Option<&'static str> {
         resource.check_cmd.as_deref(),
         resource.dest.parent().and_then(Path::to_str),
     ];
-    let texts = texts.into_iter().flatten();
+    named_proxy(texts.into_iter().flatten())
+}
+
+fn named_proxy<'a>(texts: impl Iterator<Item = &'a str>) -> Option<&'static str> {
     let mut words = texts.flat_map(|text| text.split(|letter: char| !letter.is_alphanumeric()));
     words.find_map(|word| [NGINX, HAPROXY].into_iter().find(|name| *name == word))
 }
@@ -120,6 +133,14 @@ mod tests {
         }
         assert!(reader("").is_same(&reader(""), true));
         assert!(!reader("").is_same(&reader("reload_cmd: reload"), true));
+    }
+
+    #[test]
+    fn a_file_that_does_not_parse_is_known_by_its_words() {
+        let nginx = reader("reload: {driver: nginx}");
+        assert!(Reader::guess("mdoe: 1\nreload: {driver: nginx").is_same(&nginx, false));
+        assert!(!Reader::guess("reload_cmd: [ # unlike nginx").is_same(&nginx, true));
+        assert!(Reader::guess("mdoe: 1").is_same(&reader(""), true));
     }
 
     #[test]

@@ -93,7 +93,9 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, Co
         }
         let parts = read(&path)
             .map_err(|problem| Fault::new(format!("resource {name}: {problem}")))
-            .and_then(|text| resource::parse_all(&name, &text, defaults).map_err(Fault::from));
+            .and_then(|text| {
+                resource::parse_all(&name, &text, defaults).map_err(|error| unparsed(error, &text))
+            });
         let stem = name
             .rsplit_once('.')
             .map_or(name.as_str(), |(stem, _)| stem);
@@ -101,7 +103,8 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, Co
             Ok(parts) => parts
                 .into_iter()
                 .map(|part| {
-                    let built = part.resource.map_err(Fault::from).and_then(|mut resource| {
+                    let parsed = part.resource.map_err(|error| unparsed(error, &part.source));
+                    let built = parsed.and_then(|mut resource| {
                         if resource.lenient {
                             resolve_paths(&mut resource, &templates, &mut sources, &mut unreadable);
                         }
@@ -211,6 +214,13 @@ fn resolve_paths(
     match read_bytes(&path) {
         Ok(text) => drop(sources.insert(resource.src.clone(), text)),
         Err(problem) => drop(unreadable.insert(resource.src.clone(), problem)),
+    }
+}
+
+fn unparsed(error: resource::ResourceError, text: &str) -> Fault {
+    Fault {
+        reader: Some(Box::new(Reader::guess(text))),
+        ..error.into()
     }
 }
 

@@ -243,6 +243,9 @@ pub struct Listing {
     /// The last pass has left an older file in use, and that file configures a proxy.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_frozen_proxy: bool,
+    /// The file configures a proxy, and lacks these instances until an error is fixed. So they replace no other instance.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub waiting: BTreeSet<String>,
     /// The addresses in a stuck file whose instances are no longer registered.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub gone: BTreeSet<SocketAddr>,
@@ -442,11 +445,17 @@ impl FrontEnd {
             return Vec::new();
         };
         let front_end = |resource: Resource| {
+            let held_back = resource.waiting.map(|message| Failure {
+                step: "publish".to_owned(),
+                message,
+                since: None,
+                instances_current: true,
+            });
             Some(Self {
                 proxy: resource.proxy.filter(|proxy| proxy.registry == registry)?,
                 name: format!("{}/{}", confd.node, resource.name),
                 dest: resource.dest,
-                failure: resource.failure,
+                failure: resource.failure.or(held_back),
             })
         };
         confd.resources.into_iter().filter_map(front_end).collect()
@@ -456,7 +465,8 @@ impl FrontEnd {
 /// Why a file may be stale.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
-    /// The step that failed: `load`, `render`, `stage`, `check`, `replace`, `reload`, `verify` or `restore`.
+    /// The step that failed: `load`, `render`, `stage`, `check`, `replace`, `reload`, `verify` or `restore`. A [`FrontEnd`] whose
+    /// new instances wait for another file has `publish`.
     pub step: String,
     /// The error, in one line.
     pub message: String,

@@ -61,6 +61,22 @@ impl Reports {
         statuses.flat_map(|status| FrontEnd::from_status(status, &self.registry))
     }
 
+    /// The keys of the instances that a proxy's file lacks until an error is fixed, each with the name of that resource.
+    #[must_use]
+    pub fn held_back(&self) -> BTreeMap<String, String> {
+        let mut found = BTreeMap::new();
+        for status in self.statuses.values() {
+            let Some(Agent::Confd(confd)) = Agent::from_json(status) else {
+                continue;
+            };
+            for (resource, listing) in confd.listings {
+                let name = format!("{}/{resource}", confd.node);
+                found.extend(listing.waiting.into_iter().map(|key| (key, name.clone())));
+            }
+        }
+        found
+    }
+
     /// What is left of the drain of these records, which are given by key.
     #[must_use]
     pub fn waits(&self, drained: &BTreeMap<String, Record>) -> Vec<Wait> {

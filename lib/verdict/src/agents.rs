@@ -49,7 +49,12 @@ pub fn findings(key: &str, agent: &Agent) -> Vec<Finding> {
             let name = &resource.name;
             let note = note(&format!("{name} {waiting}"));
             let warning = Finding::warning(note.check, note.text, HELD_HINT);
-            found.push(warning.about(Kind::File, format!("{node}/{name}")));
+            let kind = if resource.proxy.is_some() {
+                Kind::FrontEnd
+            } else {
+                Kind::File
+            };
+            found.push(warning.about(kind, format!("{node}/{name}")));
         }
     }
     found

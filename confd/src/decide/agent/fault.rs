@@ -13,7 +13,7 @@ pub struct Fault {
     pub hint: Option<String>,
     /// Set for an error in a template.
     pub location: Option<Box<Location>>,
-    /// Set if a resource is valid, and its template does not load.
+    /// Set if a resource does not load, as far as its file shows its program.
     pub(crate) reader: Option<Box<Reader>>,
     /// The step timed out or could not run, so the failure says nothing about the content.
     pub is_inconclusive: bool,

@@ -31,7 +31,7 @@ struct Behind<'a> {
     reader: &'a Reader,
     /// `None` if it has never loaded.
     reconciler: Option<&'a Reconciler>,
-    /// The keys of its file, if that has passed its check and waits for the reload.
+    /// The keys of its file, if that waits for a reload which alone decides on it.
     queued: Option<&'a Snapshot>,
 }
 
@@ -86,7 +86,7 @@ impl Machine {
         let others = others.filter(|(_, reconciler)| Some(reconciler.family()) != except);
         let loaded = others.filter_map(|(name, reconciler)| {
             let holder = reconciler.as_holder(&self.manifest)?;
-            let queued = reconciler.checked_keys();
+            let queued = reconciler.keys_at_reload();
             Some(Behind {
                 holder,
                 reader: reconciler.reader(),

@@ -490,7 +490,7 @@ impl Reconciler {
         holders: &[Holder],
         manifest: &mut Manifest,
     ) -> Next {
-        if let Some(next) = self.await_holders(now, holders) {
+        if let Some(next) = self.await_holders(now, holders, manifest) {
             return next;
         }
         self.settled = None;

@@ -188,6 +188,15 @@ impl Deployer<'_> {
             .front_ends()
             .flat_map(|one| one.proxy.left_out)
             .collect();
+        let mut held_back = stored.reports.held_back().into_iter();
+        let is_new = |key: &String| {
+            stored
+                .records
+                .get(key)
+                .is_some_and(|record| is_of(new, record))
+        };
+        observation.held_back_by =
+            held_back.find_map(|(key, resource)| is_new(&key).then_some(resource));
         // A worker with the same image has the same name by default, and serves no route.
         let has_route = observation
             .old

@@ -47,7 +47,7 @@ pub(super) struct Fallback {
     /// Why the last fallback pass has failed.
     pub(super) fault: Option<Fault>,
     /// The keys that the file lacks.
-    waiting: Waiting,
+    pub(super) waiting: Waiting,
     /// The failed pass had another version or other settings than the file in place.
     pub(super) has_new_inputs: bool,
     /// See [`Merged::drained`].
@@ -369,6 +369,20 @@ impl Reconciler {
         merge(&inputs.keys, &self.fallback.keys, &self.versions.scope)
     }
 
+    /// Whether the last ordinary pass differs from `inputs` by more than instances. `merged` combines the keys of both.
+    pub(super) fn has_new_inputs(&self, inputs: &Inputs, merged: &Merged) -> bool {
+        let has_settings = |reads| {
+            merged
+                .waiting(&self.versions.scope, reads)
+                .settings()
+                .next()
+                .is_some()
+        };
+        inputs.version.version != self.versions.active.version
+            || self.versions.error().is_some()
+            || self.reads.as_ref().is_some_and(has_settings)
+    }
+
     /// See [`Rejection::held_back`].
     fn fingerprint(&self, inputs: &Inputs, merged: &Merged) -> Option<u64> {
         let (reads, scope) = (self.reads.as_ref()?, &self.versions.scope);
@@ -413,10 +427,7 @@ impl Reconciler {
         let merged = self.merge_last_keys(&inputs);
         let held_back = self.fingerprint(&inputs, &merged);
         let scope = &self.versions.scope;
-        let has_settings = |reads| merged.waiting(scope, reads).settings().next().is_some();
-        self.fallback.has_new_inputs = inputs.version.version != self.versions.active.version
-            || self.versions.error().is_some()
-            || self.reads.as_ref().is_some_and(has_settings);
+        self.fallback.has_new_inputs = self.has_new_inputs(&inputs, &merged);
         let has_instances = has_instances(&inputs.keys, scope);
         let has_held_back = held_back.is_some() || self.versions.error().is_some();
         if has_instances && failure == Failure::RolledBack {

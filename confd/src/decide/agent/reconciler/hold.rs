@@ -1,15 +1,18 @@
 //! A resource's two parts in `holds.rs`: it holds others back while it is behind, and it leaves out the instances that others
 //! hold back. A *held* pass is an ordinary pass without those instances, so the resource's own settings still apply.
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::mem;
 use std::time::Duration;
 
+use bytes::Bytes;
 use store_client::mirror::Snapshot;
 
+use super::fallback::Inputs;
 use super::{Next, PassState, Reconciler};
 use crate::decide::agent::{Effect, Step};
-use crate::decide::held_back::{Merged, Waiting, admit_instances};
+use crate::decide::held_back::{Merged, Waiting, admit_instances, has_instances, merge};
 use crate::decide::plan::Manifest;
 use crate::decide::reader::{Reader, includes};
 
@@ -42,13 +45,22 @@ pub(super) struct Hold {
     is_logged: bool,
     /// The failing resources that the file in place has been compared with.
     compared: Vec<Holder>,
-    /// The keys of the resource's first pass, or of the first with a wider view. Older keys of a holder may lack that view.
-    /// Kept only while there are holders.
+    /// The keys of the first pass whose view could have instances. They have the models if a holder's keys are from before confd
+    /// watched that view. Kept only while there are holders.
     pub(super) first_keys: Option<Snapshot>,
     /// While this resource fails: its last good keys.
     before_failure: Option<Snapshot>,
-    /// The keys of the running pass, once they have passed the check.
-    checked: Option<Snapshot>,
+    checked: Option<Checked>,
+}
+
+/// The running pass, once it has passed the check.
+#[derive(Debug)]
+struct Checked {
+    keys: Snapshot,
+    /// The inputs of the file that it replaces.
+    replaced: Option<Inputs>,
+    /// Whether it has another version or other settings than those. Few passes need that comparison.
+    has_new_inputs: OnceCell<bool>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -65,12 +77,34 @@ impl Hold {
         !self.holders.is_empty()
     }
 
-    /// The line for the status. A holder that is merely slower is no news.
+    /// The names of the holders that fail, or of the others.
+    fn names(&self, is_failing: bool) -> Option<String> {
+        let holders = self
+            .holders
+            .iter()
+            .filter(|holder| holder.is_failing == is_failing);
+        let names: BTreeSet<&str> = holders.map(|holder| holder.name.as_str()).collect();
+        (!names.is_empty()).then(|| names.into_iter().collect::<Vec<_>>().join(" and "))
+    }
+
+    /// The line for the status, if a holder fails.
     pub(super) fn note(&self) -> Option<String> {
-        let failing = self.holders.iter().filter(|holder| holder.is_failing);
-        let names: BTreeSet<&str> = failing.map(|holder| holder.name.as_str()).collect();
-        let names = names.into_iter().collect::<Vec<_>>().join(" and ");
-        (!names.is_empty()).then(|| self.waiting.note(&format!("the error of {names}")))?
+        self.waiting
+            .note(&format!("the error of {}", self.names(true)?))
+    }
+
+    /// The line for a holder that is merely slower, which is no problem.
+    pub(super) fn delay(&self) -> Option<String> {
+        let names = self.names(false)?;
+        Some(format!(
+            "new instances wait until {names} has applied its latest change"
+        ))
+    }
+
+    /// The instances that wait for an error.
+    pub(super) fn instances(&self) -> impl Iterator<Item = &Bytes> {
+        let has_error = self.holders.iter().any(|holder| holder.is_failing);
+        self.waiting.instances().filter(move |_| has_error)
     }
 
     /// The line for the log, once for each hold.
@@ -118,8 +152,34 @@ impl Reconciler {
         !self.options.once && !self.options.noop && !self.resource().reach.is_built_in()
     }
 
-    pub(in crate::decide::agent) fn checked_keys(&self) -> Option<&Snapshot> {
-        self.hold.checked.as_ref()
+    /// The keys of the running pass, if only its reload can still reject them.
+    pub(in crate::decide::agent) fn keys_at_reload(&self) -> Option<&Snapshot> {
+        let checked = self.hold.checked.as_ref();
+        Some(&checked.filter(|_| !self.resource().is_verified())?.keys)
+    }
+
+    /// New instances count once they have passed the check. New settings do not, because the service may still reject them.
+    fn keys_of_pass<'a>(&self, checked: &'a Checked) -> &'a Snapshot {
+        let has_new_inputs = |replaced: &&Inputs| {
+            let compare = || {
+                self.has_new_inputs(
+                    replaced,
+                    &merge(&replaced.keys, &checked.keys, &self.versions.scope),
+                )
+            };
+            *checked.has_new_inputs.get_or_init(compare)
+        };
+        let replaced = checked.replaced.as_ref().filter(has_new_inputs);
+        replaced.map_or(&checked.keys, |replaced| &replaced.keys)
+    }
+
+    pub(in crate::decide::agent) fn keys_before_failure(&self) -> Option<&Snapshot> {
+        self.hold.before_failure.as_ref()
+    }
+
+    /// Call this for a new resource, with the last good keys of a failing one that had its destination.
+    pub(in crate::decide::agent) fn inherit_failure(&mut self, keys: Option<Snapshot>) {
+        self.hold.before_failure = keys;
     }
 
     /// Remembers the last good keys when the resource begins to fail. Returns whether it fails or is held.
@@ -153,9 +213,10 @@ impl Reconciler {
             self.is_busy() || self.schedule.is_debouncing() || self.schedule.is_urgent();
         let keys = match &self.hold.before_failure {
             Some(keys) => keys,
-            None if is_pending && self.may_be_held() => self
-                .checked_keys()
-                .or_else(|| self.keys_in_place(manifest))?,
+            None if is_pending && self.may_be_held() => match &self.hold.checked {
+                Some(checked) => self.keys_of_pass(checked),
+                None => self.keys_in_place(manifest)?,
+            },
             None => return None,
         };
         Some(Holder {
@@ -239,6 +300,7 @@ impl Reconciler {
     fn models<'a>(&'a self, holder: &'a Holder) -> &'a Snapshot {
         let first = self.hold.first_keys.as_ref();
         let newer = first.filter(|first| first.revision() > holder.keys.revision());
+        let newer = newer.filter(|_| !has_instances(&holder.keys, &self.versions.scope));
         newer.unwrap_or(&holder.keys)
     }
 
@@ -259,12 +321,21 @@ impl Reconciler {
     }
 
     /// Call this before the file is replaced. Returns the end of the pass if it must start again with fewer instances.
-    pub(super) fn await_holders(&mut self, now: Duration, holders: &[Holder]) -> Option<Next> {
+    pub(super) fn await_holders(
+        &mut self,
+        now: Duration,
+        holders: &[Holder],
+        manifest: &Manifest,
+    ) -> Option<Next> {
         if self.fallback.is_running() {
             return None;
         }
         if self.hold.stage != Stage::Running {
-            self.hold.checked = Some(self.fallback.keys().clone());
+            self.hold.checked = Some(Checked {
+                keys: self.fallback.keys().clone(),
+                replaced: self.inputs_in_place(manifest).cloned(),
+                has_new_inputs: OnceCell::new(),
+            });
         }
         let name = self.name.clone();
         self.hold_for(now, holders)

@@ -11,7 +11,7 @@ use crate::decide::agent::report::{Counts, Phase, Relaying, Report, Routing, Ste
 use crate::decide::bundle;
 use crate::decide::culprits::{describe, wider_reason};
 use crate::decide::held_back::SERVICES_ROOT;
-use crate::decide::listing::{File, Files, Reload};
+use crate::decide::listing::{File, Files, Reload, WAITING_MAX};
 use crate::decide::plan::Manifest;
 use crate::render::additions::{SUSPECT, suspect};
 use crate::render::hash::ContentHash;
@@ -103,6 +103,11 @@ impl Reconciler {
         let is_loaded = |file: &Arc<File>| {
             fault.is_none() || self.running(manifest).is_none_or(|hash| hash == file.hash)
         };
+        let waiting = self
+            .fallback
+            .waiting
+            .instances()
+            .chain(self.hold.instances());
         Some(Files {
             rendered: status.rendered.clone(),
             running: status.running.clone().filter(is_loaded),
@@ -116,6 +121,10 @@ impl Reconciler {
                 .max(resource.min_reload_interval),
             is_stuck: fault.is_some() || status.is_kept,
             has_current_instances: self.fallback.follows_instances(),
+            waiting: waiting
+                .take(WAITING_MAX)
+                .map(|key| String::from_utf8_lossy(key).into_owned())
+                .collect(),
             waiting_drained: &self.fallback.drained | &self.hold.drained,
             is_down: (self.fallback.fault.as_ref().or(fault)).is_some_and(|fault| fault.is_unheard),
             ..Files::default()
@@ -212,6 +221,7 @@ impl Reconciler {
         let rejections = left_out.iter().map(|(name, reason)| describe(name, reason));
         let mut notes = status.notes.clone();
         notes.extend(rejections.chain(self.fallback.notes()));
+        notes.extend(self.hold.delay());
         Report {
             phase,
             dest: Some(self.resource().dest.clone()),

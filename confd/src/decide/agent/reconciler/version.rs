@@ -154,7 +154,10 @@ impl Reconciler {
         if scope != versions.scope && !resource.deleted {
             self.schedule.make_urgent(now);
         }
-        if !versions.scope.covers(&scope) && resource.expanded_from.is_none() {
+        if !versions.scope.covers(&scope)
+            && resource.expanded_from.is_none()
+            && !has_instances(self.fallback.keys(), &versions.scope)
+        {
             self.hold.first_keys = Some(self.fallback.keys().clone());
         }
         self.schedule.reconfigure(now, resource);

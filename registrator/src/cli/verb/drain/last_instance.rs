@@ -11,6 +11,7 @@ use catalog::timestamp::parse_nanos;
 use tokio::time::{Instant, sleep};
 
 use super::instances::{Instance, Instances};
+use crate::cli::verb::front_ends;
 use crate::cli::verb::show::printable;
 use crate::system::clock::wall_nanos;
 
@@ -53,7 +54,34 @@ impl Services {
     }
 
     /// Fails unless other instances that have stayed up serve each service and each route.
-    fn check(&self, instances: &Instances<'_>, all: &[Instance]) -> Result<(), String> {
+    async fn check(&self, instances: &Instances<'_>, mut all: Vec<Instance>) -> Result<(), String> {
+        self.check_among(instances, &all)?;
+        let Some(registry) = front_ends::registry(instances.config) else {
+            return Ok(());
+        };
+        // A user who may not read the agents' statuses is not told of a proxy either.
+        let reports = front_ends::reports(&registry, async |prefix| {
+            instances.store.read_prefix(prefix).await
+        })
+        .await;
+        let held_back = reports.unwrap_or_default().held_back();
+        let is_waiting = |one: &mut Instance| {
+            !one.is_target && self.names.contains(&one.service) && held_back.contains_key(&one.key)
+        };
+        let waiting: Vec<Instance> = all.extract_if(.., is_waiting).collect();
+        match waiting.first() {
+            Some(first) if self.check_among(instances, &all).is_err() => Err(format!(
+                "{} was left as it is: {} gives its replacement {} no requests until an error is fixed\n\
+                 hint: `muster agents` shows that error",
+                instances.target,
+                printable(&held_back[&first.key]),
+                printable(&first.key)
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    fn check_among(&self, instances: &Instances<'_>, all: &[Instance]) -> Result<(), String> {
         let since_nanos = steady_since_nanos();
         if let Some(names) = self.lacking(all, since_nanos) {
             return Err(refusal(instances, &names));
@@ -80,7 +108,7 @@ impl Services {
         loop {
             let all = instances.read().await?;
             let services = Self::of(&all);
-            match services.check(instances, &all) {
+            match services.check(instances, all).await {
                 Ok(()) => return Ok(services),
                 Err(reason) if Instant::now() >= deadline => return Err(reason),
                 Err(_) => sleep(POLL_INTERVAL).await,
@@ -90,7 +118,7 @@ impl Services {
 
     /// Fails if the other instances have crashed or were drained meanwhile.
     pub(super) async fn check_again(&self, instances: &Instances<'_>) -> Result<(), String> {
-        self.check(instances, &instances.read().await?)
+        self.check(instances, instances.read().await?).await
     }
 }
 

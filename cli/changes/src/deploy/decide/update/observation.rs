@@ -82,6 +82,8 @@ pub(crate) struct Observation {
     pub(crate) uncounted: Option<String>,
     /// The reason for each route that a proxy rejects, by the name of the route's lock.
     pub(crate) rejected: BTreeMap<String, String>,
+    /// A resource whose proxy lacks the new containers until an error is fixed.
+    pub(crate) held_back_by: Option<String>,
     /// Whether an instance outside this update is up.
     pub(crate) has_others: bool,
     /// The routed instances that may call the service. These are the instances of the same project, or of the whole fleet if the
@@ -274,6 +276,14 @@ impl Observation {
         Some(format!(
             "{} accepts requests and has served none",
             called.name
+        ))
+    }
+
+    /// Describes a proxy that holds the new version back.
+    pub(crate) fn hold(&self) -> Option<String> {
+        let resource = self.held_back_by.as_ref()?;
+        Some(format!(
+            "{resource} gives the new version no requests until the error in `muster agents` is fixed"
         ))
     }
 

@@ -188,6 +188,19 @@ fn a_crash_at_any_time_fails_the_version() {
 }
 
 #[test]
+fn a_version_that_a_proxy_holds_back_fails_before_and_after_its_release() {
+    for (at, expected) in [
+        (2, "^2 failed: h1/web gives"),
+        (8, "8 failed: h1/web gives"),
+    ] {
+        check(
+            |second, seen| seen.held_back_by = (second >= at).then(|| "h1/web".into()),
+            &[expected],
+        );
+    }
+}
+
+#[test]
 fn a_first_start_may_restart_until_the_timeout() {
     let first = Options {
         is_first: true,

@@ -155,6 +155,7 @@ impl Update {
                     .filter(|_| is_serving)
             })
             .or_else(|| observation.rejection(&self.before))
+            .or_else(|| observation.hold())
             .or_else(|| worse(&all, is_last))
             .or_else(|| worse(&latest, false))
             .or_else(|| {

@@ -92,6 +92,9 @@ impl Update {
         {
             return Err(fault);
         }
+        if let Some(hold) = observation.hold() {
+            return Err(Failure::new(hold));
+        }
         // A first version has no earlier responses to compare with, so only a missing backend (502 or 504) counts.
         let counts = |probe: &&Probe| {
             !self.options.is_first
