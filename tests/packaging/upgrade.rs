@@ -97,11 +97,11 @@ fn open_link(first: &Machine) -> Session {
     Session::await_open(link)
 }
 
-/// The next restart takes longer than the records' TTL, as on a saturated disk.
-fn delay_stop(machine: &Machine) {
+/// The next start takes longer than the records' TTL, as on a saturated disk: it needs 35 s to read the file `boot`.
+fn delay_start(machine: &Machine) {
     machine.shell(
-        "mkdir -p /etc/systemd/system/muster.service.d
-        printf '[Service]\\nExecStopPost=/bin/sleep 35\\n' >/etc/systemd/system/muster.service.d/slow.conf",
+        "cd /var/lib/muster; mv boot boot.saved; mkfifo boot
+        sh -c 'exec 3>boot; sleep 35; mv boot.saved boot; cat boot >&3' >/dev/null 2>&1 &",
     );
 }
 
@@ -146,8 +146,8 @@ fn an_installed_fleet_keeps_its_data_certificates_and_hosts() {
     first.copy(&current, "/new.deb");
     first.shell("dpkg-deb --extract /new.deb /new; /new/usr/bin/muster upgrade --check");
     let mut link = open_link(first);
-    delay_stop(first);
-    delay_stop(&machines[3]);
+    delay_start(first);
+    delay_start(&machines[3]);
     let mut replace = |machine: &Machine, name: &str, package: &Path, version: &str| {
         machine.install(package);
         machine.until("muster status");
@@ -161,6 +161,9 @@ fn an_installed_fleet_keeps_its_data_certificates_and_hosts() {
             replace(machine, name, &current, VERSION);
         }
     });
+    for machine in [first, &machines[3]] {
+        machine.shell("test ! -e /var/lib/muster/boot.saved");
+    }
     println!("the packages of four hosts were upgraded: {sent} requests, none failed");
     assert_eq!(Vec::from_iter(members.iter().map(kept)), before);
     // The system has trusted this CA since the earlier release.
@@ -179,9 +182,6 @@ fn an_installed_fleet_keeps_its_data_certificates_and_hosts() {
     first.shell(&format!(
         "muster upgrade --check --to {EARLIER_VERSION} || test $? = 1"
     ));
-    for machine in &machines {
-        machine.shell("rm -f /etc/systemd/system/muster.service.d/slow.conf");
-    }
     let sent = assert_none_lost(&loops(members), || {
         for (machine, name) in machines.iter().zip(HOSTS).chain([(&later, "h4")]) {
             replace(machine, name, &earlier, EARLIER_VERSION);
