@@ -93,7 +93,7 @@ impl Update {
             return Err(fault);
         }
         if let Some(hold) = observation.hold() {
-            return Err(Failure::new(hold));
+            return Err(Failure::new(hold).hint("fix that error, and deploy again"));
         }
         // A first version has no earlier responses to compare with, so only a missing backend (502 or 504) counts.
         let counts = |probe: &&Probe| {
