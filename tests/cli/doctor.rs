@@ -49,10 +49,10 @@ fn answers(found: &[Value]) {
 
 /// The state of the worst finding, as an exit status.
 fn status_of(found: &[Value]) -> i32 {
-    if found.iter().any(|one| one["severity"] == "wrong") {
+    if found.iter().any(|finding| finding["severity"] == "wrong") {
         3
     } else {
-        i32::from(found.iter().any(|one| one["severity"] == "warning"))
+        i32::from(found.iter().any(|finding| finding["severity"] == "warning"))
     }
 }
 
@@ -374,7 +374,7 @@ fn a_clock_that_is_off_is_found() {
     store.restart();
     let found = findings(&doctor(&url, &["--json"]));
     let clocks: Vec<&Value> = found.iter().filter(|one| one["what"] == "clock").collect();
-    let off = clocks.iter().find(|one| one["severity"] == "wrong");
+    let off = clocks.iter().find(|finding| finding["severity"] == "wrong");
     let off = off.unwrap_or_else(|| panic!("{found:?}"));
     assert_finding(off, "wrong", " s ", "synchronize the clocks");
 }

@@ -133,7 +133,7 @@ fn the_scheduled_workflow_runs_existing_targets_and_tiers() {
         "make tier TIER=repeat-podman",
         "make upgrade-fleet",
     ] {
-        assert!(commands.iter().any(|one| one == command), "{command}");
+        assert!(commands.iter().any(|known| known == command), "{command}");
     }
 }
 

@@ -48,6 +48,10 @@ impl Waiting {
         self.0.is_empty()
     }
 
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.0.iter().map(|(_, key)| key)
+    }
+
     pub(crate) fn settings(&self) -> impl Iterator<Item = &Bytes> {
         let settings = self.0.iter().filter(|(is_setting, _)| *is_setting);
         settings.map(|(_, key)| key)
@@ -64,8 +68,8 @@ impl Waiting {
 
     /// The line for the status; `None` if no key waits.
     pub(crate) fn note(&self, error: &str) -> Option<String> {
-        let named = self.0.iter().take(WAITING_NAMED_MAX);
-        let named: Vec<_> = named.map(|(_, key)| String::from_utf8_lossy(key)).collect();
+        let named = self.keys().take(WAITING_NAMED_MAX);
+        let named: Vec<_> = named.map(|key| String::from_utf8_lossy(key)).collect();
         let more = match self.0.len() - named.len() {
             0 => String::new(),
             count => format!(" and {count} more"),
@@ -93,6 +97,12 @@ impl Registries {
         found
     }
 
+    /// Whether the view has a key below one of these prefixes.
+    pub(crate) fn has_instance(&self, keys: &Snapshot, scope: &Scope) -> bool {
+        let mut keys = keys.values();
+        keys.any(|(key, _)| self.service(key).is_some() && scope.path(key).is_some())
+    }
+
     /// If the key is an instance: the folder of its service, with a slash at the end.
     pub(crate) fn service<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
         // The longest prefix comes last.
@@ -114,9 +124,7 @@ fn is_record(key: &[u8], value: &[u8]) -> bool {
 
 /// Whether the view has an instance.
 pub(crate) fn has_instances(keys: &Snapshot, scope: &Scope) -> bool {
-    let registries = Registries::find(&[keys], scope);
-    let mut keys = keys.values();
-    keys.any(|(key, _)| registries.service(key).is_some() && scope.path(key).is_some())
+    Registries::find(&[keys], scope).has_instance(keys, scope)
 }
 
 /// Returns `current` with the settings of `accepted` and the instances that it admits, as far as `scope` shows them.

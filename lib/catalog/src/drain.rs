@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 
-use crate::agent::{Agent, FrontEnd, Listing};
+use crate::agent::{Agent, Confd, FrontEnd, Listing};
 use crate::fleet::{Host, HostStatus, Role};
 use crate::grant::USAGE_PREFIX;
 use crate::record::{Record, State};
@@ -61,14 +61,19 @@ impl Reports {
         statuses.flat_map(|status| FrontEnd::from_status(status, &self.registry))
     }
 
+    fn confds(&self) -> impl Iterator<Item = Confd> {
+        let statuses = self.statuses.values();
+        statuses.filter_map(|status| match Agent::from_json(status)? {
+            Agent::Confd(confd) => Some(confd),
+            _ => None,
+        })
+    }
+
     /// The keys of the instances that a proxy's file lacks until an error is fixed, each with the name of that resource.
     #[must_use]
     pub fn held_back(&self) -> BTreeMap<String, String> {
         let mut found = BTreeMap::new();
-        for status in self.statuses.values() {
-            let Some(Agent::Confd(confd)) = Agent::from_json(status) else {
-                continue;
-            };
+        for confd in self.confds() {
             for (resource, listing) in confd.listings {
                 let name = format!("{}/{resource}", confd.node);
                 found.extend(listing.waiting.into_iter().map(|key| (key, name.clone())));
@@ -98,14 +103,7 @@ impl Reports {
         if self.front_ends().next().is_some() {
             return BTreeSet::new();
         }
-        let confds = self
-            .statuses
-            .values()
-            .filter_map(|status| match Agent::from_json(status)? {
-                Agent::Confd(confd) => Some(confd),
-                _ => None,
-            });
-        let files = confds.flat_map(|confd| {
+        let files = self.confds().flat_map(|confd| {
             let listed = confd.listings.into_values().map(|one| one.drains);
             listed.chain(confd.drains.into_values())
         });
@@ -124,10 +122,7 @@ impl Reports {
     #[must_use]
     pub fn caveats(&self, drained: &BTreeMap<String, Record>) -> Vec<Caveat> {
         let mut caveats = Vec::new();
-        for status in self.statuses.values() {
-            let Some(Agent::Confd(confd)) = Agent::from_json(status) else {
-                continue;
-            };
+        for confd in self.confds() {
             for (resource, one) in &confd.listings {
                 let name = format!("{}/{resource}", confd.node);
                 let keys = || covered(one, drained);

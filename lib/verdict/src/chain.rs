@@ -296,7 +296,7 @@ impl<'a> Graph<'a> {
         let mut all = Vec::from_iter(unread.map(|prefix| format!("{prefix} could not be read")));
         let gap = |host: &str| {
             let status = self.keys.registrators.iter().find(|one| one.node == host);
-            match status.and_then(|one| one.report.as_ref()) {
+            match status.and_then(|status| status.report.as_ref()) {
                 _ if self.keys.places.silent.contains(host) => Some("silent"),
                 None => Some("no registrator reports there"),
                 Some(report) => report.partial.then_some("too many to report"),

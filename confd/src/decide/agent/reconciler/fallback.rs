@@ -15,7 +15,7 @@ use store_client::mirror::{ChangeKind, Snapshot};
 
 use super::{Holder, Next, PassState, Reconciler};
 use crate::decide::agent::{Effect, Fault, LoadedResource, Output, Step};
-use crate::decide::held_back::{Merged, Waiting, has_instances, merge};
+use crate::decide::held_back::{Merged, Waiting, merge};
 use crate::decide::plan::Manifest;
 use crate::render::hash::ContentHash;
 use crate::render::reads::ReadSet;
@@ -385,18 +385,13 @@ impl Reconciler {
 
     /// See [`Rejection::held_back`].
     fn fingerprint(&self, inputs: &Inputs, merged: &Merged) -> Option<u64> {
-        let (reads, scope) = (self.reads.as_ref()?, &self.versions.scope);
-        let is_read = |path| reads.matches(path, ChangeKind::Created);
-        let held_back = merged.held_back.iter();
-        let mut read = held_back
-            .filter(|key| scope.path(key).is_some_and(is_read))
-            .peekable();
+        let waiting = merged.waiting(&self.versions.scope, self.reads.as_ref()?);
         let version = self.versions.active.version;
-        if read.peek().is_none() && version == inputs.version.version {
+        if waiting.is_empty() && version == inputs.version.version {
             return None;
         }
         let hash = |bytes: &[u8]| fnv_1a(bytes.iter().copied());
-        let hashes = read.flat_map(|key| {
+        let hashes = waiting.keys().flat_map(|key| {
             let value = self.fallback.keys.get(key).map(|entry| hash(&entry.value));
             [hash(key), value.unwrap_or_default()]
         });
@@ -428,7 +423,7 @@ impl Reconciler {
         let held_back = self.fingerprint(&inputs, &merged);
         let scope = &self.versions.scope;
         self.fallback.has_new_inputs = self.has_new_inputs(&inputs, &merged);
-        let has_instances = has_instances(&inputs.keys, scope);
+        let has_instances = merged.registries.has_instance(&inputs.keys, scope);
         let has_held_back = held_back.is_some() || self.versions.error().is_some();
         if has_instances && failure == Failure::RolledBack {
             self.note_rollback(held_back, manifest);

@@ -23,6 +23,11 @@ pub(in crate::decide::agent) struct Retired {
 }
 
 impl Retired {
+    /// The inputs for a name that returns with this version. Another version may have fixed the error.
+    fn inputs_for(self, version: ContentHash) -> Option<Inputs> {
+        (self.version == version).then_some(self.inputs)
+    }
+
     /// Whether the error may have been fixed. A later error must not bring these old inputs back.
     pub(in crate::decide::agent) fn is_outdated_by(&self, changes: &[Change]) -> bool {
         changes
@@ -35,7 +40,7 @@ impl Reconciler {
     /// Call this before a version becomes active that deletes the file, or that follows such a version.
     pub(super) fn change_existence(&mut self, loaded: &LoadedResource, manifest: &Manifest) {
         if let Some(retired) = self.retired.take() {
-            self.fallback.returning = (retired.version == loaded.version).then_some(retired.inputs);
+            self.fallback.returning = retired.inputs_for(loaded.version);
             return;
         }
         let is_failing = self.fallback.has_new_inputs && loaded.resource.deleted;
@@ -57,7 +62,6 @@ impl Reconciler {
 
     /// Call this for a new reconciler whose name has returned.
     pub(in crate::decide::agent) fn resume(&mut self, retired: Retired) {
-        let is_same = retired.version == self.versions.active.version;
-        self.fallback.returning = is_same.then_some(retired.inputs);
+        self.fallback.returning = retired.inputs_for(self.versions.active.version);
     }
 }
