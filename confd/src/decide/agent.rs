@@ -27,7 +27,7 @@ use store_client::mirror::{Event, Snapshot};
 pub use self::durations::Durations;
 pub use self::effect::Effect;
 use self::exec::Exec;
-pub use self::fault::{Absence, Fault};
+pub use self::fault::{Absence, Fault, FaultKind};
 use self::groups::{Groups, Reload};
 use self::holds::Broken;
 pub use self::last_good::{LastGood, LastGoodFiles};
@@ -81,7 +81,9 @@ pub struct Output {
 impl Output {
     /// Whether the render exceeded a limit or was cancelled.
     pub fn is_over_limit(&self) -> bool {
-        self.result.as_ref().is_err_and(|fault| fault.is_over_limit)
+        self.result
+            .as_ref()
+            .is_err_and(|fault| fault.kind == FaultKind::OverLimit)
     }
 }
 
@@ -394,7 +396,7 @@ impl Machine {
     ) {
         self.record_verification(now, name, pass, done, effects);
         let mut ended = vec![(name.to_owned(), pass)];
-        if matches!(done, Done::Reloaded(Err(fault)) if fault.absence.is_some())
+        if matches!(done, Done::Reloaded(Err(fault)) if fault.absence().is_some())
             && !self.options.once
         {
             let reconciler = self.reconcilers.get(name);
@@ -419,7 +421,7 @@ impl Machine {
             }
         }
         // Look at the whole group before any member advances.
-        let is_exit = matches!(done, Done::Verified(Err(fault)) if fault.is_exit);
+        let is_exit = matches!(done, Done::Verified(Err(fault)) if fault.kind == FaultKind::Exit);
         let at_least = match ended.len() {
             1 if !(is_exit && self.has_other_suspect(now, name)) => Peers::Uninvolved,
             _ => Peers::Involved,

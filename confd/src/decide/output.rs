@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use store_client::mirror::Snapshot;
 
-use crate::decide::agent::{Fault, Output};
+use crate::decide::agent::{Fault, FaultKind, Output};
 use crate::decide::format::{EMPTY_UPSTREAM_HINT, empty_upstream};
 use crate::decide::numbers::render_with_numbers;
 use crate::decide::resource::{MissingKeys, Resource};
@@ -87,10 +87,15 @@ pub fn render(
             .map(|(name, texts)| (resource.dest.with_file_name(name), texts))
             .collect();
     }
-    let mut result = rendered.result.map(insert_hash).map_err(|error| Fault {
-        is_over_limit: rendered.is_over_limit,
-        ..error.into()
-    });
+    let kind = if rendered.is_over_limit {
+        FaultKind::OverLimit
+    } else {
+        FaultKind::Failed
+    };
+    let mut result = rendered
+        .result
+        .map(insert_hash)
+        .map_err(|error| Fault::from(error).with_kind(kind));
     let files = &globals.additions;
     if resource.reach.is_built_in()
         && !(files.files.is_empty() && files.good.is_empty())

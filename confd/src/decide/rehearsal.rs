@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use store_client::mirror::{KeyState, Snapshot};
 
-use crate::decide::agent::Output;
+use crate::decide::agent::{FaultKind, Output};
 use crate::decide::format::{EMPTY_UPSTREAM_HINT, empty_upstream};
 use crate::decide::output::render;
 use crate::decide::reload::Driver;
@@ -50,7 +50,7 @@ pub(crate) fn warnings(
         || first
             .result
             .as_ref()
-            .is_err_and(|fault| fault.is_over_limit)
+            .is_err_and(|fault| fault.kind == FaultKind::OverLimit)
     {
         return found;
     }

@@ -21,7 +21,7 @@ pub(crate) use self::in_flight::{in_flight, relayed_in_flight};
 pub(crate) use self::includes::Includes;
 pub(crate) use self::peers::request_peers;
 pub(crate) use self::process::{nginx_master, signal_number};
-use crate::decide::agent::Fault;
+use crate::decide::agent::{Fault, FaultKind};
 use crate::decide::reload::Driver;
 use crate::decide::resource::Resource;
 use crate::deliver::command;
@@ -149,12 +149,7 @@ pub(crate) async fn verify(
                     );
                 }
                 // The new file may be why the service does not listen.
-                Err(fault) => {
-                    last = Fault {
-                        is_unheard: false,
-                        ..fault
-                    }
-                }
+                Err(fault) => last = fault.with_kind(FaultKind::Failed),
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

@@ -2,7 +2,7 @@
 
 use agent::chain;
 
-use crate::decide::agent::Fault;
+use crate::decide::agent::{Fault, FaultKind};
 use crate::decide::resource::ResourceError;
 use crate::deliver::command::CommandError;
 use crate::deliver::files::FileError;
@@ -17,7 +17,10 @@ impl From<FileError> for Fault {
 impl From<CommandError> for Fault {
     fn from(error: CommandError) -> Self {
         Self {
-            is_inconclusive: !matches!(error, CommandError::Failed { .. }),
+            kind: match error {
+                CommandError::Failed { .. } => FaultKind::Failed,
+                _ => FaultKind::Inconclusive,
+            },
             ..Self::new(chain(&error)).maybe_hint(error.hint())
         }
     }

@@ -220,7 +220,7 @@ async fn roll_back_offline(
     )?;
     let is_absent = match services::reload(&compiled.resource, None).await.0 {
         Ok(()) => false,
-        Err(fault) if fault.absence == Some(Absence::Accepted) => true,
+        Err(fault) if fault.absence() == Some(Absence::Accepted) => true,
         Err(fault) => return Err(fault),
     };
     services::verify(&compiled.resource).await.0?;

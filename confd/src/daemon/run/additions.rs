@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::writer::{Subject, Writer};
 use super::{Runner, folder_poll};
-use crate::decide::agent::{Phase, Step};
+use crate::decide::agent::{FaultKind, Phase, Step};
 use crate::render::additions::{Additions, Texts, is_backup, names, target};
 use crate::settings::config::Config;
 
@@ -171,7 +171,9 @@ impl Runner {
         let (routing, before) = (report.routing?, watch.saved.clone());
         let tried = &routing.read.additions.good;
         if let Some((step, fault, _)) = report.stale {
-            let may_be_innocent = fault.is_unheard || fault.is_shared || fault.is_inconclusive;
+            let may_be_innocent = fault.is_unheard()
+                || fault.kind == FaultKind::Shared
+                || fault.kind == FaultKind::Inconclusive;
             (step == Step::Reload && !may_be_innocent).then_some(())?;
             let stamp = watch.found.borrow().0;
             if std::mem::replace(&mut watch.saved.refused_at, stamp) != stamp {

@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::Runner;
 use crate::daemon::status::{self, Status};
-use crate::decide::agent::{Fault, Phase, Report};
+use crate::decide::agent::{Fault, FaultKind, Phase, Report};
 use crate::decide::child::Failure;
 use crate::decide::resource::Resource;
 
@@ -132,9 +132,9 @@ impl Runner {
             succeeded_unix_ms: report.succeeded.map(unix_ms),
             stale: report.stale.map(|(step, fault, since)| status::Stale {
                 step: step.as_str(),
-                over_limit: fault.is_over_limit,
+                over_limit: fault.kind == FaultKind::OverLimit,
                 instances_current: report.has_current_instances,
-                is_advisory: fault.is_advisory,
+                is_advisory: fault.kind == FaultKind::Advisory,
                 problem: problem(fault),
                 since_unix_ms: unix_ms(since),
             }),

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot};
 
 use super::staging::blocking;
-use crate::decide::agent::Fault;
+use crate::decide::agent::{Fault, FaultKind};
 use crate::decide::change::FAILING_MAX;
 use crate::decide::child::Failure;
 use crate::decide::output::is_hash;
@@ -222,7 +222,13 @@ pub(super) async fn reload_exec(exec: Link, limit: Duration) -> Outcome {
     // The proxy may have rejected another resource's file, so this content is tried again.
     let is_shared = has_waited || later_reloads.has_changed().unwrap_or_default();
     (
-        result.map_err(|fault| Fault { is_shared, ..fault }),
+        result.map_err(|fault| {
+            if is_shared {
+                fault.with_kind(FaultKind::Shared)
+            } else {
+                fault
+            }
+        }),
         String::new(),
     )
 }

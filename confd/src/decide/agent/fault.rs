@@ -15,20 +15,28 @@ pub struct Fault {
     pub location: Option<Box<Location>>,
     /// Set if a resource does not load, as far as its file shows its program.
     pub(crate) reader: Option<Box<Reader>>,
-    /// The step timed out or could not run, so the failure says nothing about the content.
-    pub is_inconclusive: bool,
+    pub kind: FaultKind,
+}
+
+/// What an error says about the content. Decisions read this, and never the message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FaultKind {
+    /// The step has run, and failed.
+    Failed,
+    /// The step timed out or could not run.
+    Inconclusive,
     /// The service was not reached, so it has not seen the content.
-    pub is_unheard: bool,
-    /// Set if that is because the service does not run, and the driver can tell when it appears.
-    pub absence: Option<Absence>,
+    Unheard,
+    /// Like `Unheard`, because the service does not run. The driver can tell when it appears.
+    Absent(Absence),
     /// The reload has overlapped with that of another resource, whose file may be the cause.
-    pub is_shared: bool,
+    Shared,
     /// A render exceeded a limit or was cancelled.
-    pub is_over_limit: bool,
+    OverLimit,
     /// The `--exec` service has exited.
-    pub is_exit: bool,
-    /// The check may also fail for a service that works, so it withholds no readiness.
-    pub is_advisory: bool,
+    Exit,
+    /// The verification may also fail for a service that works, so it withholds no readiness.
+    Advisory,
 }
 
 /// What the resource makes of a service that does not run.
@@ -46,42 +54,45 @@ impl Fault {
             hint: None,
             location: None,
             reader: None,
-            is_inconclusive: false,
-            is_unheard: false,
-            absence: None,
-            is_shared: false,
-            is_over_limit: false,
-            is_exit: false,
-            is_advisory: false,
+            kind: FaultKind::Failed,
         }
     }
 
     pub fn exited(failure: &Failure) -> Self {
-        Self {
-            is_exit: true,
-            ..Self::new(failure.message()).with_hint("the service's output shows why it exits")
-        }
+        Self::new(failure.message())
+            .with_hint("the service's output shows why it exits")
+            .with_kind(FaultKind::Exit)
+    }
+
+    #[must_use]
+    pub fn with_kind(self, kind: FaultKind) -> Self {
+        Self { kind, ..self }
     }
 
     #[must_use]
     pub fn unheard(self) -> Self {
-        Self {
-            is_unheard: true,
-            ..self
-        }
+        self.with_kind(FaultKind::Unheard)
     }
 
     /// Marks the error of a service that does not run.
     #[must_use]
     pub fn absent(self, is_accepted: bool) -> Self {
-        let absence = if is_accepted {
+        self.with_kind(FaultKind::Absent(if is_accepted {
             Absence::Accepted
         } else {
             Absence::Reported
-        };
-        Self {
-            absence: Some(absence),
-            ..self.unheard()
+        }))
+    }
+
+    /// Whether the service has not seen the content.
+    pub fn is_unheard(&self) -> bool {
+        matches!(self.kind, FaultKind::Unheard | FaultKind::Absent(_))
+    }
+
+    pub fn absence(&self) -> Option<Absence> {
+        match self.kind {
+            FaultKind::Absent(absence) => Some(absence),
+            _ => None,
         }
     }
 

@@ -50,7 +50,7 @@ use self::trial::Trial;
 use self::version::Versions;
 use self::withdrawal::{FirstFile, Withdrawal};
 use super::report::Step;
-use super::{Done, Effect, LoadedResource, Options, Output};
+use super::{Done, Effect, Fault, LoadedResource, Options, Output};
 use crate::decide::culprits::{Culprits, Search};
 use crate::decide::plan::{Failures, Manifest, Plan};
 use crate::decide::resource::Resource;
@@ -259,7 +259,7 @@ impl Reconciler {
         manifest: &mut Manifest,
     ) -> Next {
         if let Done::Reloaded(result) = &done {
-            let absence = result.as_ref().err().and_then(|fault| fault.absence);
+            let absence = result.as_ref().err().and_then(Fault::absence);
             self.absent_at = absence.map(|_| now);
         }
         let was_idle = matches!(self.state, PassState::Idle);

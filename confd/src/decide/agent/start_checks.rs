@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Done, Effect, Fault, Machine, Phase, Reconciler, Report, Step};
+use super::{Done, Effect, Fault, FaultKind, Machine, Phase, Reconciler, Report, Step};
 use crate::decide::plan::Manifest;
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
@@ -176,7 +176,9 @@ impl Machine {
                 if report.stale.is_none()
                     || (report.phase == Phase::RolledBack && !is_advisory) =>
             {
-                fault.is_advisory = is_advisory;
+                if is_advisory {
+                    fault.kind = FaultKind::Advisory;
+                }
                 (report.phase, report.stale) =
                     (Phase::Retrying, Some((Step::Verify, fault, since)));
             }

@@ -324,7 +324,7 @@ mod tests {
         let missing = reload_master(&home.path().join("none"), false)
             .await
             .unwrap_err();
-        assert!(missing.is_unheard);
+        assert!(missing.is_unheard());
         assert!(missing.hint.unwrap().contains("haproxy is running"));
     }
 

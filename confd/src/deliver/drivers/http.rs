@@ -12,7 +12,7 @@ use transport::dial::{Destination, Target};
 
 use super::handlers::await_handler;
 use super::{fault, fault_with_hint, signal_number};
-use crate::decide::agent::Fault;
+use crate::decide::agent::{Fault, FaultKind};
 use crate::decide::reload::DockerAction;
 use crate::decide::resource::socket_file;
 
@@ -211,7 +211,10 @@ async fn send(
         .send_timeout(method, path, &headers, Bytes::new(), RESPONSE_TIMEOUT)
         .await
         .map_err(|error| Fault {
-            is_unheard: matches!(error, RequestError::Connect(_)),
+            kind: match error {
+                RequestError::Connect(_) => FaultKind::Unheard,
+                _ => FaultKind::Failed,
+            },
             ..failed(error.to_string())
         })
 }

@@ -32,7 +32,7 @@ impl Jobs {
             Done::Staged(Err(fault)) | Done::Compared(Err(fault)) => ("stage", fault),
             Done::Checked(Err(fault)) => ("check", fault),
             Done::Replaced(Err(fault)) => ("replace", fault),
-            Done::Reloaded(Err(fault)) if fault.absence == Some(Absence::Accepted) => {
+            Done::Reloaded(Err(fault)) if fault.absence() == Some(Absence::Accepted) => {
                 tracing::info!(%resource, "the service does not run, and will read the file when it starts; confd then reloads it");
                 return;
             }

@@ -15,7 +15,7 @@ use crate::daemon::run::render_timer::{GRACE_MIN, PassTimer};
 use crate::daemon::run::writer::Subject;
 use crate::daemon::run::{copies, services, staging, start_check, versions};
 use crate::decide::additions::locate;
-use crate::decide::agent::{Done, Fault, LastGood, Output, Replaced};
+use crate::decide::agent::{Done, Fault, FaultKind, LastGood, Output, Replaced};
 use crate::decide::plan::Manifest;
 use crate::decide::reload::Driver;
 use crate::decide::resource::Resource;
@@ -135,10 +135,7 @@ impl Jobs {
             self.storage.disk.clone(),
         );
         let storage = self.storage.clone();
-        let inconclusive = |fault| Fault {
-            is_inconclusive: true,
-            ..fault
-        };
+        let inconclusive = |fault: Fault| fault.with_kind(FaultKind::Inconclusive);
         let await_writes = self.earlier_writes(&name);
         let stage = move || {
             await_writes();

@@ -18,14 +18,14 @@ impl Reconciler {
         fault: Fault,
         manifest: &mut Manifest,
     ) -> Next {
-        let is_accepted = fault.absence == Some(Absence::Accepted);
+        let is_accepted = fault.absence() == Some(Absence::Accepted);
         if is_accepted && self.options.once {
             return self.verify(now, hash, manifest);
         }
         let dest = self.resource().dest.clone();
         // A later rollback should return to the newest valid file. An unchecked file must not displace a proven one.
         let is_target = if self.is_checked_without_service() {
-            fault.absence.is_some() && manifest.newest_target(&dest) != Some(hash)
+            fault.absence().is_some() && manifest.newest_target(&dest) != Some(hash)
         } else {
             is_accepted && !manifest.has_rollback_target(&dest)
         };

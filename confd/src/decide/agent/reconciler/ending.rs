@@ -108,7 +108,7 @@ impl Reconciler {
             return self.status.mark_stale(now, step, fault);
         }
         self.fallback.is_current = false;
-        if fault.absence.is_some() {
+        if fault.absence().is_some() {
             self.fallback.succeed();
         }
         self.fallback.fault = Some(fault);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::fallback::Failure;
 use super::{Next, PassState, Peers, Reconciler};
-use crate::decide::agent::{Absence, Effect, Fault, Step};
+use crate::decide::agent::{Absence, Effect, Fault, FaultKind, Step};
 use crate::decide::plan::{Generation, Manifest, Record};
 use crate::render::hash::ContentHash;
 
@@ -85,7 +85,7 @@ impl Reconciler {
         peers: Peers,
         manifest: &mut Manifest,
     ) -> Next {
-        if fault.is_unheard {
+        if fault.is_unheard() {
             return self.on_unheard(now, bad, fault, manifest);
         }
         let is_skipped = self.rollback_policy == RollbackPolicy::SkipOnce;
@@ -96,7 +96,7 @@ impl Reconciler {
             self.rollback_policy.update(RollbackPolicy::Allowed);
             return self.fail(now, step, fault);
         }
-        if fault.is_exit && self.rollback_policy == RollbackPolicy::Suspended {
+        if fault.kind == FaultKind::Exit && self.rollback_policy == RollbackPolicy::Suspended {
             self.rollback_policy = RollbackPolicy::Allowed;
         }
         let is_allowed = self.rollback_policy == RollbackPolicy::Allowed
@@ -199,9 +199,9 @@ impl Reconciler {
         manifest: &mut Manifest,
     ) -> Next {
         let is_decided = match &rollback.cause {
-            _ if second.absence == Some(Absence::Accepted) => true,
-            Cause::Rejected { fault, .. } => second.is_unheard && !fault.is_exit,
-            Cause::Recheck => second.is_unheard,
+            _ if second.absence() == Some(Absence::Accepted) => true,
+            Cause::Rejected { fault, .. } => second.is_unheard() && fault.kind != FaultKind::Exit,
+            Cause::Recheck => second.is_unheard(),
             Cause::Manual => false,
         };
         if !is_decided {
@@ -210,7 +210,7 @@ impl Reconciler {
         }
         let next = self.rollback_succeeded(now, rollback, manifest);
         manifest.mark_unconfirmed(&self.resource().dest);
-        if second.absence.is_none() && !self.options.once {
+        if second.absence().is_none() && !self.options.once {
             self.schedule.retry_at = Some(now + self.schedule.count_failure());
         }
         next
@@ -241,12 +241,13 @@ impl Reconciler {
         match cause {
             // Any file of the service may have caused the failure, so this one is not marked bad.
             Cause::Rejected { step, fault, peers }
-                if fault.is_shared || (peers != Peers::Uninvolved && !self.isolated) =>
+                if fault.kind == FaultKind::Shared
+                    || (peers != Peers::Uninvolved && !self.isolated) =>
             {
                 let dest = &self.resource().dest;
                 manifest.roll_back(dest, bad, good, true);
                 manifest.clear_bad(dest);
-                if fault.is_shared {
+                if fault.kind == FaultKind::Shared {
                     self.fail(now, step, fault);
                 } else {
                     self.mark_stale(now, step, fault);
@@ -271,7 +272,7 @@ impl Reconciler {
     /// A failed reload of the old content does not excuse the content on which the service has exited. Only that reload is
     /// repeated. A resource's own reload can fail only while the service runs.
     fn keep_fatal_out(&self, rollback: &Rollback, manifest: &mut Manifest) {
-        let is_fatal = matches!(&rollback.cause, Cause::Rejected { fault, peers: Peers::Uninvolved, .. } if fault.is_exit);
+        let is_fatal = matches!(&rollback.cause, Cause::Rejected { fault, peers: Peers::Uninvolved, .. } if fault.kind == FaultKind::Exit);
         if is_fatal && self.resource().has_reload() {
             self.mark_bad(rollback.bad, rollback.good, false, manifest);
             manifest.mark_unconfirmed(&self.resource().dest);
@@ -288,8 +289,8 @@ impl Reconciler {
         peers: Peers,
         manifest: &mut Manifest,
     ) -> Next {
-        let is_fatal = matches!(&rollback.cause, Cause::Rejected { fault, .. } if fault.is_exit);
-        match is_fatal && !second.is_exit && self.resource().verify_cmd.is_some() {
+        let is_fatal = matches!(&rollback.cause, Cause::Rejected { fault, .. } if fault.kind == FaultKind::Exit);
+        match is_fatal && second.kind != FaultKind::Exit && self.resource().verify_cmd.is_some() {
             true => self.rollback_succeeded(now, rollback, manifest),
             false => self.rollback_failed(now, rollback, second, peers, manifest),
         }
@@ -305,8 +306,8 @@ impl Reconciler {
         manifest: &mut Manifest,
     ) -> Next {
         // `trial.rs` paces the attempts after an exit, and `muster config` gives up its values.
-        let returns_at_once = matches!(&cause, Cause::Rejected { fault, .. } if !fault.is_exit)
-            && !second.is_exit
+        let returns_at_once = matches!(&cause, Cause::Rejected { fault, .. } if fault.kind != FaultKind::Exit)
+            && second.kind != FaultKind::Exit
             && !self.fallback.is_suspended;
         let (step, mut fault) = match cause {
             Cause::Recheck => return self.fail(now, Step::Reload, second),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Next, PassState, Peers, Reconciler};
-use crate::decide::agent::{Absence, Effect, Fault, Step};
+use crate::decide::agent::{Absence, Effect, Fault, FaultKind, Step};
 use crate::decide::culprits::{Search, Verdict};
 use crate::decide::plan::Manifest;
 use crate::render::hash::ContentHash;
@@ -38,7 +38,10 @@ impl Reconciler {
     }
 
     pub(super) fn on_check_failed(&mut self, now: Duration, fault: Fault) -> Next {
-        match self.new_search(true).filter(|_| !fault.is_inconclusive) {
+        match self
+            .new_search(true)
+            .filter(|_| fault.kind != FaultKind::Inconclusive)
+        {
             Some(search) => self.probe(search, Occasion::CheckFailed(fault)),
             None => self.fail(now, Step::Check, fault),
         }
@@ -52,8 +55,9 @@ impl Reconciler {
         peers: Peers,
         manifest: &mut Manifest,
     ) -> Next {
-        let is_accepted = fault.absence == Some(Absence::Accepted);
-        let may_search = self.checks_on_reload() && !fault.is_inconclusive && !is_accepted;
+        let is_accepted = fault.absence() == Some(Absence::Accepted);
+        let may_search =
+            self.checks_on_reload() && fault.kind != FaultKind::Inconclusive && !is_accepted;
         match may_search.then(|| self.new_search(false)).flatten() {
             Some(search) => self.probe(search, Occasion::ReloadFailed(hash, fault, peers)),
             None => self.on_rejected(now, hash, Step::Reload, fault, peers, manifest),
@@ -69,7 +73,7 @@ impl Reconciler {
         manifest: &mut Manifest,
     ) -> Next {
         let verdict = match result {
-            Err(fault) if fault.is_inconclusive => Some(Verdict::Undecided),
+            Err(fault) if fault.kind == FaultKind::Inconclusive => Some(Verdict::Undecided),
             result => search.step(result.map_err(|fault| fault.message)),
         };
         let Some(verdict) = verdict else {

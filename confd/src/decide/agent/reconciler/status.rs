@@ -126,7 +126,7 @@ impl Reconciler {
                 .map(|key| String::from_utf8_lossy(key).into_owned())
                 .collect(),
             waiting_drained: &self.fallback.drained | &self.hold.drained,
-            is_down: (self.fallback.fault.as_ref().or(fault)).is_some_and(|fault| fault.is_unheard),
+            is_down: (self.fallback.fault.as_ref().or(fault)).is_some_and(Fault::is_unheard),
             ..Files::default()
         })
     }

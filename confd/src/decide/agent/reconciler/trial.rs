@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::rollback::Cause;
 use super::{FirstFile, PassState, Peers, Reconciler, Rollback, Withdrawal};
-use crate::decide::agent::{Effect, Fault, Step};
+use crate::decide::agent::{Effect, Fault, FaultKind, Step};
 use crate::decide::child::TRIAL;
 use crate::decide::plan::{Generation, Manifest, Undoing, Unproven};
 use crate::render::hash::ContentHash;
@@ -125,7 +125,7 @@ impl Reconciler {
             }) => (content, None, fault, peers),
             _ => return None,
         };
-        fault.is_exit.then_some(Undoing {
+        (fault.kind == FaultKind::Exit).then_some(Undoing {
             content: *content,
             version: self.versions.active.version,
             target,

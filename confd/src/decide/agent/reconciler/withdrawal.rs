@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::{Next, PassState, Peers, Reconciler};
-use crate::decide::agent::{Effect, Fault, Step};
+use crate::decide::agent::{Effect, Fault, FaultKind, Step};
 use crate::decide::plan::Manifest;
 use crate::render::hash::ContentHash;
 
@@ -39,10 +39,12 @@ pub(super) struct Withdrawal {
 impl Reconciler {
     /// A failed verification is no reason: it would fail without the file too.
     pub(super) fn may_withdraw(&self, step: Step, fault: &Fault) -> bool {
-        let is_rejected = step == Step::Reload && !fault.is_shared && !fault.is_inconclusive;
+        let is_rejected = step == Step::Reload
+            && fault.kind != FaultKind::Shared
+            && fault.kind != FaultKind::Inconclusive;
         self.first_file == FirstFile::Created
             && !self.exec.read_at_start
-            && (is_rejected || fault.is_exit)
+            && (is_rejected || fault.kind == FaultKind::Exit)
     }
 
     pub(super) fn withdraw(&mut self, content: ContentHash, fault: Fault, peers: Peers) -> Effect {
@@ -57,10 +59,8 @@ impl Reconciler {
 
     /// Removes a file whose content is marked bad. A removed file keeps that mark only after an exit.
     pub(super) fn withdraw_again(&mut self, content: ContentHash) -> Next {
-        let fault = Fault {
-            is_exit: true,
-            ..Fault::new("the service has rejected this content earlier")
-        };
+        let fault =
+            Fault::new("the service has rejected this content earlier").with_kind(FaultKind::Exit);
         Next::Perform(self.withdraw(content, fault, Peers::Uninvolved))
     }
 
@@ -94,10 +94,11 @@ impl Reconciler {
         manifest: &mut Manifest,
     ) -> Next {
         // A driver that now finds no service has got past the check that failed before.
-        let has_helped = second.is_none_or(|second| second.is_unheard || second.is_shared);
+        let has_helped =
+            second.is_none_or(|second| second.is_unheard() || second.kind == FaultKind::Shared);
         let is_proven = has_helped && (peers == Peers::Uninvolved || self.isolated);
         let dest = &self.resource().dest;
-        manifest.withdraw(dest, content, is_proven && fault.is_exit);
+        manifest.withdraw(dest, content, is_proven && fault.kind == FaultKind::Exit);
         if !is_proven {
             if !has_helped {
                 self.first_file = FirstFile::Kept;
@@ -108,7 +109,7 @@ impl Reconciler {
         }
         fault.message += "; removed the new file";
         self.status.counts.rolled_back += 1;
-        if fault.is_exit {
+        if fault.kind == FaultKind::Exit {
             // Each further attempt would interrupt the service.
             manifest.set_bad_version(&self.resource().dest, self.versions.active.version);
             self.mark_stale(now, Step::Reload, fault);
