@@ -23,7 +23,7 @@ const COMMON_FLAGS: [(&str, &str); 8] = [
     ("undrain", "json"),
     ("doctor", "strict json endpoints"),
     ("explain", "connect json endpoints"),
-    ("invite", "worker routes replace for quiet json"),
+    ("invite", "worker routes replace uses for quiet json"),
     ("dns", "listen allow forward domain endpoints"),
 ];
 

@@ -236,7 +236,7 @@ fn text(output: &Output) -> Result<String, String> {
 pub(crate) fn fleet_of<const COUNT: usize>() -> [Host; COUNT] {
     let mut hosts: [Host; COUNT] = std::array::from_fn(|at| Host::new(&format!("h{}", at + 1)));
     hosts[0].start();
-    let token = hosts[0].invite(&[]);
+    let token = hosts[0].invite(&[&format!("--uses={COUNT}")]);
     for count in 2..=COUNT {
         hosts[count - 1].join(&token);
         let votes = match count {

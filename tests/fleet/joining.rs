@@ -80,11 +80,7 @@ fn a_host_that_ran_alone_is_told_to_trust_the_new_authority() {
 fn a_bad_token_is_refused_with_its_reason() {
     let ([h1], [other]) = (fleet_of(), fleet_of());
     let mut h2 = Host::new("h2");
-    let (once, revoked, brief) = (
-        h1.invite(&["--uses=1"]),
-        h1.invite(&[]),
-        h1.invite(&["--for=1ms"]),
-    );
+    let (once, revoked, brief) = (h1.invite(&[]), h1.invite(&[]), h1.invite(&["--for=1ms"]));
     assert_refused(&h1, &h2, "SWMTKN-1-abc", "not a token");
     assert_refused(&h1, &h2, &once[..once.len() - 3], "cut off");
     assert_refused(&h1, &h2, &brief, "the token expired at");
@@ -140,8 +136,8 @@ fn repeated_wrong_tokens_are_slowed_down() {
 fn of_joins_at_once_all_succeed_unless_they_share_a_name_or_the_last_use() {
     let [h1] = fleet_of();
     let (open, once) = (
+        h1.invite(&["--worker", "--uses=4"]),
         h1.invite(&["--worker"]),
-        h1.invite(&["--worker", "--uses=1"]),
     );
     let joins = [
         ("a", &open),
@@ -209,7 +205,7 @@ fn a_join_that_is_killed_at_any_step_is_finished_by_the_next_start() {
         "store",
     ];
     for (at, step) in steps.iter().enumerate() {
-        let (token, mut host) = (h1.invite(&["--uses=1"]), Host::new(&format!("n{at}")));
+        let (token, mut host) = (h1.invite(&[]), Host::new(&format!("n{at}")));
         let data = host.data();
         let process = host.spawn(&["--join", &token]);
         while !data.join(step).exists() && !data.join("store").exists() {
@@ -245,7 +241,7 @@ fn the_table_is_written_again_after_all_keys_were_deleted() {
 fn a_removed_host_is_refused_every_invitation_that_is_older_than_its_removal() {
     let mut h1 = Host::new("h1");
     h1.start();
-    let (used, unused, mut h2) = (h1.invite(&[]), h1.invite(&[]), Host::new("h2"));
+    let (used, unused, mut h2) = (h1.invite(&["--uses=3"]), h1.invite(&[]), Host::new("h2"));
     h2.join(&used);
     h1.ask(&["hosts", "remove", "h2", "--keep-invitations"]);
     h2.ends_as_removed();
@@ -273,7 +269,7 @@ fn a_removal_revokes_the_invitations_that_the_host_may_hold() {
     let mut h1 = Host::new("h1");
     h1.start();
     let [of_worker, spare, of_member] =
-        [&["--worker"][..], &["--worker"], &[]].map(|terms| h1.invite(terms));
+        [&["--worker", "--uses=2"][..], &["--worker"], &["--uses=2"]].map(|terms| h1.invite(terms));
     let (mut worker, mut h2, renamed) = (Host::new("w"), Host::new("h2"), Host::new("other"));
     worker.join(&of_worker);
     let printed = h1.ask(&["hosts", "remove", "w"]);

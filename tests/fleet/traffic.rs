@@ -36,7 +36,7 @@ fn each_member_serves_every_hosts_instances_and_a_workers_proxy_serves_no_client
     .map(|(name, proxy)| with_proxy(name, proxy));
     hosts[0].0.start();
     let member = hosts[0].0.invite(&[]);
-    let worker = hosts[0].0.invite(&["--worker"]);
+    let worker = hosts[0].0.invite(&["--worker", "--uses=2"]);
     for (at, token) in [(1, &member), (2, &worker), (3, &worker)] {
         hosts[at].0.join(token);
     }

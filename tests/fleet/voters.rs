@@ -339,7 +339,7 @@ fn a_voter_with_a_full_disk_uses_the_others_and_is_named() {
     std::os::unix::fs::symlink(disk.mount().join("data"), hosts[0].data()).unwrap();
     let [h1, h2, h3] = &mut hosts;
     h1.start();
-    let token = h1.invite(&[]);
+    let token = h1.invite(&["--uses=2"]);
     h2.join(&token);
     h3.join(&token);
     h2.await_votes("h1=voter h2=voter h3=voter");

@@ -204,7 +204,7 @@ fn a_fleet_moves_to_etcd_with_tls_and_users_and_back_without_a_failed_request() 
     for (at, machine) in machines.iter_mut().enumerate() {
         machine.run(&format!("muster up {flags}"));
         if at == 0 {
-            flags += &format!(" --join {}", machine.run("muster invite --quiet"));
+            flags += &format!(" --join {}", machine.run("muster invite --quiet --uses 2"));
         }
     }
     await_voters(&machines[0].host);

@@ -106,7 +106,7 @@ fn clients_reach_a_living_front_end_by_a_floating_address_and_by_several_records
     let floating = Ipv4Addr::new(first, second, third, FLOATING);
     // The others have no proxy yet. h1 thus founds the fleet while it has the address, and must not announce it.
     assert_eq!(await_holder(&hosts, &[0, 1, 2], floating), 0);
-    let token = hosts[0].run("muster invite --quiet");
+    let token = hosts[0].run("muster invite --quiet --uses 2");
     for host in &mut hosts[1..] {
         host.start(&format!("muster up --proxy haproxy --join {token}"));
     }

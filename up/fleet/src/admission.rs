@@ -164,7 +164,10 @@ impl Refusal {
     #[must_use]
     pub fn hint(&self) -> String {
         match self {
-            Self::Unknown | Self::Expired(_) | Self::UsedUp | Self::Removed(_) => {
+            Self::UsedUp => {
+                "run `muster invite` on a member for a new token; with --uses, one token admits several hosts".to_owned()
+            }
+            Self::Unknown | Self::Expired(_) | Self::Removed(_) => {
                 "run `muster invite` on a member for a new token".to_owned()
             }
             Self::Version { .. } => {

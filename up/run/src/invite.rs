@@ -21,6 +21,7 @@ const LIFETIME_MAX: Duration = Duration::from_hours(10 * 365 * 24);
     after_help = "\
 Examples:
   muster invite                                   print the command that adds a host
+  muster invite --uses 2                          for two hosts, with one token
   muster invite --worker --routes '*.example.com' for a host with limited rights
   muster invite --replace h2                      for h2 after a reinstallation
 
@@ -41,9 +42,9 @@ pub struct InviteArgs {
     /// How long the token is valid
     #[arg(long = "for", value_name = "TIME", default_value = "1h", value_parser = lifetime)]
     lifetime: Duration,
-    /// How many hosts may join with it [default: any number]
-    #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
-    uses: Option<u32>,
+    /// How many hosts may join with it
+    #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+    uses: u32,
     /// Let one host take the name and role of this one, whose key is then refused
     #[arg(long, value_name = "NAME", conflicts_with = "uses")]
     replace: Option<String>,
@@ -123,7 +124,7 @@ pub async fn run(mut args: InviteArgs) -> Result<(), Failure> {
             },
             replace: args.replace,
             lifetime_ms: u64::try_from(args.lifetime.as_millis()).unwrap_or(u64::MAX),
-            uses_max: args.uses,
+            uses_max: Some(args.uses),
             address: args.fleet_address,
         }),
     };
@@ -144,10 +145,11 @@ pub async fn run(mut args: InviteArgs) -> Result<(), Failure> {
                 .as_ref()
                 .map(|name| format!(" --node {name}"))
                 .unwrap_or_default();
-            println!(
-                "Run this on the new host within {}:\n",
-                short(args.lifetime)
-            );
+            let hosts = match args.uses {
+                1 => "the new host".to_owned(),
+                uses => format!("up to {uses} new hosts"),
+            };
+            println!("Run this on {hosts} within {}:\n", short(args.lifetime));
             println!("  muster up{proxy}{node} --join {token}\n");
             println!(
                 "If muster runs there as a service, set MUSTER_JOIN to the token in /etc/default/muster or .env, and restart it."

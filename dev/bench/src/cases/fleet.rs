@@ -147,8 +147,9 @@ pub(super) fn join(hosts: &mut [Host], engines: &mut [PlayedEngine], members: us
     engines[0].run("h1");
     hosts[0].start("muster up --proxy");
     await_response(&mut hosts[0], "h1")?;
-    let member = hosts[0].try_run("muster invite --quiet")?;
-    let worker = hosts[0].try_run("muster invite --quiet --worker")?;
+    let invite = format!("muster invite --quiet --uses {}", hosts.len());
+    let member = hosts[0].try_run(&invite)?;
+    let worker = hosts[0].try_run(&format!("{invite} --worker"))?;
     for number in 1..hosts.len() {
         let token = if number < members { &member } else { &worker };
         let name = hosts[number].name.clone();

@@ -36,7 +36,7 @@ pub(super) fn beside_swarm(args: &Args) -> Result<Figures> {
 fn muster_joins([first, others @ ..]: &mut [Host; 3]) -> Result<Vec<f64>> {
     first.start("muster up --proxy");
     await_response(first, "shop")?;
-    let token = first.try_run("muster invite --quiet")?;
+    let token = first.try_run("muster invite --quiet --uses 2")?;
     let join = |host: &mut Host| {
         let started = Instant::now();
         host.start(&format!("muster up --proxy --join {token}"));
