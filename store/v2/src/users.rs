@@ -333,8 +333,14 @@ pub fn delete_role(auth: &Auth, name: &str) -> Result<Change, Denied> {
     Ok(Change::new(vec![AuthChange::RoleDelete { name }]))
 }
 
-/// Enables authentication. As in etcd 2, anonymous clients keep v2 read and write access until the `guest` role is
-/// changed.
+/// Whether requests without credentials have the role `guest`. In v3 that name means nothing special, so a role that was
+/// made for some users stays theirs.
+#[must_use]
+pub fn admits_guests(auth: &Auth) -> bool {
+    auth.role(GUEST).is_some() && auth.users().all(|(_, user)| !user.roles.contains(GUEST))
+}
+
+/// Enables authentication. Unlike in etcd 2, a new role `guest` has no permissions, because they would cover v3's keys too.
 ///
 /// # Errors
 /// Fails if authentication is already enabled or the user `root` does not exist.
@@ -351,18 +357,8 @@ pub fn enable(auth: &Auth, token_key: [u8; TOKEN_KEY_BYTES]) -> Result<Change, D
         changes.push(grant(auth, ROOT, ROOT)?);
     }
     if auth.role(GUEST).is_none() {
-        let (name, all) = (
-            GUEST.to_owned(),
-            json!({ "kv": { "read": ["/*"], "write": ["/*"] } }),
-        );
+        let name = GUEST.to_owned();
         changes.push(AuthChange::RoleAdd { name });
-        let all = Patterns::parse(&all).unwrap_or_default();
-        changes.extend(permissions::changes(
-            GUEST,
-            &[],
-            &all,
-            &Patterns::default(),
-        )?);
     }
     changes.push(AuthChange::Enable { token_key });
     Ok(Change::new(changes))

@@ -105,6 +105,16 @@ fn unauthenticated_requests_have_the_guest_role_s_permissions() {
         let answer = ask_as(&store, "", method, path, form);
         assert_eq!(answer.status, status, "{method} {path}");
     }
+    // A role that a user has is not for everybody.
+    for line in ["user add visitor:pw", "user grant-role visitor guest"] {
+        let line = format!("--user root:secret {line}");
+        assert_ne!(client.run(&line.split(' ').collect::<Vec<_>>()), "");
+    }
+    assert_eq!(ask_as(&store, "", "GET", "/open/x", "").status, 401);
+    assert_eq!(
+        ask_as(&store, "visitor:pw", "GET", "/open/x", "").status,
+        200
+    );
 }
 
 /// A list with nothing in it is `null` or `[]` in etcd, by how it came to be.
@@ -186,7 +196,6 @@ fn users_and_roles_are_changed_as_in_etcd() {
 - GET /enable
 root:secret GET /enable
 root:secret PUT /enable
-root:secret GET /roles
 root:secret GET /users
 root:secret DELETE /users/root
 root:secret PUT /users/u {"user":"u","grant":["root"]}
@@ -194,6 +203,7 @@ u:pw2 GET /users
 v:pw2 GET /users/v
 root:secret DELETE /roles/guest
 root:secret GET /roles/guest
+root:secret GET /roles
 - GET /users
 v:pw2 GET /users
 root:bad GET /users
@@ -282,12 +292,18 @@ fn v2_and_v3_share_users_and_roles() {
     assert_eq!(client.run(&put), "OK\n");
     assert_eq!(ask_as(&store, "u:pw", "GET", "/app/x", "").status, 200);
     assert_eq!(ask_as(&store, "u:pw", "PUT", "/one", "value=1").status, 401);
+    for (method, path, form) in [
+        ("GET", "/app/x", ""),
+        ("GET", "/?recursive=true", ""),
+        ("GET", "/app/x?wait=true&waitIndex=1", ""),
+        ("PUT", "/new", "value=1"),
+        ("DELETE", "/app/x", ""),
+    ] {
+        let answer = ask_as(&store, "", method, path, form);
+        assert_eq!(answer.status, 401, "{method} {path}");
+    }
+    let open = r#"{"role":"guest","grant":{"kv":{"read":["/app/*"]}}}"#;
+    assert_eq!(auth("root:secret", "PUT", "/roles/guest", open).status, 200);
     assert_eq!(ask_as(&store, "", "GET", "/app/x", "").status, 200);
     assert!(client.try_run(&["get", "/app/x"]).is_err());
-    let closed = r#"{"role":"guest","revoke":{"kv":{"read":["/*"],"write":["/*"]}}}"#;
-    assert_eq!(
-        auth("root:secret", "PUT", "/roles/guest", closed).status,
-        200
-    );
-    assert_eq!(ask_as(&store, "", "GET", "/app/x", "").status, 401);
 }

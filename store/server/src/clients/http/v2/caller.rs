@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::header::AUTHORIZATION;
 use http::{HeaderValue, Request};
 use store_machine::auth::{Actor, Auth, Need};
-use store_v2::users::GUEST;
+use store_v2::users::{GUEST, admits_guests};
 use store_v2::{Code, Error};
 
 use super::to_v2_error;
@@ -54,7 +54,7 @@ impl V2Caller {
                 let credentials = Credentials::from_request(headers, request.extensions());
                 match api.authenticator.actor(&auth, &credentials) {
                     Ok(Some(actor)) => Identity::V3Credentials(actor),
-                    Ok(None) if auth.role(GUEST).is_some() => Identity::Guest,
+                    Ok(None) if admits_guests(&auth) => Identity::Guest,
                     Ok(None) | Err(_) => return Err(unauthorized()),
                 }
             }
@@ -107,7 +107,7 @@ impl V2Caller {
         let auth = response.map_err(to_v2_error)?.body;
         let still_valid = match &self.identity {
             Identity::AuthDisabled => !auth.enabled(),
-            Identity::Guest => auth.role(GUEST).is_some(),
+            Identity::Guest => admits_guests(&auth),
             Identity::User { name, generation } => auth
                 .user(name)
                 .is_some_and(|user| user.generation == *generation),
