@@ -58,7 +58,7 @@ fn connect(port: u16) -> TcpStream {
 
 fn post(path: &str, body: &[u8]) -> Vec<u8> {
     let head = format!(
-        "POST {path} HTTP/1.1\r\nHost: x\r\nContent-Length: {}\r\n\r\n",
+        "POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n",
         body.len()
     );
     [head.as_bytes(), body].concat()
@@ -100,7 +100,7 @@ impl Bystander {
         let ended = Arc::clone(&end);
         let body = r#"{"key":"aw=="}"#;
         let request = format!(
-            "POST /v3/kv/range HTTP/1.1\r\nHost: x\r\nAuthorization: {token}\r\nContent-Length: {}\r\n\r\n{body}",
+            "POST /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nAuthorization: {token}\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         );
         let asked = thread::spawn(move || {
@@ -251,15 +251,15 @@ fn oversized_requests_cost_no_memory() {
     store.restart();
     let bystander = Bystander::start(store.port(), "");
     let announced =
-        b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nContent-Length: 100000000\r\n\r\n{\"key\":\"";
+        b"POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100000000\r\n\r\n{\"key\":\"";
     from_many_clients(&mut store, "JSON announced as 100 MB", |port| {
         refused(port, announced, false, "400");
     });
-    let chunked = b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n8\r\n{\"key\":\"\r\n";
+    let chunked = b"POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n8\r\n{\"key\":\"\r\n";
     from_many_clients(&mut store, "100 MB of JSON", |port| {
         refused(port, chunked, true, "400");
     });
-    let form = b"PUT /v2/keys/a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\nContent-Type: application/x-www-form-urlencoded\r\n\r\n6\r\nvalue=\r\n";
+    let form = b"PUT /v2/keys/a HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\nContent-Type: application/x-www-form-urlencoded\r\n\r\n6\r\nvalue=\r\n";
     from_many_clients(&mut store, "100 MB of a form", |port| {
         refused(port, form, true, "400");
     });

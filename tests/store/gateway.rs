@@ -114,8 +114,9 @@ fn connections_beyond_the_limit_wait() {
     let store = Store::start(StoreKind::Muster(MUSTER.into()));
     let endpoint = store.endpoint();
     let (_gateway, address) = gateway(&["--endpoints", &endpoint, "--max-connections=1"]);
-    let ask =
-        |stream: &mut TcpStream| stream.write_all(b"GET /version HTTP/1.1\r\nHost: x\r\n\r\n");
+    let ask = |stream: &mut TcpStream| {
+        stream.write_all(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n")
+    };
     let open = || {
         let stream = TcpStream::connect(&address).expect("it listens");
         let timeout = Some(Duration::from_millis(300));

@@ -2,6 +2,7 @@
 //! sends.
 
 use std::net::SocketAddr;
+use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
 use end_to_end::agents::Agent;
@@ -33,13 +34,15 @@ struct Server {
 }
 
 impl Server {
-    /// `words` begin with `up` or `store`.
+    /// `words` begin with `up`, `store` or `etcd`.
     fn start(words: &str) -> Self {
         let data = tempfile::tempdir().expect("a folder");
         let address = SocketAddr::from(([127, 0, 0, 1], port::free()));
         let mut command = Command::new(MUSTER);
+        let is_etcd = words.starts_with("etcd");
         command
-            .args(words.split(' '))
+            .arg0(if is_etcd { "etcd" } else { "muster" })
+            .args(words.split(' ').skip(usize::from(is_etcd)))
             .arg("--data-dir")
             .arg(data.path());
         command.arg(format!("--listen-client-urls=http://{address}"));
@@ -102,9 +105,10 @@ fn a_foreign_page_uses_the_store_only_where_its_origin_is_allowed() {
         ("up --cors http://other.test", false),
         (&format!("up --cors http://other.test,{origin}/"), true),
         ("up --cors *", true),
-        ("store", true),
+        ("store", false),
+        ("etcd", true),
         (
-            "store --cors http://other.test --host-whitelist 127.0.0.1",
+            "etcd --cors http://other.test --host-whitelist 127.0.0.1",
             false,
         ),
     ] {
@@ -153,18 +157,93 @@ fn up_refuses_foreign_host_names_and_logs_each_once() {
 }
 
 #[test]
+fn a_separate_store_refuses_foreign_host_names_unless_it_runs_as_etcd() {
+    for (words, status) in [
+        ("store", 403),
+        ("store --host-whitelist *", 200),
+        ("etcd", 200),
+    ] {
+        let server = Server::start(words);
+        assert_eq!(
+            server.status("/v2/keys/", "Host: rebound.test"),
+            status,
+            "{words}"
+        );
+        assert_eq!(
+            server.status("/v2/keys/", "Host: localhost"),
+            200,
+            "{words}"
+        );
+    }
+}
+
+#[test]
+fn the_grpc_proxy_takes_no_call_that_a_page_can_send() {
+    let server = Server::start("store");
+    let address = SocketAddr::from(([127, 0, 0, 1], port::free()));
+    let line = format!(
+        "grpc-proxy start --endpoints {} --listen-addr {address}",
+        server.address
+    );
+    let _proxy = Process::spawn("proxy", Command::new(MUSTER).args(line.split(' ')));
+    let client = Etcdctl::new(Release::V3_5, &format!("http://{address}"));
+    wait::until("a write", wait::LONG, || {
+        client.try_run(&["put", "/page1", "x"])
+    });
+    // A put of the key /page2, over HTTP/1.
+    let put = "POST /etcdserverpb.KV/Put HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/grpc\r\n\
+               Content-Length: 13\r\nConnection: close\r\n\r\n\0\0\0\0\x08\n\x06/page2";
+    assert_eq!(http::request(address, put).unwrap().status, 404);
+    assert_eq!(server.keys(), 1);
+    assert_refuses_rebinding(address, "/metrics");
+}
+
+/// A browser is refused at a foreign name, and a scraper is not.
+fn assert_refuses_rebinding(address: SocketAddr, path: &str) {
+    for (headers, status) in [
+        ("Host: rebound.test\r\nAccept-Language: en", 403),
+        ("Host: rebound.test", 200),
+        ("Host: localhost\r\nAccept-Language: en", 200),
+    ] {
+        let request = format!("GET {path} HTTP/1.1\r\n{headers}\r\nConnection: close\r\n\r\n");
+        assert_eq!(
+            http::request(address, &request).expect("a response").status,
+            status,
+            "{headers}"
+        );
+    }
+}
+
+#[test]
+fn a_browser_cannot_read_the_store_at_a_foreign_name_of_any_address() {
+    // Unlike 127.0.0.1, this address stands for a container's or the LAN's.
+    let address = format!("{}:{}", end_to_end::docker::bridge_address(), port::free());
+    let (data, peer) = (tempfile::tempdir().expect("a folder"), port::free());
+    let line = format!(
+        "store --listen-client-urls http://{address} --listen-peer-urls http://127.0.0.1:{peer} --data-dir"
+    );
+    let mut store = Process::spawn(
+        "store",
+        Command::new(MUSTER).args(line.split(' ')).arg(data.path()),
+    );
+    store.wait_line("ready to serve", wait::LONG);
+    assert_refuses_rebinding(address.parse().unwrap(), "/v2/keys/");
+}
+
+#[test]
 fn doctor_warns_of_a_store_that_pages_can_use() {
     for (words, advice) in [
+        ("store", None),
         (
-            "store",
+            "etcd",
             Some("--cors to the origins that may call it and --host-whitelist"),
         ),
         (
-            "store --cors http://other.test",
+            "etcd --cors http://other.test",
             Some("set --host-whitelist"),
         ),
         (
-            "store --cors http://other.test --host-whitelist 127.0.0.1",
+            "etcd --cors http://other.test --host-whitelist 127.0.0.1",
             None,
         ),
         ("up", None),
@@ -203,4 +282,5 @@ fn the_status_api_of_an_agent_takes_no_writes_and_shares_no_response() {
         ["POST", "PUT", "DELETE"].map(|method| send(method).status),
         [405; 3]
     );
+    assert_refuses_rebinding(address, "/status");
 }

@@ -1,5 +1,5 @@
 //! The HTTP server of an agent's status API.
-//! Accepts GET and HEAD; the agent supplies the response for each path.
+//! Accepts GET and HEAD, except from a foreign web page; the agent supplies the response for each path.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -15,6 +15,8 @@ use hyper::{Method, Request};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
+
+use crate::rebinding;
 
 pub const TEXT: &str = "text/plain; charset=utf-8";
 pub const JSON: &str = "application/json";
@@ -58,15 +60,20 @@ where
         let respond = respond.clone();
         let service = service_fn(move |request: Request<Incoming>| {
             let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
-            let respond = is_read.then(|| respond(request.uri().path()));
+            let respond = if !is_read {
+                Err((
+                    StatusCode::METHOD_NOT_ALLOWED,
+                    "only GET and HEAD are allowed\n",
+                ))
+            } else if rebinding::is_suspect(&request) {
+                Err((StatusCode::FORBIDDEN, rebinding::REFUSAL))
+            } else {
+                Ok(respond(request.uri().path()))
+            };
             async move {
                 Ok::<_, Infallible>(match respond {
-                    Some(respond) => respond.await,
-                    None => response(
-                        StatusCode::METHOD_NOT_ALLOWED,
-                        TEXT,
-                        "only GET and HEAD are allowed\n".to_owned(),
-                    ),
+                    Ok(respond) => respond.await,
+                    Err((code, text)) => response(code, TEXT, text.to_owned()),
                 })
             }
         });

@@ -7,6 +7,7 @@ pub mod http;
 pub mod metrics;
 pub mod private_file;
 pub mod process;
+pub mod rebinding;
 pub mod shutdown;
 pub mod systemd;
 

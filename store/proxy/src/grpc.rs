@@ -272,7 +272,9 @@ async fn serve(stream: Stream, proxy: Arc<Proxy>, limits: Limits) {
         let proxy = Arc::clone(&proxy);
         async move {
             let kind = request.headers().get(http::header::CONTENT_TYPE);
-            let grpc = kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
+            // A web page can send that content type too, but only over HTTP/1 unless it passes TLS.
+            let grpc = request.version() == http::Version::HTTP_2
+                && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"));
             Ok::<_, Infallible>(match grpc {
                 true => proxy.handle(request.map(Body::new)).await,
                 false => serve_http(&proxy, &request).await,
@@ -307,6 +309,11 @@ pub(crate) fn entries() -> Vec<(&'static str, String)> {
 /// Serves the metrics and health routes.
 async fn serve_http(proxy: &Proxy, request: &Request<Incoming>) -> Response<Body> {
     let (status, kind, text) = match request.uri().path() {
+        _ if agent::rebinding::is_suspect(request) => (
+            StatusCode::FORBIDDEN,
+            "text/plain; charset=utf-8",
+            agent::rebinding::REFUSAL.to_owned(),
+        ),
         "/metrics" | "/proxy/metrics" => {
             let page = proxy.with_cache(|cache| proxy.counters.page(cache));
             (

@@ -32,7 +32,11 @@ fn asked(port: u16, request: &[u8]) -> Option<usize> {
 fn closing(request: &[u8]) -> Vec<u8> {
     let request = String::from_utf8(request.to_vec()).expect("text");
     request
-        .replacen("Host: x\r\n", "Host: x\r\nConnection: close\r\n", 1)
+        .replacen(
+            "Host: localhost\r\n",
+            "Host: localhost\r\nConnection: close\r\n",
+            1,
+        )
         .into_bytes()
 }
 
@@ -65,7 +69,7 @@ fn large_answers_take_a_bounded_memory() {
     }
     let bytes = keys.len() * VALUE_BYTES;
     let bystander = Bystander::start(store.port(), "");
-    let listing = closing(b"GET /v2/keys/big?recursive=true HTTP/1.1\r\nHost: x\r\n\r\n");
+    let listing = closing(b"GET /v2/keys/big?recursive=true HTTP/1.1\r\nHost: localhost\r\n\r\n");
     for (what, request) in [
         ("a range in a transaction", txn(&[range()])),
         (

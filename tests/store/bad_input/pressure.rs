@@ -318,14 +318,14 @@ fn a_stalled_json_reader_is_cut_off_for_another() {
 
 #[test]
 fn a_stalled_v2_reader_is_cut_off_for_another() {
-    let request = b"GET /v2/keys/d?recursive=true HTTP/1.1\r\nHost: x\r\n\r\n";
+    let request = b"GET /v2/keys/d?recursive=true HTTP/1.1\r\nHost: localhost\r\n\r\n";
     is_cut_off_for_another(|stream| assert_eq!(begin(stream, request), "HTTP/1.1 200"));
 }
 
 #[test]
 fn a_stalled_websocket_reader_is_cut_off_for_another() {
     let upgrade =
-        b"GET /v3/kv/range HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
+        b"GET /v3/kv/range HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
     // One text frame, with a mask of zeros.
     let length = u8::try_from(LIST_JSON.len()).expect("short");

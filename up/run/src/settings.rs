@@ -417,15 +417,8 @@ fn store(args: &Args, data_dir: &Path) -> Result<StoreConfig, Failure> {
     flags.listen_peer_urls = Some(String::new());
     let mut config = StoreConfig::validate(flags)
         .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))?;
-    let own_name = rustix::system::uname()
-        .nodename()
-        .to_string_lossy()
-        .into_owned();
-    let hosts = format!(
-        "{own_name},{}",
-        args.host_whitelist.as_deref().unwrap_or_default()
-    );
-    config.refuse_web_pages(args.cors.as_deref().unwrap_or_default(), &hosts);
+    let hosts = args.host_whitelist.as_deref().unwrap_or_default();
+    config.refuse_web_pages(args.cors.as_deref().unwrap_or_default(), hosts);
     config.health_service = Some(catalog::grant::HEALTH_SERVICE);
     let has_agents = args.dns.is_some()
         || [Kind::Registrator, Kind::Confd]

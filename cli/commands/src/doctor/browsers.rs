@@ -1,7 +1,7 @@
 //! Checks whether a web page in a browser can use a member. It sends the two requests that such a page can make: one
 //! from another origin, and one for a host name of its own that resolves to the member (DNS rebinding).
 
-use http::header::{HOST, ORIGIN};
+use http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN};
 use http_body_util::Full;
 use store_ctl::connect::{self, to_endpoints, with_timeout};
 use store_ctl::flags::Globals;
@@ -43,7 +43,8 @@ pub(super) async fn check(endpoint: &str, globals: &Globals) -> Option<Finding> 
 
 async fn accepts(endpoint: &str, host: &str, origin: Option<&str>, globals: &Globals) -> bool {
     let send = async {
-        let mut request = http::Request::post("/v3/maintenance/status").header(HOST, host);
+        let request = http::Request::post("/v3/maintenance/status").header(HOST, host);
+        let mut request = request.header(ACCEPT_LANGUAGE, "en");
         if let Some(origin) = origin {
             request = request.header(ORIGIN, format!("http://{origin}"));
         }

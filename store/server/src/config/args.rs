@@ -361,20 +361,23 @@ pub struct Args {
     )]
     pub listen_metrics_urls: String,
 
-    /// Comma-separated Host values allowed in HTTP requests without TLS; * = any.
+    /// Comma-separated Host values allowed in HTTP requests without TLS; * = any. By default, browsers and clients of a
+    /// loopback address must use an IP address, localhost, this host's name or an advertised name; as `etcd`, the default is *.
     #[arg(
         long,
         value_name = "HOSTS",
-        default_value = "*",
+        default_value = "",
+        hide_default_value = true,
         help_heading = "Operation"
     )]
     pub host_whitelist: String,
 
-    /// Comma-separated origins allowed to make cross-origin requests; others get 403; * = any.
+    /// Comma-separated origins allowed to make cross-origin requests; others get 403; * = any. None by default; as `etcd`, *.
     #[arg(
         long,
         value_name = "ORIGINS",
-        default_value = "*",
+        default_value = "",
+        hide_default_value = true,
         help_heading = "Operation"
     )]
     pub cors: String,

@@ -32,7 +32,9 @@ Every flag can also be set in the environment: ETCD_ and the name in capitals.
 const IN_USAGE: [&str; 4] = ["config-file", "help", "print-config", "version"];
 
 /// Displayed defaults of flags whose default is computed.
-const COMPUTED_DEFAULTS: [(&str, &str); 4] = [
+const COMPUTED_DEFAULTS: [(&str, &str); 6] = [
+    ("cors", "*"),
+    ("host-whitelist", "*"),
     ("data-dir", "${name}.etcd"),
     ("listen-peer-urls", "http://localhost:2380"),
     ("initial-cluster", "default=http://localhost:2380"),

@@ -188,8 +188,8 @@ pub struct Config {
     pub protocols: Protocols,
     /// Allowed `Host` values; `None` = any.
     pub hosts: Option<Vec<String>>,
-    /// The names besides `localhost` that `Host` may have on a loopback address; `None` = any.
-    pub loopback_hosts: Option<Vec<String>>,
+    /// The names besides this host's that browsers, and all clients of a loopback address, may use in `Host`; `None` = any.
+    pub known_hosts: Option<Vec<String>>,
     /// Allowed CORS origins; `None` = any.
     pub origins: Option<Vec<String>>,
     pub gateway: bool,
@@ -239,12 +239,8 @@ impl Config {
     /// Refuses the requests that a foreign web page can make, except from these origins and for these host names. Both are
     /// comma-separated, and `*` allows all.
     pub fn refuse_web_pages(&mut self, origins: &str, hosts: &str) {
-        let list = |text: &str| match text.trim_matches([',', ' ']).is_empty() {
-            true => Some(Vec::new()),
-            false => allow_list(text),
-        };
-        self.origins = list(origins);
-        self.loopback_hosts = list(&format!("{hosts},{}", self.advertise_client_urls.join(",")));
+        self.origins = allow_list(origins);
+        self.known_hosts = allow_list(&format!("{hosts},{}", self.advertise_client_urls.join(",")));
     }
 
     /// A one-member store with defaults, for programs that embed one.
@@ -343,8 +339,8 @@ impl Config {
                         .map(|url| (url, Protocols::Metrics)),
                 )
                 .collect(),
-            hosts: allow_list(&args.host_whitelist),
-            loopback_hosts: None,
+            hosts: allow_list(&args.host_whitelist).filter(|hosts| !hosts.is_empty()),
+            known_hosts: allow_list(&args.host_whitelist).map(|_| advertise_client_urls.clone()),
             origins: allow_list(&args.cors),
             gateway: args.enable_grpc_gateway,
             v2: args.enable_v2,
@@ -435,7 +431,7 @@ fn allow_list(list: &str) -> Option<Vec<String>> {
         .filter(|item| !item.is_empty())
         .map(str::to_owned)
         .collect();
-    (!items.is_empty() && !items.iter().any(|item| item == "*")).then_some(items)
+    (!items.iter().any(|item| item == "*")).then_some(items)
 }
 
 fn check_times(args: &Args) -> Result<(Duration, Duration), ConfigError> {

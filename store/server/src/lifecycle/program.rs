@@ -21,7 +21,7 @@ use crate::process::version;
 pub enum InvokedAs {
     /// `muster store`.
     Muster,
-    /// `etcd`. The help then uses etcd's format, which scripts parse.
+    /// `etcd`. The help then uses etcd's format, which scripts parse, and web pages may use the store by default.
     Etcd,
 }
 
@@ -32,7 +32,7 @@ pub async fn run(
     invoked_as: InvokedAs,
     page: Page,
 ) -> ExitCode {
-    let settings = match ParsedSettings::read(flags, environment()) {
+    let mut settings = match ParsedSettings::read(flags, environment()) {
         Err(ArgsError::Clap(error))
             if invoked_as == InvokedAs::Etcd && error.kind() == ErrorKind::DisplayHelp =>
         {
@@ -56,6 +56,13 @@ pub async fn run(
             println!("{setting}");
         }
         return ExitCode::SUCCESS;
+    }
+    if invoked_as == InvokedAs::Etcd {
+        for list in [&mut settings.args.cors, &mut settings.args.host_whitelist] {
+            if list.is_empty() {
+                list.push('*');
+            }
+        }
     }
     let requested = match discovery::is_requested(&settings.args) {
         Ok(requested) => requested,

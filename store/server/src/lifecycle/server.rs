@@ -216,7 +216,7 @@ impl Server {
             leader_loss,
             access: Access {
                 hosts: config.hosts.clone(),
-                loopback_hosts: config.loopback_hosts.clone(),
+                known_hosts: config.known_hosts.clone(),
                 origins: config.origins.clone(),
                 logged: Default::default(),
                 gateway: config.gateway,

@@ -40,7 +40,7 @@ async fn read(mut stream: TcpStream, bytes: &[u8]) -> String {
 
 pub(crate) fn post(path: &str, body: &[u8]) -> Vec<u8> {
     let head = format!(
-        "POST {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
+        "POST {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {}\r\n\r\n",
         body.len()
     );
     [head.as_bytes(), body].concat()
@@ -168,8 +168,9 @@ async fn absurd_numbers_are_answered_or_refused() {
         ("DELETE /v2/keys/../../..", "400"),
         ("BREW /v2/keys/a", "405"),
     ] {
-        let request =
-            format!("{line} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 0\r\n\r\n");
+        let request = format!(
+            "{line} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
+        );
         let answer = response_to(&store, request.as_bytes()).await;
         if answer.get(9..12) != Some(status) {
             wrong.push(format!("{line}, {status}: {answer}"));
@@ -192,17 +193,18 @@ async fn deeply_nested_json_is_refused_and_the_store_keeps_serving() {
 async fn an_oversized_request_is_refused_before_it_is_read() {
     let store = start().await;
     // A body announced as a gigabyte: refused or cut off, never waited for.
-    let head = b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nContent-Length: 1073741824\r\n\r\n{";
+    let head =
+        b"POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1073741824\r\n\r\n{";
     let answer = response_after_shutdown(&store, head).await;
     assert!(!answer.starts_with("HTTP/1.1 200"), "{answer}");
     // Heads without end.
     let many = "X-Y: z\r\n".repeat(200);
     let long = format!(
-        "GET /health HTTP/1.1\r\nHost: x\r\nX: {}\r\n\r\n",
+        "GET /health HTTP/1.1\r\nHost: localhost\r\nX: {}\r\n\r\n",
         "y".repeat(1 << 20)
     );
     for request in [
-        format!("GET /health HTTP/1.1\r\nHost: x\r\n{many}\r\n"),
+        format!("GET /health HTTP/1.1\r\nHost: localhost\r\n{many}\r\n"),
         long,
     ] {
         let answer = response_to(&store, request.as_bytes()).await;
@@ -252,7 +254,7 @@ async fn silent_connections_do_not_block_connected_clients() {
     // One more waits, and is served when there is a place.
     let mut waiting = TcpStream::connect(store.address()).await.unwrap();
     waiting
-        .write_all(b"GET /health HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+        .write_all(b"GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
         .await
         .unwrap();
     drop(silent);

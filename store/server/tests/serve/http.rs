@@ -140,7 +140,7 @@ async fn versions_and_unknown_paths() {
     let missing = ask(&store, Method::GET, "/nowhere", "").await;
     assert_eq!(missing.status(), 404);
     assert_eq!(missing.headers()["content-type"], "application/json");
-    assert_eq!(missing.headers()["access-control-allow-origin"], "*");
+    assert_eq!(missing.headers().get("access-control-allow-origin"), None);
     let preflight = ask(&store, Method::OPTIONS, "/v3/kv/range", "").await;
     assert_eq!(preflight.status(), 200);
     assert_eq!(

@@ -99,8 +99,9 @@ async fn ended_in_time(address: std::net::SocketAddr, request: Vec<u8>) {
 async fn stalled_clients_are_disconnected_and_block_no_others() {
     let store = start_with(|config| config.client_timeout = TIMEOUT).await;
     let address = store.address();
-    let json = b"POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nContent-Length: 100\r\n\r\n{\"key\":";
-    let form = b"PUT /v2/keys/a HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\
+    let json =
+        b"POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\r\n{\"key\":";
+    let form = b"PUT /v2/keys/a HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\
                  Content-Type: application/x-www-form-urlencoded\r\n\r\n6\r\nvalue=\r\n";
     // The bytes sent, and the start of the response; empty where the server does not know the protocol yet.
     let kinds: &[(&[u8], &str)] = &[
@@ -108,7 +109,7 @@ async fn stalled_clients_are_disconnected_and_block_no_others() {
         (b"P", ""),
         (b"PRI * HTTP/2.0\r\n\r\nSM", ""),
         (b"GET /hea", ""),
-        (b"GET /health HTTP/1.1\r\nHost: x\r\nX-Y: ", ""),
+        (b"GET /health HTTP/1.1\r\nHost: localhost\r\nX-Y: ", ""),
         (json, "HTTP/1.1 504"),
         (form, "HTTP/1.1 400"),
     ];
@@ -183,7 +184,7 @@ async fn streams_may_idle_only_between_messages() {
             clients.spawn(ended_in_time(address, request.clone()));
         }
     }
-    let head = "POST /v3/watch HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n8\r\n{\"create\r\n";
+    let head = "POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n8\r\n{\"create\r\n";
     let whole = head.replace("8\r\n{", "2a\r\n{\"create_request\":{\"key\":\"aw==\"}} {");
     for (request, status) in [(head.to_owned(), "504"), (whole, "200")] {
         clients.spawn(async move {

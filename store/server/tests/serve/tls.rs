@@ -20,8 +20,8 @@ use transport::tls::{
     Allowed, CertificateFiles, Material, Policy, SelfSigned, Settings, TlsReloader,
 };
 
-const HEALTH: &[u8] = b"GET /health HTTP/1.1\r\nHost: x\r\n\r\n";
-const METRICS: &[u8] = b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n";
+const HEALTH: &[u8] = b"GET /health HTTP/1.1\r\nHost: localhost\r\n\r\n";
+const METRICS: &[u8] = b"GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
 
 /// A server over TLS, and the authorities of its world.
 struct Secured {

@@ -1,16 +1,14 @@
 //! Keeps web pages away from the HTTP side of the client port: the allowed hosts and origins.
 //!
 //! A browser sends a page's simple POST or WebSocket to any address, and CORS only hides the response, so a foreign origin
-//! is refused. A page can also point its own domain at this server (DNS rebinding, CVE-2018-5702), but its requests
-//! still carry that domain as `Host`. TLS needs no such check, because the certificate would not match.
+//! is refused. So is a foreign name in `Host`; see [`agent::rebinding`].
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 
+use agent::rebinding::{self, without_port};
 use http::header::{
-    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST,
-    ORIGIN,
+    ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, ORIGIN,
 };
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 
@@ -27,8 +25,8 @@ const LOGGED_MAX: usize = 32;
 pub(crate) struct Access {
     /// `None` allows any host.
     pub(crate) hosts: Option<Vec<String>>,
-    /// Names or URLs that are allowed on a loopback address besides `localhost` and addresses. `None` allows any.
-    pub(crate) loopback_hosts: Option<Vec<String>>,
+    /// Foreign names or URLs that browsers, and all clients of a loopback address, may use. `None` allows any.
+    pub(crate) known_hosts: Option<Vec<String>>,
     /// `None` allows any origin.
     pub(crate) origins: Option<Vec<String>>,
     /// The refusals that were logged.
@@ -46,10 +44,8 @@ impl Access {
         info: ConnectionInfo,
         request: &Request<B>,
     ) -> Option<Response<Body>> {
-        let authority = header(request, HOST.as_str())
-            .or_else(|| request.uri().authority().map(|host| host.as_str()));
-        let authority = authority.unwrap_or_default();
-        let (status, message) = match self.host_status(info, without_port(authority)) {
+        let authority = rebinding::authority(request);
+        let (status, message) = match self.host_status(info, request) {
             Some(status) => (
                 status,
                 format!(
@@ -81,7 +77,8 @@ impl Access {
     }
 
     /// The status for a host that is not allowed. 421 is etcd's.
-    fn host_status(&self, info: ConnectionInfo, host: &str) -> Option<StatusCode> {
+    fn host_status<B>(&self, info: ConnectionInfo, request: &Request<B>) -> Option<StatusCode> {
+        let host = without_port(rebinding::authority(request));
         if info.secure {
             return None;
         }
@@ -91,16 +88,13 @@ impl Access {
                 .any(|allowed| allowed.eq_ignore_ascii_case(host));
             return (!is_allowed).then_some(StatusCode::MISDIRECTED_REQUEST);
         }
-        let names = self.loopback_hosts.as_ref().filter(|_| info.loopback)?;
-        let name = host.trim_end_matches('.').to_ascii_lowercase();
+        let names = self.known_hosts.as_ref()?;
+        let name = host.trim_end_matches('.');
         let is_listed =
-            |allowed: &String| without_port(without_scheme(allowed)).eq_ignore_ascii_case(&name);
-        // No page can choose what an address or a name below `localhost` resolves to (RFC 6761 6.3).
-        let is_allowed = name.is_empty()
-            || name.parse::<IpAddr>().is_ok()
-            || name.rsplit('.').next() == Some("localhost")
-            || names.iter().any(is_listed);
-        (!is_allowed).then_some(StatusCode::FORBIDDEN)
+            |allowed: &String| without_port(without_scheme(allowed)).eq_ignore_ascii_case(name);
+        let is_suspect =
+            (info.loopback && rebinding::is_foreign(host)) || rebinding::is_suspect(request);
+        (is_suspect && !names.iter().any(is_listed)).then_some(StatusCode::FORBIDDEN)
     }
 
     /// The origin of a request that a page made without permission.
@@ -162,15 +156,10 @@ pub(super) fn add_cors_headers(headers: &mut HeaderMap, origin: HeaderValue) {
     }
 }
 
-fn without_port(host: &str) -> &str {
-    match host.strip_prefix('[') {
-        Some(v6) => v6.split(']').next().unwrap_or(v6),
-        None => host.split(':').next().unwrap_or(host),
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use http::header::HOST;
+
     use super::*;
     use crate::config::Protocols;
 
@@ -199,6 +188,28 @@ mod tests {
             if let Some(refused) = refused {
                 assert_eq!(refused.status(), StatusCode::MISDIRECTED_REQUEST);
             }
+        }
+    }
+
+    #[test]
+    fn only_browsers_need_a_known_name_at_an_address_other_than_loopback() {
+        let access = Access {
+            known_hosts: Some(vec!["http://store:2379".into()]),
+            ..Access::default()
+        };
+        let info = ConnectionInfo {
+            protocols: Protocols::All,
+            secure: false,
+            loopback: false,
+        };
+        for (host, header, is_refused) in [
+            ("other.test", "accept", false),
+            ("other.test", "accept-language", true),
+            ("store:2379", "accept-language", false),
+        ] {
+            let request = Request::builder().header(HOST, host).header(header, "*");
+            let refusal = access.refusal(info, &request.body(()).unwrap());
+            assert_eq!(refusal.is_some(), is_refused, "{host} {header}");
         }
     }
 
