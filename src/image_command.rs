@@ -237,7 +237,7 @@ fn program_of_variables(environment: &Environment) -> Result<Option<&'static str
         "add {} to this container's environment",
         missing.join(" and ")
     );
-    // Stores have run with the password's file, so `image_store::check` refuses only a new one. None has run with the
+    // Stores have run with the password's file, so `image_store::check` looks at their users. None has run with the
     // password itself, and starting one now could expose its data.
     let is_checked_later = !is_set("ETCD_ROOT_PASSWORD") && has_etcd_variable(environment);
     if !is_checked_later && let Some(mut failure) = image_store::dropped_password(environment) {

@@ -1,14 +1,15 @@
 //! Keeps the store in muster's image from silently dropping what the replaced image did: a password, TLS settings, a restore
-//! or a volume. A new store is refused. One that has data starts with a warning, because its clients depend on it.
+//! or a volume. A store that has data starts with a warning, unless it would lose a protection. A new store is refused.
 //!
 //! etcd's own image reads only etcd's variables, which the store honours or refuses itself. Bitnami's scripts add the others.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use agent::Failure;
-use store_server::config::sources::ParsedSettings;
+use store_server::config::sources::{ParsedSettings, Source};
 
 pub(crate) type Environment = std::collections::BTreeMap<String, String>;
 
@@ -38,15 +39,15 @@ const CONFIG_FILES: [&str; 2] = [
     "/opt/bitnami/etcd/conf/etcd.yaml",
     "/opt/bitnami/etcd/conf/etcd.conf.yml",
 ];
-/// Parts of the names of etcd's settings that restrict access or place the data.
+/// Parts of the names of etcd's settings that restrict access.
 const PROTECTIONS: [&str; 10] = [
+    "ALLOWED",
     "AUTH",
     "CA_FILE",
     "CERT",
     "CIPHER",
     "CORS",
     "CRL",
-    "_DIR",
     "KEY_FILE",
     "TLS",
     "WHITELIST",
@@ -63,13 +64,19 @@ const FROM_FILES: [&str; 6] = [
 /// With these, Bitnami's image fills a new store from a snapshot.
 const RESTORES: [&str; 2] = ["ETCD_DISASTER_RECOVERY", "ETCD_START_FROM_SNAPSHOT"];
 
-/// Refuses a new store, or prints warnings. `flags` are the store's; it reports invalid ones itself.
+/// A setting that the store would ignore.
+struct Dropped {
+    failure: Failure,
+    /// Whether the store is less protected without it.
+    is_unprotected: bool,
+}
+
+/// Refuses the store, or prints warnings. `flags` are the store's; it reports invalid ones itself.
 pub(crate) fn check(flags: &[OsString], environment: &Environment) -> Result<(), Failure> {
-    let Ok(ParsedSettings { args, .. }) =
-        ParsedSettings::read(flags.iter().cloned(), std::env::vars_os())
-    else {
+    let Ok(settings) = ParsedSettings::read(flags.iter().cloned(), std::env::vars_os()) else {
         return Ok(());
     };
+    let (active, args) = (protections(&settings), settings.args);
     if args.version || args.print_config {
         return Ok(());
     }
@@ -78,24 +85,76 @@ pub(crate) fn check(flags: &[OsString], environment: &Environment) -> Result<(),
     let data_dir = (fs::canonicalize(&data_dir).or_else(|_| std::path::absolute(&data_dir)))
         .unwrap_or(data_dir);
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    let mut found = dropped_variables(environment);
-    if args.config_file.is_none() {
-        let file = CONFIG_FILES.iter().find(|file| Path::new(file).exists());
-        found.extend(file.map(|file| {
-            Failure::usage(format!("only Bitnami's image reads {file} by default"))
-                .hint(format!("set ETCD_CONFIG_FILE={file}"))
-        }));
-    }
     let mut entries = fs::read_dir(&data_dir).into_iter().flatten().flatten();
     let has_data = entries.any(|entry| entry.file_name() != "lost+found");
-    found.extend(unused_volume(&mounts, &data_dir, has_data));
-    if !has_data {
-        return found.into_iter().next().map_or(Ok(()), Err);
+    let mut found = Vec::new();
+    if let Some(failure) = dropped_password(environment) {
+        let is_unprotected = !has_data || !has_authentication(&data_dir, &args.wal_dir)?;
+        found.push(Dropped {
+            failure,
+            is_unprotected,
+        });
     }
-    for Failure { message, hint, .. } in found {
-        eprintln!("warning: {message}\nhint: {}", hint.unwrap_or_default());
+    found.extend(dropped_variables(environment, &active));
+    if args.config_file.is_none() {
+        let file = CONFIG_FILES.iter().find(|file| Path::new(file).exists());
+        found.extend(file.map(|file| dropped_file(file, &active)));
+    }
+    found.extend(
+        unused_volume(&mounts, &data_dir, has_data).map(|failure| Dropped {
+            failure,
+            is_unprotected: false,
+        }),
+    );
+    for Dropped {
+        failure,
+        is_unprotected,
+    } in found
+    {
+        if is_unprotected || !has_data {
+            return Err(failure);
+        }
+        eprintln!(
+            "warning: {}\nhint: {}",
+            failure.message,
+            failure.hint.unwrap_or_default()
+        );
     }
     Ok(())
+}
+
+fn has_authentication(data_dir: &Path, wal_dir: &str) -> Result<bool, Failure> {
+    let wal_dir = (!wal_dir.is_empty()).then(|| Path::new(wal_dir));
+    let stored = store_server::replica::store::read(data_dir, wal_dir)
+        .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))?;
+    Ok(stored.is_some_and(|(_, machine)| machine.auth().enabled()))
+}
+
+fn is_off(value: &str) -> bool {
+    matches!(&*value.to_lowercase(), "" | "0" | "false" | "no" | "*")
+}
+
+fn is_protection(setting: &str) -> bool {
+    PROTECTIONS.iter().any(|part| setting.contains(part))
+}
+
+/// The protections that are turned on, named like their variables without `ETCD_`.
+fn protections(settings: &ParsedSettings) -> BTreeSet<String> {
+    let effective = settings.effective.iter();
+    let given =
+        effective.filter(|setting| setting.source != Source::Default && !is_off(&setting.value));
+    let names = given.map(|setting| setting.name.to_uppercase().replace('-', "_"));
+    names.filter(|name| is_protection(name)).collect()
+}
+
+/// A file that does not load may have any protection.
+fn dropped_file(file: &str, active: &BTreeSet<String>) -> Dropped {
+    let settings = ParsedSettings::read([format!("--config-file={file}").into()], []);
+    Dropped {
+        failure: Failure::usage(format!("only Bitnami's image reads {file} by default"))
+            .hint(format!("set ETCD_CONFIG_FILE={file}")),
+        is_unprotected: !settings.is_ok_and(|settings| protections(&settings).is_subset(active)),
+    }
 }
 
 /// Bitnami's root password, which makes its image turn authentication on.
@@ -110,19 +169,22 @@ pub(crate) fn dropped_password(environment: &Environment) -> Option<Failure> {
     ))
 }
 
-fn dropped_variables(environment: &Environment) -> Vec<Failure> {
-    let is_off = |value: &str| matches!(&*value.to_lowercase(), "" | "0" | "false" | "no");
-    let active = environment.iter().filter(|(_, value)| !is_off(value));
-    let others = active.filter_map(|(name, _)| {
+/// `active` are the store's own protections.
+fn dropped_variables(environment: &Environment, active: &BTreeSet<String>) -> Vec<Dropped> {
+    let given = environment.iter().filter(|(_, value)| !is_off(value));
+    let dropped = given.filter_map(|(name, _)| {
+        let (setting, hint) = replacement(name)?;
         let message = format!("{name} belongs to Bitnami's image, and has no effect on this store");
-        Some(Failure::usage(message).hint(replacement(name)?))
+        Some(Dropped {
+            failure: Failure::usage(message).hint(hint),
+            is_unprotected: is_protection(setting) && !active.contains(setting),
+        })
     });
-    let password = dropped_password(environment);
-    password.into_iter().chain(others).collect()
+    dropped.collect()
 }
 
-/// What to do about a variable; `None` if the store loses neither protection nor data by ignoring it.
-fn replacement(name: &str) -> Option<String> {
+/// The setting that a variable stands for, and what to do. `None` if the store loses neither protection nor data by ignoring it.
+fn replacement(name: &str) -> Option<(&str, String)> {
     let plain = name.strip_suffix("_FILE");
     if let Some(setting) = name.strip_prefix("ETCD_CFG_") {
         // Bitnami puts `CLIENT_` before the clients' TLS settings, where etcd has no prefix.
@@ -133,13 +195,15 @@ fn replacement(name: &str) -> Option<String> {
             "PEER_CA_FILE" => "PEER_TRUSTED_CA_FILE",
             other => other,
         };
-        let is_protection = PROTECTIONS.iter().any(|part| setting.contains(part));
-        is_protection.then(|| format!("rename the variable to ETCD_{setting}"))
+        (is_protection(setting) || setting.contains("_DIR"))
+            .then(|| (setting, format!("rename the variable to ETCD_{setting}")))
     } else if RESTORES.contains(&plain.unwrap_or(name)) {
-        Some("remove the variable; `etcdutl snapshot restore` fills a new data folder from a snapshot".to_owned())
+        let hint = "remove the variable; `etcdutl snapshot restore` fills a new data folder from a snapshot";
+        Some((name, hint.to_owned()))
     } else {
         let plain = plain.filter(|plain| FROM_FILES.contains(plain))?;
-        Some(format!("remove the variable, and set {plain} itself"))
+        let hint = format!("remove the variable, and set {plain} itself");
+        Some((plain.strip_prefix("ETCD_")?, hint))
     }
 }
 
@@ -203,12 +267,60 @@ mod tests {
         ] {
             let (name, value) = variable.split_once('=').unwrap();
             let environment = Environment::from([(name.to_owned(), value.to_owned())]);
-            let hint = dropped_variables(&environment)
-                .pop()
-                .and_then(|found| found.hint);
+            let dropped = dropped_variables(&environment, &BTreeSet::new()).pop();
+            let failure = dropped_password(&environment).or(dropped.map(|dropped| dropped.failure));
+            let hint = failure.and_then(|failure| failure.hint);
             assert_eq!(hint.is_some(), expected.is_some(), "{variable}");
             let hint = hint.unwrap_or_default();
             assert!(hint.ends_with(expected.unwrap_or_default()), "{hint}");
+        }
+    }
+
+    fn active(flags: &str) -> BTreeSet<String> {
+        let flags = flags.split_whitespace().map(OsString::from);
+        protections(&ParsedSettings::read(flags, []).unwrap())
+    }
+
+    #[test]
+    fn a_store_is_unprotected_unless_its_own_setting_is_on() {
+        for (variable, flags, is_unprotected) in [
+            ("ETCD_CFG_CLIENT_CERT_AUTH", "", true),
+            (
+                "ETCD_CFG_CLIENT_CERT_AUTH",
+                "--client-cert-auth=false",
+                true,
+            ),
+            ("ETCD_CFG_CLIENT_CERT_AUTH", "--peer-client-cert-auth", true),
+            ("ETCD_CFG_CLIENT_CERT_AUTH", "--client-cert-auth", false),
+            ("ETCD_CFG_CLIENT_CERT_FILE", "--cert-file=c", false),
+            ("ETCD_CFG_CORS", "--cors=*", true),
+            ("ETCD_TRUSTED_CA_FILE_FILE", "", true),
+            ("ETCD_TRUSTED_CA_FILE_FILE", "--trusted-ca-file=c", false),
+            ("ETCD_CFG_DATA_DIR", "", false),
+            ("ETCD_START_FROM_SNAPSHOT", "", false),
+        ] {
+            let environment = Environment::from([(variable.to_owned(), "true".to_owned())]);
+            let dropped = dropped_variables(&environment, &active(flags));
+            assert_eq!(
+                dropped[0].is_unprotected, is_unprotected,
+                "{variable} {flags}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_ignored_file_counts_with_its_protections() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let tls = "client-transport-security: {client-cert-auth: true}";
+        for (text, flags, is_unprotected) in [
+            ("name: a", "", false),
+            (tls, "", true),
+            (tls, "--client-cert-auth", false),
+            ("{", "", true),
+        ] {
+            fs::write(&file, text).unwrap();
+            let dropped = dropped_file(file.path().to_str().unwrap(), &active(flags));
+            assert_eq!(dropped.is_unprotected, is_unprotected, "{text} {flags}");
         }
     }
 

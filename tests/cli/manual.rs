@@ -4,7 +4,8 @@
 use std::io::Write as _;
 use std::process::{Command, Output, Stdio};
 
-use end_to_end::programs;
+use end_to_end::process::Process;
+use end_to_end::{port, programs, wait};
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
@@ -110,25 +111,49 @@ fn the_commands_of_other_images_run_or_name_their_replacement() {
 }
 
 #[test]
-fn the_image_refuses_a_new_store_that_would_drop_a_protection() {
+fn the_image_refuses_a_store_that_would_lose_its_password() {
     let folder = tempfile::tempdir().expect("a folder");
     // The invalid URL ends a store that gets past the check.
-    let start = || {
+    let assert_start = |expected: &str| {
         let mut command = Command::new(MUSTER);
         command.args(["etcd", "--listen-client-urls=invalid", "--data-dir"]);
         command.arg(folder.path()).env("MUSTER_IN_IMAGE", "1");
         command.env("ETCD_ROOT_PASSWORD_FILE", "/run/secrets/root");
-        String::from_utf8(command.output().expect("muster runs").stderr).expect("text")
+        let text = String::from_utf8(command.output().expect("muster runs").stderr).expect("text");
+        assert!(
+            text.starts_with(&format!("{expected}: ETCD_ROOT_PASSWORD_FILE")),
+            "{text}"
+        );
+        assert_eq!(
+            text.contains("listen-client-urls"),
+            expected == "warning",
+            "{text}"
+        );
     };
-    let text = start();
-    assert!(text.starts_with("error: ETCD_ROOT_PASSWORD_FILE"), "{text}");
-    std::fs::write(folder.path().join("data"), "").expect("write a file");
-    let text = start();
-    assert!(
-        text.starts_with("warning: ETCD_ROOT_PASSWORD_FILE"),
-        "{text}"
-    );
-    assert!(text.contains("listen-client-urls"), "{text}");
+    let change_store = |lines: &[&str]| {
+        let [client, peer] =
+            [port::free(), port::free()].map(|port| format!("http://127.0.0.1:{port}"));
+        let mut command = Command::new(MUSTER);
+        command.args([
+            "store",
+            "--listen-client-urls",
+            &client,
+            "--listen-peer-urls",
+            &peer,
+        ]);
+        let mut store = Process::spawn("store", command.arg("--data-dir").arg(folder.path()));
+        store.wait_line("ready to serve", wait::LONG);
+        for line in lines {
+            let line = format!("ctl --endpoints {client} {line}");
+            let output = muster(&line.split(' ').collect::<Vec<_>>());
+            assert!(output.status.success(), "{output:?}");
+        }
+    };
+    assert_start("error");
+    change_store(&["user add root:secret"]);
+    assert_start("error");
+    change_store(&["auth enable"]);
+    assert_start("warning");
 }
 
 #[test]
