@@ -15,9 +15,8 @@ services:
       - --listen-client-urls=http://0.0.0.0:2379
       - --advertise-client-urls=http://store:2379
       - --auto-compaction-retention=1h
-    ports:
-      # Published on localhost only; other containers use the service name.
-      - 127.0.0.1:${STORE_PORT:-2379}:2379
+    # Every container on this network can read and write all keys, so keep applications off it.
+    networks: [store]
     volumes:
       - store:/var/lib/muster
     restart: unless-stopped
@@ -55,12 +54,17 @@ services:
       # equivalent to root on this host, so the folder adds no privilege.
       - ${DOCKER_FOLDER:-/run}:/host${DOCKER_FOLDER:-/run}:ro
       - ${DOCKER_FOLDER:-/run}:/host/var/run:ro
+    networks: [default, store]
     depends_on: [store]
     restart: unless-stopped
     stop_grace_period: 30s
     read_only: true
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
+
+networks:
+  store:
+    internal: true
 
 volumes:
   store:

@@ -18,6 +18,7 @@ services:
       - haproxy:/run/muster
       - ./haproxy:/etc/confd/conf.d:ro
       - ../../templates/haproxy:/etc/confd/templates:ro
+    networks: [default, store]
     depends_on: [store]
     healthcheck:
       test: [CMD, muster, health]

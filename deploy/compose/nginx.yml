@@ -24,6 +24,7 @@ services:
       # Folders, because confd does not notice edits of a file that is mounted alone.
       - ./nginx:/etc/confd/conf.d:ro
       - ../../templates/nginx:/etc/confd/templates:ro
+    networks: [default, store]
     depends_on: [store]
     # Healthy once the first configuration is written; nginx waits for that. Unhealthy while nginx rejects a new one.
     healthcheck:

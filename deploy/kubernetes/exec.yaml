@@ -24,7 +24,7 @@ spec:
     matchLabels: {app.kubernetes.io/name: front-exec}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: front-exec}
+      labels: {app.kubernetes.io/name: front-exec, muster-store-client: "true"}
     spec:
       # Longer than nginx's old workers may take (worker_shutdown_timeout).
       terminationGracePeriodSeconds: 75

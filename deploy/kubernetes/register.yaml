@@ -52,7 +52,7 @@ spec:
     matchLabels: {app.kubernetes.io/name: web}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: web}
+      labels: {app.kubernetes.io/name: web, muster-store-client: "true"}
     spec:
       automountServiceAccountToken: false
       securityContext:

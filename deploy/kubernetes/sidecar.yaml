@@ -86,7 +86,7 @@ spec:
     matchLabels: {app.kubernetes.io/name: front}
   template:
     metadata:
-      labels: {app.kubernetes.io/name: front}
+      labels: {app.kubernetes.io/name: front, muster-store-client: "true"}
     spec:
       # Longer than nginx's old workers may take (worker_shutdown_timeout).
       terminationGracePeriodSeconds: 75

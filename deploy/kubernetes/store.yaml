@@ -1,4 +1,5 @@
-# Three members of the store, on three nodes (Kubernetes 1.30 or later). Clients find it at http://muster-store:2379.
+# Three members of the store, on three nodes (Kubernetes 1.30 or later). Pods of this namespace with the label
+# `muster-store-client: "true"` reach it at http://muster-store:2379.
 # Each member has its own volume and a stable name. The disruption budget allows one member to be down.
 # docs/guides/kubernetes.md shows how to start the store, add users, and replace a member that has lost its volume.
 apiVersion: v1
@@ -24,6 +25,26 @@ spec:
   ports:
     - {name: client, port: 2379}
     - {name: peer, port: 2380}
+---
+# Other pods get only metrics and health checks. The cluster's network plugin must enforce network policies.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: muster-store
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: muster-store}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: muster-store}
+      ports: [{port: 2379}, {port: 2380}]
+    - from:
+        - podSelector:
+            matchLabels: {muster-store-client: "true"}
+      ports: [{port: 2379}]
+    - ports: [{port: 2381}]
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -54,7 +75,7 @@ spec:
       labels: {app.kubernetes.io/name: muster-store}
       annotations:
         prometheus.io/scrape: "true"
-        prometheus.io/port: "2379"
+        prometheus.io/port: "2381"
     spec:
       # Time to transfer leadership and drain clients.
       terminationGracePeriodSeconds: 60
@@ -81,6 +102,7 @@ spec:
             - --data-dir=/var/lib/muster
             - --listen-client-urls=http://0.0.0.0:2379
             - --listen-peer-urls=http://0.0.0.0:2380
+            - --listen-metrics-urls=http://0.0.0.0:2381
             - --advertise-client-urls=http://$(POD_NAME).muster-store-peers:2379
             - --initial-advertise-peer-urls=http://$(POD_NAME).muster-store-peers:2380
             - --initial-cluster=muster-store-0=http://muster-store-0.muster-store-peers:2380,muster-store-1=http://muster-store-1.muster-store-peers:2380,muster-store-2=http://muster-store-2.muster-store-peers:2380
@@ -94,18 +116,19 @@ spec:
           ports:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
+            - {name: metrics, containerPort: 2381}
           # Recovering a large store is slow. The other probes start after this one succeeds.
           startupProbe:
-            httpGet: {path: /livez, port: client}
+            httpGet: {path: /livez, port: metrics}
             periodSeconds: 2
             failureThreshold: 300
           livenessProbe:
-            httpGet: {path: /livez, port: client}
+            httpGet: {path: /livez, port: metrics}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /readyz, port: client}
+            httpGet: {path: /readyz, port: metrics}
             periodSeconds: 2
             timeoutSeconds: 5
           # Requests still arrive briefly after the pod is removed from its Service.

@@ -1,6 +1,6 @@
 # Prometheus configuration: the alert rules, and five jobs with the names that the alerts and dashboards expect.
-# Replace the addresses. Agents serve /metrics on `--listen` (dns: `--status-listen`), the store on its client port,
-# and `muster up` on `--metrics-listen`.
+# Replace the addresses. Agents serve /metrics on `--listen` (dns: `--status-listen`), the store on its client port or
+# `--listen-metrics-urls`, and `muster up` on `--metrics-listen`.
 global:
   scrape_interval: 15s
 rule_files:

@@ -1,6 +1,5 @@
 //! The start page for the three separate parts, with free ports, unique names and an image that needs no network.
 
-use end_to_end::docker::bridge_address;
 use end_to_end::port;
 
 use crate::guides::host::Image;
@@ -19,7 +18,6 @@ fn the_separate_parts_serve_a_request_and_configure_a_sidecar() {
     let mounts = String::from_iter(folders.map(|path| format!("-v {path}:{path}:ro ")));
     let mut page = document(DOCUMENT);
     for (shown, used) in [
-        ("172.17.0.1", bridge_address()),
         (":2379", format!(":{store}")),
         (":8080", format!(":{http}")),
         (

@@ -18,7 +18,7 @@ use end_to_end::process::Process;
 use end_to_end::{http, port, programs, wait, web};
 
 use crate::packaging::project::Project;
-use crate::packaging::shipped;
+use crate::packaging::{output_of, shipped};
 
 /// Enough for a dozen containers on a machine that is busy.
 const TIMEOUT: Duration = Duration::from_secs(180);
@@ -85,6 +85,50 @@ fn answers(project: &Project, front: SocketAddr, containers: &[String]) {
     });
 }
 
+/// Reads a key at the store's IP address, from the network namespaces of the registrator and of the application.
+fn assert_only_the_store_s_network_reaches_it(project: &Project) {
+    let store = &project.containers("store")[0];
+    let inspect = |format: &str| {
+        project
+            .engine
+            .run(&["inspect", "--format", format, store])
+            .unwrap()
+    };
+    let (image, address) = (
+        inspect("{{.Image}}"),
+        inspect("{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}"),
+    );
+    let read_from = |service: &str| {
+        let container = &project.containers(service)[0];
+        let line = format!(
+            "run --rm --network container:{container} {image} ctl --endpoints {address}:2379 get /a"
+        );
+        project.engine.run(&line.split(' ').collect::<Vec<_>>())
+    };
+    read_from("registrator").unwrap();
+    read_from("web").unwrap_err();
+    assert_eq!(project.engine.run(&["port", store]).unwrap(), "");
+}
+
+/// Runs the README's commands that create the folder `tls`, for these addresses.
+fn create_certificates(folder: &Path, addresses: &[(&str, String)]) {
+    let readme = std::fs::read_to_string(shipped("README.md")).unwrap();
+    let script = readme
+        .split("```")
+        .find_map(|block| block.strip_prefix("sh\nmkdir -m 700 tls"));
+    let mut script = format!("mkdir tls{}chmod -R a+rX .", script.unwrap());
+    // Connections to other loopback addresses come from this one.
+    script = script.replace("subjectAltName=", "subjectAltName=IP:127.0.0.1,");
+    for (number, (_, address)) in (1..).zip(addresses) {
+        script = script.replace(&format!("10.0.0.{number}"), address);
+    }
+    output_of(
+        Command::new("sh")
+            .args(["-ec", &script])
+            .current_dir(folder),
+    );
+}
+
 /// The registrator's proxy as it is shipped, at `socket`, in front of the machine's engine.
 fn proxy(socket: &Path) -> Process {
     let text = std::fs::read_to_string(shipped("compose/docker-proxy/haproxy.cfg")).unwrap();
@@ -119,7 +163,6 @@ fn a_host_with_its_front_ends_serves_through_a_rolling_update() {
     let (nginx, haproxy) = (port::free(), port::free());
     let fronts = [nginx, haproxy].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
     let mut project = Project::new(&["docker-compose.yml", "web.yml"])
-        .with("STORE_PORT", &port::free().to_string())
         .with("HTTP_PORT", &nginx.to_string())
         .with("HAPROXY_PORT", &haproxy.to_string())
         .with("DOCKER_FOLDER", &folder.path().display().to_string())
@@ -140,6 +183,7 @@ fn a_host_with_its_front_ends_serves_through_a_rolling_update() {
     };
     project.compose(&["up", "-d", "--scale", "web=1"]);
     assert_eq!(registered(&project).len(), 1);
+    assert_only_the_store_s_network_reaches_it(&project);
     // The engine makes its socket again.
     drop(engine);
     let _engine = proxy(&socket);
@@ -211,8 +255,11 @@ fn three_hosts_survive_the_loss_of_any_one() {
         let all: Vec<String> = addresses.iter().map(form).collect();
         all.join(",")
     };
-    let cluster = list(&|(node, address)| format!("{node}=http://{address}:{peer}"));
-    let endpoints = list(&|(_, address)| format!("http://{address}:{client}"));
+    let cluster = list(&|(node, address)| format!("{node}=https://{address}:{peer}"));
+    let endpoints = list(&|(_, address)| format!("https://{address}:{client}"));
+    let (folder, metrics) = (tempfile::tempdir().unwrap(), port::free());
+    create_certificates(folder.path(), &addresses);
+    let tls = folder.path().join("tls").display().to_string();
     let hosts: Vec<Project> = addresses
         .iter()
         .map(|(node, address)| {
@@ -222,6 +269,8 @@ fn three_hosts_survive_the_loss_of_any_one() {
                 .with("CLUSTER", &cluster)
                 .with("ENDPOINTS", &endpoints)
                 .with("CLIENT_PORT", &client.to_string())
+                .with("METRICS_PORT", &metrics.to_string())
+                .with("TLS_FOLDER", &tls)
                 .with("PEER_PORT", &peer.to_string())
                 .with("REGISTRATOR_PORT", &registrator.to_string())
         })
@@ -233,27 +282,37 @@ fn three_hosts_survive_the_loss_of_any_one() {
         host.is_healthy("store");
         host.is_healthy("registrator");
     }
-    let at = |host: usize| {
-        let endpoint = format!("http://{}:{client}", addresses[host].1);
-        Etcdctl::new(Release::V3_5, &endpoint)
+    let ctl = |host: usize, line: &str| {
+        let endpoint = format!("https://{}:{client}", addresses[host].1);
+        let line = format!("--cacert={tls}/ca.pem {line}");
+        Etcdctl::new(Release::V3_5, &endpoint).try_run(&line.split(' ').collect::<Vec<_>>())
     };
+    let at = |host: usize, line: &str| {
+        ctl(
+            host,
+            &format!("--cert={tls}/store.pem --key={tls}/store-key.pem {line}"),
+        )
+    };
+    hosts[0].compose(&["exec", "-T", "store", "muster", "ctl", "put", "/a", "first"]);
+    at(0, "get /a").unwrap();
+    ctl(0, "get /a").unwrap_err();
     for (lost, host) in hosts.iter().enumerate() {
         let [member] = &host.containers("store")[..] else {
             panic!("one store");
         };
         host.engine.run(&["kill", member]).unwrap();
         let (one, other) = ((lost + 1) % 3, (lost + 2) % 3);
-        let value = format!("without {lost}");
+        let value = format!("without-{lost}");
         wait::until("the other members to keep serving", TIMEOUT, || {
-            at(one).try_run(&["put", "/a", &value])
+            at(one, &format!("put /a {value}"))
         });
         let output = wait::until("the other members to keep serving", TIMEOUT, || {
-            at(other).try_run(&["get", "/a", "--print-value-only"])
+            at(other, "get /a --print-value-only")
         });
         assert_eq!(output, format!("{value}\n"));
         host.compose(&["up", "-d"]);
         wait::until("it is back with all there is", TIMEOUT, || {
-            let output = at(lost).try_run(&["get", "/a", "--print-value-only"])?;
+            let output = at(lost, "get /a --print-value-only")?;
             match output == format!("{value}\n") {
                 true => Ok(()),
                 false => Err(output),

@@ -116,6 +116,11 @@ impl Site {
         docker.build_web_image().unwrap();
         let main = source("deploy/compose/docker-compose.yml");
         let main = main.replace("- --internal\n", &format!("- --internal\n      {flags}\n"));
+        // The examples that run on the host need a port.
+        let main = main.replace("    internal: true\n", "").replace(
+            "    networks: [store]\n",
+            "    networks: [store]\n    ports: ['127.0.0.1:2379:2379']\n",
+        );
         std::fs::write(host.folder().join("main.yml"), main).unwrap();
         std::fs::write(host.folder().join("services.yml"), SERVICES).unwrap();
         let site = Self {

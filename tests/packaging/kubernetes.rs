@@ -65,6 +65,36 @@ fn every_manifest_fits_the_schema() {
     }
 }
 
+/// The test cluster's network ignores policies, so this compares the policy with the manifests.
+#[test]
+fn the_network_policy_admits_only_members_and_the_shipped_clients() {
+    let store = objects("store.yaml");
+    let policy = &kind(&store, "NetworkPolicy")["spec"];
+    let labels = |workload: &Value| workload["spec"]["template"]["metadata"]["labels"].clone();
+    let member = labels(kind(&store, "StatefulSet"));
+    assert_eq!(policy["podSelector"]["matchLabels"], member);
+    let open_ports = |labels: &Value| -> Vec<u64> {
+        let selects = |peer: &Value| {
+            let wanted = peer["podSelector"]["matchLabels"].as_object().unwrap();
+            wanted.iter().all(|(name, value)| labels[name] == *value)
+        };
+        let rules = policy["ingress"].as_array().unwrap().iter();
+        let rules = rules.filter(|rule| {
+            rule["from"]
+                .as_array()
+                .is_none_or(|peers| peers.iter().any(selects))
+        });
+        let ports = rules.flat_map(|rule| rule["ports"].as_array().unwrap());
+        ports.map(|port| port["port"].as_u64().unwrap()).collect()
+    };
+    assert_eq!(open_ports(&Value::Null), [2381]);
+    assert_eq!(open_ports(&member), [2379, 2380, 2381]);
+    for file in ["register.yaml", "sidecar.yaml", "exec.yaml"] {
+        let client = labels(kind(&objects(file), "Deployment"));
+        assert_eq!(open_ports(&client), [2379, 2381], "{file}");
+    }
+}
+
 /// The sidecar's resource and template, with this machine's nginx.
 #[test]
 fn the_sidecar_leaves_no_file_on_which_nginx_cannot_restart() {
