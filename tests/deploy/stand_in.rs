@@ -73,7 +73,8 @@ impl Site {
         site.write("image/Dockerfile", &own);
         let built = engine.build(&context, &[], &format!("{}-app", site.name), &[]);
         built.expect("the site's image");
-        site.add_host(&["--proxy", "nginx"], &[]);
+        let [labels, enable] = crate::routes::ALL_LABELS;
+        site.add_host(&["--proxy", "nginx", labels, enable], &[]);
         site
     }
 

@@ -66,6 +66,8 @@ impl Site {
     fn new(name: &str, engine: &str) -> Self {
         let (mut node, metrics) = (Node::new(name, Some("nginx")), loopback());
         node.flags.push(format!("--metrics-listen={metrics}"));
+        node.flags
+            .extend(crate::routes::ALL_LABELS.map(str::to_owned));
         Self {
             node,
             metrics,

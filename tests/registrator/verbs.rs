@@ -66,7 +66,7 @@ fn verbs_report_the_current_and_the_planned_state() {
         "{status}: {text}"
     );
     // A guess is a warning of each verb, and fails none.
-    let guessed = fixture.web_with(|spec| spec.label("muster_tags", "a"));
+    let guessed = fixture.web_with(|spec| spec.env("MUSTER_TAGS", "a"));
     fixture.service.becomes(&[&container, &guessed]);
     for words in [
         &["explain", guessed.id()][..],

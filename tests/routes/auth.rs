@@ -125,7 +125,7 @@ impl Site {
 }
 
 fn built_in(proxy: &str, kinds: &[&str]) {
-    let fixture = Fixture::start(proxy);
+    let fixture = Fixture::with_all_labels(proxy, &[]);
     let host = format!("auth-{}.localhost", fixture.proxy.port());
     let site = Site::start(&host);
     site.is_served_by(fixture.proxy, kinds, 403);

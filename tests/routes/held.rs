@@ -180,7 +180,11 @@ fn a_front_end_that_may_not_read_the_locks_serves_and_names_the_grant() {
 
 #[test]
 fn client_certificates_of_another_proxy_close_the_route_with_a_reason() {
-    let fixture = Fixture::start_with("nginx", None, &["--require-traefik-enable".to_owned()]);
+    let flags = [
+        "--labels=traefik,nginx-proxy,caddy",
+        "--require-traefik-enable",
+    ];
+    let fixture = Fixture::start_with("nginx", None, &flags.map(str::to_owned));
     let host = |name: &str| format!("{name}-{}.localhost", fixture.proxy.port());
     let spec = |name: &str| Spec::web(&host(name));
     let router = |name: &str| {

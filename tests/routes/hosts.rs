@@ -59,7 +59,7 @@ impl Hosts {
         let address = hosts.net.address(DOCKER);
         hosts.run(
             DOCKER,
-            &format!("registrator --endpoints {store} --ip {address} --ttl 8"),
+            &format!("registrator --endpoints {store} --ip {address} --ttl 8 --labels traefik,nginx-proxy,caddy"),
         );
         hosts
     }

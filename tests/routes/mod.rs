@@ -13,6 +13,7 @@ mod held;
 mod hosts;
 mod https;
 mod internal;
+mod labels;
 mod life_cycle;
 mod login_service;
 mod minimal;
@@ -48,6 +49,12 @@ use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, wait, web};
 
 pub(crate) const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
+
+/// The flags with which the labels of every other proxy give routes.
+pub(crate) const ALL_LABELS: [&str; 2] = [
+    "--labels=traefik,nginx-proxy,caddy",
+    "--require-traefik-enable=false",
+];
 
 /// The `StartedAt` with which muster recognises this process as a mock container's.
 pub(crate) fn started_at(pid: u32) -> String {
@@ -87,6 +94,12 @@ struct Fixture {
 impl Fixture {
     fn start(proxy: &str) -> Self {
         Self::start_with(proxy, None, &[])
+    }
+
+    /// Also serves the labels of the other proxies.
+    fn with_all_labels(proxy: &str, more: &[String]) -> Self {
+        let flags = [&ALL_LABELS.map(str::to_owned), more].concat();
+        Self::start_with(proxy, None, &flags)
     }
 
     /// For records that a test writes itself.
@@ -158,7 +171,7 @@ impl Fixture {
 
 /// Labels as the documents of three other front ends have them, and ours: each container answers under its name.
 fn labels_are_served_by(proxy: &str) {
-    let fixture = Fixture::start(proxy);
+    let fixture = Fixture::with_all_labels(proxy, &[]);
     let engine = Engine::of_machine();
     let number = fixture.proxy.port();
     let host = |name: &str| format!("{name}-{number}.localhost");
@@ -204,7 +217,7 @@ fn labels_are_served_by(proxy: &str) {
 
 #[test]
 fn labels_for_tls_only_are_not_served_in_the_clear_unless_a_label_allows_it() {
-    let fixture = Fixture::start("nginx");
+    let fixture = Fixture::with_all_labels("nginx", &[]);
     let host = |name: &str| format!("{name}-{}.localhost", fixture.proxy.port());
     let site = |name: &str| {
         Spec::web(&host(name))

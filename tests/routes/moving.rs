@@ -5,7 +5,7 @@ use std::process::Command;
 use end_to_end::docker::{Engine, Spec};
 use end_to_end::{port, wait, web};
 
-use super::{Fixture, MUSTER};
+use super::{ALL_LABELS, Fixture, MUSTER};
 
 const USERS: &str = "ann:$apr1$salt$VEpBc9VHGUKwI9.yg13Iu0";
 
@@ -35,7 +35,8 @@ fn lint(files: &[(&str, &str)], status: i32) -> String {
     let (_folder, path) = project(files);
     let (no_policies, _) = project(&[]);
     let mut command = Command::new(MUSTER);
-    command.args(["registrator", "lint", &path, "--policies"]);
+    command.args(["registrator", "lint", &path]);
+    command.args(ALL_LABELS).arg("--policies");
     let output = command.arg(no_policies.path()).output().expect("it runs");
     assert_eq!(output.status.code(), Some(status), "{output:?}");
     String::from_utf8_lossy(&output.stdout).into_owned()
@@ -58,7 +59,7 @@ fn with_two_kinds(fixture: &Fixture) -> (Spec, [String; 2]) {
 
 #[test]
 fn a_password_in_traefiks_labels_also_protects_the_host_of_virtual_host() {
-    let fixture = Fixture::start("nginx");
+    let fixture = Fixture::with_all_labels("nginx", &[]);
     let (spec, [router, variable]) = with_two_kinds(&fixture);
     let container = web::start_with(&Engine::of_machine(), &spec);
     becomes(&fixture, &router, 401);
@@ -66,7 +67,7 @@ fn a_password_in_traefiks_labels_also_protects_the_host_of_virtual_host() {
     fixture.prints(
         &["registrator", "lint", container.id()],
         1,
-        &[&variable, "--labels"],
+        &[&variable, "remove the settings"],
     );
     fixture.stop();
 }
@@ -75,11 +76,11 @@ fn a_password_in_traefiks_labels_also_protects_the_host_of_virtual_host() {
 fn the_labels_flag_leaves_out_the_other_proxies() {
     let fixture = Fixture::start_with("nginx", None, &["--labels=traefik".to_owned()]);
     let (spec, [router, variable]) = with_two_kinds(&fixture);
-    let container = web::start_with(&Engine::of_machine(), &spec);
+    let container = web::start_with(&Engine::of_machine(), &spec.label("traefik.enable", "true"));
     becomes(&fixture, &router, 401);
     becomes(&fixture, &variable, 404);
-    let note = "--labels does not list nginx-proxy";
-    fixture.prints(&["registrator", "lint", container.id()], 0, &[note]);
+    let hint = "--labels traefik,nginx-proxy";
+    fixture.prints(&["registrator", "lint", container.id()], 1, &[hint]);
     fixture.stop();
 }
 
@@ -88,7 +89,7 @@ fn policy_apply_reads_the_variables_and_labels_of_traefiks_service() {
     // Other tests on the engine do not know this entry point.
     let point = format!("gate{}", port::free());
     let flags = ["--traefik-entry-points".to_owned(), format!("{point}=http")];
-    let fixture = Fixture::start_with("nginx", None, &flags);
+    let fixture = Fixture::with_all_labels("nginx", &flags);
     let host = format!("{point}.localhost");
     let spec = Spec::web(&point)
         .label("traefik.http.routers.a.rule", &format!("Host(`{host}`)"))

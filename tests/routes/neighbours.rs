@@ -78,7 +78,7 @@ fn becomes(proxy: SocketAddr, host: &str, path: &str, status: u16) {
 
 #[test]
 fn a_router_of_another_container_closes_what_it_protects_while_it_runs() {
-    let fixture = Fixture::start("nginx");
+    let fixture = Fixture::with_all_labels("nginx", &[]);
     let containers = start(fixture.proxy.port());
     for (host, path, status, _) in ROWS {
         becomes(fixture.proxy, host, path, status);
@@ -116,7 +116,7 @@ fn a_protected_entry_point_of_a_running_traefik_closes_its_routers_until_it_is_a
     // Other tests on the engine do not know this entry point.
     let point = format!("gate{}", port::free());
     let flags = ["--traefik-entry-points".to_owned(), format!("{point}=http")];
-    let fixture = Fixture::start_with("nginx", None, &flags);
+    let fixture = Fixture::with_all_labels("nginx", &flags);
     let name = format!("gated-{}", fixture.proxy.port());
     let start = |spec: Spec| web::start_with(&Engine::of_machine(), &spec);
     let _open = start(

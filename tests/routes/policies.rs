@@ -23,7 +23,7 @@ fn router(host: &str, middlewares: &str) -> Spec {
 
 #[test]
 fn a_route_follows_its_policy_as_it_is_applied_changed_and_deleted() {
-    let fixture = Fixture::start("nginx");
+    let fixture = Fixture::with_all_labels("nginx", &[]);
     let host = format!("policy-{}.localhost", fixture.proxy.port());
     let container = web::start_with(&Engine::of_machine(), &router(&host, "staff@file"));
     becomes(&fixture, &host, 403);
@@ -79,7 +79,7 @@ fn a_route_follows_its_policy_as_it_is_applied_changed_and_deleted() {
 
 #[test]
 fn a_middleware_of_another_container_applies_while_that_one_runs() {
-    let fixture = Fixture::start("nginx");
+    let fixture = Fixture::with_all_labels("nginx", &[]);
     let name = format!("shared-{}", fixture.proxy.port());
     let host = format!("{name}.localhost");
     let start = |spec: &Spec| web::start_with(&Engine::of_machine(), spec);
@@ -96,7 +96,7 @@ fn a_middleware_of_another_container_applies_while_that_one_runs() {
 
 #[test]
 fn explain_says_how_to_register_a_login_service_that_is_not_found() {
-    let fixture = Fixture::start("nginx");
+    let fixture = Fixture::with_all_labels("nginx", &[]);
     let login = format!("login-{}", fixture.proxy.port());
     let host = format!("{login}.localhost");
     let spec = Spec::web(&host).label("muster.route", &host).label(
@@ -120,7 +120,7 @@ fn explain_follows_redirects_address_lists_and_logins_through_each_proxy() {
         ("nginx", 0, "ok login 1 instance of"),
         ("haproxy", 1, "is haproxy"),
     ] {
-        let fixture = Fixture::start(proxy);
+        let fixture = Fixture::with_all_labels(proxy, &[]);
         let name = |part: &str| format!("{part}-{}", fixture.proxy.port());
         let host = |part: &str| format!("{}.localhost", name(part));
         let routed = |part: &str| Spec::web(&name(part)).label("muster.route", &host(part));

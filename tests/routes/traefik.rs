@@ -32,6 +32,7 @@ impl Fixture {
         let hosts = format!("*.{domain}");
         let registrator = Agent::registrator(MUSTER, &engine, &store.endpoint())
             .with(&["--layout", "native,traefik", "--routes", &hosts])
+            .with(&super::ALL_LABELS)
             .started();
         wait::until("the layout's permanent key", wait::LONG, || {
             let value = store.client().value("traefik/muster")?;

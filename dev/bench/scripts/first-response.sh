@@ -36,10 +36,10 @@ stop() {
 trap stop EXIT
 tar --create --dereference --directory /bin busybox | docker import - $name >/dev/null
 
-# Each container has the labels for both proxies, and each proxy reads only its own.
+# Each container has the labels for both proxies, and each proxy serves only its own.
 start_muster() {
     rm -rf data
-    "$muster" up --proxy nginx --labels muster --data-dir data --proxy-listen "127.0.0.1:$port" \
+    "$muster" up --proxy nginx --data-dir data --proxy-listen "127.0.0.1:$port" \
         --listen-client-urls "http://127.0.0.1:$((port + 1))" --fleet-address "127.0.0.1:$((port + 2))" >proxy.log 2>&1 &
     proxy_pid=$!
 }

@@ -27,6 +27,7 @@ fn network(name: &str, id: &str) -> Network {
 impl Case {
     fn new(words: &str) -> Self {
         let mut rules = Rules::new("n", vec![Layout::new(Kind::Native, "s")]);
+        rules.context = crate::rules::routes::Context::for_all_proxies();
         rules.host.detected = vec![[192, 168, 0, 5].into()];
         let mut case = Self {
             container: web("a", 0),
@@ -161,9 +162,6 @@ fn each_mistake_gets_one_warning_with_the_setting_that_decides() {
         --internal -l:muster.name=shop beside:api=shop                   | runs another image, api
         --internal -e:MUSTER_NAME=web                                    | variable MUSTER_NAME is not read; set the label muster.name
         --internal -e:muster.check.http=/                                | set the label muster.check.http
-        --internal -l:Muster.Name=web                                    | set the label muster.name
-        --internal -l:musetr.port=80                                     | set the label muster.port
-        --internal -l:\"muster.name=web\"                                | set the label muster.name
         --internal -e:SERVICE_NMAE=web                                   | did you mean SERVICE_NAME?
         --internal -e:SERVCE_NAME=web                                    | did you mean SERVICE_NAME?
         --internal -e:SERVICE_NAME_80=web                                | did you mean SERVICE_80_NAME?";

@@ -20,6 +20,7 @@ use super::draft::default_name;
 use super::entries::VALUE_BYTES_MAX;
 use super::*;
 use crate::rules::container::{Binding, Network, Run};
+use crate::rules::routes::LabelKinds;
 
 fn port(text: &str) -> Port {
     Port::parse(text).unwrap()
@@ -72,6 +73,7 @@ fn rules(given: &[&str], detected: &[&str]) -> Rules {
             configured: parse(given),
             detected: parse(detected),
         },
+        context: Context::for_all_proxies(),
         ..Rules::new("h1", vec![Layout::new(Kind::Registrator, "s")])
     }
 }
@@ -697,6 +699,7 @@ fn a_container_on_another_one_s_network_is_reached_through_it() {
 fn a_container_that_lacks_its_route_has_a_reason_unless_it_is_excluded() {
     let mut rules = Rules::new("h1", vec![Layout::new(Kind::Native, "s")]);
     rules.internal = true;
+    rules.context = Context::for_all_proxies();
     let traefik = "traefik.http.routers.a.rule=Header(`a`,`b`)";
     for (labels, has_port, has_network, expected) in [
         ("", true, true, None),
@@ -764,7 +767,8 @@ fn a_container_that_lacks_its_route_has_a_reason_unless_it_is_excluded() {
 fn a_container_without_the_required_traefik_enable_lacks_no_route() {
     let mut rules = Rules::new("h1", vec![Layout::new(Kind::Native, "s")]);
     rules.internal = true;
-    rules.context.needs_traefik_enable = true;
+    rules.context.labels = LabelKinds::parse("traefik").unwrap();
+    rules.context.requires_traefik_enable = Some(true);
     let mut container = base();
     container.labels = [(
         "traefik.http.routers.a.rule".into(),

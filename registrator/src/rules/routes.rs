@@ -23,6 +23,7 @@ mod settings;
 pub(crate) mod static_config;
 mod tls;
 mod traefik;
+mod unnamed;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,8 +49,9 @@ pub(crate) const HOST_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "host.docker
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Context {
     pub labels: LabelKinds,
-    /// Labels for Traefik count only beside `traefik.enable=true`.
-    pub needs_traefik_enable: bool,
+    /// What becomes of Traefik's labels without `traefik.enable`: `true` ignores them, and `false` serves them. Without a
+    /// value, they give no routes, but their protections apply.
+    pub requires_traefik_enable: Option<bool>,
     pub entry_points: EntryPoints,
     pub definitions: Definitions,
 }
@@ -62,8 +64,10 @@ pub struct Claims {
     restricted: Vec<Route>,
     /// What each kind of label says about the routes of the other kinds.
     guards: Vec<mixed::Guard>,
-    /// The ports at which it is asked as a login service, if it has no other port and no route.
-    login_ports: BTreeSet<u16>,
+    unnamed: unnamed::Unnamed,
+    /// The ports of a container that has no other: those in the labels of unnamed proxies, and those at which it is asked as a
+    /// login service.
+    fallback_ports: BTreeSet<u16>,
     /// Ports that are not registered, with their names and the reasons.
     skipped_ports: Vec<(Option<String>, Port, String)>,
     /// Applies to every route that has no authentication of its own.
@@ -163,16 +167,19 @@ impl Claims {
         // Any container can name a login service, which must not change the port that a route leads to.
         let has_port = !container.exposed.is_empty() || !container.published.is_empty();
         if !has_port && !found.wants_route && container.network_mode == NetworkMode::Own {
-            found.login_ports =
+            found.fallback_ports =
                 login_ports::of(&names[..own_names], &context.definitions, &mut found);
+        }
+        if !has_port && !found.claims.is_empty() && found.ports().next().is_none() {
+            found.fallback_ports.clone_from(&found.unnamed.ports);
         }
         found
     }
 
-    /// Reads labels and environment with the agent's default settings.
+    /// Reads labels and environment as if every proxy were named.
     #[must_use]
     pub fn new(labels: &BTreeMap<String, String>, env: &[String]) -> Self {
-        Self::read(labels, env, &[], &Context::default())
+        Self::read(labels, env, &[], &Context::for_all_proxies())
     }
 
     /// `names` are the names and addresses at which other containers reach this one.
@@ -202,20 +209,27 @@ impl Claims {
     /// Ports that labels for other front ends name. Those front ends reach them whether the image declares them or not.
     pub fn ports(&self) -> impl Iterator<Item = Port> + '_ {
         let labelled = self.claims.iter().filter_map(|claim| match claim.port {
-            PortSelector::Number(number) => Some(number),
+            PortSelector::Number(number) if !self.is_unnamed(claim) => Some(number),
             _ => None,
         });
-        labelled.chain(self.login_ports.iter().copied()).map(tcp)
+        labelled.chain(self.fallback_ports.iter().copied()).map(tcp)
+    }
+
+    /// Names the flags that would serve the routes in the labels of an unnamed proxy, if any are missing.
+    pub(crate) fn unnamed_hint(&self) -> Option<&str> {
+        self.unnamed.hint.as_deref()
     }
 
     /// Whether a route names no port, and gets the lowest.
     pub(crate) fn takes_lowest_port(&self) -> bool {
-        (self.claims.iter()).any(|claim| claim.port == PortSelector::Lowest)
+        (self.claims.iter())
+            .any(|claim| claim.port == PortSelector::Lowest && !self.is_unnamed(claim))
     }
 
     /// The claimed routes with the protections of the whole container, whether or not a port can serve them.
     pub(crate) fn routes(&self) -> impl Iterator<Item = Route> + '_ {
-        self.claims.iter().map(|claim| {
+        let published = self.claims.iter().filter(|claim| self.is_published(claim));
+        published.map(|claim| {
             let mut route = claim.route.clone();
             self.complete(&mut route.options);
             route
@@ -224,7 +238,8 @@ impl Claims {
 
     /// The first claimed route that matches a request, whether or not a port can serve it.
     pub(crate) fn matching(&self, request: &Route) -> Option<&Route> {
-        let mut routes = self.claims.iter().map(|claim| &claim.route);
+        let published = self.claims.iter().filter(|claim| self.is_published(claim));
+        let mut routes = published.map(|claim| &claim.route);
         routes.find(|route| route.matches(&request.host, &request.path))
     }
 
@@ -266,7 +281,10 @@ impl Claims {
         self.close_restricted();
         self.guard_other_kinds(registered);
         let mut routes: BTreeMap<Port, Vec<Route>> = BTreeMap::new();
-        for claim in std::mem::take(&mut self.claims) {
+        let (mut claims, mut unserved) = (std::mem::take(&mut self.claims), Vec::new());
+        claims.sort_by_key(|claim| self.is_unnamed(claim));
+        for claim in claims {
+            let is_unnamed = self.is_unnamed(&claim);
             let Claim {
                 mut route,
                 port,
@@ -295,6 +313,7 @@ impl Claims {
                 })
                 .map(|(port, _)| *port);
             match (found, other) {
+                (Ok(port), None) if is_unnamed => unserved.push((port, route)),
                 (Ok(port), None) => routes.entry(port).or_default().push(route),
                 // A duplicate: separate routers for HTTP and HTTPS, or labels for two proxies.
                 (Ok(port), Some(other)) if port == other => {
@@ -311,6 +330,7 @@ impl Claims {
                         self.merge(&mut first.options, options, &label);
                     }
                 }
+                _ if is_unnamed => {}
                 (Ok(_), Some(other)) => {
                     self.reject(&label, format!("{route} leads to port {other} already"));
                 }
@@ -322,6 +342,7 @@ impl Claims {
             overlap::fit_closed_parts(route);
             tls::fit_certificate(route);
         }
+        self.close_unserved(unserved, &mut routes);
         routes
     }
 
@@ -503,3 +524,5 @@ mod options_tests;
 mod tests;
 #[cfg(test)]
 mod tls_tests;
+#[cfg(test)]
+mod unnamed_tests;

@@ -561,7 +561,7 @@ fn every_unused_setting_of_another_proxy_is_reported_by_name() {
              traefik.http.services.a.loadbalancer.passhostheader traefik.constraint-label
              traefik.port
              traefik.tcp.services.a.loadbalancer.server.port
-             traefik.http.routers.b.middlewares traefik.invented
+             !traefik.http.routers.b.middlewares traefik.invented
              !traefik.http.routers.a.middleware !traefik.http.routers.a.parentrefs
              !traefik.tls.options.default.clientauth.cafiles",
         ),

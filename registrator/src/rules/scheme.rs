@@ -1,6 +1,8 @@
 //! [pure] Parses and validates the `muster.*` labels of a container. Labels under `muster.ports.<name>.` apply to one
 //! port and give it that name; the others apply to all ports.
 
+pub(crate) mod spelling;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -10,6 +12,7 @@ use crate::rules::container::Port;
 use crate::rules::labels::{PortLabels, boolean, split_tags};
 use crate::rules::routes::{HEADER_LABELS, ROUTE_LABELS};
 use crate::rules::template::TemplateContext;
+use spelling::unknown;
 
 pub const PREFIX: &str = "muster.";
 
@@ -24,6 +27,8 @@ pub struct Scheme {
     pub drain_delay_ms: Option<u64>,
     /// One message per invalid label. Invalid labels are ignored.
     pub faults: Vec<String>,
+    /// The first invalid label that may be meant to keep clients out, with the reason. It closes the container's routes.
+    pub closing_label: Option<(String, String)>,
     /// The first of those about a label that looks like one for a route, such as `muster.rout`.
     pub route_fault: Option<String>,
     all: PortOptions,
@@ -98,16 +103,18 @@ impl Scheme {
     pub fn new(labels: &BTreeMap<String, String>) -> Self {
         let mut scheme = Self::default();
         for (label, value) in labels {
-            if let Some(key) = label.strip_prefix(PREFIX)
-                && let Err(reason) = scheme.set_label(key, value)
-            {
-                let fault = format!("label {label}: {reason}");
-                let is_route = |part| nearest(part, ["route"].into_iter()).is_some();
-                if key.split('.').any(is_route) {
-                    scheme.route_fault.get_or_insert_with(|| fault.clone());
-                }
-                scheme.faults.push(fault);
+            let Some((key, reason)) = scheme.read_label(label, value) else {
+                continue;
+            };
+            let fault = format!("label {label}: {reason}");
+            let is_route = |part| nearest(part, ["route"].into_iter()).is_some();
+            if key.split('.').any(is_route) {
+                scheme.route_fault.get_or_insert_with(|| fault.clone());
             }
+            if key == "enable" || reason.starts_with(spelling::UNKNOWN) {
+                scheme.closing_label.get_or_insert((label.clone(), reason));
+            }
+            scheme.faults.push(fault);
         }
         let nameless =
             |(name, options): (&String, &PortOptions)| options.port.is_none().then(|| name.clone());
@@ -126,6 +133,17 @@ impl Scheme {
             scheme.ports.remove(&name);
         }
         scheme
+    }
+
+    /// Applies a label. If the label is meant for muster and is invalid, returns its key and the reason.
+    fn read_label(&mut self, label: &str, value: &str) -> Option<(String, String)> {
+        if let Some(key) = label.strip_prefix(PREFIX) {
+            let reason = self.set_label(key, value).err()?;
+            return Some((key.to_owned(), reason));
+        }
+        let key = spelling::intended_key(label)?;
+        let reason = spelling::wrong_prefix(&key);
+        Some((key, reason))
     }
 
     fn set_label(&mut self, key: &str, value: &str) -> Result<(), String> {
@@ -148,7 +166,7 @@ impl Scheme {
                 Some(rest) => {
                     let (name, key) = rest.split_once('.').ok_or_else(|| unknown(key))?;
                     if name.is_empty() {
-                        return Err("the port has no name".to_owned());
+                        return Err(format!("{}; the port has no name", spelling::UNKNOWN));
                     }
                     let mut options = self.ports.remove(name).unwrap_or_default();
                     let taken = options.set_label(key, value);
@@ -352,33 +370,6 @@ fn parse_bool(text: &str) -> Result<bool, String> {
 
 fn invalid_value(text: &str, expected: &str) -> String {
     format!("{text:?} is not {expected}")
-}
-
-/// Returns the message for an unknown key, with a suggestion if one is close.
-fn unknown(key: &str) -> String {
-    if let Some(option) = key.strip_prefix("route.") {
-        return match nearest(option, ROUTE_LABELS.into_iter()) {
-            Some(name) => format!("is unknown; did you mean route.{name}?"),
-            None => format!(
-                "is unknown; expected one of {}, {}<name>",
-                ROUTE_LABELS.join(", "),
-                HEADER_LABELS.join("<name>, ")
-            ),
-        };
-    }
-    let last = key.rsplit_once("check.").map_or(key, |(_, last)| last);
-    let known = CONTAINER_LABELS
-        .iter()
-        .chain(&PORT_LABELS)
-        .chain(&CHECK_LABELS);
-    match nearest(last, known.copied()) {
-        Some(name) => format!("is unknown; did you mean {name}?"),
-        None => format!(
-            "is unknown; expected one of {}, {}, meta.<key>, check.<key>, ports.<name>.<key>",
-            CONTAINER_LABELS.join(", "),
-            PORT_LABELS.join(", ")
-        ),
-    }
 }
 
 #[cfg(test)]

@@ -518,7 +518,7 @@ fn preference(
 /// The settings for the labels of other proxies.
 pub(crate) fn label_context(
     labels: Option<&str>,
-    needs_traefik_enable: bool,
+    requires_traefik_enable: Option<bool>,
     entry_points: Option<&str>,
 ) -> Result<Context, ConfigError> {
     let text = entry_points.unwrap_or_default();
@@ -529,7 +529,7 @@ pub(crate) fn label_context(
     });
     Ok(Context {
         labels: kinds.transpose()?.unwrap_or_default(),
-        needs_traefik_enable,
+        requires_traefik_enable,
         entry_points: EntryPoints::parse(text)
             .ok_or_else(|| invalid("traefik-entry-points", text, expected))?,
         ..Context::default()

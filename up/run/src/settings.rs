@@ -114,14 +114,16 @@ pub struct Args {
     #[arg(long, value_name = "HOSTS", env = "MUSTER_ROUTES")]
     pub(crate) routes: Option<String>,
 
-    /// The proxies whose labels are read beside muster's own, comma-separated: traefik, nginx-proxy, caddy; or only
-    /// muster [default: all]
+    /// The proxies whose labels give routes beside muster's own, comma-separated: traefik, nginx-proxy, caddy. The
+    /// protections in the labels of the others still apply [default: muster]
     #[arg(long, value_name = "PROXIES", env = "MUSTER_LABELS")]
     pub(crate) labels: Option<String>,
 
-    /// Read labels for Traefik only beside traefik.enable=true, like its exposedByDefault=false
-    #[arg(long, env = "MUSTER_REQUIRE_TRAEFIK_ENABLE", value_parser = clap::builder::FalseyValueParser::new())]
-    pub(crate) require_traefik_enable: bool,
+    /// For Traefik's labels without traefik.enable: true ignores them, like its exposedByDefault=false, and false serves
+    /// them [default: they give no route, and are reported]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true",
+        env = "MUSTER_REQUIRE_TRAEFIK_ENABLE", value_parser = clap::builder::BoolishValueParser::new())]
+    pub(crate) require_traefik_enable: Option<bool>,
 
     /// Names of Traefik's entry points that stand for the proxy's ports, such as lan=http,tunnel=https; NAME=none keeps one private
     #[arg(long, value_name = "LIST", env = "MUSTER_TRAEFIK_ENTRY_POINTS")]

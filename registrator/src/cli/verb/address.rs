@@ -100,8 +100,10 @@ async fn explain_container(
     let evaluation = inspector.evaluate_healthy(container);
     let has_route = records(&evaluation).any(|record| !record.routes.is_empty());
     let lacks_route =
-        !has_route && Claims::from_container(container, &Context::default()).wants_route;
-    if let Some(remedy) = unrouted::remedy(container).filter(|_| evaluation.unrouted.is_some()) {
+        !has_route && Claims::from_container(container, &Context::for_all_proxies()).wants_route;
+    let claims = Claims::from_container(container, &inspector.rules.context);
+    let remedy = claims.unnamed_hint().or(unrouted::remedy(container));
+    if let Some(remedy) = remedy.filter(|_| evaluation.unrouted.is_some()) {
         text.push_str(&format!("  hint: {remedy}\n"));
         section["hint"] = json!(remedy);
     }
@@ -367,10 +369,9 @@ async fn labels(
             && requested.host != ANY_HOST
             && settings.any(|value| value.to_lowercase().contains(&requested.host))
         {
-            let skipped = evaluation
-                .skipped
-                .iter()
-                .filter(|_| Claims::from_container(&container, &Context::default()).wants_route);
+            let skipped = evaluation.skipped.iter().filter(|_| {
+                Claims::from_container(&container, &Context::for_all_proxies()).wants_route
+            });
             let reasons = skipped
                 .map(ToString::to_string)
                 .chain(evaluation.warnings)

@@ -343,7 +343,12 @@ mod tests {
             stand_in: compose::valid_stand_in,
         };
         let (services, mut remarks) = (compose::read(text, &surroundings)?, Remarks::default());
-        let found = check_services(services, Path::new(""), Context::default(), &mut remarks);
+        let found = check_services(
+            services,
+            Path::new(""),
+            Context::for_all_proxies(),
+            &mut remarks,
+        );
         *warnings = remarks.warnings;
         warnings.extend(remarks.advice);
         Ok(found)

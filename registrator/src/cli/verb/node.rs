@@ -167,10 +167,13 @@ impl Node {
             }
         }
         let delay_ms = Scheme::new(&container.labels).drain_delay_ms;
+        // Another proxy may serve the routes that `--labels` leaves out.
+        let claims = Claims::from_container(&container, &self.inspector.rules.context);
+        let is_own = |reason: &String| Some(reason.as_str()) != claims.unnamed_hint();
         Ok(Some(Forecast {
             health,
             records,
-            unrouted: evaluation.unrouted,
+            unrouted: evaluation.unrouted.filter(is_own),
             listening: fixed_ports(&container),
             process: container.process.clone(),
             open_ports,

@@ -155,6 +155,7 @@ mod tests {
             policies: Input,
         ) -> Self {
             let mut rules = rules(Kind::Native);
+            rules.context = crate::rules::routes::Context::for_all_proxies();
             rules.context.definitions.lacks_policies = true;
             let leased = Input::Leased {
                 lease: 7,

@@ -8,6 +8,7 @@ use catalog::merged;
 use catalog::record::{Record, WEIGHT_DEFAULT};
 
 use super::{Subject, listed};
+use crate::rules::scheme::spelling::is_typo;
 use crate::rules::scheme::{CONTAINER_LABELS, PORT_LABELS, PREFIX};
 
 const QUOTES: [char; 2] = ['"', '\''];
@@ -32,22 +33,6 @@ pub(super) fn warnings(subject: &Subject<'_>) -> Vec<String> {
     found
 }
 
-/// Whether two words are the same apart from one added, missing, changed or swapped letter.
-fn is_typo(word: &str, known: &str) -> bool {
-    let (word, known) = (word.as_bytes(), known.as_bytes());
-    let same = word.iter().zip(known).take_while(|(a, b)| a == b).count();
-    match (&word[same..], &known[same..]) {
-        ([], []) => false,
-        ([a, b, rest @ ..], [c, d, other @ ..]) if (a, b, rest) == (d, c, other) => true,
-        (word, known) => {
-            let (shorter_word, shorter_known) = (word.get(1..), known.get(1..));
-            shorter_word == Some(known)
-                || shorter_known == Some(word)
-                || shorter_word == shorter_known
-        }
-    }
-}
-
 /// A label or variable that resembles a setting which the container lacks.
 fn unread(subject: &Subject<'_>, kind: &str, key: &str) -> Option<String> {
     let container = subject.container;
@@ -58,9 +43,8 @@ fn unread(subject: &Subject<'_>, kind: &str, key: &str) -> Option<String> {
         return None;
     }
     let (prefix, rest) = (prefix.to_ascii_lowercase(), rest.to_ascii_lowercase());
-    // `MASTER_PORT` is a common variable.
-    let is_musters = prefix == "muster" || (kind == "label" && is_typo(&prefix, "muster"));
-    if is_musters {
+    // `Scheme` reports the labels.
+    if prefix == "muster" && kind == "variable" {
         let rest = rest.replace('_', ".");
         let is_known = CONTAINER_LABELS
             .iter()

@@ -34,8 +34,8 @@ struct TraefikRoutes<'a> {
 pub(super) fn handover(container: &Container, rules: &Rules) -> Option<(Handover, Claims)> {
     let mut kinds = rules.layouts.iter().map(Layout::kind);
     kinds.find(|kind| *kind == Kind::Traefik)?;
-    let handover =
-        Handover::new(&container.labels).filter(|_| rules.context.labels.has_traefik())?;
+    let handover = Handover::new(&container.labels)
+        .filter(|_| rules.context.serves_routers(&container.labels))?;
     let container = Container {
         labels: handover.labels.clone(),
         ..container.clone()

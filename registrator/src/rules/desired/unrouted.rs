@@ -19,14 +19,18 @@ pub(super) fn reason(
     if !is_read || container.run != Run::Running {
         return None;
     }
-    if evaluation.unrouted.is_some() || has_route(evaluation) {
+    if evaluation.unrouted.is_some() {
         return evaluation.unrouted.clone();
     }
+    let claims = Claims::from_container(container, &rules.context);
+    let unnamed = claims.unnamed_hint().map(str::to_owned);
+    if has_route(evaluation) {
+        return unnamed;
+    }
     let scheme = Scheme::new(&container.labels);
-    let wants_route = Claims::from_container(container, &rules.context).wants_route
-        && entries::handover(container, rules).is_none();
+    let wants_route = claims.wants_route && entries::handover(container, rules).is_none();
     let reason = match (&evaluation.skipped, remedy(container)) {
-        _ if !wants_route => scheme.route_fault.clone()?,
+        _ if !wants_route => scheme.route_fault.clone().or(unnamed)?,
         (Some(reason), Some(remedy)) => format!("{reason}; {remedy}"),
         (Some(reason), None) => reason.to_string(),
         (None, _) => [&evaluation.warnings[..], &evaluation.unsupported[..]]

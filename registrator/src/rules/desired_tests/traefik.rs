@@ -25,6 +25,7 @@ fn written(labels: &str, owners: &[(&str, &str)]) -> (Vec<String>, Vec<String>) 
             .iter()
             .map(|&(lock, owner)| (lock.into(), owner.into()))
             .collect(),
+        context: Context::for_all_proxies(),
         ..Rules::new("h1", layouts)
     };
     let evaluation = evaluate(&container, &rules, State::Up, "now");

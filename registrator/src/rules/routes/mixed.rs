@@ -4,7 +4,7 @@
 //! A route stays as it is where the protecting kind serves that address too, and if muster's own labels both claim and
 //! protect it.
 //!
-//! Reading only one kind by default would drop routes that work.
+//! That includes the kinds that give no routes; `unnamed.rs` has the rest of their rules.
 
 use catalog::route::{Auth, Options, Route, Tls, covers};
 
@@ -13,7 +13,7 @@ use super::overlap::{close_part, intersection};
 use super::{Claim, Claims, PortSelector, RegisteredPort, options};
 use crate::rules::container::Port;
 
-const REMEDY: &str = "select the labels to read with --labels";
+const REMEDY: &str = "remove the settings that you no longer use";
 
 /// What the labels of one kind ask for.
 pub(super) struct Reading {
@@ -76,10 +76,10 @@ impl Claims {
         }
     }
 
-    /// Notes protections for all routes of the other proxies' labels.
-    pub(super) fn guard_foreign(&mut self, options: &Options) {
+    /// Notes protections for all routes of the other kinds.
+    pub(super) fn guard_all(&mut self, options: &Options, binds: Binds) {
         let all = Route::new("", "/").map(|all| Guard {
-            binds: Binds::Foreign,
+            binds,
             ..Guard::new(Route {
                 options: options.clone(),
                 ..all
@@ -124,6 +124,7 @@ impl Claims {
             self.claims.extend(reading.claims);
             self.restricted.extend(reading.restricted);
         }
+        self.reduce_unnamed();
     }
 
     /// Protects, closes or removes the routes that would bypass a protection in another kind of label.
@@ -147,7 +148,7 @@ impl Claims {
             let mut applying = applying(claim, &guards, registered);
             applying.retain(|(guard, _)| own.is_none() || guard.binds == Binds::All);
             let is_decided = own.is_some_and(|own| self.protections(own, &[]).is_protected());
-            let guarded = match is_decided || !serves(&claim.route) {
+            let guarded = match is_decided || !serves(&claim.route) || self.is_unnamed(claim) {
                 true => Some(claim.clone()),
                 false => self.guarded(claim, self.protections(claim, &merged), &applying, &all),
             };

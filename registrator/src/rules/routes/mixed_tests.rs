@@ -13,7 +13,7 @@ use super::*;
 
 /// `T` stands for a router for `o.test`, `GUARD` for its password, `N` for nginx-proxy's `box.lan`, and `P` for Caddy's
 /// `reverse_proxy`.
-fn check(context: &Context, table: &str) {
+pub(super) fn check(context: &Context, table: &str) {
     let table = table
         .replace("T; ", "R.a.rule=Host(`o.test`); ")
         .replace("GUARD", "R.a.middlewares=m; M.m.basicauth.users=USER")
@@ -25,7 +25,7 @@ fn check(context: &Context, table: &str) {
 #[test]
 fn a_protection_covers_the_routes_of_other_kinds() {
     check(
-        &Context::default(),
+        &Context::for_all_proxies(),
         "T; N; GUARD -> box.lan password, o.test password
         T; GUARD; muster.route=box.lan -> box.lan password, o.test password
         T; GUARD; muster.route=box.lan; m.allow=::1 -> box.lan ::1/128, o.test ::1/128 password
@@ -47,7 +47,7 @@ fn a_protection_covers_the_routes_of_other_kinds() {
 #[test]
 fn a_container_that_one_proxy_keeps_private_gets_no_route_from_another() {
     check(
-        &Context::default(),
+        &Context::for_all_proxies(),
         "T; N; R.a.entrypoints=vpn ->
         T; VIRTUAL_HOST=o.test; R.a.entrypoints=vpn ->
         T; N; traefik.enable=false ->
@@ -88,10 +88,10 @@ fn a_tcp_router_protects_the_routes_of_other_kinds_to_its_port() {
             .replace("LIST", "traefik.tcp.middlewares.m.ipallowlist.sourcerange")
             .replace("PORT", "traefik.tcp.services.s.loadbalancer.server.port")
     };
-    check(&Context::default(), &expand(table));
+    check(&Context::for_all_proxies(), &expand(table));
     let context = Context {
-        needs_traefik_enable: true,
-        ..Context::default()
+        requires_traefik_enable: Some(true),
+        ..Context::for_all_proxies()
     };
     check(
         &context,
@@ -103,7 +103,7 @@ fn a_tcp_router_protects_the_routes_of_other_kinds_to_its_port() {
 fn the_protection_of_an_entry_point_holds_without_traefik_enable() {
     let text = "entryPoints: {websecure: {http: {middlewares: [lan@file]}}}\npolicies: {lan: {allow: '::1'}}";
     let context = Context {
-        needs_traefik_enable: true,
+        requires_traefik_enable: Some(true),
         ..with_policies(&[(text, Format::Yaml)])
     };
     check(
@@ -119,13 +119,13 @@ fn the_protection_of_an_entry_point_holds_without_traefik_enable() {
 fn a_password_that_needs_tls_needs_it_on_the_covered_route() {
     let settings = "R.a.rule=Host(`o.test`); R.a.tls=true; R.a.middlewares=m; M.m.basicauth.users=USER; VIRTUAL_HOST=box.lan";
     let table = format!("{settings} -> Required, Required\n{settings}; m.tls=auto -> Auto, Auto");
-    check_described(&Context::default(), &table, |route| {
+    check_described(&Context::for_all_proxies(), &table, |route| {
         format!("{:?}", route.options.tls)
     });
 }
 
 #[test]
-fn only_the_selected_kinds_are_read() {
+fn only_the_selected_kinds_give_routes() {
     for (selected, expected) in [
         ("traefik", "m.test, o.test"),
         ("Nginx-Proxy, caddy", "box.lan, c.test, m.test"),
@@ -133,7 +133,7 @@ fn only_the_selected_kinds_are_read() {
     ] {
         let context = Context {
             labels: LabelKinds::parse(selected).unwrap(),
-            ..Context::default()
+            ..Context::for_all_proxies()
         };
         let table = format!("T; N; P; caddy=c.test; muster.route=m.test -> {expected}");
         check(&context, &table);
@@ -145,7 +145,7 @@ fn only_the_selected_kinds_are_read() {
 fn a_port_of_its_own_in_nginx_proxy_may_be_private() {
     let context = Context {
         entry_points: EntryPoints::parse("8443=https").unwrap(),
-        ..Context::default()
+        ..Context::for_all_proxies()
     };
     let table = "EXTERNAL_HTTPS_PORT=9443 ->
         EXTERNAL_HTTP_PORT=8080 ->
@@ -352,7 +352,14 @@ fn container() -> impl Strategy<Value = [Vec<Wish>; 4]> {
     ]
 }
 
-fn served([own, traefik, caddy, nginx_proxy]: &[Vec<Wish>; 4]) -> (String, Vec<(u16, Route)>) {
+fn served(kinds: &[Vec<Wish>; 4]) -> (String, Vec<(u16, Route)>) {
+    served_in(&Context::for_all_proxies(), kinds)
+}
+
+fn served_in(
+    context: &Context,
+    [own, traefik, caddy, nginx_proxy]: &[Vec<Wish>; 4],
+) -> (String, Vec<(u16, Route)>) {
     let mut settings: Vec<String> = own.iter().map(|wish| wish.as_muster()).collect();
     settings.extend(
         traefik
@@ -368,7 +375,7 @@ fn served([own, traefik, caddy, nginx_proxy]: &[Vec<Wish>; 4]) -> (String, Vec<(
         name: Some(name),
         port: tcp(port),
     });
-    let routes = Claims::new(&labels(&text), &env)
+    let routes = Claims::read(&labels(&text), &env, &[], context)
         .assign(&ports, None)
         .into_iter();
     let routes = routes.flat_map(|(port, all)| all.into_iter().map(move |one| (port.number, one)));
@@ -426,7 +433,7 @@ fn chosen(wishes: &[Wish], host: &str, path: &str) -> Option<Wish> {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 1_000,
+        cases: 2_000,
         rng_seed: RngSeed::Fixed(1),
         failure_persistence: None,
         ..ProptestConfig::default()
@@ -435,8 +442,12 @@ proptest! {
     /// A client that one kind of label keeps from a port and path does not get there through another kind, unless the
     /// first one admits the same request, or muster's own labels have decided on it.
     #[test]
-    fn no_protection_is_lost_among_four_kinds_of_label(kinds in container()) {
-        let (text, routes) = served(&kinds);
+    fn no_protection_is_lost_among_four_kinds_of_label(
+        kinds in container(),
+        named in select(vec!["traefik,caddy,nginx-proxy", "muster", "traefik", "caddy", "nginx-proxy"]),
+    ) {
+        let context = Context { labels: LabelKinds::parse(named).unwrap(), ..Context::for_all_proxies() };
+        let (text, routes) = served_in(&context, &kinds);
         prop_assert!(routes.iter().all(|(_, route)| route.check().is_ok()), "{text}");
         for (host, path, client) in requests() {
             let Some((port, seen)) = forwarded(&routes, host, path, client) else {
@@ -453,6 +464,26 @@ proptest! {
                 };
                 let lost = wishes.iter().find(is_lost).filter(|_| !admits_it);
                 prop_assert!(lost.is_none(), "{client:?} reaches {port} {seen} at {host}{path}, past {lost:?}\n{text}");
+            }
+        }
+    }
+
+    /// Without `--labels`, only the addresses of muster's own labels answer, and only the clients that they would
+    /// answer with the flag.
+    #[test]
+    fn unnamed_kinds_publish_nothing_and_lose_no_protection(mut kinds in container(), other in 1..4_usize) {
+        // With two other kinds, a route of the first may only inherit the protection that refuses a request.
+        for index in (1..4).filter(|index| *index != other) {
+            kinds[index].clear();
+        }
+        let (text, all) = served(&kinds);
+        let (_, routes) = served_in(&Context::default(), &kinds);
+        prop_assert!(routes.iter().all(|(_, route)| route.check().is_ok()), "{text}");
+        for (host, path, client) in requests() {
+            if let Some((port, _)) = forwarded(&routes, host, path, client) {
+                let is_own = chosen(&kinds[0], host, path).is_some_and(|own| own.port == port);
+                let was_admitted = forwarded(&all, host, path, client).is_some();
+                prop_assert!(is_own && was_admitted, "{client:?} reaches {host}{path}\n{text}");
             }
         }
     }

@@ -11,7 +11,7 @@ use super::effects::{BOTH_SCHEMES, Effects};
 use super::policy::{Definitions, Fields};
 use super::{Claims, NONE, PortSelector, options, redirect, tls};
 use crate::rules::labels::boolean;
-use crate::rules::scheme::PREFIX;
+use crate::rules::scheme::{PREFIX, Scheme};
 
 /// Labels of a route, below `route.`.
 pub(crate) const ROUTE_LABELS: [&str; 19] = [
@@ -39,8 +39,6 @@ pub(crate) const ROUTE_LABELS: [&str; 19] = [
 pub(crate) const HEADER_LABELS: [&str; 2] = ["request-header.", "response-header."];
 /// The route labels that may protect a route.
 const PROTECTIONS: [&str; 4] = ["auth", "allow", "forward-auth", "policy"];
-/// What people write instead of `route` before a protection.
-const MISSPELLINGS: [&str; 5] = ["", "rout", "router", "routers", "routes"];
 
 /// Returns false if the labels disable all routes of the container.
 pub(super) fn read(labels: &Fields, definitions: &Definitions, found: &mut Claims) -> bool {
@@ -64,20 +62,34 @@ pub(super) fn read(labels: &Fields, definitions: &Definitions, found: &mut Claim
         {
             found.defaults.auth = Some(found.closed(label, "its port has no route label"));
         }
-        let (group, option) = key.split_once('.').unwrap_or(("", key));
-        if MISSPELLINGS.contains(&group) && PROTECTIONS.contains(&option) {
-            let reason = format!("it may be a misspelled {PREFIX}route.{option}");
-            found.defaults.auth = Some(found.closed(label, reason));
-        }
         if key != "route" {
             continue;
         }
-        if value.trim() == NONE && port == PortSelector::Only {
+        if value.trim().eq_ignore_ascii_case(NONE) && port == PortSelector::Only {
             return false;
         }
         claim(label, value, &port, labels, definitions, found);
     }
     true
+}
+
+/// Closes all routes of a container that has an unknown label or an invalid `muster.enable`.
+pub(super) fn close_for_invalid_label(labels: &Fields, found: &mut Claims) {
+    if found.claims.is_empty() {
+        return;
+    }
+    let Some((label, reason)) = Scheme::new(labels).closing_label else {
+        return;
+    };
+    // `Scheme` reports the reason.
+    let start = format!("label {label} closes the route");
+    if !found.faults.iter().any(|fault| fault.starts_with(&start)) {
+        found
+            .faults
+            .push(format!("{start}: correct or remove the label"));
+    }
+    let reason = format!("correct or remove the label {label}: {reason}");
+    found.defaults.auth = Some(Auth::closed(&reason));
 }
 
 /// Reads the protections below `muster.route.`, which cover all routes of the container.
@@ -95,6 +107,10 @@ fn read_defaults(labels: &Fields, definitions: &Definitions, found: &mut Claims)
         && !labels.contains_key(&label)
     {
         found.faults.push(format!("label {label}: {reason}"));
+    }
+    if fields.contains_key("tls") && effects.tls.tls.is_none() {
+        let reason = "it or another option is invalid, so the route could be served without TLS";
+        effects.options.auth = Some(Auth::closed(&format!("{label}.tls: {reason}")));
     }
     found.tls = effects.tls;
     (found.default_auth, found.defaults) = (auth, effects.options);

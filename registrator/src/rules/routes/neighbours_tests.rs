@@ -14,7 +14,7 @@ fn check(table: &str) {
         .lines()
     {
         let (other, own) = line.trim().split_once(" | ").unwrap();
-        let mut context = Context::default();
+        let mut context = Context::for_all_proxies();
         context.share("own", Some(&labels(own.split_once(" ->").unwrap().0)), &[]);
         context.share("other", Some(&labels(other)), &[]);
         check_in(&context, own);
@@ -66,7 +66,7 @@ fn a_narrower_router_closes_its_part_of_a_wider_route() {
 
 #[test]
 fn a_route_depends_only_on_the_routers_that_may_match_its_host() {
-    let mut context = Context::default();
+    let mut context = Context::for_all_proxies();
     let own = Claims::read(&labels("R.a.rule=Host(`a.test`)"), &[], &[], &context);
     for (rule, matters) in [
         ("Host(`a.test`)", true),
@@ -165,7 +165,7 @@ fn a_redirect_to_https_requires_tls_of_the_routes_that_it_outranks() {
             (format!("{own}; {redirect}"), None),
             (own, Some(labels(&redirect))),
         ] {
-            let mut context = Context::default();
+            let mut context = Context::for_all_proxies();
             context.share("other", other.as_ref(), &[]);
             let found = Claims::read(&labels(&own), &[], &[], &context);
             let narrow = found.claims.iter().find(|claim| claim.route.path == "/p");

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 
 use catalog::certificate::{self, NONE};
-use catalog::route::{Options, Route, Tls};
+use catalog::route::{Auth, Options, Route, Tls};
 
 use super::mixed::Binds;
 use super::settings::Settings;
 use super::{Claims, EntryPoints, PortSelector, host, number, options, tls};
+use crate::rules::scheme::spelling::is_typo;
 
 /// Beginnings of the variables' names (nginx-proxy documentation, "Configuration summary").
 const VARIABLES: [&str; 12] = [
@@ -27,6 +28,7 @@ const VARIABLES: [&str; 12] = [
 ];
 /// Python's variables, which many images set.
 const FOREIGN_VARIABLES: &str = "VIRTUAL_ENV";
+const ACCESS: &str = "NETWORK_ACCESS";
 const LABELS: &str = "com.github.nginx-proxy.nginx-proxy.";
 /// Labels that cannot restrict access.
 const IGNORABLE: [&str; 7] = [
@@ -52,6 +54,14 @@ pub(super) fn read(
             && !name.starts_with(FOREIGN_VARIABLES)
     };
     let variables = env.iter().filter_map(|pair| pair.split_once('='));
+    let is_mistyped = |(name, value): &(&str, &str)| {
+        let upper = name.to_ascii_uppercase();
+        *name != ACCESS && *value == "internal" && (upper == ACCESS || is_typo(&upper, ACCESS))
+    };
+    if let Some((name, _)) = variables.clone().find(is_mistyped) {
+        found.defaults.auth = Some(Auth::closed(&format!("{name}: did you mean {ACCESS}?")));
+        found.ignore(name, format!("closes the routes; did you mean {ACCESS}?"));
+    }
     let variables = variables.filter(|(name, _)| is_ours(name));
     let labels = labels.iter().filter(|(label, _)| label.starts_with(LABELS));
     let all = variables.chain(labels.map(|(label, value)| (label.as_str(), value.as_str())));
@@ -74,14 +84,31 @@ pub(super) fn read(
     }
     match hosts {
         Some(hosts) => claim(hosts, &settings, public, found),
-        // nginx-proxy ignores such a container too.
-        None if multiports.is_none() => return,
+        // nginx-proxy ignores such a container, but another kind of label may have replaced `VIRTUAL_HOST`.
+        None if multiports.is_none() => return guard_other_kinds(&settings, found),
         None if settings.peek("NETWORK_ACCESS") == Some("internal") => {
             found.hide(Vec::new(), "NETWORK_ACCESS is internal", Binds::All);
         }
         None => {}
     }
     settings.report_unread(found);
+}
+
+/// Passes on the restrictions of a container that has no host name for nginx-proxy.
+fn guard_other_kinds(settings: &Settings<'_>, found: &mut Claims) {
+    let mut guard = Options::default();
+    if settings.peek(ACCESS) == Some("internal") {
+        guard.allow = options::private_networks();
+    }
+    // An application may have a variable of that name for its own purposes.
+    let is_internal = |text: &str| text.eq_ignore_ascii_case("internal");
+    let is_meant = |name: &&str| *name != ACCESS || settings.peek(ACCESS).is_some_and(is_internal);
+    if let Some(name) = restriction(settings).filter(is_meant) {
+        guard.auth = Some(Auth::closed(&format!("{name} may restrict access")));
+    }
+    if guard.is_protected() {
+        found.guard_all(&guard, Binds::All);
+    }
 }
 
 fn claim(hosts: &str, settings: &Settings<'_>, public: &EntryPoints, found: &mut Claims) {

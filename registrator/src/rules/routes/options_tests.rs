@@ -120,7 +120,7 @@ pub(super) fn check_described(context: &Context, table: &str, describe: fn(&Rout
 }
 
 fn check(table: &str) {
-    check_in(&Context::default(), table);
+    check_in(&Context::for_all_proxies(), table);
 }
 
 /// For the middleware `m` of a router for `a.test`.
@@ -146,7 +146,7 @@ fn parse(text: &str, format: Format) -> Result<Parsed, String> {
 }
 
 pub(super) fn with_policies(files: &[(&str, Format)]) -> Context {
-    let mut context = Context::default();
+    let mut context = Context::for_all_proxies();
     for (text, format) in files {
         let policies = parse(text, *format).unwrap().policies.into_iter();
         let stored = policies.map(|(name, policy)| {
@@ -312,7 +312,7 @@ fn overlapping_routes_keep_every_kind_of_protection() {
 fn an_entry_point_is_public_only_by_its_usual_name_or_by_the_setting() {
     let context = Context {
         entry_points: EntryPoints::parse("Tunnel=https, web=none").unwrap(),
-        ..Context::default()
+        ..Context::for_all_proxies()
     };
     check_in(
         &context,
@@ -568,7 +568,7 @@ fn middlewares_and_snippets_are_found_on_other_containers() {
             "M.lan.ipallowlist.sourcerange={address}; caddy=(lan); caddy.@x.not=remote_ip {address}; caddy.abort=@x"
         ))
     };
-    let mut context = Context::default();
+    let mut context = Context::for_all_proxies();
     for (container, address, expected) in [
         ("b", Some("10.0.0.1"), "a.test 10.0.0.1/32"),
         ("c", Some("10.0.0.2"), "a.test closed"),
@@ -595,7 +595,7 @@ fn middlewares_and_snippets_are_found_on_other_containers() {
 fn a_router_for_another_service_closes_its_path_only_if_that_service_exists() {
     let routers =
         "R.a.rule=Host(`a.test`); R.b.rule=Host(`a.test`) && PathPrefix(`/x`); R.b.service=s";
-    let mut context = Context::default();
+    let mut context = Context::for_all_proxies();
     check_in(&context, &format!("{routers} -> a.test"));
     context.share("b", Some(&labels("S.server.port=80")), &[]);
     check_in(&context, &format!("{routers} -> a.test, a.test/x closed"));

@@ -86,6 +86,7 @@ impl Claims {
                     && (high.route.match_key() != low.match_key() || high.port != claim.port)
             });
             match winner {
+                Some(_) if self.is_unnamed(claim) => {}
                 Some(Claim { route, .. }) => {
                     self.reject(
                         &claim.label,

@@ -231,7 +231,7 @@ impl Context {
     ) -> Vec<String> {
         let mut shared = BTreeMap::new();
         if let Some(labels) = labels {
-            shared = traefik::shared(labels, self.needs_traefik_enable);
+            shared = traefik::shared(labels, self.needs_traefik_enable());
             shared.extend(caddy::shared(labels));
             shared.extend(login_ports::shared(labels));
         }
@@ -243,7 +243,7 @@ impl Context {
         if !shared.is_empty() {
             containers.insert(container.to_owned(), shared);
         }
-        let routers = labels.and_then(|labels| Routers::new(labels, self.needs_traefik_enable));
+        let routers = labels.and_then(|labels| Routers::new(labels, self.needs_traefik_enable()));
         let before = self.definitions.routers.remove(container);
         if before != routers {
             changed.extend(before.iter().chain(&routers).flat_map(Routers::names));

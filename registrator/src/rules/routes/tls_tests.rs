@@ -20,7 +20,7 @@ fn check_in(context: &Context, table: &str) {
 }
 
 fn check(table: &str) {
-    check_in(&Context::default(), table);
+    check_in(&Context::for_all_proxies(), table);
 }
 
 #[test]

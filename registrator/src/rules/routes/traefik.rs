@@ -19,7 +19,8 @@ use super::mixed::Binds;
 use super::overlap::would_protect;
 use super::policy::Policy;
 use super::settings::Settings;
-use super::{Claim, Claims, Context, PortSelector, rule, tls};
+use super::{Claim, Claims, Context, LabelKind, PortSelector, rule, tls};
+use crate::rules::scheme::spelling::is_typo;
 pub(super) use entry_points::guard_with_entry_points;
 use neighbours::Guard;
 
@@ -35,8 +36,7 @@ const IGNORABLE: [&str; 4] = [
 const TRUE: [&str; 6] = ["1", "t", "T", "true", "True", "TRUE"];
 const FALSE: [&str; 6] = ["0", "f", "F", "false", "False", "FALSE"];
 
-const NOTE: &str = "Traefik's constraints and the routers in its files do not apply; for exposedByDefault=false, see \
-    --require-traefik-enable";
+const NOTE: &str = "Traefik's constraints and the routers in its files do not apply";
 
 /// Traefik's labels are case-insensitive.
 fn settings(labels: &BTreeMap<String, String>) -> Settings<'_> {
@@ -77,6 +77,11 @@ fn is_enabled(settings: &Settings<'_>, needs_enable: bool) -> bool {
     enable.map_or(!needs_enable, |value| TRUE.contains(&value))
 }
 
+/// Whether Traefik serves these labels only with `exposedByDefault=true`, and the operator has not said whether it had that.
+pub(super) fn may_be_hidden(labels: &BTreeMap<String, String>, context: &Context) -> bool {
+    context.requires_traefik_enable.is_none() && settings(labels).peek("enable").is_none()
+}
+
 fn service_key(name: &str) -> String {
     format!("service {name}")
 }
@@ -85,6 +90,8 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
     let settings = settings(labels);
     let routers = settings.groups("http.routers.");
     match settings.take("enable") {
+        // That keeps the container from Traefik, and not from the proxy that muster replaces.
+        Some(value) if FALSE.contains(&value) && !context.labels.has(LabelKind::Traefik) => return,
         Some(value) if FALSE.contains(&value) => {
             return found.hide(Vec::new(), "traefik.enable is false", Binds::Foreign);
         }
@@ -100,7 +107,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
                 "gives no route without a router that has a rule",
             );
         }
-        None if context.needs_traefik_enable && !settings.below("").is_empty() => {
+        None if context.needs_traefik_enable() && !settings.below("").is_empty() => {
             if !routers.is_empty() {
                 found.hide(Vec::new(), "traefik.enable is missing", Binds::Foreign);
             }
@@ -113,6 +120,10 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
         _ => {}
     }
     tcp::guard(&settings, context, true, found);
+    if let Some(label) = mistyped_protection(labels).filter(|_| !routers.is_empty()) {
+        let reason = "it is unknown, and may be a mistyped protection; correct or remove it";
+        found.defaults.auth = Some(found.closed(label, reason));
+    }
     let guards = neighbours::guards(labels, context, found);
     for name in &routers {
         found.notes.insert(NOTE.to_owned());
@@ -154,6 +165,26 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
         found.reject(setting.name, reason);
     }
     settings.report_unread(found);
+}
+
+/// A label that is meant to give a router middlewares, or to disable the routers, but that Traefik would not read.
+fn mistyped_protection(labels: &BTreeMap<String, String>) -> Option<&str> {
+    let is_mistyped = |(label, value): &(&String, &String)| {
+        let label = label.to_ascii_lowercase();
+        let (prefix, key) = label.split_once(['.', '_']).unwrap_or_default();
+        let is_read = label.strip_prefix(PREFIX).is_some_and(|key| {
+            key == "enable"
+                || ["http.", "tcp.", "udp."]
+                    .iter()
+                    .any(|section| key.starts_with(section))
+        });
+        let disables = (key == "enable" || is_typo(key, "enable")) && !TRUE.contains(&value.trim());
+        (prefix == "traefik" || is_typo(prefix, "traefik"))
+            && !is_read
+            && (key.contains("middleware") || disables)
+    };
+    let (label, _) = labels.iter().find(is_mistyped)?;
+    Some(label)
 }
 
 /// Gives the routes Traefik's default priority, the length of their rule, if a protection depends on it. Otherwise the most
@@ -209,6 +240,13 @@ impl<'s> Router<'s> {
             if self.peek("middlewares").is_some() {
                 let cause = format!("the router {} has middlewares and no rule", self.name);
                 found.hide(Vec::new(), &cause, Binds::All);
+                let (effects, applied) = self.middlewares(None, found);
+                if self.all.len() > 1 && (applied.is_err() || effects.options.is_protected()) {
+                    let label = format!("{PREFIX}{}", self.key("middlewares"));
+                    let reason =
+                        "its router has no rule; correct the router's name, or add the rule";
+                    found.defaults.auth = Some(found.closed(&label, reason));
+                }
             }
             let reason = "it is missing, and Traefik's defaultRule is not applied";
             return found.reject(&label, reason);

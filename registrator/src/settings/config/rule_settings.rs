@@ -32,15 +32,15 @@ const STRING_FLAGS: [Setting<Option<String>>; 18] = [
     ("use-ip-from-label", |a| &mut a.selection.use_ip_from_label),
 ];
 
-const BOOL_FLAGS: [Setting<bool>; 6] = [
+const BOOL_FLAGS: [Setting<bool>; 5] = [
     ("allow-scripts", |a| &mut a.allow_scripts),
     ("explicit", |a| &mut a.selection.explicit),
     ("internal", |a| &mut a.internal),
     ("opt-in", |a| &mut a.selection.opt_in),
-    ("require-traefik-enable", |a| &mut a.require_traefik_enable),
     ("service-checks", |a| &mut a.service_checks),
 ];
 
+const TRAEFIK_ENABLE: &str = "require-traefik-enable";
 const LAYOUT: &str = "layout";
 const LAYOUT_TEMPLATE: &str = "layout-template";
 
@@ -57,6 +57,8 @@ pub(super) fn from_args(args: &Args) -> RuleSettings {
             all.insert(name.to_owned(), "true".to_owned());
         }
     }
+    let required = args.require_traefik_enable;
+    all.extend(required.map(|value| (TRAEFIK_ENABLE.to_owned(), value.to_string())));
     let layout = (!args.layout.is_empty()).then(|| args.layout.join(","));
     all.extend(layout.map(|layout| (LAYOUT.to_owned(), layout)));
     let templates = &args.layout_template;
@@ -81,6 +83,10 @@ pub(crate) fn apply(args: &mut Args, all: &RuleSettings) -> Vec<String> {
             take(name, "true");
             *field(args) = true;
         }
+    }
+    if let (None, Some(value)) = (args.require_traefik_enable, all.get(TRAEFIK_ENABLE)) {
+        take(TRAEFIK_ENABLE, value);
+        args.require_traefik_enable = value.parse().ok();
     }
     if let (true, Some(layout)) = (args.layout.is_empty(), all.get(LAYOUT)) {
         take(LAYOUT, layout);

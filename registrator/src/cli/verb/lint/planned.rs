@@ -205,7 +205,7 @@ mod tests {
                 &format!("middlewares.office.ipallowlist.sourcerange={range}"),
             )
         };
-        let mut context = Context::default();
+        let mut context = Context::for_all_proxies();
         context.share("old", Some(&office("10.1.0.0/16").labels), &[]);
         for (labels, is_unserved, has_fault) in [
             ("", false, false),

@@ -236,6 +236,7 @@ impl Parsed {
         for (section, value) in entries(document, "the file")? {
             if section == "policies" {
                 for (name, options) in entries(value, "policies")? {
+                    check_entry_point(&name)?;
                     self.entry(&name)?.options = own_options(options)
                         .map_err(|reason| format!("policy {name}: {reason}"))?;
                 }
@@ -335,6 +336,17 @@ fn fields(value: &Value, path: &str) -> Result<Fields, String> {
         all.insert(key, text.unwrap_or_default());
     }
     Ok(all)
+}
+
+/// No label names the policy of an entry point, so a mistyped name would leave its routers open.
+fn check_entry_point(name: &str) -> Result<(), String> {
+    let (point, suffix) = name.split_at(name.rfind('@').unwrap_or(name.len()));
+    match syntax::spelling::nearest(suffix, [ENTRY_POINT].into_iter()) {
+        Some(known) if known != suffix => Err(format!(
+            "policy {name}: {suffix} is unknown; did you mean {point}{known}?"
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Reads a policy in muster's own form. Unlike a file for another proxy, it must be valid in full.

@@ -7,6 +7,7 @@ use catalog::route::Auth;
 use super::{FALSE, Router, settings};
 use crate::rules::routes::effects::{BOTH_SCHEMES, Effects};
 use crate::rules::routes::entry_points::Kind;
+use crate::rules::routes::mixed::Binds;
 use crate::rules::routes::policy::{DEFAULT_TLS, ENTRY_POINT, Policy};
 use crate::rules::routes::{Claims, Context, options, static_config, tls};
 
@@ -29,7 +30,7 @@ pub(in crate::rules::routes) fn guard_with_entry_points(context: &Context, found
         effects.options.auth = Some(Auth::closed(&reason));
     }
     found.references.join(scratch.references);
-    found.guard_foreign(&effects.options);
+    found.guard_all(&effects.options, Binds::Foreign);
 }
 
 impl Router<'_> {

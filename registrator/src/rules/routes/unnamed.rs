@@ -1,0 +1,124 @@
+//! The labels of a proxy that `--labels` does not name. They publish no address, but still keep clients out.
+//!
+//! `mixed.rs` gives their protections to the container's other routes. Here, a claim for the address of a served route is
+//! merged into that route. Any other protected claim becomes a closed route if a wider route could get its requests.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use catalog::certificate;
+use catalog::route::{Auth, Options, Route, covers};
+
+use super::kinds::LabelKind;
+use super::overlap::intersection;
+use super::{Claim, Claims, PortSelector};
+use crate::rules::container::Port;
+
+/// What a container has in the kinds of label that give no routes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Unnamed {
+    kinds: Vec<LabelKind>,
+    /// Present if they ask for an address that no other kind serves. Names the flags that would serve it.
+    pub(super) hint: Option<String>,
+    /// The ports that they name, for a container that has no other.
+    pub(super) ports: BTreeSet<u16>,
+}
+
+impl Claims {
+    pub(super) fn is_unnamed(&self, claim: &Claim) -> bool {
+        self.unnamed.kinds.contains(&claim.kind)
+    }
+
+    /// Whether a kind that gives routes claims the address of `claim`.
+    pub(super) fn is_published(&self, claim: &Claim) -> bool {
+        let is_same = |other: &Claim| other.route.match_key() == claim.route.match_key();
+        !self.is_unnamed(claim)
+            || self
+                .claims
+                .iter()
+                .any(|other| !self.is_unnamed(other) && is_same(other))
+    }
+
+    /// Takes what the reader of an unnamed kind has found about the whole container.
+    pub(super) fn add_unnamed(&mut self, kind: LabelKind, alone: Self) {
+        self.unnamed.kinds.push(kind);
+        self.references.join(alone.references);
+        self.defaults.auth = alone.defaults.auth.or(self.defaults.auth.take());
+        self.default_auth = alone.default_auth.or(self.default_auth.take());
+        self.network = self.network.take().or(alone.network);
+        if self.wants_route {
+            let closures = alone.unsupported.into_iter();
+            self.unsupported
+                .extend(closures.filter(|text| text.contains(" closes the route")));
+        }
+    }
+
+    /// Removes the unnamed claims that neither protect an address nor add to a served route. The others outrank no route.
+    pub(super) fn reduce_unnamed(&mut self) {
+        let priorities = self.claims.iter().filter(|claim| !self.is_unnamed(claim));
+        let lowest = priorities.map(|claim| claim.route.options.priority).min();
+        let mut kept = Vec::new();
+        for mut claim in self.claims.clone() {
+            if self.is_unnamed(&claim) {
+                if let PortSelector::Number(number) = claim.port {
+                    self.unnamed.ports.insert(number);
+                }
+                let options = &claim.route.options;
+                if !self.is_published(&claim) {
+                    if !options.is_protected() && options.closed_parts.is_empty() {
+                        continue;
+                    }
+                    claim.port = PortSelector::Any;
+                }
+                claim.route.options.priority = lowest.unwrap_or_default();
+            }
+            kept.push(claim);
+        }
+        self.claims = kept;
+    }
+
+    /// Adds a closed route for each of the `unserved` whose requests could reach a service with less protection.
+    pub(super) fn close_unserved(
+        &self,
+        unserved: Vec<(Port, Route)>,
+        routes: &mut BTreeMap<Port, Vec<Route>>,
+    ) {
+        let served: Vec<Route> = routes.values().flatten().cloned().collect();
+        let reason = match &self.unnamed.hint {
+            Some(hint) => format!("another proxy's labels protect it; {hint}"),
+            None => "another proxy's labels protect it".to_owned(),
+        };
+        for (port, mut route) in unserved {
+            let parts = std::mem::take(&mut route.options.closed_parts);
+            for place in parts.into_iter().chain([route]) {
+                let is_same = |known: &Route| known.match_key() == place.match_key();
+                if !needs_closing(&place, &served) || routes.values().flatten().any(is_same) {
+                    continue;
+                }
+                let options = Options {
+                    auth: Some(Auth::closed(&reason)),
+                    certificate: Some(certificate::NONE.to_owned()),
+                    ..Options::default()
+                };
+                routes
+                    .entry(port)
+                    .or_default()
+                    .push(Route { options, ..place });
+            }
+        }
+    }
+}
+
+/// A whole host stays unknown unless a wildcard of this container matches it: a closed route would keep the address from the
+/// container that serves it. A path is closed also without a wider route here, because another container may have one.
+fn needs_closing(place: &Route, served: &[Route]) -> bool {
+    let is_whole_host = place.path == "/" && !place.exact;
+    let gets_requests = |route: &&Route| {
+        covers(&route.host, &place.host)
+            && intersection(route, place).is_some()
+            && (route.host != place.host || !place.contains(route))
+    };
+    let mut wider = served.iter().filter(gets_requests);
+    let is_covered = is_whole_host || served.iter().any(|route| route.contains(place));
+    place.options.is_protected()
+        && (!is_covered || wider.any(|route| !route.options.is_as_strict_as(&place.options)))
+}

@@ -1,0 +1,86 @@
+//! What muster does not publish with default settings: the sites of another proxy, and routes with a mistyped label.
+
+use end_to_end::docker::{Engine, Spec};
+use end_to_end::{wait, web};
+
+use super::Fixture;
+
+const USERS: &str = "ann:$apr1$salt$VEpBc9VHGUKwI9.yg13Iu0";
+
+#[track_caller]
+fn becomes(fixture: &Fixture, host: &str, path: &str, status: u16) {
+    wait::until(&format!("{status} for {host}{path}"), wait::LONG, || {
+        let found = fixture.get(host, path)?.status;
+        (found == status).then_some(()).ok_or(found.to_string())
+    });
+}
+
+fn router(spec: Spec, rule: &str) -> Spec {
+    spec.label("traefik.enable", "true")
+        .label("traefik.http.routers.a.rule", rule)
+}
+
+fn with_password(spec: Spec) -> Spec {
+    spec.label("traefik.http.routers.a.middlewares", "m")
+        .label("traefik.http.middlewares.m.basicauth.users", USERS)
+}
+
+#[test]
+fn labels_of_an_unnamed_proxy_publish_nothing_and_still_protect() {
+    let fixture = Fixture::start("nginx");
+    let host = |name: &str| format!("{name}-{}.localhost", fixture.proxy.port());
+    let spec = |name: &str| Spec::web(&host(name));
+    let own = |name: &str| spec(name).label("muster.route", &host(name));
+    let rule = |name: &str| format!("Host(`{}`)", host(name));
+    let admin = format!("{} && PathPrefix(`/admin`)", rule("own"));
+    let [variable, _router, _both, _admin, control] = [
+        spec("variable").env("VIRTUAL_HOST", &host("variable")),
+        router(spec("router"), &rule("router")),
+        with_password(router(own("both"), &rule("old"))),
+        with_password(router(spec("admin"), &admin)),
+        own("own"),
+    ]
+    .map(|spec| web::start_with(&Engine::of_machine(), &spec));
+    fixture.answers(&host("own"), "/", &control, "/");
+    becomes(&fixture, &host("both"), "/", 401);
+    becomes(&fixture, &host("own"), "/admin", 403);
+    let flag = "start muster with --labels nginx-proxy";
+    let listed = ["containers with a missing route", flag, "--labels traefik"];
+    fixture.prints(&["routes"], 0, &listed);
+    for name in ["variable", "router", "old"] {
+        becomes(&fixture, &host(name), "/", 404);
+    }
+    fixture.prints(&["doctor"], 1, &[flag]);
+    fixture.prints(&["explain", &host("variable")], 1, &[flag]);
+    fixture.prints(&["explain", variable.id()], 1, &[flag]);
+    fixture.prints(&["registrator", "lint", variable.id()], 1, &[flag]);
+    fixture.stop();
+}
+
+#[test]
+fn a_mistyped_label_closes_the_route_and_the_commands_name_the_fix() {
+    let fixture = Fixture::start("nginx");
+    let host = |name: &str| format!("{name}-{}.localhost", fixture.proxy.port());
+    let start = |name: &str, label: &str, value: &str| {
+        let spec = Spec::web(&host(name)).label("muster.route", &host(name));
+        web::start_with(&Engine::of_machine(), &spec.label(label, value))
+    };
+    let control = start("control", "muster.enable", "true");
+    fixture.answers(&host("control"), "/", &control, "/");
+    for (name, label, value, fix) in [
+        (
+            "case",
+            "Muster.route.auth",
+            USERS,
+            "mean muster.route.auth?",
+        ),
+        ("value", "muster.enable", "flase", "is not true or false"),
+    ] {
+        let _container = start(name, label, value);
+        becomes(&fixture, &host(name), "/", 403);
+        fixture.prints(&["routes", &host(name)], 0, &["(closed)", label, fix]);
+        fixture.prints(&["explain", &host(name)], 1, &[label, fix]);
+        fixture.prints(&["doctor"], 1, &[label, fix]);
+    }
+    fixture.stop();
+}
