@@ -8,6 +8,7 @@ mod health;
 mod help;
 mod huge_pages;
 mod image_command;
+mod image_proxy;
 mod image_store;
 mod manual;
 mod name;
@@ -163,6 +164,11 @@ fn main() -> ExitCode {
             return failure.map_or_else(|| error.exit(), |failure| failure.report());
         }
     };
+    if image_command::is_in_image(&environment)
+        && let Err(failure) = image_proxy::check(&args, &environment, "/".as_ref())
+    {
+        return failure.report();
+    }
     match run(cli.command, invoked_as, &logging, &notes, &environment) {
         Ok(status) => status,
         Err(failure) => failure.report(),

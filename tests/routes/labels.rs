@@ -1,9 +1,9 @@
 //! What muster does not publish with default settings: the sites of another proxy, and routes with a mistyped label.
 
 use end_to_end::docker::{Engine, Spec};
-use end_to_end::{wait, web};
+use end_to_end::{programs, wait, web};
 
-use super::Fixture;
+use super::{Fixture, MUSTER};
 
 const USERS: &str = "ann:$apr1$salt$VEpBc9VHGUKwI9.yg13Iu0";
 
@@ -83,4 +83,32 @@ fn a_mistyped_label_closes_the_route_and_the_commands_name_the_fix() {
         fixture.prints(&["doctor"], 1, &[label, fix]);
     }
     fixture.stop();
+}
+
+#[test]
+fn the_image_refuses_the_mounts_and_variables_of_nginx_proxy() {
+    let folder = tempfile::tempdir().expect("a folder");
+    std::fs::create_dir(folder.path().join("htpasswd")).expect("a folder");
+    // The invalid address ends a start that gets past the check.
+    let start = |variables: &[&str]| {
+        let mut command = programs::as_root("unshare");
+        let script = r#"mount --bind "$0" /etc/nginx; exec env "$@""#;
+        command.args(["--mount", "sh", "-ec", script]);
+        command.arg(folder.path()).arg("MUSTER_IN_IMAGE=1");
+        command.args(variables).args([MUSTER, "up", "--proxy"]);
+        command.arg("--proxy-listen=invalid");
+        let output = command.output().expect("muster runs");
+        assert_eq!(output.status.code(), Some(2), "{output:?}");
+        String::from_utf8(output.stderr).expect("text")
+    };
+    let text = start(&[]);
+    assert!(text.contains("--proxy-listen"), "{text}");
+
+    std::fs::write(folder.path().join("htpasswd/a.test"), USERS).expect("a file");
+    let text = start(&["DEFAULT_HOST=a.test"]);
+    let names = "/etc/nginx/htpasswd (nginx-proxy), DEFAULT_HOST (nginx-proxy)";
+    assert!(
+        text.contains(names) && text.contains("muster.route.auth"),
+        "{text}"
+    );
 }
