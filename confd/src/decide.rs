@@ -25,5 +25,6 @@ pub(crate) mod rehearsal;
 pub mod reload;
 pub mod resource;
 pub mod saved_keys;
+pub mod secrecy;
 mod turnover;
 pub mod vars;

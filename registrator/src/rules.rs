@@ -15,7 +15,6 @@ pub mod labels;
 pub(crate) mod projects;
 pub mod routes;
 pub mod scheme;
-pub(crate) mod secrets;
 pub mod service_check;
 pub mod services;
 pub mod setup;

@@ -9,7 +9,9 @@
 #   rds: {route_config_name: muster, config_source: {path_config_source: {path: /etc/envoy/rds.yaml}}}
 src: rds.yaml.tera
 dest: /etc/envoy/rds.yaml
-mode: "0644"
+# Routes may have passwords, and tokens in their headers. Set `owner` if Envoy runs neither as root nor as confd's user,
+# such as `owner: 101` for Envoy's image.
+mode: "0600"
 keys: [/services/]
 vars:
   # Idle timeout of a request, unless its route sets one.

@@ -1,7 +1,8 @@
 # The whole configuration of haproxy 2.4 or later, so that it is checked exactly as it will run.
 src: haproxy.cfg.tera
 dest: /etc/haproxy/haproxy.cfg
-mode: "0644"
+# Routes may have passwords, and tokens in their headers.
+mode: "0600"
 keys: [/services/]
 vars:
   # One address or several. Remove the second on a host without IPv6.

@@ -1,7 +1,8 @@
 # nginx's whole configuration, so that it is checked exactly as it will run.
 src: nginx.conf.tera
 dest: /etc/nginx/nginx.conf
-mode: "0644"
+# Routes may have passwords, and tokens in their headers.
+mode: "0600"
 keys: [/services/]
 vars:
   # One address or several. Remove the second on a host without IPv6.

@@ -3,7 +3,8 @@
 # Traefik reloads the file automatically when it is replaced.
 src: traefik.yaml.tera
 dest: /etc/traefik/dynamic/muster.yaml
-mode: "0644"
+# Routes may have passwords, and tokens in their headers. Set `owner` if Traefik runs neither as root nor as confd's user.
+mode: "0600"
 keys: [/services/]
 vars:
   # Maps Traefik rules to services; `entry_points` is optional.

@@ -19,6 +19,7 @@ mod rejected;
 mod reloads;
 mod restarts;
 mod reused;
+mod secrets;
 mod signals;
 mod values;
 mod verbs;

@@ -142,6 +142,11 @@ fn render_explain_shows_the_running_agent_s_status() {
 #[test]
 fn lint_finds_faults_and_doubts_without_keys() {
     let setup = Setup::new();
+    assert!(!setup.asked("lint").1.contains("others may read"));
+    let resource = std::fs::read_to_string(setup.path("conf.d/web.yaml")).expect("a resource");
+    setup
+        .confdir
+        .write("conf.d/web.yaml", &format!("{resource}\nmode: \"0644\"\n"));
     let (code, text) = setup.asked("lint");
     assert_eq!(code, Some(0), "{text}");
     for part in [

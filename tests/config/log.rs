@@ -68,6 +68,28 @@ fn the_log_hides_secrets_notes_other_writes_and_rolls_back() {
 }
 
 #[test]
+fn keys_salts_and_private_keys_are_redacted() {
+    let shop = Shop::new(1);
+    let file = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();
+    let values = r#"{stripe_key: hunter1, access_key: hunter2, APP_KEY: hunter3, signing_salt: hunter4, sort_key: name,
+        tls: "-----BEGIN PRIVATE KEY-----\nhunter5\n-----END PRIVATE KEY-----\n"}"#;
+    std::fs::write(&file, values).unwrap();
+    let printed = shop.ok(&format!(
+        "config apply /s/ {} --watch 300ms",
+        file.path().display()
+    ));
+    for text in [
+        printed,
+        shop.ok("config get /s/"),
+        shop.ok("config get /s/ --json"),
+        shop.ok("config log"),
+    ] {
+        assert!(!text.contains("hunter") && text.contains("name"), "{text}");
+        assert_eq!(text.matches("[redacted]").count(), 5, "{text}");
+    }
+}
+
+#[test]
 fn short_names_and_urls_are_redacted_also_in_an_earlier_entry() {
     let shop = Shop::new(0);
     for line in include_str!("kept/log-1.txt").lines() {

@@ -51,7 +51,11 @@ fn a_route_follows_its_policy_as_it_is_applied_changed_and_deleted() {
     write("dynamic.toml", "[http.middlewares.staff.compress]\n");
     write("more.yaml", "http: [");
     fixture.prints(&apply, 1, &[]);
-    fixture.prints(&["policy", "show", "staff@file", "--json"], 0, &[USERS]);
+    fixture.prints(
+        &["policy", "show", "staff@file", "--json"],
+        0,
+        &["ann:[redacted]"],
+    );
 
     write("more.yaml", "");
     fixture.prints(&apply, 0, &["staff: changed"]);

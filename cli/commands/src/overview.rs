@@ -87,3 +87,17 @@ pub(crate) async fn show<V: Filtered>(
     }
     Ok(ExitCode::SUCCESS)
 }
+
+/// Redacts the secrets in the strings of a JSON value. `name` is that of the value's field.
+pub(crate) fn redacted(name: &str, mut value: serde_json::Value) -> serde_json::Value {
+    if let Some(text) = value.as_str() {
+        return syntax::secret::hide(name, text).into();
+    }
+    for item in value.as_array_mut().into_iter().flatten() {
+        *item = redacted(name, item.take());
+    }
+    for (name, field) in value.as_object_mut().into_iter().flatten() {
+        *field = redacted(name, field.take());
+    }
+    value
+}

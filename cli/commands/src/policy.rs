@@ -132,14 +132,16 @@ fn missing(name: &str) -> Failure {
 
 /// A heading with indented lines. They come from the store, and must not control the terminal.
 fn section(heading: &str, lines: impl Iterator<Item = String>) -> String {
-    let lines = std::iter::once(heading.to_owned()).chain(lines.map(|line| format!("  {line}")));
+    let lines = std::iter::once(heading.to_owned())
+        .chain(lines.map(|line| format!("  {}", syntax::secret::hide("", &line))));
     lines
         .map(|line| line.trim_end().replace(char::is_control, "?") + "\n")
         .collect()
 }
 
 fn as_json(name: &str, definitions: &Definitions) -> Value {
-    json!({"name": name, "policy": definitions.policies.get(name), "notes": definitions.review(name)})
+    let policy = crate::overview::redacted("", json!(definitions.policies.get(name)));
+    json!({"name": name, "policy": policy, "notes": definitions.review(name)})
 }
 
 impl Store {

@@ -9,6 +9,7 @@ use crate::decide::agent::{Fault, FaultKind, Output};
 use crate::decide::format::{EMPTY_UPSTREAM_HINT, empty_upstream};
 use crate::decide::numbers::render_with_numbers;
 use crate::decide::resource::{MissingKeys, Resource};
+use crate::decide::secrecy::is_secret;
 use crate::decide::vars::zeros;
 use crate::render::engine::{Globals, Template};
 use crate::render::hash::{ContentHash, HASH_PLACEHOLDER};
@@ -151,6 +152,11 @@ pub fn render(
             _ => Ok(Arc::from(text)),
         }
     });
+    if let Ok(text) = &result
+        && is_secret(resource, snapshot, &rendered.reads, text)
+    {
+        rendered.reads.secret_files.insert(resource.dest.clone());
+    }
     Output {
         result,
         reads: rendered.reads,

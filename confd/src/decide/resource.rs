@@ -35,6 +35,16 @@ use crate::render::hash::ContentHash;
 use crate::render::relayed::Way;
 use crate::render::tree::Scope;
 
+/// Whether a file without a `mode` is closed to other users.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Secrecy {
+    /// Not until a render reads a secret; see [`crate::decide::secrecy`].
+    Undecided,
+    Secret,
+    /// Never, as under the original confd, whose users read such files as other users.
+    Ignored,
+}
+
 /// A managed file, or a set of files.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Resource {
@@ -56,8 +66,9 @@ pub struct Resource {
     pub prefix: String,
     /// How the instances of other hosts are reached.
     pub reach: Way,
-    /// Permission bits to set; `None` keeps those of the existing file, or 0644 for a new one.
+    /// Permission bits to set; `None` keeps those of the existing file, or 0644 for a new one, but see `secrecy`.
     pub mode: Option<u32>,
+    pub secrecy: Secrecy,
     /// Owner to set; `None` keeps that of the existing file.
     pub owner: Option<Account>,
     /// Group to set; `None` keeps that of the existing file.

@@ -1,13 +1,13 @@
 //! Replaces one file atomically and durably: compare, stage next to the target, let the caller check it, rename.
 //!
-//! The existing mode and owner are kept unless the resource sets them. A symlink is followed and stays a symlink; it
-//! must not dangle or point into a world-writable directory. A target that is a mount point cannot be renamed over, so
-//! it is overwritten in place and a note reports that.
+//! The existing mode and owner are kept unless the resource sets them, or others could read a secret. A symlink is
+//! followed and stays a symlink; it must not dangle or point into a world-writable directory. A target that is a mount
+//! point cannot be renamed over, so it is overwritten in place and a note reports that.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::decide::resource::{Account, Resource};
+use crate::decide::resource::{Account, Resource, Secrecy};
 use crate::deliver::accounts::{self, AccountError};
 use crate::deliver::disk::{Attributes, Disk, Kind, Stat};
 
@@ -192,12 +192,28 @@ fn attributes(
     Ok(Attributes {
         mode: resource
             .mode
-            .or(stat.map(|stat| stat.mode))
-            .unwrap_or(MODE_DEFAULT),
+            .unwrap_or_else(|| default_mode(resource, stat, notes)),
         uid: uid.or(stat.map(|stat| stat.uid)),
         gid: gid.or(stat.map(|stat| stat.gid)),
         owner_required: uid.is_some() || gid.is_some(),
     })
+}
+
+/// The mode of the existing file, unless everybody could read a secret. A group that the resource names keeps its access.
+fn default_mode(resource: &Resource, stat: Option<Stat>, notes: &mut Vec<String>) -> u32 {
+    let mode = stat.map_or(MODE_DEFAULT, |stat| stat.mode);
+    if resource.secrecy != Secrecy::Secret || mode & 0o004 == 0 {
+        return mode;
+    }
+    let kept_bits = resource.group.as_ref().map_or(0o700, |_| 0o770);
+    let closed = mode & kept_bits;
+    if stat.is_some() {
+        notes.push(format!(
+            "{} has a secret, so its mode is now {closed:04o}; if another user reads the file, set owner, group or mode",
+            resource.dest.display()
+        ));
+    }
+    closed
 }
 
 fn is_up_to_date(
@@ -233,6 +249,17 @@ pub(crate) fn stage_old(
     resource: &Resource,
     content: &[u8],
 ) -> Result<Staging, FileError> {
+    // No render precedes a rollback, and a missing file has no mode to keep.
+    if resource.secrecy == Secrecy::Undecided
+        && is_missing(disk, &resource.dest)?
+        && syntax::secret::has_secret("", &String::from_utf8_lossy(content))
+    {
+        let secret = Resource {
+            secrecy: Secrecy::Secret,
+            ..resource.clone()
+        };
+        return stage_as(disk, &secret, content, ".revert");
+    }
     stage_as(disk, resource, content, ".revert")
 }
 
@@ -267,8 +294,12 @@ fn stage_as(
         }
         written => written,
     };
-    if written.is_ok() && target.stat.is_some() {
-        let copied = disk.copy_xattrs(&target.path, &path, resource.mode.is_none());
+    if written.is_ok()
+        && let Some(stat) = target.stat
+    {
+        // An ACL would bring the old mode back.
+        let keeps_access = resource.mode.is_none() && stat.mode == attributes.mode;
+        let copied = disk.copy_xattrs(&target.path, &path, keeps_access);
         if let Err(error) = copied {
             notes.push(format!(
                 "extended attributes of the old file could not be kept: {error}"

@@ -1,11 +1,12 @@
 //! Pure: Reports which keys a render read, at which revisions and from which template lines, and lints these reads.
 
 use store_client::mirror::Snapshot;
+use syntax::secret::names_secret;
 
 use crate::render::calls::{Call, Kind};
 use crate::render::glob::Glob;
 use crate::render::reads::{Read, ReadSet};
-use crate::render::redact::{REDACTED, Secrets, is_secret};
+use crate::render::redact::{Secrets, name_of};
 use crate::render::tree::Scope;
 
 /// Longer values are truncated for display.
@@ -39,14 +40,11 @@ pub fn rows(
         let lines = lines(&read, calls);
         let before = rows.len();
         for (key, entry) in snapshot.iter() {
-            let Some(path) = scope.path(key).filter(|path| covers(&read, path)) else {
+            let Some(path) = scope.path(key).filter(|path| read.covers(path)) else {
                 continue;
             };
             let value = String::from_utf8_lossy(&entry.value);
-            let value = match is_secret(path) {
-                true => REDACTED.to_owned(),
-                false => truncate(&secrets.redact(&value)),
-            };
+            let value = truncate(&secrets.redact_key(&name_of("", path, &value), &value));
             rows.push(Row {
                 query: describe_read(&read),
                 key: Some(String::from_utf8_lossy(key).into_owned()),
@@ -74,18 +72,6 @@ fn describe_read(read: &Read<'_>) -> String {
         Read::Pattern(glob) => glob.text().to_owned(),
         Read::Names(path) => format!("names below {path}/"),
         Read::Tree(path) => format!("all below {path}/"),
-    }
-}
-
-pub(super) fn covers(read: &Read<'_>, path: &str) -> bool {
-    let below = |directory: &str| {
-        path.strip_prefix(directory)
-            .is_some_and(|rest| rest.starts_with('/') || rest.is_empty())
-    };
-    match read {
-        Read::Key(key) => *key == path,
-        Read::Pattern(glob) => glob.matches(path),
-        Read::Names(directory) | Read::Tree(directory) => below(directory),
     }
 }
 
@@ -135,7 +121,11 @@ fn truncate(text: &str) -> String {
 
 /// The first call that decrypts a value or reads a key whose name suggests a secret.
 pub fn first_secret_call(calls: &[Call]) -> Option<&Call> {
-    let is_named = |call: &Call| call.path.as_deref().is_some_and(is_secret);
+    let is_named = |call: &Call| {
+        call.path
+            .as_deref()
+            .is_some_and(|path| names_secret(path, "?"))
+    };
     calls
         .iter()
         .find(|call| call.function.starts_with("cget") || is_named(call))

@@ -7,7 +7,6 @@ use store_client::mirror::Snapshot;
 use syntax::depth::is_too_deep;
 use syntax::spelling::nearest;
 
-use crate::render::explain::covers;
 use crate::render::reads::{Read, ReadSet};
 use crate::render::tree::Scope;
 
@@ -44,7 +43,7 @@ pub(crate) fn warnings(
     let warnings = misses.filter_map(|(read, start)| {
         let is_meant = |key: &&String| {
             let slashed = format!("/{key}");
-            scope.path(slashed.as_bytes()).is_some_and(|path| covers(&read, path))
+            scope.path(slashed.as_bytes()).is_some_and(|path| read.covers(path))
         };
         if let Some(key) = unslashed.iter().find(is_meant) {
             return Some(format!(
@@ -75,7 +74,7 @@ pub(crate) fn warnings(
             // An optional key is normal, also beside a similar one that the template reads too.
             Read::Key(_) => {
                 let is_read =
-                    near.is_some_and(|near| reads.entries().any(|one| covers(&one, &near)));
+                    near.is_some_and(|near| reads.entries().any(|one| one.covers(&near)));
                 (!advice.is_empty() && !is_read).then(|| format!("there is no key {path}{advice}"))
             }
             Read::Pattern(glob) => Some(format!("no key matches {}{advice}", glob.text())),
@@ -106,7 +105,7 @@ fn misses<'a>(reads: &'a ReadSet, paths: &BTreeSet<&str>) -> Vec<(Read<'a>, Stri
             Read::Pattern(glob) => glob.literal_prefix(),
             Read::Key(path) | Read::Names(path) | Read::Tree(path) => path.to_owned(),
         };
-        let is_found = starting(paths, &start).any(|path| covers(&read, path));
+        let is_found = starting(paths, &start).any(|path| read.covers(path));
         (!is_found).then_some((read, start))
     });
     misses.take(MISSES_MAX).collect()

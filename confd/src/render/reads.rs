@@ -39,6 +39,10 @@ pub struct ReadSet {
     host: bool,
     /// Whether the table of a fleet's hosts was read.
     pub(crate) has_fleet: bool,
+    /// Whether the template got a secret other than a key's value: decrypted, from the environment, or with a route.
+    pub(crate) has_secret: bool,
+    /// The destinations that have no `mode`, and whose render has read a secret.
+    pub(crate) secret_files: BTreeSet<PathBuf>,
     /// The roots below which the template looked for services.
     pub(crate) registries: BTreeSet<String>,
     /// Present if the template asked for routes.
@@ -96,6 +100,20 @@ pub enum Read<'a> {
     Names(&'a str),
     /// Everything below a path.
     Tree(&'a str),
+}
+
+impl Read<'_> {
+    pub(crate) fn covers(&self, path: &str) -> bool {
+        let below = |directory: &str| {
+            path.strip_prefix(directory)
+                .is_some_and(|rest| rest.starts_with('/') || rest.is_empty())
+        };
+        match self {
+            Read::Key(key) => *key == path,
+            Read::Pattern(glob) => glob.matches(path),
+            Read::Names(directory) | Read::Tree(directory) => below(directory),
+        }
+    }
 }
 
 impl ReadSet {
@@ -193,6 +211,8 @@ impl ReadSet {
         self.time |= other.time;
         self.host |= other.host;
         self.has_fleet |= other.has_fleet;
+        self.has_secret |= other.has_secret;
+        self.secret_files.extend(other.secret_files);
         if let Some(routes) = &mut self.routes {
             routes.served = Arc::default();
         }

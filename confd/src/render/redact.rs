@@ -1,15 +1,12 @@
-//! Pure: Redacts secrets from displayed output: the values of keys whose names suggest a secret, the values of
-//! settings with such names in a rendered file, and the passwords in URLs. `syntax::secret` has the rule.
+//! Pure: Redacts secrets from displayed output, wherever a template has put them and however it has quoted them.
+//! `syntax::secret` defines a secret.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
-pub use syntax::secret::is_secret;
-use syntax::secret::{hide_url_passwords, url_passwords};
+use syntax::secret::{self, REDACTED, credentials, hide_credentials, names_secret};
 
 use crate::render::engine::encoded_forms;
-
-/// The replacement for a secret.
-pub const REDACTED: &str = "[redacted]";
 
 /// Shorter values are not redacted, because they would match too much unrelated text.
 const LENGTH_MIN: usize = 4;
@@ -23,24 +20,23 @@ pub struct Secrets {
 
 impl Secrets {
     /// Collects the secrets from key-value pairs, including those inside JSON values.
-    pub fn from_pairs<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
+    pub fn from_pairs<'a>(pairs: impl Iterator<Item = (impl AsRef<str>, &'a str)>) -> Self {
         let (mut values, mut encoded_urls) = (BTreeSet::new(), BTreeSet::new());
         for (key, value) in pairs {
-            let passwords = url_passwords(value);
+            let key = key.as_ref();
+            let secrets = secret::secrets(key, value);
             // An encoding such as Base64 changes the password together with the URL around it.
-            if !passwords.is_empty() {
-                let is_hidden = |form: &String| url_passwords(form).is_empty();
+            if !credentials(value).is_empty() {
+                let is_hidden = |form: &String| credentials(form).is_empty();
                 encoded_urls.extend(encoded_forms(value).into_iter().filter(is_hidden));
-            }
-            values.extend(passwords.into_iter().map(|at| value[at].to_owned()));
-            if is_secret(key) {
-                values.extend(value.lines().map(str::to_owned));
             }
             if value.starts_with(['{', '['])
                 && let Ok(json) = serde_json::from_str(value)
             {
-                secrets_in(&json, is_secret(key), &mut values);
+                secrets_in(&json, key, &mut values);
             }
+            let parts = secrets.into_iter().chain(credentials(value));
+            values.extend(parts.map(|at| value[at].to_owned()));
         }
         let known = Self {
             values: Vec::from_iter(encoded_urls),
@@ -68,9 +64,15 @@ impl Secrets {
 
     /// Redacts the secret values and the values of settings with secret names.
     pub fn redact(&self, text: &str) -> String {
-        text.split_inclusive('\n')
+        hide_credentials(text)
+            .split_inclusive('\n')
             .map(|line| self.redact_line(line))
             .collect()
+    }
+
+    /// Redacts the value of a key.
+    pub fn redact_key(&self, key: &str, value: &str) -> String {
+        self.redact(&secret::hide(key, value))
     }
 
     /// Redacts a diff. An old secret is recognized by having the same surrounding text as a secret in an added line.
@@ -81,7 +83,8 @@ impl Secrets {
             .flat_map(|line| self.secret_contexts(line))
             .collect();
         let mut out = String::with_capacity(difference.len());
-        for line in difference.split_inclusive('\n') {
+        // A private key spans lines.
+        for line in hide_credentials(difference).split_inclusive('\n') {
             let body = line.trim_end_matches('\n');
             let old = body.strip_prefix('-').filter(|_| !body.starts_with("---"));
             let context = old.and_then(|old| {
@@ -110,55 +113,63 @@ impl Secrets {
         })
     }
 
-    /// Redacts the known values and URLs' passwords, not settings with secret names. For text that is not a configuration file.
+    /// Redacts the known values and all credentials, not settings with secret names. For text that is not a configuration file.
     pub fn redact_values(&self, text: &str) -> String {
         let hide = |text: String, value: &String| match text.contains(value.as_str()) {
             true => text.replace(value.as_str(), REDACTED),
             false => text,
         };
-        hide_url_passwords(&self.values.iter().fold(text.to_owned(), hide), REDACTED)
+        hide_credentials(&self.values.iter().fold(text.to_owned(), hide))
     }
 
     fn redact_line(&self, line: &str) -> String {
         let line = self.redact_values(line);
-        match secret_value_range(&line) {
-            Some((head, tail)) => format!("{}{REDACTED}{}", &line[..head], &line[tail..]),
+        match secret::setting(&line) {
+            Some(at) => format!("{}{REDACTED}{}", &line[..at.start], &line[at.end..]),
             None => line,
         }
     }
 }
 
-fn secrets_in(json: &serde_json::Value, secret: bool, values: &mut BTreeSet<String>) {
+/// Adds the strings with a secret name, without JSON's escapes. `path` holds the names that lead to `json`.
+fn secrets_in(json: &serde_json::Value, path: &str, values: &mut BTreeSet<String>) {
     match json {
-        serde_json::Value::String(text) if secret => drop(values.insert(text.clone())),
+        serde_json::Value::String(text) if names_secret(path, text) => {
+            values.insert(text.clone());
+        }
         serde_json::Value::Object(map) => {
             for (name, value) in map {
-                secrets_in(value, secret || is_secret(name), values);
+                secrets_in(value, &format!("{path}/{name}"), values);
             }
         }
         serde_json::Value::Array(list) => {
             for value in list {
-                secrets_in(value, secret, values);
+                secrets_in(value, path, values);
             }
         }
         _ => {}
     }
 }
 
-/// The byte range of the value in a line like `password = x`, `"token": "x",` or `auth_token x;`.
-fn secret_value_range(line: &str) -> Option<(usize, usize)> {
-    let body = line.trim_end();
-    let start = body.len() - body.trim_start_matches(['+', '-', ' ', '\t']).len();
-    let name_end = body[start..]
-        .find(['=', ':', ' ', '\t'])
-        .map(|at| start + at)?;
-    if !is_secret(&body[start..name_end]) {
-        return None;
+/// The name by which a key's value is examined. The key of an instance has the names of a service and a container, such as
+/// `token-api`, which say nothing about its value.
+pub(crate) fn name_of(prefix: &str, path: &str, value: &str) -> String {
+    if is_instance(value) {
+        String::new()
+    } else {
+        format!("{prefix}{path}")
     }
-    let value = body[name_end..].trim_start_matches(['=', ':', ' ', '\t', '"', '\'']);
-    let head = body.len() - value.len();
-    let tail = head + value.trim_end_matches(['"', '\'', ',', ';']).len();
-    (tail > head && body.get(head..tail) != Some(REDACTED)).then_some((head, tail))
+}
+
+/// Whether an environment variable has a secret. `PWD` and `DB_PASSWORD_FILE` are paths, which errors must be able to name.
+pub(crate) fn is_secret_variable(name: &str, value: &str) -> bool {
+    !matches!(name, "PWD" | "OLDPWD") && !name.ends_with("_FILE") && secret::has_secret(name, value)
+}
+
+/// Whether the value looks like a record or an instance's address.
+pub(crate) fn is_instance(value: &str) -> bool {
+    value.parse::<SocketAddr>().is_ok()
+        || (value.starts_with('{') && value.contains("\"port_name\""))
 }
 
 #[cfg(test)]

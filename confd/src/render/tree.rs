@@ -195,6 +195,11 @@ impl Reader {
         self.reads.record_host();
     }
 
+    /// Records that the template got a secret other than a key's value.
+    pub(crate) fn record_secret(&mut self) {
+        self.reads.has_secret = true;
+    }
+
     /// Records that routes were built from the records that were last read below `root`.
     pub fn record_routes(&mut self, root: &str) {
         let routes = self.reads.routes.get_or_insert_default();

@@ -39,7 +39,7 @@ pub(super) struct ForwardAuth {
     port: u16,
     uri: String,
     headers: BTreeSet<String>,
-    request_headers: Headers,
+    pub(super) request_headers: Headers,
     authority: String,
     /// The `hostport` of each server.
     servers: Vec<String>,

@@ -143,6 +143,19 @@ impl AuthSupport {
 }
 
 impl Route {
+    /// Whether a template gets password hashes, the name of a file with them, or a header with a secret.
+    pub(crate) fn has_secret(&self) -> bool {
+        let of_login = self
+            .forward_auth
+            .iter()
+            .flat_map(|login| &login.request_headers);
+        let mut headers = self.request_headers.iter().chain(of_login);
+        self.auth
+            .as_ref()
+            .is_some_and(|auth| !auth.users.is_empty())
+            || headers.any(|(name, value)| syntax::secret::has_secret(name, value))
+    }
+
     /// Leaves it no way to an instance. A template may look those up by the service, so that becomes `upstream` too.
     fn close(&mut self, upstream: String) {
         (self.closed, self.protected) = (true, true);

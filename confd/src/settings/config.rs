@@ -235,6 +235,8 @@ pub struct Config {
     pub fleet_data: Option<PathBuf>,
     /// Whether this is the confd of `muster up`, all of whose templates follow the table of a fleet's hosts.
     pub is_of_up: bool,
+    /// Whether the binary was started under the name `confd`.
+    pub as_original: bool,
     /// Run one pass per resource, then exit.
     pub onetime: bool,
     /// Change nothing.
@@ -303,6 +305,7 @@ impl Config {
             route_defaults: Arc::default(),
             fleet_data: None,
             is_of_up: false,
+            as_original: false,
             onetime: false,
             noop: false,
             sync_only: false,
@@ -400,6 +403,7 @@ impl Args {
             private_domains: self.certificates.domains()?,
             route_defaults: Arc::new(self.routes.defaults()?),
             fleet_data: None,
+            as_original: self.as_original,
             is_of_up: false,
             onetime: self.onetime || file.flag("onetime")?,
             noop: self.noop || file.flag("noop")?,

@@ -9,12 +9,12 @@ use store_client::mirror::KeyRange;
 
 use crate::backends::{Backend, Overlays, Source, from_kind};
 use crate::decide::agent::Fault;
-use crate::decide::resource::{Layer, Resource};
+use crate::decide::resource::{Layer, Resource, Secrecy};
 use crate::render::relayed::Way;
 use crate::settings::confdir::{CompiledResource, CompiledResources};
 use crate::settings::config::Config;
 
-/// Marks resources with an invalid backend as failed, and notes which ones do not read from a store.
+/// Marks resources with an invalid backend as failed, and notes which ones read from Vault, or from no store.
 pub(crate) fn reject_invalid(config: &Config, units: &mut CompiledResources) {
     for unit in units.values_mut() {
         let Ok(valid) = unit else { continue };
@@ -25,13 +25,20 @@ pub(crate) fn reject_invalid(config: &Config, units: &mut CompiledResources) {
         if !notes.is_empty() {
             Arc::make_mut(&mut valid.resource).warnings.extend(notes);
         }
-        if let Some(names) = other_backends(config, &valid.resource) {
-            let resource = Arc::make_mut(&mut valid.resource);
-            for file in &mut resource.files {
-                file.other_backends = Some(names.clone());
-            }
-            resource.other_backends = Some(names);
+        let backends = backends(config, &valid.resource);
+        let others = (!backends.iter().any(|name| is_store(name))).then(|| backends.join(", "));
+        let secrecy = if config.as_original {
+            Secrecy::Ignored
+        } else if backends.contains(&"vault") {
+            Secrecy::Secret
+        } else {
+            Secrecy::Undecided
+        };
+        let resource = Arc::make_mut(&mut valid.resource);
+        for file in &mut resource.files {
+            (file.other_backends, file.secrecy) = (others.clone(), secrecy);
         }
+        (resource.other_backends, resource.secrecy) = (others, secrecy);
         let fault = valid.resource.layers.iter().find_map(|layer| {
             let error = config.layer(layer).err()?;
             Some(
@@ -45,8 +52,8 @@ pub(crate) fn reject_invalid(config: &Config, units: &mut CompiledResources) {
     }
 }
 
-/// The names of a resource's backends; `None` if one of them is a store.
-fn other_backends(config: &Config, resource: &Resource) -> Option<String> {
+/// The names of a resource's backends.
+fn backends(config: &Config, resource: &Resource) -> Vec<&'static str> {
     let layers = resource.layers.iter();
     let mut names: Vec<&str> = layers
         .filter_map(|layer| Some(config.layer(layer).ok()?.name()))
@@ -54,7 +61,7 @@ fn other_backends(config: &Config, resource: &Resource) -> Option<String> {
     if names.is_empty() {
         names.push(config.backend.name());
     }
-    (!names.iter().any(|name| is_store(name))).then(|| names.join(", "))
+    names
 }
 
 fn is_store(backend: &str) -> bool {

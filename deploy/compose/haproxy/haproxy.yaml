@@ -1,7 +1,8 @@
 # templates/haproxy adapted to a container: all files are in the folder shared with haproxy.
 src: haproxy.cfg.tera
 dest: /run/muster/haproxy.cfg
-mode: "0644"
+# Routes may have passwords, and tokens in their headers.
+mode: "0600"
 keys: [/services/]
 vars:
   listen: "*:8080"

@@ -1,7 +1,8 @@
 # templates/nginx adapted to a container: all files are in the folder shared with nginx.
 src: nginx.conf.tera
 dest: /run/muster/nginx.conf
-mode: "0644"
+# Routes may have passwords, and tokens in their headers.
+mode: "0600"
 keys: [/services/]
 vars:
   listen: 0.0.0.0:8080

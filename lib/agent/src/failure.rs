@@ -79,7 +79,10 @@ impl Failure {
 
     fn print(&self, label: &str) -> ExitCode {
         if !self.message.is_empty() {
-            eprintln!("{label}: {}", self.message);
+            eprintln!(
+                "{label}: {}",
+                syntax::secret::hide_credentials(&self.message)
+            );
         }
         if let Some(hint) = &self.hint {
             eprintln!("hint: {hint}");

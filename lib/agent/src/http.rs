@@ -13,6 +13,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use syntax::secret::{credentials, hide_credentials};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
@@ -30,9 +31,12 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub type Response = hyper::Response<Full<Bytes>>;
 
-/// Builds a response with the content type `kind`.
+/// Builds a response with the content type `kind`. The status API has no login, so credentials in `body` are redacted.
 #[must_use]
-pub fn response(code: StatusCode, kind: &'static str, body: String) -> Response {
+pub fn response(code: StatusCode, kind: &'static str, mut body: String) -> Response {
+    if !credentials(&body).is_empty() {
+        body = hide_credentials(&body);
+    }
     let mut response = Response::new(Full::new(Bytes::from(body)));
     *response.status_mut() = code;
     response

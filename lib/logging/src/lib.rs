@@ -130,16 +130,17 @@ impl Logging {
     }
 }
 
-/// Writes to standard error and to the log file, if there is one.
+/// Writes to standard error and to the log file, if there is one. Redacts credentials.
 struct LogWriter(Option<Arc<File>>);
 
 impl Write for LogWriter {
     fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
+        let shown = syntax::secret::hide_credentials(&String::from_utf8_lossy(line));
         if let Some(file) = &self.0 {
             // Keep writing to standard error when the disk is full.
-            let _ = file.as_ref().write_all(line);
+            let _ = file.as_ref().write_all(shown.as_bytes());
         }
-        terminal::write_above(&mut std::io::stderr(), line).map(|()| line.len())
+        terminal::write_above(&mut std::io::stderr(), shown.as_bytes()).map(|()| line.len())
     }
 
     fn flush(&mut self) -> std::io::Result<()> {

@@ -142,12 +142,17 @@ impl Status {
         merged
     }
 
-    /// Returns the Prometheus scrape targets as JSON.
+    /// Returns the Prometheus scrape targets as JSON. Anybody may read them, so they lack secret attributes.
     pub(crate) fn targets(&self) -> String {
         let records = self.records.iter();
-        let records: Vec<Record> = records
+        let mut records: Vec<Record> = records
             .filter_map(|json| Record::from_json(json).ok())
             .collect();
+        for record in &mut records {
+            record
+                .meta
+                .retain(|name, value| !syntax::secret::has_secret(name, value));
+        }
         targets(&records)
     }
 

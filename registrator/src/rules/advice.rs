@@ -211,59 +211,57 @@ fn unrun_check(subject: &Subject<'_>) -> Option<String> {
     Some(text.to_owned())
 }
 
-/// Names the variables that look secret, and never their values. Most layouts store no attributes, and so need no warning.
+/// Names the variables that look secret, and never their values. Most layouts store no variables, and so need no warning.
 fn secret_variables(subject: &Subject<'_>) -> Vec<String> {
     let rules = subject.rules;
     let has_layout = |kind| rules.layouts.iter().any(|layout| layout.kind() == kind);
-    let with_attributes = [Kind::Native, Kind::Consul, Kind::ZooKeeper];
+    let with_attributes = [Kind::Consul, Kind::ZooKeeper];
     if rules.custom_layouts.is_empty() && !with_attributes.into_iter().any(has_layout) {
         return Vec::new();
     }
     let (mut of_checks, mut others) = (BTreeSet::new(), BTreeSet::new());
     for (port, record) in subject.registered() {
-        for (key, name) in subject.labels.for_port(port).secrets {
+        let settings = subject.labels.for_port(port);
+        for (key, name) in settings
+            .variables
+            .iter()
+            .filter(|(key, _)| settings.is_secret(key))
+        {
             // Consul needs these for its check, and they are not among the service's metadata.
             let is_for_consul = has_layout(Kind::Consul) && key.starts_with("check_");
             if is_for_consul || subject.has_label(record, &[&format!("meta.{key}")]) {
                 continue;
             }
-            if service_check::defines_check(&key) {
-                of_checks.insert(name);
+            if service_check::defines_check(key) {
+                of_checks.insert(name.clone());
             } else {
-                others.insert(name);
+                others.insert(name.clone());
             }
         }
     }
     let warnings = [
-        secret_warning(&others, false, rules.upstream_names),
-        secret_warning(&of_checks, true, rules.upstream_names),
+        secret_warning(&others, false),
+        secret_warning(&of_checks, true),
     ];
     warnings.into_iter().flatten().collect()
 }
 
-fn secret_warning(names: &BTreeSet<String>, is_check: bool, is_copied: bool) -> Option<String> {
+fn secret_warning(names: &BTreeSet<String>, is_check: bool) -> Option<String> {
     let first = names.first()?;
     let found = match names.len() {
         1 => format!("the variable {first} looks secret, and is"),
         _ => format!("the variables {} look secret, and are", listed(names)),
     };
-    let effect = if is_copied {
-        "copied into the registry, as gliderlabs registrator does"
-    } else {
-        "left out of the record"
-    };
     let hint = if is_check {
         "use a check that needs no secret, or set the same value as a label if it may be public; do not empty it, which \
          would change the check or turn it off"
             .to_owned()
-    } else if is_copied {
-        format!("to keep a value out, set an empty label of the same name, such as {first}=")
     } else {
         format!(
             "a label of the same name is published instead, and an empty one, such as {first}=, ends this warning"
         )
     };
-    Some(format!("{found} {effect}; {hint}"))
+    Some(format!("{found} left out of the record; {hint}"))
 }
 
 /// `a`, `a and b`, or `a, b and c`.

@@ -6,8 +6,7 @@ use std::net::SocketAddr;
 
 use catalog::record::State;
 use catalog::route::{ANY_HOST, Route};
-
-use crate::rules::secrets::contains_credentials;
+use syntax::secret::has_secret;
 
 /// 10 s between probes, the customary interval.
 const INTERVAL_MS_DEFAULT: u64 = 10_000;
@@ -120,7 +119,7 @@ impl Probe {
     #[must_use]
     pub fn redact(&self, error: String) -> String {
         match self {
-            Self::Http { path, .. } if contains_credentials(path) => {
+            Self::Http { path, .. } if has_secret("", path) => {
                 error.replace(path, path.split('?').next().unwrap_or_default())
             }
             _ => error,

@@ -355,6 +355,9 @@ fn decide(
         .iter()
         .map(|route| format!("route: {route}{}", route.notes()));
     verdict.reasons.extend(routes);
+    verdict
+        .reasons
+        .extend(layouts.variables_left_out(&candidate.settings));
     let (mut record, out) = draft.record(
         candidate.port,
         &candidate.settings,
@@ -372,11 +375,11 @@ fn decide(
         return (verdict, check);
     }
     let wanted = &mut evaluation.wanted;
-    let mut written = write(&record, layouts, wanted);
+    let mut written = write(&record, &candidate.settings, layouts, wanted);
     if matches!(written, Err(SkipReason::Excluded(_))) && candidate.settings.port_name.is_some() {
         // Named ports with one number have the same id, which some layouts use as the key.
         record.id = format!("{}-{}", record.id, record.port_name);
-        written = write(&record, layouts, wanted);
+        written = write(&record, &candidate.settings, layouts, wanted);
     }
     verdict.outcome = match written {
         Ok((keys, faults)) => {

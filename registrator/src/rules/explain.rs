@@ -8,6 +8,7 @@ use std::net::SocketAddr;
 use catalog::agent::Withheld;
 use catalog::record::{Record, State, eq_ignoring_time};
 use serde::Serialize;
+use syntax::secret::hide;
 
 use crate::rules::desired::{Evaluation, Outcome};
 
@@ -58,7 +59,7 @@ pub struct PortExplanation {
     pub keys: Vec<KeyExplanation>,
 }
 
-/// A key that should be in the store.
+/// A key that should be in the store. The secrets in its values are redacted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct KeyExplanation {
     pub key: String,
@@ -102,8 +103,8 @@ impl Explanation {
             KeyExplanation {
                 key: key.clone(),
                 same: stored.is_some_and(|stored| is_same_value(stored, wanted.as_bytes())),
-                stored: stored.map(|stored| String::from_utf8_lossy(stored).into_owned()),
-                wanted,
+                stored: stored.map(|stored| hide("", &String::from_utf8_lossy(stored))),
+                wanted: hide("", &wanted),
             }
         };
         let ports = evaluation.verdicts.iter().map(|verdict| {

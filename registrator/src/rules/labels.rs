@@ -1,15 +1,15 @@
 //! [pure] Names and metadata from `SERVICE_*` labels and variables, with gliderlabs registrator's precedence: labels
 //! override the environment, and per-port keys override general ones. Port ranges and per-protocol keys come from a
-//! fork. Unlike upstream, `SERVICE_IGNORE=false` keeps the service, with a warning, and variables that look secret
-//! are marked.
+//! fork. Unlike upstream, `SERVICE_IGNORE=false` keeps the service, with a warning, and the attributes that come from
+//! variables are marked, because they may be the application's secrets.
 
 use std::collections::BTreeMap;
 
 use catalog::record::Proto;
+use syntax::secret::has_secret;
 
 use crate::rules::container::Port;
 use crate::rules::scheme::Source;
-use crate::rules::secrets::looks_secret;
 
 /// All `SERVICE_*` settings of one container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -71,8 +71,8 @@ pub struct PortLabels {
     pub ignore: Option<String>,
     /// Everything else.
     pub attributes: BTreeMap<String, String>,
-    /// The attributes that come from a variable and look secret, each with the variable's name.
-    pub secrets: BTreeMap<String, String>,
+    /// The attributes that come from a variable, each with the variable's name.
+    pub variables: BTreeMap<String, String>,
     /// Name of the port, when it has one beside its number.
     pub port_name: Option<String>,
     /// Where address and port come from, if set.
@@ -86,6 +86,24 @@ pub struct PortLabels {
     pub check: BTreeMap<String, String>,
     /// Non-fatal problems, such as values that upstream interprets differently.
     pub warnings: Vec<String>,
+}
+
+impl PortLabels {
+    /// The attributes that are set by labels, which are meant for others to read.
+    pub(crate) fn labelled(&self) -> BTreeMap<String, String> {
+        let mut attributes = self.attributes.clone();
+        attributes.retain(|key, _| !self.variables.contains_key(key));
+        attributes
+    }
+
+    /// Whether the attribute comes from a variable and looks secret.
+    pub(crate) fn is_secret(&self, key: &str) -> bool {
+        let value = self
+            .attributes
+            .get(key)
+            .filter(|_| self.variables.contains_key(key));
+        value.is_some_and(|value| has_secret(&key.to_uppercase(), value))
+    }
 }
 
 const PREFIX: &str = "SERVICE_";
@@ -194,9 +212,9 @@ impl Labels {
             .get("ip")
             .and_then(|setting| setting.value.parse().ok());
         labels.source = address.map(Source::HostAt);
-        labels.secrets = merged
+        labels.variables = merged
             .values()
-            .filter(|setting| setting.is_variable && looks_secret(&setting.key, &setting.value))
+            .filter(|setting| setting.is_variable)
             .map(|setting| (setting.key.clone(), setting.origin.clone()))
             .collect();
         let attribute = |(key, setting): (&str, &Setting)| (key.to_owned(), setting.value.clone());

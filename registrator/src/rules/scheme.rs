@@ -231,7 +231,7 @@ impl Scheme {
             for (key, text) in &options.meta {
                 match render(&format!("meta.{key}"), text) {
                     Ok(value) => {
-                        labels.secrets.remove(key);
+                        labels.variables.remove(key);
                         labels.attributes.insert(key.clone(), value);
                     }
                     Err(reason) => labels.warnings.push(reason),
@@ -276,7 +276,8 @@ fn override_warnings(before: &PortLabels, after: &PortLabels) -> Vec<String> {
         let origin = format!("SERVICE_{}", key.to_uppercase());
         let meta_key = format!("meta.{key}");
         let new = after.attributes.get(key);
-        let hidden = (before.secrets.contains_key(key) && new != Some(old)).then(|| "…".to_owned());
+        let hidden =
+            (before.variables.contains_key(key) && new != Some(old)).then(|| "…".to_owned());
         compare(&meta_key, &origin, hidden.as_ref().or(Some(old)), new);
     }
     warnings

@@ -45,7 +45,7 @@ pub fn ignored(container: &Container, rules: &Rules, evaluation: &Evaluation) ->
         if checks.any(|check| check.instance == record.instance) {
             return None;
         }
-        // The record lacks a setting that looks secret, such as a header with a token.
+        // The record lacks the settings that come from variables.
         let labels = Labels::new(&container.labels, &container.env);
         let mut attributes = labels.for_port(verdict.port).attributes;
         attributes.extend(record.meta.clone());

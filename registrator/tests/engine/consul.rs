@@ -61,7 +61,8 @@ fn a_service_with_its_checks_comes_and_goes() {
     let container = fixture.container(
         &[
             "--label=SERVICE_TAGS=blue,a\\,b",
-            "--label=SERVICE_REGION=us2",
+            "--env=SERVICE_REGION=us2",
+            "--env=SERVICE_API_KEY=hunter22",
             "--label=SERVICE_80_CHECK_TCP=true",
             "--label=SERVICE_80_CHECK_INTERVAL=1s",
         ],
@@ -72,6 +73,7 @@ fn a_service_with_its_checks_comes_and_goes() {
     assert_eq!(service["Meta"]["muster-agent"], fixture.service.as_str());
     assert_eq!(service["Tags"], serde_json::json!(["blue", "a,b"]));
     assert_eq!(service["Meta"]["region"], "us2");
+    assert!(!service.to_string().contains("hunter22"), "{service}");
     assert!(service["Meta"].get("check_tcp").is_none(), "{service}");
     assert_eq!(service["Port"], 80);
     let at = container.inspect("{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}");

@@ -12,6 +12,7 @@ mod layouts;
 mod network;
 mod podman;
 mod rights;
+mod secrets;
 mod slow;
 mod swarm;
 mod zookeeper;

@@ -11,7 +11,7 @@ use percent_encoding::percent_decode_str;
 
 /// The text does not repeat the value, which may contain a password.
 #[derive(Debug, thiserror::Error)]
-#[error("HTTPS_PROXY is not a URL like http://USER:PASSWORD@HOST:PORT")]
+#[error("HTTPS_PROXY is not a URL like http://[USER:PASSWORD@]HOST:PORT")]
 pub(crate) struct BadProxy;
 
 pub(crate) struct ForwardProxy {

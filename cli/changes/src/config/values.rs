@@ -9,7 +9,6 @@ use confd::render::redact::Secrets;
 use store_client::mirror::KeyRange;
 
 use super::decide::input::folder;
-use super::decide::log::hide;
 use super::report;
 use super::store::Store;
 
@@ -42,7 +41,7 @@ pub(super) async fn print(store: &Store, prefix: &str, is_json: bool) -> Result<
     let shown = BTreeMap::from_iter(
         values
             .iter()
-            .map(|(key, value)| (*key, hide(&secrets, key, value))),
+            .map(|(key, value)| (*key, secrets.redact_key(key, value))),
     );
     if is_json {
         report::print(&serde_json::json!(shown).to_string());

@@ -439,7 +439,7 @@ impl View for Routes {
             let options = &served.route.options;
             value["protected"] = json!(options.is_protected());
             value["allow"] = json!(options.allow);
-            value["forward_auth"] = json!(options.forward_auth);
+            value["forward_auth"] = super::redacted("", json!(options.forward_auth));
             value["redirect"] = json!(options.redirect);
             value["rate_limit"] = json!(options.rate_limit);
             value["held"] = (served.served.is_some() && served.instances().is_empty()).into();

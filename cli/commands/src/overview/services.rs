@@ -338,7 +338,7 @@ impl View for Services {
             "key": row.key,
         });
         if let (Some(value), Some(record)) = (value.as_object_mut(), &row.record) {
-            value.insert("record".to_owned(), json!(record));
+            value.insert("record".to_owned(), super::redacted("", json!(record)));
         }
         value
     }

@@ -10,6 +10,7 @@ use super::{EXIT_PENDING, FAILED};
 use crate::daemon::run;
 use crate::daemon::run::preview::{colourize, has_colours, secrets};
 use crate::decide::agent::Fault;
+use crate::decide::secrecy::marked;
 use crate::deliver::disk::OsDisk;
 use crate::deliver::files;
 use crate::deliver::state::StateFile;
@@ -116,7 +117,7 @@ fn compare(
     snapshot: &Snapshot,
     globals: &Globals,
 ) -> Result<Outcome, Fault> {
-    let resource = &compiled.resource;
+    let mut resource = compiled.resource.clone();
     let text = match resource.deleted {
         true => Default::default(),
         false => {
@@ -124,10 +125,11 @@ fn compare(
             if let Some(key) = output.waits_for {
                 return Ok(Outcome::Waits { key });
             }
+            resource = marked(&resource, &output.reads.secret_files).into();
             output.result?
         }
     };
-    let mut difference = files::diff(&OsDisk, resource, &text)?;
+    let mut difference = files::diff(&OsDisk, &resource, &text)?;
     if resource.is_removed() {
         difference = match files::is_missing(&OsDisk, &resource.dest)? {
             true => None,

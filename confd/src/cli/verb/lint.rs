@@ -12,7 +12,7 @@ use super::rendering::calls_of;
 use crate::decide::agent::Fault;
 use crate::decide::for_each;
 use crate::decide::reload::Driver;
-use crate::decide::resource::Resource;
+use crate::decide::resource::{Resource, Secrecy};
 use crate::deliver::drivers::container_warnings;
 use crate::render::calls::Call;
 use crate::render::explain::{first_secret_call, lint_calls};
@@ -154,8 +154,11 @@ fn secret_warning(calls: &[Call], resource: &Resource) -> Option<String> {
     let call = first_secret_call(calls)?;
     let dest = resource.dest.display();
     let location = format!("{}:{}: {}", call.file, call.line, call.function);
-    // Without a mode, a new file is world-readable.
-    if resource.mode.is_none_or(|mode| mode & 0o007 != 0) {
+    let is_open = |mode| mode & 0o007 != 0;
+    if resource
+        .mode
+        .map_or(resource.secrecy == Secrecy::Ignored, is_open)
+    {
         return Some(format!(
             "{location} reads a secret, and others may read {dest}: give it a mode like \"0600\""
         ));

@@ -8,6 +8,7 @@ mod steps;
 mod storage;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -25,6 +26,7 @@ use super::versions::Versions;
 use super::writer::{Subject, Writer};
 use crate::decide::agent::{Done, Effect, Fault};
 use crate::decide::resource::Resource;
+use crate::decide::secrecy::marked;
 use crate::deliver::disk::Disk;
 use crate::deliver::drivers::Includes;
 use crate::deliver::files::Staged;
@@ -68,6 +70,8 @@ struct Job {
     /// Passes on to the next job.
     kept: Kept,
     side_files: SideFiles,
+    /// The files in which the last successful render has put a secret.
+    secret_files: BTreeSet<PathBuf>,
     staged: Vec<Staged>,
 }
 
@@ -243,6 +247,11 @@ impl Jobs {
                 self.versions
                     .record_render(&finished.name, &finished.done, &mut job.compiled);
             }
+            if let Done::Rendered(output) | Done::RenderedOlder(output, _) = &finished.done
+                && output.result.is_ok()
+            {
+                job.secret_files.clone_from(&output.reads.secret_files);
+            }
             if let Done::Rendered(output) | Done::RenderedOlder(output, _) = &mut finished.done
                 && let Some(routes) = &mut output.reads.routes
             {
@@ -355,10 +364,12 @@ impl Jobs {
 
     /// The version that the running pass uses.
     fn resource(&self, name: &str) -> Option<Arc<Resource>> {
-        let compiled = self.jobs.get(name).map(|job| &job.compiled);
-        // A manual rollback may come before the first pass.
-        let compiled = compiled.or_else(|| self.versions.newest(name))?;
-        Some(compiled.resource.clone())
+        Some(match self.jobs.get(name) {
+            Some(job) if job.secret_files.is_empty() => job.compiled.resource.clone(),
+            Some(job) => Arc::new(marked(&job.compiled.resource, &job.secret_files)),
+            // A manual rollback may come before the first pass.
+            None => self.versions.newest(name)?.resource.clone(),
+        })
     }
 
     fn spawn_blocking(

@@ -9,7 +9,7 @@ use crate::decide::agent::Fault;
 use crate::decide::bundle::split;
 use crate::deliver::disk::Disk;
 use crate::deliver::files;
-use crate::render::redact::Secrets;
+use crate::render::redact::{Secrets, is_instance, is_secret_variable, name_of};
 use crate::settings::confdir::CompiledResource;
 use crate::system::keyring;
 
@@ -34,15 +34,33 @@ pub(super) fn print_diff(
     Ok(changes)
 }
 
-/// The secrets among the keys a resource may see.
+/// The secrets among the keys and variables that a resource may see.
 pub(crate) fn secrets(compiled: &CompiledResource, snapshot: &Snapshot) -> Secrets {
-    let scope = compiled.resource.scope();
-    let pairs = snapshot.iter().filter_map(|(key, entry)| {
-        let value = std::str::from_utf8(&entry.value).ok()?;
-        Some((scope.path(key)?, value))
-    });
-    // Decrypted values are secret regardless of their key.
-    Secrets::from_pairs(pairs).with_values(keyring::secrets())
+    let (resource, scope) = (&compiled.resource, compiled.resource.scope());
+    let keys = || {
+        snapshot.iter().filter_map(|(key, entry)| {
+            let (path, value) = (scope.path(key)?, std::str::from_utf8(&entry.value).ok()?);
+            // Only a route's options make a record secret, and examining thousands of records would delay the agent.
+            let has_options = || value.contains("auth\"") || value.contains("headers\"");
+            (!is_instance(value) || has_options())
+                .then(|| (name_of(&resource.prefix, path, value), value))
+        })
+    };
+    let environment: Vec<(String, String)> = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
+        .filter(|(name, value)| is_secret_variable(name, value))
+        .collect();
+    let vars = serde_json::Value::Object(resource.vars.clone()).to_string();
+    let others = environment
+        .iter()
+        .map(|(name, value)| (name.clone(), value.as_str()));
+    let pairs = keys().chain(others).chain([(String::new(), vars.as_str())]);
+    // Values from Vault and decrypted values are secret regardless of their key.
+    let is_vault = resource.other_backends.as_deref() == Some("vault");
+    let of_vault = keys()
+        .filter(|_| is_vault)
+        .map(|(_, value)| value.to_owned());
+    Secrets::from_pairs(pairs).with_values(of_vault.chain(keyring::secrets()))
 }
 
 /// Writes a diff in one call, so that diffs of several resources do not interleave.

@@ -99,6 +99,7 @@ impl Fields<'_> {
             matches_prefixes: lenient && origin != KeyOrigin::Store,
             other_backends: None,
             mode: self.mode()?,
+            secrecy: super::Secrecy::Undecided,
             owner: self.account("uid", "owner")?,
             group: self.account("gid", "group")?,
             check_cmd: self.command("check_cmd")?,

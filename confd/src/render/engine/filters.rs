@@ -159,7 +159,7 @@ pub(super) fn tests() -> Vec<&'static str> {
 fn decrypt(sealed: &str, kwargs: Kwargs, _: &State) -> TeraResult<String> {
     check("unseal", &kwargs, &[])?;
     with_frame(|frame| {
-        let opened = frame.host().open(sealed);
+        let opened = frame.unseal(sealed);
         opened.map_err(|reason| {
             error_with_hint(
                 reason,

@@ -6,6 +6,7 @@
 use std::cell::RefCell;
 
 use super::{Globals, Host};
+use crate::render::redact::is_secret_variable;
 use crate::render::tree::{ReadLog, Reader};
 use crate::routing::PortCertificates;
 
@@ -22,6 +23,21 @@ impl Frame {
     pub(super) fn host(&mut self) -> &dyn Host {
         self.reader.record_host();
         &*self.globals.host
+    }
+
+    /// Decrypts a value with the PGP keyring.
+    pub(super) fn unseal(&mut self, sealed: &str) -> Result<String, String> {
+        self.reader.record_secret();
+        self.host().open(sealed)
+    }
+
+    /// Reads an environment variable.
+    pub(super) fn variable(&mut self, name: &str) -> Option<&String> {
+        let value = self.globals.env.get(name)?;
+        if is_secret_variable(name, value) {
+            self.reader.record_secret();
+        }
+        Some(value)
     }
 }
 

@@ -284,7 +284,7 @@ fn env(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("env", &kwargs, &["name", "default"])?;
     let name: &str = kwargs.must_get("name")?;
     let default: Option<Value> = kwargs.get("default")?;
-    with_frame(|frame| match (frame.globals.env.get(name), default) {
+    with_frame(|frame| match (frame.variable(name), default) {
         (Some(value), _) => Ok(Value::from(value.as_str())),
         (None, Some(default)) => Ok(default),
         (None, None) => Err(error_with_hint(

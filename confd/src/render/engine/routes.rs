@@ -118,6 +118,9 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
         }
         reader.record_https(served.summary);
     }
+    if routing.routes.iter().any(Route::has_secret) {
+        reader.record_secret();
+    }
     if let Some(roster) = output.roster {
         reader.record_roster(roster);
     }

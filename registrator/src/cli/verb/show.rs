@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::text::plural;
 use serde_json::json;
+use syntax::secret::hide;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::Instant;
 
@@ -97,14 +98,16 @@ pub(super) async fn plan(config: &Config, json: bool) -> VerbResult {
             (None, Some(_)) => ('-', "delete"),
             (None, None) => continue,
         };
-        let new = wanted.get(&key);
+        let new = wanted.get(&key).map(|new| hide("", new));
         text.push_str(&format!(
             "{sign} {key}{}\n",
-            new.map(|new| format!(" = {new}")).unwrap_or_default()
+            new.as_ref()
+                .map(|new| format!(" = {new}"))
+                .unwrap_or_default()
         ));
         let old = stored
             .get(&key)
-            .map(|old| String::from_utf8_lossy(old).into_owned());
+            .map(|old| hide("", &String::from_utf8_lossy(old)));
         changes.push(json!({"change": what, "key": key, "old": old, "new": new}));
     }
     let status = if changes.is_empty() {

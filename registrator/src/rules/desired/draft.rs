@@ -1,10 +1,8 @@
 //! Builds the record for one port and endpoint: names, tags, weight and state.
 //! Layouts are applied later.
 
-use std::collections::BTreeMap;
-
 use catalog::instance::instance;
-use catalog::layout::{Kind, registrator_id};
+use catalog::layout::registrator_id;
 use catalog::overrides::Stage;
 use catalog::reach::bridge_of;
 use catalog::record::{self, Origin, Proto, Record, State};
@@ -174,7 +172,7 @@ impl Draft<'_> {
             state,
             health: None,
             tags,
-            meta: self.meta(settings),
+            meta: settings.labelled(),
             routes,
             container: (!container.image.is_empty()).then(|| record::Container {
                 id: container.id.clone(),
@@ -194,19 +192,6 @@ impl Draft<'_> {
             record.origin.get_or_insert_default().named = true;
         }
         (record, out)
-    }
-
-    /// Programs that were written for gliderlabs registrator may read any attribute, so its command line keeps all. Consul's
-    /// layout builds its check from the attributes, and leaves those out of the service's metadata.
-    fn meta(&self, settings: &PortLabels) -> BTreeMap<String, String> {
-        let mut meta = settings.attributes.clone();
-        let has_consul = (self.rules.layouts.iter()).any(|layout| layout.kind() == Kind::Consul);
-        meta.retain(|key, _| {
-            self.rules.upstream_names
-                || !settings.secrets.contains_key(key)
-                || (has_consul && key.starts_with("check_"))
-        });
-        meta
     }
 
     const fn appends_port(&self, settings: &PortLabels) -> bool {

@@ -1,6 +1,7 @@
 //! Selects a container's layouts and turns its records into keys and values.
 //! A layout that cannot store a record does not keep it out of the others.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use catalog::layout::{Kind, Layout, LayoutEntry, LayoutError, TraefikRouters};
@@ -11,6 +12,7 @@ use catalog::route::lock::{self, Owners};
 use super::{Rules, SkipReason};
 use crate::rules::container::{Container, Port};
 use crate::rules::custom_layout::{self, CustomLayout};
+use crate::rules::labels::PortLabels;
 use crate::rules::routes::handover::Handover;
 use crate::rules::routes::{Claims, RegisteredPort, ownership};
 use crate::rules::scheme::Scheme;
@@ -83,6 +85,21 @@ impl<'a> SelectedLayouts<'a> {
                 "the layout traefik omits the entry points, TLS settings and @file middlewares: {reason}"
             )),
         }
+    }
+
+    /// Names the variables that the native record lacks.
+    pub(super) fn variables_left_out(&self, settings: &PortLabels) -> Option<String> {
+        let names: Vec<&str> = settings.variables.values().map(String::as_str).collect();
+        let is_native = self
+            .layouts
+            .iter()
+            .any(|layout| layout.kind() == Kind::Native);
+        (is_native && !names.is_empty()).then(|| {
+            format!(
+                "metadata: only from labels, not from the variables {}",
+                names.join(", ")
+            )
+        })
     }
 
     fn entries(&self, layout: &Layout, record: &Record) -> Result<Vec<LayoutEntry>, LayoutError> {
@@ -164,6 +181,7 @@ pub(super) fn layouts<'a>(
 /// record. Fails if no layout can store it or another port has the same key.
 pub(super) fn write(
     record: &Record,
+    settings: &PortLabels,
     chosen: &SelectedLayouts<'_>,
     wanted: &mut BTreeMap<String, String>,
 ) -> Result<(Vec<String>, Vec<String>), SkipReason> {
@@ -172,6 +190,7 @@ pub(super) fn write(
     let mut faults = Vec::new();
     let mut omitted = Vec::new();
     for layout in &chosen.layouts {
+        let record = &*with_variables(record, settings, Some(layout.kind()));
         let found = chosen
             .entries(layout, record)
             .map_err(|error| error.to_string());
@@ -185,7 +204,10 @@ pub(super) fn write(
         }
     }
     for layout in chosen.custom {
-        match layout.entry(record).and_then(check_size) {
+        match layout
+            .entry(&with_variables(record, settings, None))
+            .and_then(check_size)
+        {
             Ok(found) => entries.extend(found),
             Err(reason) => faults.push(format!("not written under {}: {reason}", layout.root())),
         }
@@ -211,6 +233,27 @@ pub(super) fn write(
     wanted.extend(entries.into_iter().map(|entry| (entry.key, entry.value)));
     faults.append(&mut omitted);
     Ok((keys, faults))
+}
+
+/// The record for a layout of this kind, or for a custom one. Programs that were written for gliderlabs registrator read
+/// attributes from variables, so every layout but `native` gets those that do not look secret.
+fn with_variables<'a>(
+    record: &'a Record,
+    settings: &PortLabels,
+    kind: Option<Kind>,
+) -> Cow<'a, Record> {
+    let mut record = Cow::Borrowed(record);
+    for (key, value) in &settings.attributes {
+        // Consul's layout builds its check from these, and leaves them out of the service's metadata.
+        let is_check = kind == Some(Kind::Consul) && key.starts_with("check_");
+        if kind != Some(Kind::Native)
+            && settings.variables.contains_key(key)
+            && (is_check || !settings.is_secret(key))
+        {
+            record.to_mut().meta.insert(key.clone(), value.clone());
+        }
+    }
+    record
 }
 
 /// 128 KiB: the values of ten ports fit into one etcd request (1.5 MiB), and each fits Consul's limit of 512 KiB.

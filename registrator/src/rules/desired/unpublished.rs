@@ -57,7 +57,8 @@ pub(super) fn add(
             let mut found = found.clone();
             found.routes.retain(is_new);
             found.origin.get_or_insert_default().unpublished = true;
-            let Ok((keys, _)) = write(&found, &layouts, &mut published.wanted) else {
+            let Ok((keys, _)) = write(&found, &Default::default(), &layouts, &mut published.wanted)
+            else {
                 continue;
             };
             verdict.keys = keys;

@@ -1,4 +1,4 @@
-//! `SERVICE_*` variables that look secret, in records and warnings.
+//! `SERVICE_*` variables and other secrets, in records and warnings.
 
 use super::*;
 use crate::rules::advice::{self, Surroundings};
@@ -6,7 +6,7 @@ use crate::rules::explain::Explanation;
 
 const SECRET: &str = "hunter2";
 
-/// What `explain` prints for a container with two ports, two secrets, a region and this label.
+/// What `explain` prints and the registry gets for a container with two ports, two secrets, a region and this label.
 fn explained(label: &str, kind: Kind, is_gliderlabs: bool) -> String {
     let mut container = base();
     container.exposed.extend([port("80/tcp"), port("81/tcp")]);
@@ -28,16 +28,22 @@ fn explained(label: &str, kind: Kind, is_gliderlabs: bool) -> String {
     let warnings = advice::warnings(&container, &rules, &evaluation, Surroundings::default());
     let warnings = warnings.into_iter().map(|warning| warning.text);
     explanation.warnings.extend(warnings);
-    explanation.to_text()
+    // The explanation redacts what the registry would get.
+    explanation.to_text() + &evaluation.wanted.into_values().collect::<String>()
 }
 
 #[test]
-fn secret_variables_are_named_once_and_left_out() {
-    let text = explained("", Kind::Native, false);
-    assert!(!text.contains(SECRET), "{text}");
-    assert!(text.contains(r#""meta":{"region":"eu"}"#), "{text}");
-    let warning = "the variables SERVICE_80_DB and SERVICE_KEY look secret, and are left out";
-    assert_eq!(text.matches(warning).count(), 1, "{text}");
+fn a_native_record_takes_metadata_only_from_labels() {
+    for is_gliderlabs in [false, true] {
+        let text = explained("SERVICE_TEAM=a", Kind::Native, is_gliderlabs);
+        assert!(
+            !text.contains(SECRET) && !text.contains("warning"),
+            "{text}"
+        );
+        assert!(text.contains(r#""meta":{"team":"a"}"#), "{text}");
+        let reason = "not from the variables SERVICE_80_DB, SERVICE_KEY, SERVICE_REGION\n";
+        assert!(text.contains(reason), "{text}");
+    }
 }
 
 #[test]
@@ -47,7 +53,7 @@ fn a_label_is_published_in_place_of_a_secret_variable() {
         ("SERVICE_KEY=", r#""key":"""#),
         ("muster.meta.key=shown", r#""key":"shown""#),
     ] {
-        let text = explained(label, Kind::Native, false);
+        let text = explained(label, Kind::Consul, true);
         assert!(text.contains(attribute) && !text.contains(SECRET), "{text}");
         assert!(
             text.contains("variable SERVICE_80_DB looks secret"),
@@ -57,16 +63,21 @@ fn a_label_is_published_in_place_of_a_secret_variable() {
 }
 
 #[test]
-fn gliderlabs_command_line_only_warns_where_attributes_are_stored() {
-    for (kind, is_stored) in [
+fn other_layouts_leave_out_secret_variables_and_name_them_once() {
+    for (kind, has_attributes) in [
         (Kind::Consul, true),
         (Kind::ZooKeeper, true),
         (Kind::Registrator, false),
     ] {
         let text = explained("", kind, true);
-        assert_eq!(text.contains(SECRET), is_stored, "{text}");
-        let is_warned = text.contains("look secret, and are copied");
-        assert_eq!(is_warned, is_stored, "{text}");
+        assert!(!text.contains(SECRET), "{text}");
+        assert_eq!(text.contains(r#""region":"eu""#), has_attributes, "{text}");
+        let warning = "the variables SERVICE_80_DB and SERVICE_KEY look secret, and are left out";
+        assert_eq!(
+            text.matches(warning).count(),
+            usize::from(has_attributes),
+            "{text}"
+        );
     }
 }
 
@@ -92,12 +103,12 @@ fn a_check_with_a_token_runs_and_no_hint_switches_it_off() {
         let warnings = advice::warnings(&container, &rules, &evaluation, Surroundings::default());
         let warnings: String = warnings.into_iter().map(|warning| warning.text).collect();
         assert!(!warnings.contains("SERVICE_CHECK_HTTP="), "{warnings}");
-        if is_consul {
-            let text = Explanation::new("a", "a", &evaluation, &BTreeMap::new()).to_text();
-            assert!(text.contains("/up?token="), "{text}");
-        } else {
+        let stored: String = evaluation.wanted.values().cloned().collect();
+        assert_eq!(stored.contains(SECRET), is_consul, "{stored}");
+        let text = Explanation::new("a", "a", &evaluation, &BTreeMap::new()).to_text();
+        assert!(!text.contains(SECRET), "{text}");
+        if !is_consul {
             assert_eq!(evaluation.checks.len(), 1);
-            assert!(warnings.contains("would change the check"), "{warnings}");
         }
     }
 }

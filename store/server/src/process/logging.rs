@@ -82,14 +82,15 @@ impl Logging {
     }
 }
 
-/// Writes to every output.
+/// Writes to every output. Redacts credentials.
 struct Sinks(Vec<Box<dyn Write + Send>>);
 
 impl Write for Sinks {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let shown = syntax::secret::hide_credentials(&String::from_utf8_lossy(line));
         for sink in &mut self.0 {
             // A failing output must not affect the others.
-            let _ = sink.write_all(line);
+            let _ = sink.write_all(shown.as_bytes());
         }
         Ok(line.len())
     }

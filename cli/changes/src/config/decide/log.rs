@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use catalog::change::VALUES_PREFIX;
-use confd::render::redact::{REDACTED, Secrets, is_secret};
+use confd::render::redact::Secrets;
 use serde::{Deserialize, Serialize};
 
 use super::proposal::KEYS_MAX;
@@ -76,20 +76,12 @@ pub(crate) fn secrets(edits: &Edits) -> Secrets {
     }))
 }
 
-pub(crate) fn hide(secrets: &Secrets, key: &str, value: &str) -> String {
-    if is_secret(key) {
-        REDACTED.to_owned()
-    } else {
-        secrets.redact(value)
-    }
-}
-
 /// Applies today's rule to [`Edit::shown`] of a stored change, which an earlier version may have written.
 pub(crate) fn redact_again(edits: &mut Edits) {
     let secrets = secrets(edits);
     for (key, edit) in edits {
         for shown in edit.shown.0.iter_mut().chain(&mut edit.shown.1) {
-            *shown = hide(&secrets, key, shown);
+            *shown = secrets.redact_key(key, shown);
         }
     }
 }
@@ -100,7 +92,7 @@ pub(crate) fn redact(edits: &mut Edits) {
     let changed = edits.iter_mut().filter(|(_, edit)| edit.old != edit.new);
     // A change with more keys is refused, and each value is searched for every secret.
     for (key, edit) in changed.take(KEYS_MAX) {
-        let hide = |value: &String| hide(&secrets, key, value);
+        let hide = |value: &String| secrets.redact_key(key, value);
         let (old, new) = (edit.old.as_ref().map(hide), edit.new.as_ref().map(hide));
         let pairs = old
             .iter()

@@ -19,6 +19,7 @@ use crate::decide::agent::{Done, Fault, FaultKind, LastGood, Output, Replaced};
 use crate::decide::plan::Manifest;
 use crate::decide::reload::Driver;
 use crate::decide::resource::Resource;
+use crate::decide::secrecy::marked;
 use crate::deliver::disk::Disk;
 use crate::deliver::files::{self, Staged};
 use crate::deliver::{drivers, side_files, switch};
@@ -59,6 +60,9 @@ impl Jobs {
             accepted: accepted.map(|_| (compiled.clone(), snapshot.clone())),
             globals: self.globals.clone(),
             side_files: Default::default(),
+            secret_files: (self.jobs.get(&name))
+                .map(|last| last.secret_files.clone())
+                .unwrap_or_default(),
             staged: Vec::new(),
         };
         self.jobs.insert(name.clone(), job);
@@ -144,7 +148,8 @@ impl Jobs {
             if let Some(routes) = &output.reads.routes {
                 side_files::add(&routes.side_files).map_err(inconclusive)?;
             }
-            let staged = staging::stage(&*disk, &compiled.resource, &text, false);
+            let resource = marked(&compiled.resource, &output.reads.secret_files);
+            let staged = staging::stage(&*disk, &resource, &text, false);
             Ok((staged.map_err(inconclusive)?, text))
         };
         self.spawn(name, pass, Done::Probed, async move {
@@ -173,7 +178,8 @@ impl Jobs {
         let Some(job) = self.jobs.get(&name) else {
             return self.fail_without_pass(name, pass, Done::Compared);
         };
-        let (compiled, keys) = (job.compiled.clone(), job.snapshot.clone());
+        let (mut compiled, keys) = (job.compiled.clone(), job.snapshot.clone());
+        compiled.resource = Arc::new(marked(&compiled.resource, &job.secret_files));
         let disk = self.storage.disk.clone();
         self.spawn_blocking(name, pass, move || {
             let differs = print_diff(&*disk, &compiled, keys.as_ref(), &text);

@@ -17,6 +17,7 @@ use crate::daemon::run::{services, time_limit};
 use crate::decide::agent::{Fault, Output};
 use crate::decide::child::Settings;
 use crate::decide::resource::Resource;
+use crate::decide::secrecy::marked;
 use crate::deliver::disk::OsDisk;
 use crate::deliver::side_files;
 use crate::render::engine::Globals;
@@ -146,7 +147,8 @@ impl Check {
     }
 
     async fn check(&self, resource: &Arc<Resource>, output: Output) -> Result<(), Fault> {
-        let (text, staging, is_guarded) = (output.result?, resource.clone(), self.is_guarded);
+        let staging = marked(resource, &output.reads.secret_files);
+        let (text, is_guarded) = (output.result?, self.is_guarded);
         let staged = blocking(move || {
             output
                 .reads

@@ -290,7 +290,7 @@ fn getv(args: &Arguments<'_>) -> Result {
 /// Decrypts a value with the PGP keyring.
 fn decrypt(sealed: &[u8]) -> Result<String> {
     let sealed = String::from_utf8_lossy(sealed);
-    let opened = with_frame(|frame| frame.host().open(&sealed));
+    let opened = with_frame(|frame| frame.unseal(&sealed));
     opened.ok_or_else(no_frame_error)?.map_err(|reason| {
         error_with_hint(
             reason,
@@ -346,7 +346,7 @@ fn getenv(args: &Arguments<'_>) -> Result {
     let (name, default) = (args.text(0)?, args.text_or_none(1)?);
     let default = default.as_deref().unwrap_or_default();
     with_frame(|frame| {
-        let value = frame.globals.env.get(&*name).map(String::as_str);
+        let value = frame.variable(&name).map(String::as_str);
         // As in confd, an empty variable counts as unset.
         string(value.filter(|value| !value.is_empty()).unwrap_or(default))
     })

@@ -4,13 +4,11 @@
 
 use http::{Response, StatusCode};
 use serde::Serialize;
+use syntax::secret::{REDACTED, hide_credentials, names_secret};
 
 use super::json;
 use crate::clients::api::Api;
 use crate::clients::body::Body;
-
-/// Values of flags whose name contains this are redacted, like the password in a URL.
-const SECRET: &str = "password";
 
 #[derive(Serialize)]
 struct Vars {
@@ -58,17 +56,19 @@ pub(super) fn vars(api: &Api) -> Response<Body> {
 }
 
 fn without_secrets(args: impl Iterator<Item = String>) -> Vec<String> {
-    let mut follows = false;
+    let mut flag = String::new();
     let redacted = args.map(|arg| {
-        let value = std::mem::take(&mut follows);
-        let (name, rest) = arg.split_once('=').unwrap_or((&arg, ""));
-        if value && !arg.starts_with('-') {
-            "***".to_owned()
-        } else if name.starts_with('-') && name.contains(SECRET) {
-            follows = rest.is_empty();
-            if follows { arg } else { format!("{name}=***") }
-        } else {
-            syntax::secret::hide_url_passwords(&arg, "***")
+        let previous = std::mem::take(&mut flag);
+        match arg.split_once('=') {
+            _ if !arg.starts_with('-') && names_secret(&previous, &arg) => REDACTED.to_owned(),
+            Some((name, value)) if name.starts_with('-') && names_secret(name, value) => {
+                format!("{name}={REDACTED}")
+            }
+            None if arg.starts_with('-') => {
+                flag.clone_from(&arg);
+                arg
+            }
+            _ => hide_credentials(&arg),
         }
     });
     redacted.collect()
@@ -84,15 +84,15 @@ mod tests {
             ("etcd --name n", "etcd --name n"),
             (
                 "etcd --discovery-password=p x",
-                "etcd --discovery-password=*** x",
+                "etcd --discovery-password=[redacted] x",
             ),
             (
                 "etcd --discovery=http://u:p@h",
-                "etcd --discovery=http://u:***@h",
+                "etcd --discovery=http://u:[redacted]@h",
             ),
             (
                 "etcd -discovery-password p x",
-                "etcd -discovery-password *** x",
+                "etcd -discovery-password [redacted] x",
             ),
             (
                 "etcd --discovery-password --name n",

@@ -130,7 +130,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
 
 fn env(args: &Arguments<'_>) -> Result<Option<Value>> {
     let name = args.text(0)?;
-    with_frame(|frame| frame.globals.env.get(&*name).map(string)).ok_or_else(no_frame_error)
+    with_frame(|frame| frame.variable(&name).map(string)).ok_or_else(no_frame_error)
 }
 
 fn timestamp(args: &Arguments<'_>) -> Result {
