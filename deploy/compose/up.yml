@@ -29,6 +29,7 @@ services:
     volumes:
       - muster:/var/lib/muster
       - ${GRANTS_FOLDER:-/var/lib/muster/grants}:/var/lib/muster/grants # other containers mount their grants from here
+      - ${SOCKET_FOLDER:-/run/muster-up}:/run/muster-up # the store's socket, for `muster` on the host
       - ${DOCKER_FOLDER:-/run}:/engine:ro
       - ${PROXY_FOLDER:-/etc/muster/proxy}:/etc/muster/proxy:ro
     restart: unless-stopped

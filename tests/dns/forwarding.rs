@@ -121,6 +121,7 @@ fn a_container_on_an_internal_network_gets_no_outside_names() {
             "--without",
             "registrator,confd",
             "--dns",
+            "--listen-client-urls=http://127.0.0.1:2379",
             "--docker-host",
             docker_host,
         ]);

@@ -41,7 +41,7 @@ impl Host {
     /// Starts muster after the shell command `setup`.
     fn up(&mut self, setup: &str, flag: &str) {
         self.run(&format!(
-            "{setup}; exec {MUSTER} up --without registrator,confd --data-dir data {flag}"
+            "{setup}; exec {MUSTER} up --without registrator,confd --data-dir data --listen-client-urls http://127.0.0.1:2379 {flag}"
         ));
         self.processes
             .last_mut()

@@ -162,6 +162,7 @@ fn a_host_without_a_proxy_registers_its_new_address() {
         set -e
         address() { ip addr flush dev eth0; ip addr add "$1/24" dev eth0; ip route add default via 10.9.0.254; }
         ip link set lo up; ip link add eth0 type veth peer name eth1; ip link set eth0 up; ip link set eth1 up
+        mount -t tmpfs run /run
         address 10.9.0.1
         "$0" up --data-dir "$1" --without confd --docker-host none --node h1 &
         until "$0" invite --data-dir "$1" --quiet; do sleep 0.1; done

@@ -146,7 +146,7 @@ fn cut_off_worker(first: &mut Host, second: &mut Host, port: u16) -> PlayedEngin
     first.start("muster up --proxy");
     first.muster().wait_line("muster is up", wait::LONG);
     let token = first.run("muster invite --quiet --worker");
-    let up = format!("muster up --join {token}");
+    let up = format!("muster up --listen-client-urls http://127.0.0.1:2379 --join {token}");
     second.start(&up);
     await_instances(first, "shop.test", &["h2"]);
     wait::until("the registrator's status", wait::LONG, || {

@@ -16,6 +16,7 @@ mod public_address;
 mod readme;
 mod reused;
 mod sidecars;
+mod socket;
 mod traffic;
 mod vanished;
 

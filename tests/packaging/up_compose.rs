@@ -1,6 +1,7 @@
 //! `compose/up.yml` as it is shipped, with the image that has nginx. It runs on an engine of its own, whose network
 //! namespace stands for the host's.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::process::Command;
 
@@ -56,6 +57,7 @@ impl Host {
             .env("DOCKER_HOST", self.engine.engine().address())
             .env("DOCKER_FOLDER", self.engine.socket().parent().unwrap())
             .env("GRANTS_FOLDER", self.folder.path().join("grants"))
+            .env("SOCKET_FOLDER", self.folder.path().join("socket"))
             .env("PROXY_FOLDER", self.folder.path().join("proxy"))
             .args(["-p", "front", "-f"])
             .arg(shipped("compose/up.yml"))
@@ -150,6 +152,33 @@ fn the_compose_file_passes_on_every_setting_for_certificates() {
     }
 }
 
+/// The host's binary needs no flag, and the engine's group may use it. A container on the host's network gets no key.
+fn only_the_host_s_binary_reaches_the_store(host: &Host) {
+    let folder = host.folder.path().join("socket");
+    let script = "mount -t tmpfs run /run && mkdir /run/muster-up && mount --bind \"$1\" /run/muster-up && exec \"$0\" routes";
+    let mut routes = host.engine.beside(Path::new("unshare"));
+    routes
+        .args(["--mount", "sh", "-c", script, MUSTER])
+        .arg(&folder);
+    assert!(host.until(&mut routes).contains("shop.localhost"));
+    let access = |path: &Path| {
+        let found = std::fs::metadata(path).unwrap();
+        (found.gid(), found.mode() & 0o777)
+    };
+    assert_eq!(
+        access(&folder.join("store.sock")),
+        access(&host.engine.socket())
+    );
+
+    let words = "run --rm --network host muster:nginx ctl get --prefix /services/";
+    let refusal = host
+        .engine
+        .engine()
+        .run(&words.split(' ').collect::<Vec<_>>());
+    let refusal = refusal.unwrap_err();
+    assert!(refusal.contains("`muster grant add`"), "{refusal}");
+}
+
 #[test]
 fn the_compose_file_serves_another_project_over_https_and_forms_a_fleet() {
     let host = Host::new();
@@ -171,6 +200,8 @@ fn the_compose_file_serves_another_project_over_https_and_forms_a_fleet() {
     assert!(records.contains("\"process\""), "{records}");
     let notices = "exec -T muster grep -c ^tokio /usr/share/doc/muster/THIRD-PARTY-NOTICES";
     output_of(&mut host.compose(notices));
+
+    only_the_host_s_binary_reaches_the_store(&host);
 
     host.muster("grant add app --write /app/ --register app");
     let mount = format!(

@@ -85,6 +85,12 @@ fn the_packaged_unit_serves_https_and_dns_and_keeps_its_proxy_through_restarts()
     machine
         .shell("muster ctl --endpoints unix:///var/lib/muster/grants/app/store.sock put /app/a 1");
 
+    machine.shell("systemctl start muster-dns");
+    machine.resolves(&format!("{name}.muster.internal"), &container.address());
+    machine.shell("systemctl stop muster-dns");
+    let socket = "stat --format=%a:%U:%G /run/muster-up/store.sock";
+    assert_eq!(machine.shell(socket), "660:root:docker");
+
     let master = machine.shell(MASTER);
     machine.add_flags("--dns");
     machine.shell("systemctl restart muster");

@@ -381,7 +381,8 @@ fn plain_up_serves_private_names_on_port_443_as_soon_as_on_port_80() {
     ] {
         let data = tempfile::tempdir().unwrap();
         let line = format!(
-            "ip link set lo up && exec \"$0\" up --proxy {proxy} {flags} --without registrator --host-whitelist '*' --data-dir up"
+            "ip link set lo up && exec \"$0\" up --proxy {proxy} {flags} --without registrator --host-whitelist '*' --data-dir up \
+             --listen-client-urls http://127.0.0.1:2379"
         );
         let mut command = Command::new("unshare");
         command.args(create.split(' '));

@@ -13,5 +13,5 @@ pub mod socket_table;
 mod stream;
 pub mod tls;
 
-pub use self::listener::{Bound, Listener, Remote, Reuse, ShortPath, SocketFile};
+pub use self::listener::{Bound, Listener, Remote, Reuse, ShortPath, SocketFile, remove_stale};
 pub use self::stream::{Socket, Stream};

@@ -124,8 +124,7 @@ impl Bound {
     /// Binds a Unix socket. Replaces a stale socket file, and fails if another process listens on it.
     pub fn unix(path: &Path) -> io::Result<Self> {
         let listener = match unix::UnixListener::bind(path) {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse && is_stale(path)? => {
-                std::fs::remove_file(path)?;
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && remove_stale(path)? => {
                 unix::UnixListener::bind(path)?
             }
             bound => bound?,
@@ -185,13 +184,17 @@ impl Listener {
     }
 }
 
-/// Whether `path` is a socket file without a listener.
-fn is_stale(path: &Path) -> io::Result<bool> {
+/// Removes `path` if it is a socket file without a listener, and returns whether it was one.
+pub fn remove_stale(path: &Path) -> io::Result<bool> {
     if !std::fs::symlink_metadata(path)?.file_type().is_socket() {
         return Ok(false);
     }
     let refused = unix::UnixStream::connect(path).err();
-    Ok(refused.is_some_and(|error| error.kind() == io::ErrorKind::ConnectionRefused))
+    let is_stale = refused.is_some_and(|error| error.kind() == io::ErrorKind::ConnectionRefused);
+    if is_stale {
+        std::fs::remove_file(path)?;
+    }
+    Ok(is_stale)
 }
 
 #[cfg(test)]

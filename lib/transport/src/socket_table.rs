@@ -28,6 +28,8 @@ pub struct Entry {
     pub local: SocketAddr,
     pub peer: SocketAddr,
     pub state: u8,
+    /// The id of the user who created the socket.
+    pub user: u32,
     /// 0 if no process holds the socket.
     pub inode: u64,
 }
@@ -93,7 +95,8 @@ fn parse(line: &str) -> Option<Entry> {
         local: address(words.nth(1)?)?,
         peer: address(words.next()?)?,
         state: u8::from_str_radix(words.next()?, 16).ok()?,
-        inode: words.nth(5)?.parse().ok()?,
+        user: words.nth(3)?.parse().ok()?,
+        inode: words.nth(1)?.parse().ok()?,
     })
 }
 

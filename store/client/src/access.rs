@@ -90,9 +90,12 @@ pub fn grant_of(endpoint: &Endpoint) -> Option<catalog::usage::Notice> {
     )
 }
 
-/// The remedy for a store that does not answer, if a grant is or may be the way to it.
+/// The remedy for a store that does not answer, if a socket is or may be the way to it.
 #[must_use]
-pub fn grant_hint(endpoint: &Endpoint) -> Option<String> {
+pub fn socket_hint(endpoint: &Endpoint) -> Option<String> {
+    if let Some(hint) = crate::local::denial_hint(endpoint) {
+        return Some(hint);
+    }
     if endpoint.is_file() && Path::new(endpoint.authority()).ends_with(STORE_SOCKET) {
         return Some("check that `muster up` runs on this host, and that `muster grant list` has the grant of this folder".to_owned());
     }

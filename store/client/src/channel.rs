@@ -246,7 +246,7 @@ impl Connection {
                 .options
                 .endpoints
                 .first()
-                .and_then(crate::access::grant_hint),
+                .and_then(crate::access::socket_hint),
         ) {
             (Some(text), _) => Outcome::NotApplied(text.clone()),
             (None, Some(hint)) => Outcome::NotApplied(format!("{}; {hint}", last.reason)),

@@ -9,8 +9,10 @@ use etcd_client::{Certificate, Client, ConnectOptions, Identity, TlsOptions};
 
 use store_proto::error::EtcdError;
 
+use crate::dial::Target;
 use crate::endpoint::Endpoint;
 use crate::failure::{self, Class, TlsProblem};
+use crate::local;
 use crate::majority;
 use crate::password::{self, PasswordError};
 
@@ -245,15 +247,12 @@ impl Connector {
     ) -> Result<Connection, ConnectError> {
         let connect = async {
             let options = Some(self.client_options(endpoint, login));
-            let mut client = if endpoint.is_file() {
-                let channel = tonic::transport::Endpoint::from_shared(endpoint.to_string())?
-                    .keep_alive_timeout(self.options.ping_timeout)
-                    .http2_keep_alive_interval(self.options.ping_interval);
-                Client::from_channel(
-                    etcd_client::Channel::Tonic(channel.connect().await?),
-                    options,
-                )
-                .await?
+            let mut client = if endpoint.is_file() || local::is_default(endpoint) {
+                let channel = Target::new(endpoint, &self.options)
+                    .map_err(|error| etcd_client::Error::InvalidArgs(error.to_string()))?
+                    .plain_channel(self.options.connect_timeout)
+                    .await?;
+                Client::from_channel(etcd_client::Channel::Tonic(channel), options).await?
             } else {
                 Client::connect([endpoint.to_string()], options).await?
             };
@@ -444,7 +443,7 @@ impl ConnectError {
                     }
                     _ => "check that the store runs there",
                 };
-                crate::access::grant_hint(endpoint).or_else(|| Some(usual.to_owned()))
+                crate::access::socket_hint(endpoint).or_else(|| Some(usual.to_owned()))
             }
         }
     }

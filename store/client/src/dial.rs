@@ -6,6 +6,7 @@ mod first_read;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use agent::root_cause;
 use hyper_util::rt::TokioIo;
@@ -19,6 +20,7 @@ use transport::tls::{CertificateFiles, Material, Settings};
 use self::first_read::FirstRead;
 use crate::connect::{Options, certificate_hint};
 use crate::error::{Error, Kind};
+use crate::local;
 
 /// A parsed endpoint.
 #[derive(Clone, Debug)]
@@ -73,8 +75,25 @@ impl Target {
         } else {
             None
         };
-        let opened = dial::open_timeout(&self.destination, config, options.connect_timeout).await;
+        let opened = local::open(&self.destination, config, options.connect_timeout).await;
         opened.map_err(|cause| Error::failed(cause.to_string()))
+    }
+
+    /// Opens a gRPC channel without TLS. It chooses between the port and the socket of `muster up` at each connection.
+    pub(crate) async fn plain_channel(
+        self,
+        timeout: Duration,
+    ) -> Result<Channel, tonic::transport::Error> {
+        let destination = self.destination;
+        let connector = tower::service_fn(move |_| {
+            let destination = destination.clone();
+            async move {
+                local::open(&destination, None, timeout)
+                    .await
+                    .map(TokioIo::new)
+            }
+        });
+        self.endpoint.connect_with_connector(connector).await
     }
 
     /// Opens a gRPC channel, or returns the root cause of the failure. With TLS it waits for the server's first bytes,
@@ -93,7 +112,7 @@ impl Target {
             let (destination, config, report) =
                 (destination.clone(), config.clone(), report.take());
             async move {
-                let stream = dial::open_timeout(&destination, config, connect_timeout).await?;
+                let stream = local::open(&destination, config, connect_timeout).await?;
                 Ok::<_, io::Error>(TokioIo::new(FirstRead { stream, report }))
             }
         });

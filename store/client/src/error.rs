@@ -4,7 +4,7 @@
 use store_proto::error::EtcdError;
 use tonic::Status;
 
-use crate::access::grant_hint;
+use crate::access::socket_hint;
 use crate::connect::certificate_hint;
 use crate::endpoint::Endpoint;
 use crate::failure::{HANG_UP, HANG_UP_HINT, TlsProblem};
@@ -80,7 +80,7 @@ impl Error {
         let addresses = addresses.join(", ").replace("http://", "");
         let message = format!("muster does not answer at {addresses}{cause}");
         let hint = (tls_advice(cause).map(str::to_owned))
-            .or_else(|| endpoints.first().and_then(grant_hint))
+            .or_else(|| endpoints.first().and_then(socket_hint))
             .unwrap_or_else(|| START_HINT.to_owned());
         Self {
             unanswered: Some(Box::new(agent::Failure::new(message).hint(hint))),

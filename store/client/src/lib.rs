@@ -19,6 +19,7 @@ pub mod error;
 pub mod failure;
 pub mod lease;
 pub mod link;
+pub mod local;
 pub mod lock;
 mod login;
 pub mod majority;

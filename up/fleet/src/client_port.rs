@@ -3,7 +3,7 @@
 
 use std::io;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use transport::{Bound, Listener, Remote, Reuse, Socket, Stream};
 
+use crate::local_store::LocalStore;
 use crate::message::{Problem, Reply, Request};
 use crate::node::Node;
 use crate::orders;
@@ -31,6 +32,13 @@ const LEARNER_TIME: Duration = Duration::from_secs(5);
 /// Between two searches for a leader by a voter that has none.
 const SEARCH_PAUSE: Duration = Duration::from_secs(1);
 
+/// Leads this host's clients to the store, in a fleet or outside one.
+#[derive(Clone)]
+pub struct ClientPort {
+    pub(crate) store: Arc<LocalStore>,
+    pub(crate) node: Arc<OnceLock<Arc<Node>>>,
+}
+
 pub(crate) fn bind(addresses: &[Address]) -> Result<Vec<Listener>, Problem> {
     let bind = |address: &Address| {
         let bound = match (address.file(), address.bind_ip()) {
@@ -47,8 +55,8 @@ pub(crate) fn bind(addresses: &[Address]) -> Result<Vec<Listener>, Problem> {
 }
 
 /// Without `listeners`, waits until the store gives up the ports.
-pub(crate) async fn run(node: Arc<Node>, mut listeners: Vec<Listener>) {
-    while listeners.is_empty() {
+pub(crate) async fn run(node: Arc<Node>, port: ClientPort, mut listeners: Vec<Listener>) {
+    while listeners.len() < node.config.store.listen_client.len() {
         drop(
             node.store
                 .state
@@ -67,13 +75,13 @@ pub(crate) async fn run(node: Arc<Node>, mut listeners: Vec<Listener>) {
         }
     }
     let ports = listeners
-        .iter()
-        .map(|listener| accept(listener, |socket, _| serve(Arc::clone(&node), socket)));
+        .into_iter()
+        .map(|listener| port.clone().run(listener));
     futures::future::join_all(ports).await;
 }
 
 /// Serves each connection in a task. Dropping the future ends them.
-pub(crate) async fn accept<F: Future<Output = ()> + Send + 'static>(
+pub async fn accept<F: Future<Output = ()> + Send + 'static>(
     listener: &Listener,
     serve: impl Fn(Socket, Remote) -> F,
 ) {
@@ -91,27 +99,42 @@ pub(crate) async fn accept<F: Future<Output = ()> + Send + 'static>(
     }
 }
 
-async fn serve(node: Arc<Node>, mut socket: Socket) {
-    let loopback = matches!(&socket, Socket::Tcp(socket)
-        if socket.local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback()));
-    // Without it, replies are only later.
-    let _ = socket.set_nodelay();
-    if let Some(store) = node.store.usable_voter().await {
-        return tokio::select! {
-            // Cancelling it closes the connection, and the client comes again.
-            () = store.entrance.serve(socket.into(), loopback) => {}
-            () = node.store.bypassed() => {}
-        };
-    }
-    if let Some((mut voter, _)) = Box::pin(find_voter(&node, &Request::Store { loopback })).await {
-        // The client notices a broken connection, and connects again.
-        let _ = wire::pipe(&mut socket, &mut voter).await;
-    } else if let Some(learner) = node.store.caught_up() {
-        let _ = timeout(
-            LEARNER_TIME,
-            learner.entrance.serve(socket.into(), loopback),
-        )
+impl ClientPort {
+    /// Serves the listener's connections. Dropping the future ends them.
+    pub async fn run(self, listener: Listener) {
+        accept(&listener, |socket, _| {
+            let loopback = matches!(&socket, Socket::Tcp(socket)
+                if socket.local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback()));
+            let port = self.clone();
+            async move { port.serve(socket, loopback).await }
+        })
         .await;
+    }
+
+    /// Serves a connection until it ends. With `loopback`, the store's rules for web pages apply.
+    pub async fn serve(&self, mut socket: Socket, loopback: bool) {
+        // Without it, replies are only later.
+        let _ = socket.set_nodelay();
+        if let Some(store) = self.store.usable_voter().await {
+            return tokio::select! {
+                // Cancelling it closes the connection, and the client comes again.
+                () = store.entrance.serve(socket.into(), loopback) => {}
+                () = self.store.bypassed() => {}
+            };
+        }
+        if let Some(node) = self.node.get()
+            && let Some((mut voter, _)) =
+                Box::pin(find_voter(node, &Request::Store { loopback })).await
+        {
+            // The client notices a broken connection, and connects again.
+            let _ = wire::pipe(&mut socket, &mut voter).await;
+        } else if let Some(learner) = self.store.caught_up() {
+            let _ = timeout(
+                LEARNER_TIME,
+                learner.entrance.serve(socket.into(), loopback),
+            )
+            .await;
+        }
     }
 }
 

@@ -42,6 +42,7 @@ mod wire;
 pub mod worker;
 
 pub use self::address::Given;
+pub use self::client_port::{ClientPort, accept};
 pub use self::config::Config;
 pub use self::control::ask;
 pub use self::cut_off::is_record_of;

@@ -22,7 +22,7 @@ use transport::Listener;
 
 use crate::address::{self, Given};
 use crate::admission::{Refusal, is_name};
-use crate::client_port;
+use crate::client_port::{self, ClientPort};
 use crate::commands;
 use crate::config::Config;
 use crate::contact;
@@ -145,6 +145,11 @@ impl Fleet {
             Err(error) => tracing::warn!(%error, "failed to create the socket for `muster invite`"),
         }
         Ok(fleet)
+    }
+
+    #[must_use]
+    pub fn client_port(&self) -> ClientPort {
+        self.service.client_port()
     }
 
     #[must_use]
@@ -335,11 +340,22 @@ impl Service {
         Arc::clone(node)
     }
 
+    fn client_port(&self) -> ClientPort {
+        ClientPort {
+            store: Arc::clone(&self.store),
+            node: Arc::clone(&self.node),
+        }
+    }
+
     fn run(&self, node: &Arc<Node>, listener: Listener, clients: Vec<Listener>) {
         let mut tasks = lock(&self.tasks);
         let grants = Arc::clone(&self.grants);
         tasks.spawn(listener::run(Arc::clone(node), listener, grants));
-        tasks.spawn(client_port::run(Arc::clone(node), clients));
+        tasks.spawn(client_port::run(
+            Arc::clone(node),
+            self.client_port(),
+            clients,
+        ));
         tasks.spawn(client_port::search_leader(Arc::clone(node)));
         tasks.spawn(publish_hosts(Arc::clone(node)));
         tasks.spawn(contact::run(Arc::clone(node)));

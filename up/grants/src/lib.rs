@@ -19,3 +19,4 @@ mod store_socket;
 
 pub use self::keeper::{Grants, Keeper, connections};
 pub use self::store_server::StoreServer;
+pub use self::store_socket::serve_dns;

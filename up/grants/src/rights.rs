@@ -4,7 +4,7 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
-use catalog::agent::{Agent, Proxy};
+use catalog::agent::{self, Agent, Proxy};
 use catalog::change::{ORDER_KEY, PROPOSED_PREFIX, VALUES_PREFIX};
 use catalog::fleet::{Host, Role};
 use catalog::grant::{Grant, OWN_KEYS, instance_prefix, lists};
@@ -26,6 +26,18 @@ const KEYS_MAX: usize = 256;
 const VALUE_BYTES_MAX: usize = 256 << 10;
 /// etcd's clients read this key to test a connection, and know only etcd's own words for a denial.
 const HEALTH_KEY: &str = "health";
+
+/// The built-in grant of the DNS server that runs beside `muster up`. No stored grant can have this name.
+pub(crate) const DNS_GRANT: &str = "muster-dns.service";
+
+/// The rights of [`DNS_GRANT`] on a host: the keys that DNS answers from.
+pub(crate) fn dns_grant(host: &Host) -> Grant {
+    Grant {
+        read: [RECORDS.to_owned(), agent::registrator_key("")].into(),
+        hosts: [host.name.clone()].into(),
+        ..Grant::default()
+    }
+}
 
 /// The rights of one connection.
 pub(crate) struct Granted {
@@ -53,6 +65,9 @@ impl Granted {
         let found = found.filter(|(grant, _)| grant.is_on(&host.name, host.role));
         let agents = ["confd", "dns"].into_iter().filter(|_| found.is_some());
         let mut leased = Vec::from_iter(agents.map(|kind| status_prefix(kind, &host.name, name)));
+        if name == DNS_GRANT {
+            leased = vec![agent::dns_key(&host.name, "")];
+        }
         let (grant, created) = found.unwrap_or_default();
         leased.extend(
             grant

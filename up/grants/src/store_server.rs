@@ -17,7 +17,7 @@ use store_server::replica::handle::{Consistency, Failure, Handle};
 use store_watch::watcher::WatchSpec;
 use tokio::sync::watch;
 
-use crate::rights::Granted;
+use crate::rights::{DNS_GRANT, Granted, dns_grant};
 
 /// What the keys of one grant may take: a thirty-second of the store's quota.
 const BYTES_MAX: usize = 64 << 20;
@@ -63,6 +63,9 @@ async fn serve(connection: GrantConnection, credits: Arc<Credits>) {
         ))
     };
     let read = async |consistency| {
+        if name == DNS_GRANT {
+            return Some(Ok(Some((dns_grant(&host), 0))));
+        }
         grant::check_name(name).ok()?;
         let read = store
             .range(RangeRequest::latest(key.clone()), consistency)

@@ -82,7 +82,7 @@ impl fmt::Display for StatusBoard {
             )?;
         }
         if let Some(page) = &self.page {
-            writeln!(out, "  {:12} {page}", "page")?;
+            writeln!(out, "  {:12} {page}", "web UI")?;
         }
         writeln!(out, "services")?;
         if self.services.is_empty() {
@@ -287,7 +287,7 @@ pub(crate) mod tests {
         ));
         let expected = "  store        http://127.0.0.1:2379        serving
   registrator  unix:///var/run/docker.sock  2 containers
-  page         http://127.0.0.1:2379/ui/
+  web UI       http://127.0.0.1:2379/ui/
 services
   web          10.0.0.2:80  10.0.0.3:80 (draining)
 routes

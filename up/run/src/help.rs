@@ -66,7 +66,8 @@ Other set-ups:
 
 Once it runs:
   docker run -d -p 8000:80 nginx     appears under /services/nginx/
-  etcdctl get --prefix /services/    shows it, as any etcd v3 client does
+  muster services                    lists it
+  muster ui                          prints the address of the web UI
   /etc/confd/conf.d/*.yaml, *.toml   say which files to render from it
 
 SIGTERM or Ctrl-C stops confd, then the registrator, then the store. Records

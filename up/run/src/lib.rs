@@ -6,6 +6,7 @@
 
 mod board;
 mod causes;
+mod closed_port;
 pub mod confd_command;
 mod counts;
 mod demand;
@@ -27,6 +28,7 @@ mod report;
 mod running;
 mod settings;
 mod stand_ins;
+mod store_socket;
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -45,6 +47,7 @@ use crate::renewal::Renewal;
 pub use crate::running::name_in_fleet;
 pub use crate::settings::Args;
 use crate::settings::Settings;
+use crate::store_socket::Sockets;
 use logging::Logging;
 
 /// 3 s: a component that is not ready by then is waiting for the engine or a remote store.
@@ -110,7 +113,7 @@ async fn run_parts(
     let started_at = Instant::now();
     let renew = || args.data_dir().ok().map(Renewal::start);
     let renewal = renew();
-    let settings = tokio::select! {
+    let (settings, sockets) = tokio::select! {
         // Cancel-safe: the next start finishes an interrupted join.
         settings = Box::pin(validate_and_join(args, program)) => settings?,
         () = signals.requested() => return Ok(Some(ExitCode::SUCCESS)),
@@ -118,7 +121,7 @@ async fn run_parts(
     };
     let mut parts = tokio::select! {
         // Cancel-safe: the process exits, and an interrupted recovery leaves the store's data intact.
-        started = Parts::start(&settings) => started?,
+        started = Parts::start(&settings, sockets) => started?,
         () = signals.requested() => return Ok(Some(ExitCode::SUCCESS)),
         () = calm_watchdog() => return Ok(None),
     };
@@ -174,16 +177,24 @@ async fn calm_watchdog() {
     systemd::watchdog(|| async { true }).await;
 }
 
-/// The flags are validated first, so that a mistyped one does not leave the host half joined.
-async fn validate_and_join(args: &Args, program: &Program) -> Result<Settings, Failure> {
+/// The flags and the store's port come first, so that a mistyped flag or a busy port does not leave the host half joined.
+async fn validate_and_join(
+    args: &Args,
+    program: &Program,
+) -> Result<(Settings, Option<Sockets>), Failure> {
     let settings = Settings::validate(args, program)?;
-    if let Some(store) = &settings.store
-        && fleet::enter(&store.config).await? != store.state
-    {
+    store_socket::remove_stale();
+    let Some(store) = &settings.store else {
+        return Ok((settings, None));
+    };
+    let sockets = (args.listen_client_urls.is_none())
+        .then(|| Sockets::bind(args.docker_host.as_deref()))
+        .transpose()?;
+    if fleet::enter(&store.config).await? != store.state {
         drop(settings);
-        return Settings::validate(args, program);
+        return Ok((Settings::validate(args, program)?, sockets));
     }
-    Ok(settings)
+    Ok((settings, sockets))
 }
 
 /// Prints the status block once all components are ready or [`READY_TIMEOUT`] has passed, then prints changes forever.

@@ -23,6 +23,7 @@ use crate::metrics;
 use crate::relay::Relay;
 use crate::report::{add_confd, add_dns, add_registrator, add_store, addresses};
 use crate::settings::{Kind, Settings};
+use crate::store_socket::{Served, Sockets};
 
 /// Each component stops before those it depends on. confd must not see registrations disappear, and the registrator
 /// needs the store during shutdown.
@@ -40,6 +41,7 @@ const LEASE_WAIT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Parts {
     store: Option<(Fleet, String)>,
+    sockets: Option<Served>,
     registrator: Option<(
         Registrator,
         watch::Receiver<RegistratorStatus>,
@@ -67,9 +69,13 @@ pub(crate) struct Parts {
 impl Parts {
     /// Starts the store, waits until it serves, then starts the agents. On failure, stops the components that had
     /// started.
-    pub(crate) async fn start(settings: &Settings) -> Result<Self, Failure> {
+    pub(crate) async fn start(
+        settings: &Settings,
+        sockets: Option<Sockets>,
+    ) -> Result<Self, Failure> {
         let mut parts = Self {
             store: None,
+            sockets: None,
             registrator: None,
             confd: None,
             dns: None,
@@ -86,7 +92,7 @@ impl Parts {
             front: settings.front_port(),
             front_tls: settings.front_tls_port(),
         };
-        match parts.start_all(settings).await {
+        match parts.start_all(settings, sockets).await {
             Ok(()) => Ok(parts),
             Err(failure) => {
                 parts.stop().await?;
@@ -95,7 +101,11 @@ impl Parts {
         }
     }
 
-    async fn start_all(&mut self, settings: &Settings) -> Result<(), Failure> {
+    async fn start_all(
+        &mut self,
+        settings: &Settings,
+        sockets: Option<Sockets>,
+    ) -> Result<(), Failure> {
         let mut grants = None;
         let is_worker = settings.store.as_ref().is_some_and(|one| one.is_worker());
         if let Some(store) = &settings.store {
@@ -114,6 +124,7 @@ impl Parts {
                     store.config.name.clone(),
                 )
             });
+            self.sockets = sockets.map(|sockets| sockets.serve(&fleet, &store.config.name));
             self.store = Some((fleet, data));
         } else {
             self.leftovers = Leftovers::end_grants(&settings.data_dir).await?;
@@ -320,7 +331,11 @@ impl Parts {
                         if let Some(relay) = self.relay.take() {
                             relay.stop(fleet.is_removed()).await;
                         }
-                        fleet.stop().await?;
+                        let stopped = fleet.stop().await;
+                        if let Some(sockets) = self.sockets.take() {
+                            sockets.stop().await;
+                        }
+                        stopped?;
                     }
                 }
             }
@@ -398,7 +413,8 @@ impl Parts {
             ..StatusBoard::default()
         };
         if let Some((server, data)) = &self.store {
-            add_store(&mut board, server, data).await;
+            let socket = self.sockets.as_ref().map(|sockets| &*sockets.path);
+            add_store(&mut board, server, socket, data).await;
         }
         if let Some((_, status, _)) = &self.registrator {
             add_registrator(&mut board, &status.borrow());

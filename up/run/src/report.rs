@@ -15,13 +15,20 @@ use verdict::Finding;
 
 use crate::board::{Instance, Part, Resource, RouteUrl, StatusBoard, problem};
 
-pub(crate) async fn add_store(board: &mut StatusBoard, fleet: &fleet::Fleet, data: &str) {
+pub(crate) async fn add_store(
+    board: &mut StatusBoard,
+    fleet: &fleet::Fleet,
+    socket: Option<&Path>,
+    data: &str,
+) {
     let addresses: Vec<String> = fleet
         .client_addrs()
         .iter()
         .map(|address| place("http://", *address))
+        .chain(socket.map(|path| format!("unix://{}", path.display())))
         .collect();
-    board.page = fleet.client_addrs().first().copied().map(page);
+    let url = fleet.client_addrs().first().copied().map(page);
+    board.page = url.or_else(|| socket.map(|_| "run `muster ui`".to_owned()));
     let has_users = fleet.store().is_some_and(|store| store.has_auth());
     board
         .problems

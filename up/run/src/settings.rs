@@ -9,14 +9,13 @@ use agent::Failure;
 use clap::{ArgAction, Args as _, FromArgMatches as _, ValueEnum};
 use registrator::settings::config::Config as RegistratorConfig;
 use store_client::access::ConnectionArgs;
+use store_client::endpoint::ENDPOINTS_DEFAULT;
 use store_server::config::Config as StoreConfig;
 use store_server::config::args::Args as StoreArgs;
 
 use crate::membership::{FleetArgs, Membership};
 use crate::relay::{Program, RelaySettings};
 
-/// Where the embedded store listens: etcd's client port, on this machine only.
-const LISTEN_DEFAULT: &str = "http://127.0.0.1:2379";
 /// The original confd's default folder.
 const CONFDIR_DEFAULT: &str = "/etc/confd";
 
@@ -32,9 +31,10 @@ pub struct Args {
     #[arg(long, value_name = "FOLDER")]
     pub(crate) data_dir: Option<PathBuf>,
 
-    /// Where the store listens for clients, comma-separated
-    #[arg(long, value_name = "URLS", default_value = LISTEN_DEFAULT)]
-    pub(crate) listen_client_urls: String,
+    /// Serve the store's keys on these URLs, comma-separated, to everybody who can connect [default: a Unix socket for
+    /// root, this user and the group docker]
+    #[arg(long, value_name = "URLS")]
+    pub(crate) listen_client_urls: Option<String>,
 
     /// Origins of web pages that may call the store, comma-separated, such as https://admin.example.com; * for any
     /// [default: only its own page]
@@ -400,15 +400,14 @@ impl Settings {
 fn store(args: &Args, data_dir: &Path) -> Result<StoreConfig, Failure> {
     let mut flags = StoreArgs::defaults();
     flags.data_dir = Some(data_dir.join("store"));
-    flags
-        .listen_client_urls
-        .clone_from(&args.listen_client_urls);
+    // Without the flag, this URL stands for the socket.
+    let listen = (args.listen_client_urls.as_deref()).unwrap_or(ENDPOINTS_DEFAULT);
+    listen.clone_into(&mut flags.listen_client_urls);
     // The agents reach a store that listens on all addresses through loopback.
-    let urls = args
-        .listen_client_urls
+    let urls = listen
         .replace("//0.0.0.0:", "//127.0.0.1:")
         .replace("//[::]:", "//[::1]:");
-    flags.advertise_client_urls = Some(urls).filter(|urls| *urls != args.listen_client_urls);
+    flags.advertise_client_urls = Some(urls).filter(|urls| urls != listen);
     flags
         .auto_compaction_retention
         .clone_from(&args.auto_compaction_retention);
@@ -419,6 +418,9 @@ fn store(args: &Args, data_dir: &Path) -> Result<StoreConfig, Failure> {
     flags.listen_peer_urls = Some(String::new());
     let mut config = StoreConfig::validate(flags)
         .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))?;
+    if args.listen_client_urls.is_none() {
+        config.listen_client.clear();
+    }
     let hosts = args.host_whitelist.as_deref().unwrap_or_default();
     config.refuse_web_pages(args.cors.as_deref().unwrap_or_default(), hosts);
     config.health_service = Some(catalog::grant::HEALTH_SERVICE);
@@ -427,7 +429,7 @@ fn store(args: &Args, data_dir: &Path) -> Result<StoreConfig, Failure> {
             .iter()
             .any(|kind| !args.without.contains(kind));
     config.auth_refusal = has_agents.then_some(
-        "muster: the agents of `muster up` have no user, so authentication would lock them out. Keep the store on loopback and \
+        "muster: the agents of `muster up` have no user, so authentication would lock them out. Leave out --listen-client-urls and \
          give containers access with `muster grant`, or run a separate `muster store` with users",
     );
     config.page = Some(cli::page::for_store);

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use catalog::grant::STORE_SOCKET;
-use store_client::access::{grant_hint, grant_of};
+use store_client::access::{grant_of, socket_hint};
 use store_client::endpoint::Endpoint;
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
@@ -17,7 +17,7 @@ const POLL_PAUSE: Duration = Duration::from_millis(200);
 pub(super) async fn host(globals: &Globals) -> Option<String> {
     let endpoint = Endpoint::parse(globals.endpoints.first()?).ok()?;
     let socket = Path::new(endpoint.authority());
-    let mut hint = grant_hint(&endpoint);
+    let mut hint = socket_hint(&endpoint);
     while place::grant::mounted().is_some_and(|folder| folder.join(STORE_SOCKET) == socket)
         && UnixStream::connect(socket).await.is_err()
     {
