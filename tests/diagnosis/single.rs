@@ -25,7 +25,8 @@ fn follow_recipe(host: &Host) {
             .replace("/var/lib/postgresql", "/tmp/data")
             .replace("/var/lib", "/tmp");
         for line in text.lines() {
-            host.run(&line.replace("docker compose", "docker-compose -p shop -f shop.yml"));
+            let line = line.replace("docker compose", "docker-compose -p shop -f shop.yml");
+            host.run(&format!("sh -c '{line}'"));
         }
     }
 }
