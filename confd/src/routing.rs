@@ -6,6 +6,7 @@
 //! ```
 
 mod defaults;
+mod fixed;
 mod hosts;
 mod https;
 mod listeners;
@@ -67,6 +68,8 @@ pub(crate) struct Routing {
     /// In matching order.
     pub(crate) routes: Vec<Route>,
     pub(crate) certificates: PortCertificates,
+    /// See [`RouteDefaults::balancer_networks`]; empty if no route limits its clients.
+    balancer_networks: Vec<String>,
     /// Present if the proxy has an HTTPS port and gets its certificates from confd.
     pub(crate) served: Option<Served>,
 }
@@ -83,7 +86,7 @@ pub(crate) fn build(
         // The folder is cleaned even when no route needs it any more.
         output.folder(folder);
     }
-    let mut routes = fixed_routes(registry, selection);
+    let (mut routes, last) = fixed::routes(registry, selection, output);
     for (host, served, places) in claims(registry, selection) {
         let mut route = Route::claimed(host, served, places);
         selection.defaults.apply(&mut route, &served.route.host);
@@ -109,6 +112,7 @@ pub(crate) fn build(
         selection.support.protect(&mut route, served.route, output);
         routes.push(route);
     }
+    routes.extend(last);
     selection.support.note_internal(&routes, output);
     let (certificates, served) = https.apply(&mut routes, selection.per_host, output);
     for route in &mut routes {
@@ -118,28 +122,14 @@ pub(crate) fn build(
     if let Some(folder) = selection.map_folder {
         hosts::add_map(&mut routes, folder, output);
     }
+    let has_lists = routes.iter().any(|route| !route.allow.is_empty());
+    let balancers = has_lists.then(|| selection.defaults.balancer_networks.clone());
     Routing {
+        balancer_networks: balancers.unwrap_or_default(),
         routes,
         certificates,
         served,
     }
-}
-
-fn fixed_routes(registry: &Registry<'_>, selection: Selection<'_>) -> Vec<Route> {
-    let upstreams = selection.defaults.upstreams(selection.fixed);
-    let routes = selection.fixed.iter().zip(upstreams);
-    let routes = routes.map(|(fixed, upstream)| {
-        let mut route = Route::fixed(fixed, upstream);
-        selection.defaults.apply(&mut route, &fixed.host);
-        let root = selection.root.trim_end_matches('/');
-        let folder = format!("{root}/{}/", fixed.service);
-        let all = registry.registrations.iter().enumerate();
-        let own = all.filter(|(_, one)| one.key.starts_with(&folder));
-        route.instances = own.map(|(at, _)| at).collect();
-        route.set_servers(registry, selection.spans_hosts);
-        route
-    });
-    routes.collect()
 }
 
 /// The claimed routes, each with the host that it is listed for and the places that no earlier route has.

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use catalog::record::{PRIORITY_DEFAULT, Proto, Record, State, VERSION, WEIGHT_DEFAULT};
 use catalog::route::{Options, Route};
 use confd::decide::resource::{self, Resource};
-use confd::render::engine::{self, CompileOptions, Globals, Rendered, Sources};
+use confd::render::engine::{self, CompileOptions, Globals, Rendered, RouteDefaults, Sources};
 use confd::render::tree::{Reader, Scope};
 use end_to_end::authority::{Authority, Holder};
 use proptest::strategy::{Strategy as _, ValueTree as _};
@@ -157,6 +157,7 @@ struct Shipped {
     folder: PathBuf,
     resource: Resource,
     sources: Sources,
+    defaults: RouteDefaults,
 }
 
 fn folder(name: &str) -> PathBuf {
@@ -199,6 +200,7 @@ impl Shipped {
             folder,
             resource,
             sources,
+            defaults: RouteDefaults::default(),
         }
     }
 
@@ -219,6 +221,7 @@ impl Shipped {
         vars.extend(case.vars.clone());
         let globals = Globals {
             vars,
+            route_defaults: self.defaults.clone().into(),
             ..Globals::default()
         };
         let scope = Scope::new(&self.resource.prefix, &self.resource.keys);
@@ -334,7 +337,7 @@ fn a_file_replaces_one_part_and_a_template_fills_a_block_of_the_outline() {
         "{% extends 'nginx.conf.tera' %}{% block end %}# {{ proxy.routes | length }}{% endblock %}";
     shipped.sources.insert("own.tera".into(), own.into());
     shipped.resource.src = "own.tera".to_owned();
-    assert_eq!(shipped.text(&case), before.replace("65s", "5s") + "# 1");
+    assert_eq!(shipped.text(&case), before.replace("65s", "5s") + "# 0");
 }
 
 #[test]
@@ -402,7 +405,7 @@ fn every_switch_reads_no_and_off_as_false() {
 #[test]
 fn a_template_without_address_lists_keeps_its_internal_routes_and_is_warned() {
     let case = Case::read(
-        "services: [{name: web, instance: a, address: 10.0.0.1, port: 80, route: 'a.internal,a.test'}]",
+        "services: [{name: web, instance: a, address: 10.0.0.1, port: 80, route: 'a.internal,b.example'}]",
     );
     let tera =
         "{% for r in routes(ARGS) %}{{ r.instances | length }}:{{ r.allow | length }} {% endfor %}";
@@ -910,7 +913,12 @@ fn released_templates_still_give_their_texts() {
         for folder in folders.into_iter().filter(|path| path.is_dir()) {
             // A main file that was copied alone gets today's parts, and so their corrections.
             let alone = Shipped::read_from(folder.clone());
-            let released = Shipped::read_from(folder).with_own_parts();
+            let mut released = Shipped::read_from(folder).with_own_parts();
+            // Its cases use names under `.test` as public ones.
+            released
+                .defaults
+                .private_domains
+                .retain(|domain| domain != "test");
             for path in files(&released.folder.join("cases"), ".yaml") {
                 let case = Case::read(&std::fs::read_to_string(&path).unwrap());
                 let expected = std::fs::read_to_string(path.with_extension("txt")).unwrap();

@@ -8,5 +8,7 @@ services:
     image: ${WEB_IMAGE:-traefik/whoami}
     labels:
       SERVICE_NAME: web
+      # Every host name.
+      muster.route: "*"
       SERVICE_VERSION: "${WEB_VERSION:-1}"
     restart: unless-stopped

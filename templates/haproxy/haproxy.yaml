@@ -13,8 +13,8 @@ vars:
   proxy_protocol: []
   # Maps hosts and paths to services; the first match wins. The host "_" matches every host; with the path / it gets
   # only the requests that no other route takes.
-  routes:
-    - {host: _, path: /, service: web}
+  # The containers' routes need no entry. For example: [{host: shop.example.com, path: /, service: web}]
+  routes: []
   # HTTPS. With `confd --sealing-key`, hosts get the certificates in the store, and private names those of the local CA.
   #   listen_tls: ["*:443", "[::]:443"]
   # Files of your own take precedence. Each holds a certificate and its key, and haproxy loads every file in the folder.

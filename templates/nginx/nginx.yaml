@@ -12,8 +12,8 @@ vars:
   # Further addresses, at which those proxies connect with the PROXY protocol. For HTTPS: proxy_protocol_tls.
   proxy_protocol: []
   # Maps hosts and paths to services. The host "_" matches every other host.
-  routes:
-    - {host: _, path: /, service: web}
+  # The containers' routes need no entry. For example: [{host: shop.example.com, path: /, service: web}]
+  routes: []
   # HTTPS. With `confd --sealing-key`, hosts get the certificates in the store, and private names those of the local CA.
   #   listen_tls: [0.0.0.0:443, "[::]:443"]
   # Files of your own take precedence. Each holds a certificate and its key.

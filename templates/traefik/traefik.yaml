@@ -8,8 +8,8 @@ mode: "0600"
 keys: [/services/]
 vars:
   # Maps Traefik rules to services; `entry_points` is optional.
-  routes:
-    - {name: web, rule: "PathPrefix(`/`)", service: web, entry_points: [web]}
+  # The containers' routes need no entry. For example: [{name: web, rule: "PathPrefix(`/`)", service: web, entry_points: [web]}]
+  routes: []
   scheme: http
   # A path that returns 200 on every instance. Empty disables Traefik's health check.
   health_path: ""

@@ -366,6 +366,10 @@ impl Balanced {
                 text(&Haproxy::master_socket(&file)),
             ),
             (r#"["*:80", "[::]:80"]"#, proxy.to_string()),
+            (
+                "routes: []",
+                "routes: [{host: _, path: /, service: web}]".to_owned(),
+            ),
         ] {
             assert!(resource.contains(original), "{original}");
             resource = resource.replace(original, &own);

@@ -7,6 +7,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
 
+use end_to_end::authority::{Authority, Holder};
 use end_to_end::process::{Process, Signal};
 use end_to_end::{port, wait};
 use serde_json::json;
@@ -60,15 +61,15 @@ fn start(kind: Kind) -> (Front, Service) {
         json!({"host": "shop.example.com", "options": password}),
         json!({"host": "api.example.com", "options": password}),
         json!({"host": "lan.test", "options": {"allow": ["10.0.0.0/8"]}}),
-        json!({"host": "login.test", "options": login}),
-        json!({"host": "part.test", "path": "/api", "strip": true}),
+        json!({"host": "login.example", "options": login}),
+        json!({"host": "part.example", "path": "/api", "strip": true}),
         json!({"host": "part.internal", "path": "/api"}),
     ];
     let front = Front::start(kind, false, |store| {
         echo::put(store, ("site", "a"), service.port, &routes);
         echo::put_value(
             store,
-            "/muster/routes/services/held.test/",
+            "/muster/routes/services/held.example/",
             &json!({"service": "gone"}),
         );
     });
@@ -146,13 +147,57 @@ fn recipes_work_with(kind: Kind) {
     #[rustfmt::skip]
     assert_rows(kind, &[
         ("a cached page", &|| fetches("/page", &[]), "1"),
+        ("a page for a cookie", &|| fetches("/own", &["--cookie", "session=ann"]), "3"),
+        ("the same without it", &|| fetches("/own", &[]), "4"),
+        ("the same with it again", &|| fetches("/own", &["--cookie", "session=ann"]), "7"),
+        ("its lifetime for other caches", &|| get("blog.example.com/own", &["--cookie", "session=ann"]).header("cache-control"), ""),
+        ("a page for a token", &|| fetches("/token", &["--header", "Authorization: Bearer ann"]), "3"),
+        ("a page that sets a cookie", &|| fetches("/cookies", &[]), "3"),
         ("a user's page", &|| fetches("/admin/page", &ann), "3"),
         ("a static file", &|| { let answer = get("shop.example.com/static/site.css", &ann); answer.header("content-type") + " " + &answer.body }, "text/css style"),
         ("the same without the password", &|| get("shop.example.com/static/site.css", &[]).status(), "401"),
         ("the route beside it", &|| get("shop.example.com/a", &ann).summary(), "one GET /a"),
         ("a preflight", &|| { let answer = get("api.example.com/", &["--request", "OPTIONS"]); answer.status() + " " + &answer.header("access-control-allow-origin") }, "204 https://shop.example.com"),
         ("the request after it", &|| { let answer = get("api.example.com/", &[]); answer.status() + " " + &answer.header("access-control-allow-origin") }, "401 https://shop.example.com"),
-        ("an error page", &|| { let answer = get("held.test/", &[]); answer.status() + " " + &answer.body }, "503 sorry"),
+        ("an error page", &|| { let answer = get("held.example/", &[]); answer.status() + " " + &answer.body }, "503 sorry"),
+    ]);
+}
+
+#[test]
+fn the_manuals_client_certificates_cannot_be_skipped() {
+    let front = Front::start(Kind::BuiltIn("nginx"), true, |store| {
+        let routes = ["secure.test", "one.wild.test"]
+            .map(|host| json!({"host": host, "options": {"tls": "optional"}}));
+        echo::put(store, ("site", "a"), echo::service("site"), &routes);
+    });
+    let folder = tempfile::tempdir().unwrap();
+    let client = Authority::new(folder.path(), "clients").issue("ann", Holder::default());
+    let authority = folder.path().join("clients.pem").display().to_string();
+    let mut blocks = include_str!("../../docs/guides/logins.md").split("```");
+    let snippet = blocks
+        .find_map(|block| block.strip_prefix("nginx"))
+        .unwrap();
+    front.add(
+        &snippet
+            .replace("admin.example.com", "secure.test")
+            .replace("/etc/muster/proxy/.clients-ca.pem", &authority),
+    );
+    let status = |url: &str, options: &[&str]| front.curl(url, options).status();
+    wait::until("the snippet", wait::LONG, || {
+        match status("https://secure.test/", &[]) {
+            found if found == "400" => Ok(()),
+            found => Err(found),
+        }
+    });
+    let [certificate, key] =
+        [client.certificate, client.key].map(|file| file.display().to_string());
+    #[rustfmt::skip]
+    assert_rows(Kind::BuiltIn("nginx"), &[
+        ("a certificate", &|| status("https://secure.test/", &["--cert", &certificate, "--key", &key]), "200"),
+        ("plain HTTP", &|| status("http://secure.test/", &[]), "301"),
+        ("a POST", &|| status("http://secure.test/", &["--data", "x"]), "308"),
+        ("a trusted proxy that ends TLS", &|| status("http://secure.test/", &["--header", "X-Forwarded-Proto: https"]), "403"),
+        ("another host", &|| status("http://one.wild.test/", &[]), "200"),
     ]);
 }
 
@@ -180,7 +225,7 @@ location = /text { return 200 "text"; }
 location /api { deny all; }
 location /open { auth_basic off; }
 proxy_set_header X-Forwarded-Proto https;
-# nginx/login.test.server.conf
+# nginx/login.example.server.conf
 error_page 502 =200 /sorry.html;
 location = /sorry.html { root /srv/shop; }
 rewrite ^/(.*)$ /app/$1;
@@ -193,9 +238,9 @@ proxy_set_header X-Own 1;"#,
         "blog.example.com",
         "shop.example.com",
         "lan.test",
-        "login.test",
-        "held.test",
-        "part.test",
+        "login.example",
+        "held.example",
+        "part.example",
         "part.internal",
     ];
     let all = |path: &str| {
@@ -215,7 +260,7 @@ proxy_set_header X-Own 1;"#,
         ("a text", &|| all("/text"), "200 401 403 503 503 200 403"),
         ("a pattern below a protected path", &|| get("blog.example.com/admin/a.css", &[]).status(), "401"),
         ("a text with the password", &|| get("shop.example.com/text", &["--header", LOGIN]).body, "text"),
-        ("a refusal for the path of a route", &|| ["api", "api/a"].map(|path| get(&format!("part.test/{path}"), &[]).status()).join(" "), "403 403"),
+        ("a refusal for the path of a route", &|| ["api", "api/a"].map(|path| get(&format!("part.example/{path}"), &[]).status()).join(" "), "403 403"),
         ("an exception", &|| get("shop.example.com/open", &[]).summary(), "one GET /open"),
         ("headers", &|| { let answer = get("blog.example.com/", &[]); ["x-own", "x-forwarded-proto", "x-real-ip", "host"].map(|name| answer.received(name)).join(" ") }, "1 https 127.0.0.1 blog.example.com"),
     ]);
@@ -257,8 +302,8 @@ location @app {{ proxy_pass http://127.0.0.1:{}; }}",
     let get = |url: &str, options: &[&str]| front.curl(&format!("http://{url}"), options);
     #[rustfmt::skip]
     assert_rows(kind, &[
-        ("a listed method", &|| get("part.test/api/a?b", &[]).summary(), "one GET /a?b"),
-        ("another method", &|| ["part.test/api/a", "lan.test/", "user.test/"].map(|url| get(url, &["--data", "a"]).status()).join(" "), "403 403 403"),
+        ("a listed method", &|| get("part.example/api/a?b", &[]).summary(), "one GET /a?b"),
+        ("another method", &|| ["part.example/api/a", "lan.test/", "user.test/"].map(|url| get(url, &["--data", "a"]).status()).join(" "), "403 403 403"),
         ("refusals beside a login service", &|| ["denied", "locked"].map(|path| get(&format!("user.test/{path}"), &[]).status()).join(" "), "403 401"),
         ("a forged header", &|| { let answer = get("user.test/app", &["--header", "X-User: eve"]); answer.summary() + &answer.received("x-user") }, "one GET /app"),
     ]);
@@ -441,8 +486,8 @@ location /early { if ($uri) { return 418; } }
 location @early { proxy_pass http://shop.example.com; }
 # nginx/sticky.test.server.conf
 location /x/ { proxy_pass http://sticky.test/y/; }
-# nginx/held.test.server.conf
-location /x/ { proxy_pass http://held.test; }",
+# nginx/held.example.server.conf
+location /x/ { proxy_pass http://held.example; }",
     );
     front.restart_with(&[]);
     let get = |url: &str, options: &[&str]| front.curl(&format!("http://{url}"), options).summary();
@@ -464,7 +509,7 @@ location /x/ { proxy_pass http://held.test; }",
         ("the route's password", &|| get("shop.example.com/x/a", &[]) + " " + &get("shop.example.com/x/a", &ann), "401 one GET /a"),
         ("an error page before the password", &|| get("shop.example.com/early", &[]), "403"),
         ("a sticky route", &|| get("sticky.test/x/a?b", &[]), "one GET /y/a?b"),
-        ("no instance", &|| get("held.test/x/a", &[]), "503"),
+        ("no instance", &|| get("held.example/x/a", &[]), "503"),
     ]);
     let lines = [
         "server.conf:3: this line is refused",
@@ -490,7 +535,7 @@ acl trusted src 127.0.0.0/8
 http-request set-log-level silent
 # haproxy/blog.example.com.backend.cfg
 cookie app insert indirect nocache
-# haproxy/part.test.backend.cfg
+# haproxy/part.example.backend.cfg
 cookie app insert dynamic
 dynamic-cookie-key key",
     );
@@ -501,13 +546,13 @@ dynamic-cookie-key key",
     #[rustfmt::skip]
     assert_rows(kind, &[
         ("a cookie without values", &|| get("blog.example.com/", &[]).header("set-cookie"), ""),
-        ("a dynamic cookie", &|| get("part.test/api", &[]).header("set-cookie").split(';').next().unwrap().len().to_string(), "20"),
+        ("a dynamic cookie", &|| get("part.example/api", &[]).header("set-cookie").split(';').next().unwrap().len().to_string(), "20"),
         ("an ACL with a name of the template", &|| get("blog.example.com/", &["--header", "X-Forwarded-For: 10.0.0.1"]).received("x-forwarded-for"), "127.0.0.1"),
     ]);
-    wait::until("the count of part.test", wait::LONG, || {
+    wait::until("the count of part.example", wait::LONG, || {
         let metrics = end_to_end::http::get(front.status, "/metrics")?.body;
         let is_it = |line: &str| {
-            line.contains("part.test/api") && line.contains("2xx") && line.ends_with(" 1")
+            line.contains("part.example/api") && line.contains("2xx") && line.ends_with(" 1")
         };
         metrics.lines().any(is_it).then_some(()).ok_or(metrics)
     });

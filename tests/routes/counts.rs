@@ -263,7 +263,7 @@ fn an_instance_whose_clients_give_up_is_a_problem_behind_either_proxy() {
         echo::wait_until_served(&node.endpoint, node.plain);
         let clients = [(); 3].map(|()| {
             let (address, header) = match is_balanced {
-                true => (balanced, "PROXY TCP4 192.0.2.7 192.0.2.1 5555 80\r\n"),
+                true => (balanced, "PROXY TCP4 10.0.2.7 192.0.2.1 5555 80\r\n"),
                 false => (node.plain, ""),
             };
             let mut stream = TcpStream::connect(address).unwrap();

@@ -12,7 +12,7 @@ use super::{Fixture, MUSTER, echo};
 
 /// Waits for a status, and fails if the wider route serves a request meanwhile.
 #[track_caller]
-fn becomes(proxy: SocketAddr, host: &str, path: &str, status: u16) {
+pub(super) fn becomes(proxy: SocketAddr, host: &str, path: &str, status: u16) {
     wait::until(&format!("{status} for {host}{path}"), wait::LONG, || {
         let response = http::get_from(proxy, host, path)?;
         assert!(status == 200 || response.status != 200, "{response:?}");
@@ -60,11 +60,10 @@ fn a_restart_gives_503(proxy: &str) {
 
     api.docker(&["kill"]);
     becomes(fixture.proxy, &host, "/api/x", 503);
-    fixture.prints(
-        &["ctl", "del", &format!("/muster/routes/services/{host}/api")],
-        0,
-        &[],
-    );
+    let lock = format!("/muster/routes/services/{host}/api");
+    drop(api);
+    fixture.prints(&["ctl", "get", &lock], 0, &["\"strip\":true}"]);
+    fixture.prints(&["ctl", "del", &lock], 0, &[]);
     fixture.answers(&host, "/api/x", &site, "/api/x");
     fixture.stop();
 }
@@ -77,6 +76,108 @@ fn nginx_answers_503_while_the_only_instance_restarts() {
 #[test]
 fn haproxy_answers_503_while_the_only_instance_restarts() {
     a_restart_gives_503("haproxy");
+}
+
+fn a_protected_route_is_held_until_its_container_is_removed(proxy: &str) {
+    let mut fixture = Fixture::start_with(proxy, None, &["--route-hold=6s".to_owned()]);
+    let host = format!("kept-{}.localhost", fixture.proxy.port());
+    let start = |spec: Spec| web::start_with(&Engine::of_machine(), &spec);
+    let part = |name: &str| {
+        Spec::web(&format!("{name}-{host}"))
+            .label("muster.route", &format!("{host}/{name}"))
+            .option(&format!("--name={name}-{host}"))
+    };
+    let protected = |name: &str| start(part(name).label("muster.route.allow", "192.0.2.1"));
+    let [killed, paused, missed] = ["killed", "paused", "missed"].map(protected);
+    let paths = ["/killed", "/paused", "/missed"];
+    for path in paths {
+        becomes(fixture.proxy, &host, path, 403);
+    }
+    let site = start(Spec::web(&host).label("muster.route", &host));
+    let open = start(part("open"));
+    // The unprotected route shows when a hold that began later has ended.
+    let outlast_hold = |fixture: &Fixture| {
+        fixture.answers(&host, "/open", &open, "/open");
+        open.docker(&["kill"]);
+        fixture.answers(&host, "/open", &site, "/open");
+        open.docker(&["start"]);
+    };
+    killed.docker(&["kill"]);
+    paused.pause();
+    outlast_hold(&fixture);
+    for path in &paths[..2] {
+        becomes(fixture.proxy, &host, path, 503);
+    }
+    let texts = [
+        &*format!("container killed-{host} exists"),
+        &*format!("docker rm --force killed-{host}"),
+    ];
+    fixture.prints(&["routes", &host], 0, &texts);
+    fixture.prints(&["explain", &format!("{host}/killed/x")], 1, &texts);
+    fixture.prints(&["doctor"], 1, &texts);
+
+    fixture.restart(|| missed.docker(&["kill"]));
+    outlast_hold(&fixture);
+    for path in paths {
+        becomes(fixture.proxy, &host, path, 503);
+    }
+    killed.docker(&["rm"]);
+    fixture.answers(&host, "/killed", &site, "/killed");
+    becomes(fixture.proxy, &host, "/missed", 503);
+    fixture.stop();
+}
+
+#[test]
+fn nginx_holds_a_protected_route_until_its_container_is_removed() {
+    a_protected_route_is_held_until_its_container_is_removed("nginx");
+}
+
+#[test]
+fn haproxy_holds_a_protected_route_until_its_container_is_removed() {
+    a_protected_route_is_held_until_its_container_is_removed("haproxy");
+}
+
+#[test]
+fn other_hosts_renew_the_locks_of_an_absent_hosts_protected_route_and_forward_auth() {
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
+    let (engine, host) = (Engine::of_machine(), format!("away-{}.test", store.port()));
+    let start = |node: &str, paths: &[&str]| {
+        let routes: Vec<String> = paths.iter().map(|path| format!("{host}/{path}")).collect();
+        Agent::registrator_at(MUSTER, &engine.address(), &store.endpoint(), node)
+            .with(&["--route-hold=6s", "--routes", &routes.join(",")])
+            .started()
+    };
+    let prefix = format!("/muster/routes/services/{host}");
+    let locks = |expected: &str| {
+        wait::until(expected, wait::LONG, || {
+            let keys = store
+                .client()
+                .run(&["get", "--prefix", "--keys-only", &prefix]);
+            let paths = keys.lines().filter_map(|key| key.strip_prefix(&prefix));
+            let found: Vec<&str> = paths.filter(|path| !path.contains('#')).collect();
+            (found.join(" ") == expected)
+                .then_some(())
+                .ok_or_else(|| keys.clone())
+        });
+    };
+    let spec = |name: &str| {
+        Spec::web(&format!("{name}-{host}")).label("muster.route", &format!("{host}/{name}"))
+    };
+    let specs = [
+        spec("admin").label("muster.route.allow", "192.0.2.1"),
+        spec("login"),
+        spec("open"),
+        spec("app").label(
+            "muster.route.forward-auth",
+            &format!("http://{host}/login/check"),
+        ),
+    ];
+    let _containers = specs.map(|spec| web::start_with(&engine, &spec));
+    let mut away = start("away", &["admin", "login", "open"]);
+    let _other = start("other", &["app"]);
+    locks("/admin /app /login /open");
+    away.stop();
+    locks("/admin /app /login");
 }
 
 #[test]
@@ -97,7 +198,11 @@ fn only_an_unprotected_route_falls_through_on_request() {
     // The same service gets a protection while its lock is open.
     let guarded = start(beta().label("muster.route.allow", "127.0.0.1"));
     fixture.answers(&host, "/beta", &guarded, "/beta");
-    fixture.prints(&["ctl", "get", &lock], 0, &[&format!("beta-{host}\"}}")]);
+    fixture.prints(
+        &["ctl", "get", &lock],
+        0,
+        &[&format!("beta-{host}\",\"held_by")],
+    );
     guarded.docker(&["kill"]);
     becomes(fixture.proxy, &host, "/beta", 503);
     fixture.stop();

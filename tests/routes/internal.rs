@@ -1,4 +1,4 @@
-//! Names under `.localhost`, `.internal` and `.home.arpa` answer only loopback and private clients.
+//! Private names answer only loopback and private clients.
 
 #![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
 
@@ -21,11 +21,14 @@ const PUBLIC: &str = "203.0.113.9";
 
 fn start(kind: Kind) -> Front {
     let with = |host: &str, options: Value| json!({"host": host, "options": options});
-    let hosts =
-        "api.internal api.localhost api.muster.internal nas.home.arpa *.wild.internal shop.test";
+    let hosts = "api.internal api.localhost api.muster.internal nas.home.arpa *.wild.internal shop.test admin.corp shop.example";
     let mut routes = Vec::from_iter(hosts.split(' ').map(|host| json!({"host": host})));
     routes.extend([
         json!({"host": "own.wild.internal", "path": "/api"}),
+        with(
+            "lan.example",
+            json!({"allow": ["127.0.0.0/8", "10.0.0.0/8"]}),
+        ),
         with("open.internal", json!({"allow": ["0.0.0.0/0"]})),
         with(
             "ann.internal",
@@ -63,16 +66,28 @@ fn limits_internal_names(kind: Kind) {
         let text = format!("PROXY TCP4 {client} 127.0.0.1 1 80\r\nGET / HTTP/1.1\r\nHost: api.internal\r\nX-Forwarded-For: 10.0.0.1\r\nConnection: close\r\n\r\n");
         http::request(front.balanced, &text).unwrap().status.to_string()
     };
-    let internal = "api.internal API.Internal.:80 api.localhost api.muster.internal nas.home.arpa a.wild.internal own.wild.internal own.wild.internal/api";
+    let unlisted = |header: &str, hosts: &str| {
+        let ask = |host| front.curl(&format!("http://{host}/"), &["--interface", "127.0.0.2", "--header", header]).status();
+        hosts.split(' ').map(ask).collect::<Vec<_>>().join(" ")
+    };
+    let kinds = "api.internal lan.example open.internal shop.example";
+    let internal = "api.internal API.Internal.:80 api.localhost api.muster.internal nas.home.arpa a.wild.internal own.wild.internal own.wild.internal/api shop.test";
     assert_rows(kind, &[
         ("public clients", &|| all("203.0.113.9 100.128.0.1 172.32.0.1 2001:db8::1 2002:a00:1::1 10.0.0.1,203.0.113.9", internal), "403"),
         ("private clients", &|| all("127.0.0.2 10.1.2.3 172.17.0.2 192.168.1.5 100.64.0.1 169.254.1.1 ::1 fd00::1 fe80::1", internal), "200"),
         ("a client on this host", &|| front.curl("http://api.internal/", &[]).status(), "200"),
         ("a public client with the PROXY protocol", &|| balanced(PUBLIC), "403"),
         ("a private one", &|| balanced("10.0.0.7"), "200"),
+        ("an unlisted sender without the headers", &|| unlisted("Accept: */*", kinds), "200 200 200 200"),
+        ("an unlisted load balancer", &|| unlisted("X-Forwarded-For: 10.0.0.1, 203.0.113.9", kinds), "403 403 200 200"),
+        ("the same with X-Real-IP", &|| unlisted("X-Real-IP: 2001:db8::1", kinds), "403 403 200 200"),
+        ("the same with Forwarded", &|| unlisted("Forwarded: for=203.0.113.9", kinds), "403 403 200 200"),
+        ("a container that passes private clients on", &|| unlisted("X-Forwarded-For: 192.168.1.5, ::ffff:172.17.0.2,::1", kinds), "200 403 200 200"),
+        ("an unlisted load balancer before a trusted one", &|| all("203.0.113.9,10.0.0.5", "api.internal lan.example"), "403"),
+        ("a listed client behind a trusted proxy", &|| all("10.0.0.5", "lan.example"), "200"),
         ("a route with a password", &|| all(PUBLIC, "ann.internal"), "403"),
         ("a route with its own list", &|| all(PUBLIC, "open.internal"), "200"),
-        ("another name of the service", &|| all(PUBLIC, "shop.test"), "200"),
+        ("another name of the service", &|| all(PUBLIC, "shop.example"), "200"),
         ("a route for every host", &|| all(PUBLIC, "unknown.internal/health"), "200"),
     ]);
 }
@@ -95,7 +110,23 @@ fn a_flag_admits_further_clients_and_the_commands_name_them() {
     let store = front.store.endpoint();
     let limited = "only to loopback and private networks by";
     prints(&store, &["routes", "api.internal"], 0, &[limited]);
-    front.restart_with(&["--private-networks", PUBLIC]);
+    assert_eq!(status(front.plain, PUBLIC, "admin.corp"), "200");
+    let networks = format!("{PUBLIC},127.0.0.2");
+    front.restart_with(&["--private-networks", &networks, "--private-domains", "corp"]);
+    let found =
+        ["203.0.113.10", "10.0.0.1"].map(|client| status(front.plain, client, "admin.corp"));
+    assert_eq!(found, ["403", "200"]);
+    prints(&store, &["routes", "admin.corp"], 0, &[limited]);
+    let found = ["127.0.0.2", "127.0.0.3"].map(|sender| {
+        let options = [
+            "--interface",
+            sender,
+            "--header",
+            "X-Forwarded-For: 198.51.100.1",
+        ];
+        front.curl("http://api.internal/", &options).status()
+    });
+    assert_eq!(found, ["200", "403"]);
     let found = [PUBLIC, "203.0.113.10", "10.0.0.1"]
         .map(|client| status(front.plain, client, "api.internal"));
     assert_eq!(found, ["200", "403", "200"]);
@@ -111,7 +142,7 @@ fn a_flag_admits_further_clients_and_the_commands_name_them() {
 }
 
 /// Renders a shipped template with these variables over its own, and runs its proxy.
-fn run_template(name: &str, vars: &Value, store: &Store, folder: &Confdir) -> Process {
+pub(super) fn run_template(name: &str, vars: &Value, store: &Store, folder: &Confdir) -> Process {
     let (shipped, home) = (
         programs::source().join("templates").join(name),
         folder.path(),
@@ -153,7 +184,7 @@ fn run_template(name: &str, vars: &Value, store: &Store, folder: &Confdir) -> Pr
 fn a_fixed_internal_name_is_limited_and_the_public_name_of_its_service_is_not() {
     let store = Store::start(StoreKind::Muster(MUSTER.into()));
     echo::register(&store.endpoint(), "web", echo::service("web"), &[]);
-    let routes = ["web.internal", "web.test"]
+    let routes = ["web.internal", "web.example"]
         .map(|host| json!({"host": host, "path": "/", "service": "web"}));
     // Without a name server, `haproxy-dns` has no instances.
     for (name, served) in [("nginx", "200"), ("haproxy", "200"), ("haproxy-dns", "503")] {
@@ -170,7 +201,7 @@ fn a_fixed_internal_name_is_limited_and_the_public_name_of_its_service_is_not() 
         let asked = [
             (PUBLIC, "web.internal"),
             ("10.0.0.1", "web.internal"),
-            (PUBLIC, "web.test"),
+            (PUBLIC, "web.example"),
         ];
         let found = asked.map(|(client, host)| status(proxy, client, host));
         assert_eq!(found, ["403", served, served], "{name}");
@@ -204,15 +235,19 @@ fn a_connection_from_a_public_address_is_refused_whatever_it_claims() {
         run(&format!(
             "{MUSTER} ctl put /muster/routes/services/api.internal/ {{\"service\":\"api\"}}"
         ));
-        let ask = |source: &str| {
-            let headers = "-HHost:api.internal -HX-Forwarded-For:10.0.0.1";
+        let ask = |source: &str, client: &str| {
+            let headers = format!("-HHost:api.internal -HX-Forwarded-For:{client}");
             run(&format!(
                 "curl -so/dev/null -w%{{http_code}} --noproxy * --interface {source} {headers} 127.0.0.1"
             ))
         };
         let found = wait::try_until("the route", wait::LONG, || {
-            let found = [ask("127.0.0.1"), ask(PUBLIC)];
-            (found == ["503", "403"])
+            let found = [
+                ask("127.0.0.1", "10.0.0.1"),
+                ask(PUBLIC, "10.0.0.1"),
+                ask("127.0.0.1", PUBLIC),
+            ];
+            (found == ["503", "403", "403"])
                 .then_some(())
                 .ok_or(format!("{found:?}"))
         });

@@ -4,12 +4,14 @@ use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
 
 use end_to_end::browser::{Browser, key};
+use end_to_end::docker::{Engine, Spec};
 use end_to_end::etcdctl::{Etcdctl, Release};
 use end_to_end::nginx::Nginx;
 use end_to_end::process::Process;
-use end_to_end::{http, port, programs, wait};
+use end_to_end::{http, port, programs, wait, web};
 use serde_json::json;
 
+use super::held::becomes;
 use super::{Fixture, echo};
 
 /// Browsers resolve it to the loopback address.
@@ -209,4 +211,55 @@ fn a_browser_logs_in_through_traefik_in_the_same_way() {
     for flow in [Flow::Form, Flow::Redirect] {
         assert_login(proxy, &ports, flow);
     }
+}
+
+#[test]
+fn a_project_never_gets_the_forward_auth_service_of_another() {
+    let mut fixture = Fixture::start("nginx");
+    let number = fixture.proxy.port();
+    let login = format!("login-{number}");
+    let host = |project: &str| format!("{project}-{number}.localhost");
+    let start = |project: &str, service: &str, spec: Spec| {
+        let spec = spec
+            .label("com.docker.compose.project", &format!("{project}-{number}"))
+            .label("com.docker.compose.service", service);
+        web::start_with(&Engine::of_machine(), &spec)
+    };
+    let app = |project: &str| {
+        let spec = Spec::web(&host(project))
+            .label("muster.route", &host(project))
+            .label(
+                "muster.route.forward-auth",
+                &format!("http://{login}:8080/"),
+            );
+        start(project, "app", spec)
+    };
+    // Project a has its own service of that name. Project b offers its own to every project that has none, such as c.
+    let (app_a, app_c) = (app("a"), app("c"));
+    becomes(fixture.proxy, &host("a"), "/", 503);
+    let login_a = start("a", &login, Spec::web(&format!("gate-{number}")));
+    fixture.answers(&host("a"), "/", &app_a, "/");
+    becomes(fixture.proxy, &host("c"), "/", 503);
+    login_a.docker(&["kill"]);
+    fixture.prints(
+        &["explain", &host("a")],
+        1,
+        &["FAILED login", "own Compose project"],
+    );
+    let _login_b = start("b", &login, Spec::web(&login));
+    fixture.answers(&host("c"), "/", &app_c, "/");
+    becomes(fixture.proxy, &host("a"), "/", 503);
+    fixture.prints(&["doctor"], 1, &[&format!("{} is not served", host("a"))]);
+
+    fixture.restart(|| app_a.docker(&["restart", "--time=0"]));
+    fixture.answers(&host("c"), "/", &app_c, "/");
+    fixture.prints(
+        &["explain", &host("a")],
+        1,
+        &["FAILED login", "own Compose project"],
+    );
+    becomes(fixture.proxy, &host("a"), "/", 503);
+    login_a.docker(&["start"]);
+    fixture.answers(&host("a"), "/", &app_a, "/");
+    fixture.stop();
 }

@@ -159,7 +159,9 @@ fn a_minimal_template_serves_open_routes_and_closes_the_others(proxy: &str, file
     ] {
         assert_eq!(site.get(host, target), expected, "{host}{target}");
     }
-    let forged = ["Host: shop.test", "X-Forwarded-For: 192.0.2.1"];
+    let forged = ["Host: shop.test", "X-Forwarded-For: 10.0.2.1"];
+    let public = ["Host: shop.test", "X-Forwarded-For: 192.0.2.1"];
+    assert_eq!(echo::send(site.address, "/", &public).err(), Some(403));
     let received = echo::send(site.address, "/", &forged).unwrap();
     assert_eq!(received.header("x-forwarded-for"), "127.0.0.1");
     let upgrade = |protocol: &str| {

@@ -8,6 +8,7 @@ mod bridges;
 mod chain;
 mod counts;
 pub(crate) mod echo;
+mod fixed;
 mod fronts;
 mod held;
 mod hosts;
@@ -85,6 +86,7 @@ pub(crate) fn prints(store: &str, words: &[&str], status: i32, texts: &[&str]) {
 
 /// `muster up` with a proxy of its own.
 struct Fixture {
+    command: Command,
     process: Process,
     proxy: SocketAddr,
     store: String,
@@ -126,6 +128,7 @@ impl Fixture {
         let mut process = Process::spawn("muster up", &mut command);
         process.wait_line("muster is up", wait::LONG);
         Self {
+            command,
             process,
             proxy: address,
             store,
@@ -156,6 +159,15 @@ impl Fixture {
                 )),
             }
         });
+    }
+
+    /// Stops `muster up`, calls `meanwhile`, and starts it again.
+    fn restart(&mut self, meanwhile: impl FnOnce()) {
+        self.process.signal(Signal::TERM);
+        self.process.wait_exit(wait::LONG);
+        meanwhile();
+        self.process = Process::spawn("muster up", &mut self.command);
+        self.process.wait_line("muster is up", wait::LONG);
     }
 
     fn stop(mut self) {

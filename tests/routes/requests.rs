@@ -11,19 +11,19 @@ use super::echo::{self, LOGIN};
 use super::fronts::{Front, Kind};
 
 const SERVICES: [(&str, &[&str]); 7] = [
-    ("site", &["site.test/", "plain.test/"]),
+    ("site", &["site.example/", "plain.example/"]),
     (
         "admin",
         &[
-            "site.test/admin password",
-            "site.test/metrics password exact",
+            "site.example/admin password",
+            "site.example/metrics password exact",
         ],
     ),
-    ("inner", &["inner.test/ password"]),
-    ("public", &["inner.test/public", "only.test/public"]),
-    ("both", &["a.test/", "b.test/ password"]),
+    ("inner", &["inner.example/ password"]),
+    ("public", &["inner.example/public", "only.example/public"]),
+    ("both", &["a.example/", "b.example/ password"]),
     ("anyhost", &["_/open"]),
-    ("api", &["site.test/api strip"]),
+    ("api", &["site.example/api strip"]),
 ];
 /// A stock nginx, which normalises a path before it looks for the file.
 const FILES: &str =
@@ -34,48 +34,48 @@ const FILES: &str =
 /// Host, target and further headers | the result with muster | with Traefik. A result is a status, or the service with
 /// the host and path that it received; `=` repeats the one before.
 const TABLE: &str = r"
-    site.test /x                          | site site.test /x               | =
-    site.test /admin/x                    | 401                             | =
-    site.test /admin/x LOGIN              | admin site.test /admin/x        | =
-    site.test /admin//x LOGIN             | admin site.test /admin//x       | admin site.test /admin/x
-    site.test /admin/../x                 | 400                             | site site.test /x
-    site.test /admin/a%2F..%2F..%2Fx      | 400                             | 401
-    site.test /x/../admin                 | 400                             | 401
-    site.test /x/..;/admin                | 400                             | site site.test /x/..;/admin
-    site.test /x/%252e%252e/admin         | 400                             | site site.test /x/%252e%252e/admin
-    site.test /x\..\admin                 | 400                             | site site.test /x%5C..%5Cadmin
-    site.test /ADMIN                      | 400                             | site site.test /ADMIN
-    site.test /%61dmin                    | 400                             | 401
-    site.test //admin                     | 400                             | 401
-    site.test /;x/admin                   | 400                             | site site.test /;x/admin
-    site.test /metrics?x                  | 401                             | =
-    site.test /metrics/                   | 400                             | site site.test /metrics/
-    site.test /metrics;x                  | 400                             | site site.test /metrics;x
-    site.test /metrics/x                  | site site.test /metrics/x       | =
-    site.test /a//b                       | site site.test /a//b            | site site.test /a/b
-    site.test /a%2Fb%20c%252Fd            | site site.test /a%2Fb%20c%252Fd | =
-    site.test /a;b=c/d..e/.f?g=/../       | site site.test /a;b=c/d..e/.f?g=/../ | =
-    site.test /;jsessionid=1              | site site.test /;jsessionid=1   | =
-    site.test /api/x                      | api site.test /x                | =
-    plain.test /Public                    | site plain.test /Public         | =
-    inner.test /public/x                  | public inner.test /public/x     | =
-    inner.test /public/../secret          | 400                             | 401
-    inner.test /public/%2e%2e/secret      | 400                             | 401
-    inner.test /%70ublic/x                | 400                             | public inner.test /public/x
-    inner.test /Publications LOGIN        | inner inner.test /Publications  | =
-    only.test /public/../secret           | 400                             | 404
-    files.test /public/a                  | files files.test /public/a      | =
-    files.test /public/../secret          | 400                             | 401
-    files.test /public/%2e%2e/secret      | 400                             | 401
-    files.test /public%2F..%2Fsecret      | 400                             | files files.test /secret
-    b.test /open                          | 401                             | =
-    b.test. /open                         | 401                             | =
-    B.test.:80 /open                      | 401                             | =
-    A.test.:8080 /x                       | both a.test:8080 /x             | both A.test.:8080 /x
-    a.test http://a.test/x                | both a.test /x                  | =
-    other.test /open                      | anyhost other.test /open        | =
-    b.test,other.test /open               | 400                             | anyhost b.test,other.test /open
-    b.test%2e /open                       | 400                             | anyhost b.test%2e /open";
+    site.example /x                          | site site.example /x               | =
+    site.example /admin/x                    | 401                             | =
+    site.example /admin/x LOGIN              | admin site.example /admin/x        | =
+    site.example /admin//x LOGIN             | admin site.example /admin//x       | admin site.example /admin/x
+    site.example /admin/../x                 | 400                             | site site.example /x
+    site.example /admin/a%2F..%2F..%2Fx      | 400                             | 401
+    site.example /x/../admin                 | 400                             | 401
+    site.example /x/..;/admin                | 400                             | site site.example /x/..;/admin
+    site.example /x/%252e%252e/admin         | 400                             | site site.example /x/%252e%252e/admin
+    site.example /x\..\admin                 | 400                             | site site.example /x%5C..%5Cadmin
+    site.example /ADMIN                      | 400                             | site site.example /ADMIN
+    site.example /%61dmin                    | 400                             | 401
+    site.example //admin                     | 400                             | 401
+    site.example /;x/admin                   | 400                             | site site.example /;x/admin
+    site.example /metrics?x                  | 401                             | =
+    site.example /metrics/                   | 400                             | site site.example /metrics/
+    site.example /metrics;x                  | 400                             | site site.example /metrics;x
+    site.example /metrics/x                  | site site.example /metrics/x       | =
+    site.example /a//b                       | site site.example /a//b            | site site.example /a/b
+    site.example /a%2Fb%20c%252Fd            | site site.example /a%2Fb%20c%252Fd | =
+    site.example /a;b=c/d..e/.f?g=/../       | site site.example /a;b=c/d..e/.f?g=/../ | =
+    site.example /;jsessionid=1              | site site.example /;jsessionid=1   | =
+    site.example /api/x                      | api site.example /x                | =
+    plain.example /Public                    | site plain.example /Public         | =
+    inner.example /public/x                  | public inner.example /public/x     | =
+    inner.example /public/../secret          | 400                             | 401
+    inner.example /public/%2e%2e/secret      | 400                             | 401
+    inner.example /%70ublic/x                | 400                             | public inner.example /public/x
+    inner.example /Publications LOGIN        | inner inner.example /Publications  | =
+    only.example /public/../secret           | 400                             | 404
+    files.example /public/a                  | files files.example /public/a      | =
+    files.example /public/../secret          | 400                             | 401
+    files.example /public/%2e%2e/secret      | 400                             | 401
+    files.example /public%2F..%2Fsecret      | 400                             | files files.example /secret
+    b.example /open                          | 401                             | =
+    b.example. /open                         | 401                             | =
+    B.example.:80 /open                      | 401                             | =
+    A.example.:8080 /x                       | both a.example:8080 /x             | both A.example.:8080 /x
+    a.example http://a.example/x                | both a.example /x                  | =
+    other.example /open                      | anyhost other.example /open        | =
+    b.example,other.example /open               | 400                             | anyhost b.example,other.example /open
+    b.example%2e /open                       | 400                             | anyhost b.example%2e /open";
 
 /// Every header that a client may forge, and that names a sender, a scheme or a path.
 const FORGED: [&str; 17] = [
@@ -111,7 +111,7 @@ fn register(store: &str) -> (Nginx, tempfile::TempDir) {
         store,
         "files",
         files.address().port(),
-        &["files.test/ password", "files.test/public"],
+        &["files.example/ password", "files.example/public"],
     );
     (files, folder)
 }
@@ -150,21 +150,28 @@ fn assert_table(proxy: SocketAddr, is_traefik: bool) {
             "%252f".repeat(1_400),
             format!("x/%{}2e./", "25".repeat(3_400)),
         ] {
-            assert_eq!(result(proxy, &format!("site.test /{padding}admin")), "400");
+            assert_eq!(
+                result(proxy, &format!("site.example /{padding}admin")),
+                "400"
+            );
         }
     }
     // A proxy either refuses a request line that names another host than the header, or uses it for both purposes.
-    let mixed = result(proxy, "b.test http://a.test/");
+    let mixed = result(proxy, "b.example http://a.example/");
     assert!(
-        ["400", "both a.test /"].contains(&mixed.as_str()),
+        ["400", "both a.example /"].contains(&mixed.as_str()),
         "{mixed}"
     );
 }
 
 /// The forwarding headers that the stripping route's service receives.
 fn forwarding_headers(proxy: SocketAddr, more: &[&str]) -> [String; 6] {
-    let received =
-        echo::send(proxy, "/api/x", &[&["Host: site.test:8080"], more].concat()).expect("served");
+    let received = echo::send(
+        proxy,
+        "/api/x",
+        &[&["Host: site.example:8080"], more].concat(),
+    )
+    .expect("served");
     [
         "real-ip",
         "forwarded-for",
@@ -186,14 +193,14 @@ fn assert_own_headers(proxy: SocketAddr, forged: &[&str]) {
         let expected = [
             "127.0.0.1",
             "127.0.0.1",
-            "site.test:8080",
+            "site.example:8080",
             "8080",
             "http",
             "/api",
         ];
         assert_eq!(forwarding_headers(proxy, more), expected);
         let received =
-            echo::send(proxy, "/", &[&["Host: site.test"], more].concat()).expect("served");
+            echo::send(proxy, "/", &[&["Host: site.example"], more].concat()).expect("served");
         assert!(!format!("{received:?}").contains("forged"), "{received:?}");
         assert_eq!(
             ["x-forwarded-port", "x-forwarded-prefix"].map(|name| received.header(name)),
@@ -209,7 +216,7 @@ fn table_holds_for(proxy: &str) {
     assert_table(fixture.proxy, false);
     assert_own_headers(fixture.proxy, &FORGED);
     let tunnel = [
-        "Host: site.test",
+        "Host: site.example",
         "Upgrade: h2c",
         "Connection: Upgrade, HTTP2-Settings",
         "HTTP2-Settings: ",
@@ -245,7 +252,7 @@ fn forwarding_headers_are_passed_on_only_from_trusted_proxies() {
     let sent = [
         "X-Real-IP: 192.0.2.7",
         "X-Forwarded-For: 192.0.2.7",
-        "X-Forwarded-Host: shop.test",
+        "X-Forwarded-Host: shop.example",
         "X-Forwarded-Port: 443",
         "X-Forwarded-Proto: https",
         "X-Forwarded-Prefix: /v1",
@@ -261,7 +268,7 @@ fn forwarding_headers_are_passed_on_only_from_trusted_proxies() {
                 let expected = [
                     "192.0.2.7",
                     "192.0.2.7, 127.0.0.1",
-                    "shop.test",
+                    "shop.example",
                     "443",
                     "https",
                     "/v1/api",

@@ -71,6 +71,9 @@ pub struct RoutesRead {
     pub reached: BTreeSet<(String, String)>,
     /// See [`catalog::agent::Proxy::private_networks`].
     pub private_networks: Vec<String>,
+    /// See [`catalog::agent::Proxy::private_domains`].
+    pub private_domains: Vec<String>,
+    pub closed: Vec<catalog::agent::ClosedRoute>,
     /// Whether the locks of routes were read.
     pub(crate) has_locks: bool,
     /// The routes that have instances of their own, by [`lock::name`]; empty if that is not known.

@@ -217,8 +217,19 @@ impl Reader {
         !is_left_out
     }
 
-    pub(crate) fn record_private_networks(&mut self, networks: &[String]) {
-        self.reads.routes.get_or_insert_default().private_networks = networks.to_vec();
+    pub(crate) fn record_private_networks(&mut self, networks: &[String], domains: &[String]) {
+        let routes = self.reads.routes.get_or_insert_default();
+        (routes.private_networks, routes.private_domains) = (networks.to_vec(), domains.to_vec());
+    }
+
+    pub(crate) fn record_closed(&mut self, closed: catalog::agent::ClosedRoute) {
+        let note = format!("{closed}; {}", catalog::agent::ClosedRoute::HINT);
+        if !self.notes.contains(&note) {
+            self.notes.push(note);
+            if let Some(routes) = &mut self.reads.routes {
+                routes.closed.push(closed);
+            }
+        }
     }
 
     pub(crate) fn record_https(&mut self, https: HttpsRead) {

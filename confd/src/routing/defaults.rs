@@ -1,19 +1,24 @@
-//! Pure: The options that a route gets from the front end if it sets none: the address list of an internal name, the
+//! Pure: The options that a route gets from the front end if it sets none: the address list of a private name, the
 //! timeout and the body limit. Templates find them in the route's own fields, so they need no rule of their own.
 //!
 //! Records stay as they are. Traefik reads no records, so its layout has the address list in the keys.
 
 use std::collections::BTreeSet;
 
-use catalog::route::internal::{self, DOMAINS_TEXT};
+use catalog::certificate::{PRIVATE_DOMAINS, is_within};
+use catalog::route::internal;
 
 use super::{FixedRoute, Route, id_of};
 
 /// The settings of a front end for all its routes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteDefaults {
-    /// The clients of internal names; empty for all.
+    /// The clients of private names; empty for all.
     pub private_networks: Vec<String>,
+    /// The domains of private names: [`PRIVATE_DOMAINS`] and those of `--private-domains`.
+    pub private_domains: Vec<String>,
+    /// See [`internal::balancer_networks`].
+    pub balancer_networks: Vec<String>,
     pub timeout_seconds: Option<u32>,
     pub body_bytes_max: Option<u64>,
 }
@@ -22,6 +27,8 @@ impl Default for RouteDefaults {
     fn default() -> Self {
         Self {
             private_networks: internal::networks(&[]),
+            private_domains: PRIVATE_DOMAINS.map(str::to_owned).into(),
+            balancer_networks: internal::balancer_networks(&[]),
             timeout_seconds: None,
             body_bytes_max: None,
         }
@@ -31,7 +38,8 @@ impl Default for RouteDefaults {
 impl RouteDefaults {
     /// The clients of a host without an address list; empty for all.
     pub(crate) fn allow(&self, host: &str) -> &[String] {
-        match internal::is_internal(host) {
+        let mut domains = self.private_domains.iter();
+        match domains.any(|domain| is_within(host, domain)) {
             true => &self.private_networks,
             false => &[],
         }
@@ -64,11 +72,10 @@ impl RouteDefaults {
     }
 }
 
-/// The note for a template that has internal names and enforces no address list. Closing them would stop every site
+/// The note for a template that has private names and enforces no address list. Closing them would stop every site
 /// under `.localhost`.
 pub(super) fn unenforced_note() -> String {
-    format!(
-        "routes under {DOMAINS_TEXT} answer every client, because the template does not declare enforces=\"allow\"; \
-         apply the field `allow`, or accept that with --private-networks all"
-    )
+    "private names answer every client, because the template does not declare enforces=\"allow\"; \
+     apply the field `allow`, or accept that with --private-networks all"
+        .to_owned()
 }

@@ -13,6 +13,7 @@ pub(crate) struct Output {
     pub(crate) files: BTreeMap<String, BTreeMap<String, String>>,
     /// One line for each item that is skipped or closed, with the reason.
     pub(crate) notes: Vec<String>,
+    pub(crate) closed: Vec<catalog::agent::ClosedRoute>,
     /// Filled if it is present.
     pub(crate) roster: Option<super::Roster>,
 }

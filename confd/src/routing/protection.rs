@@ -11,7 +11,7 @@ use super::{Output, Route, SideFileKind, folder_name};
 const ALLOW: &str = "allow";
 const FORWARD_AUTH: &str = "forward-auth";
 const ADD_PREFIX: &str = "add-prefix";
-/// For a proxy that takes no address lists, but limits internal names to the networks that are always private.
+/// For a proxy that takes no address lists, but limits private names to the networks that are always private.
 const INTERNAL: &str = "internal";
 
 /// The protection that a template declares to implement.
@@ -108,12 +108,12 @@ impl AuthSupport {
         self.enforces.iter().any(|one| one == ALLOW)
     }
 
-    /// Whether the proxy limits internal names by a list of its own.
+    /// Whether the proxy limits private names by a list of its own.
     pub(crate) fn enforces_internal(&self) -> bool {
         self.enforces.iter().any(|one| one == INTERNAL)
     }
 
-    /// Notes that the proxy cannot limit the clients of its internal names.
+    /// Notes that the proxy cannot limit the clients of its private names.
     pub(super) fn note_internal(&self, all: &[Route], output: &mut Output) {
         if !self.enforces_allow()
             && !self.enforces_internal()
@@ -157,7 +157,7 @@ impl Route {
     }
 
     /// Leaves it no way to an instance. A template may look those up by the service, so that becomes `upstream` too.
-    fn close(&mut self, upstream: String) {
+    pub(super) fn close(&mut self, upstream: String) {
         (self.closed, self.protected) = (true, true);
         self.auth = Some(Auth::default());
         self.instances.clear();

@@ -17,6 +17,9 @@ const UPSTREAM_KIB: usize = 2;
 const INSTANCE_KIB: usize = 4;
 const STICKY_INSTANCE_KIB: usize = 12;
 
+/// The templates check this address in the place of a client that an unlisted load balancer hides.
+const RESERVED: std::net::Ipv4Addr = std::net::Ipv4Addr::new(240, 0, 0, 0);
+
 /// `R` is an engine's form of a route, which is cheap to copy. Each route is converted once.
 #[derive(Debug, Serialize)]
 pub(crate) struct Proxy<'a, R> {
@@ -34,6 +37,10 @@ pub(crate) struct Proxy<'a, R> {
     uses: Uses,
     /// The id of the first of `upstreams` that is internal. All of them have the same address list.
     first_internal: Option<&'a str>,
+    /// The senders whose forwarding headers may show that they are a load balancer; empty if no route limits its clients.
+    balancer_networks: &'a [String],
+    /// The ids of the routes whose IP allowlist admits [`RESERVED`], and so needs to know only the sender.
+    admit_reserved: Vec<&'a str>,
     /// The ACME account's thumbprint, if a host answers challenges.
     thumbprint: Option<&'a str>,
     /// Whether a fixed route takes the requests that no other route does.
@@ -111,6 +118,10 @@ impl<'a, R: Clone> Proxy<'a, R> {
                 forward_auth: all.iter().any(|one| one.forward_auth.is_some()),
             },
             first_internal: internal.map(|one| one.id.as_str()),
+            balancer_networks: &routing.balancer_networks,
+            admit_reserved: (distinct.iter().filter(|route| admits_reserved(route)))
+                .map(|route| route.id.as_str())
+                .collect(),
             thumbprint: all.iter().find_map(|one| one.thumbprint.as_deref()),
             has_last_resort: all.iter().any(is_last_resort),
             zone_kib: ZONE_KIB + distinct.iter().copied().map(zone_kib).sum::<usize>(),
@@ -153,6 +164,14 @@ fn hosts<'a, R: Clone>(
         host.routes.push(value.clone());
     }
     hosts
+}
+
+fn admits_reserved(route: &Route) -> bool {
+    let mut networks = route
+        .allow
+        .iter()
+        .flat_map(|text| text.parse::<ipnet::Ipv4Net>());
+    networks.any(|network| network.contains(&RESERVED))
 }
 
 fn zone_kib(route: &Route) -> usize {

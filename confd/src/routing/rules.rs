@@ -41,6 +41,10 @@ pub(super) const RULES: Rules = Rules {
     ],
     forwarding_pattern: "(forwarded|x.real.ip|x.(original|rewrite).url|x.forwarded.(for|proto|host|port|server|prefix|uri|\
         method|scheme|protocol|ssl|(tls.)?client.cert(.info)?))$",
+    public_entry: concat!(
+        r"(?:^|,)\s*+(?!\[?(?:::ffff:)?(?:(?:10|127|192[.]168|169[.]254|172[.](?:1[6-9]|2[0-9]|3[01])",
+        r"|100[.](?:6[4-9]|[7-9][0-9]|1[01][0-9]|12[0-7]))[.]|::1(?![0-9a-f:.])|f[cd][0-9a-f][0-9a-f]:|fe[89ab][0-9a-f]:))[^,\s]"
+    ),
     compressed_types: "text/plain text/css text/csv text/xml text/javascript application/javascript application/json \
         application/xml application/manifest+json application/rss+xml application/atom+xml application/xhtml+xml \
         application/wasm image/svg+xml",
@@ -62,6 +66,8 @@ pub(super) struct Rules {
     forwarding_headers: &'static [&'static str],
     /// Matches their names in lower case, with any character for a dash.
     forwarding_pattern: &'static str,
+    /// An entry of a comma-separated list that is not a loopback, link-local or private address. Ignore the case.
+    public_entry: &'static str,
     /// Besides `text/html`.
     compressed_types: &'static str,
     /// The default for TLS 1.2.

@@ -401,7 +401,7 @@ impl Args {
             sealing_key: self.certificates.key()?,
             is_sealing_key_given: self.certificates.key_file().is_some(),
             private_domains: self.certificates.domains()?,
-            route_defaults: Arc::new(self.routes.defaults()?),
+            route_defaults: Arc::new(self.routes.defaults(self.certificates.domains()?)?),
             fleet_data: None,
             as_original: self.as_original,
             is_of_up: false,

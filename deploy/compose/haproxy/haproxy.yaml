@@ -7,8 +7,8 @@ keys: [/services/]
 vars:
   listen: "*:8080"
   # Maps hosts and paths to services; the first match wins. The host "_" matches every host.
-  routes:
-    - {host: _, path: /, service: web}
+  # The containers' routes need no entry. For example: [{host: shop.example.com, path: /, service: web}]
+  routes: []
   balance: roundrobin
   maxconn: 4096
   timeout: 24h

@@ -7,8 +7,8 @@ keys: [/services/]
 vars:
   listen: 0.0.0.0:8080
   # Maps hosts and paths to services. The host "_" matches all other hosts.
-  routes:
-    - {host: _, path: /, service: web}
+  # The containers' routes need no entry. For example: [{host: shop.example.com, path: /, service: web}]
+  routes: []
   keepalive: 32
   shutdown_timeout: 60s
   worker_processes: auto

@@ -12,6 +12,7 @@ use crate::hash::fnv_1a;
 use crate::instance::{LABEL_BYTES_MAX, label};
 use crate::record::{Record, State};
 use crate::report::Report;
+pub use crate::route::fixed::ClosedRoute;
 use crate::route::{ANY_HOST, Route};
 
 /// Keys are `<PREFIX>registrator/<node id>`, `<PREFIX>confd/<node>/<confdir>` and `<PREFIX>dns/<node>/<address>`.
@@ -314,9 +315,15 @@ pub struct Proxy {
     /// The program with its version, such as `nginx 1.22.1`, if confd started it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub program: Option<String>,
-    /// The clients to which it limits internal names; empty if it serves them to all. See [`crate::route::internal`].
+    /// The clients to which it limits private names; empty if it serves them to all. See [`crate::route::internal`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub private_networks: Vec<String>,
+    /// The domains of its private names.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub private_domains: Vec<String>,
+    /// At most [`LEFT_OUT_MAX`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub closed: Vec<ClosedRoute>,
     /// The certificate of its local CA, in PEM.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub authority: Option<String>,

@@ -5,7 +5,7 @@ pub mod order;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::domain::{NONE, covers, is_within, names_for};
+pub use crate::domain::{NONE, PRIVATE_DOMAINS, covers, is_private, is_within, names_for};
 use crate::route::{ANY_HOST, Route};
 
 pub const PREFIX: &str = "/muster/certificates/";
@@ -26,9 +26,6 @@ pub const VERSION: u32 = 1;
 /// What to do for a route that requires TLS and has no certificate.
 pub const NO_CERTIFICATE_HINT: &str = "get one with --acme, --private-domains or `muster certs import`, which need an HTTPS port; \
                                        or set muster.route.tls=optional, or --trusted-proxies behind a proxy that ends TLS";
-
-/// The domains that muster's own CA serves by default.
-pub const PRIVATE_DOMAINS: [&str; 4] = ["localhost", "internal", "test", "home.arpa"];
 
 /// Further top-level domains that are in private use and that no public CA serves.
 const UNDELEGATED: [&str; 14] = [
@@ -93,14 +90,6 @@ pub fn untrusted_key(name: &str) -> String {
 pub fn is_untrusted_key(key: &str) -> bool {
     let rest = key.strip_prefix(ORDERED_PREFIX);
     rest.is_some_and(|rest| rest.ends_with("/untrusted"))
-}
-
-/// Whether a host lies in one of [`PRIVATE_DOMAINS`] or of `further`.
-#[must_use]
-pub fn is_private(host: &str, further: &[String]) -> bool {
-    let further = further.iter().map(String::as_str);
-    let mut domains = further.chain(PRIVATE_DOMAINS);
-    domains.any(|domain| is_within(host, domain))
 }
 
 /// Whether a public CA may issue a certificate for a canonical host.

@@ -4,6 +4,9 @@
 /// The value of a route's `certificate` option that orders nothing.
 pub const NONE: &str = "none";
 
+/// The domains whose names are always private: muster's own CA serves them, and they answer only private clients.
+pub const PRIVATE_DOMAINS: [&str; 4] = ["localhost", "internal", "test", "home.arpa"];
+
 /// Whether a certificate's name is valid for a host. Unlike a route's wildcard, a certificate's covers one label.
 #[must_use]
 pub fn covers(name: &str, host: &str) -> bool {
@@ -26,4 +29,12 @@ pub fn names_for(host: &str) -> Vec<String> {
 pub fn is_within(host: &str, domain: &str) -> bool {
     let rest = host.strip_suffix(domain);
     rest.is_some_and(|rest| rest.is_empty() || rest.ends_with('.'))
+}
+
+/// Whether a host lies in one of [`PRIVATE_DOMAINS`] or of `further`.
+#[must_use]
+pub fn is_private(host: &str, further: &[String]) -> bool {
+    let further = further.iter().map(String::as_str);
+    let mut domains = further.chain(PRIVATE_DOMAINS);
+    domains.any(|domain| is_within(host, domain))
 }

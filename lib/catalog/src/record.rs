@@ -201,6 +201,10 @@ pub struct Origin {
     /// A label gives the service a name that it could also get from its image.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub named: bool,
+    /// The forward auth services of its routes that its own Compose project defines, running or not. No other project's
+    /// container answers for them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub own_logins: Vec<String>,
 }
 
 impl Record {
@@ -227,6 +231,12 @@ impl Record {
             origin.host.as_ref()?,
             origin.link?
         ))
+    }
+
+    /// The host names of the forward auth services that its routes ask.
+    pub fn login_hosts(&self) -> impl Iterator<Item = &str> {
+        let routes = self.routes.iter();
+        routes.filter_map(|route| Some(route.options.forward_auth.as_ref()?.host.as_str()))
     }
 
     /// See [`Origin::named`].

@@ -4,6 +4,7 @@
 
 pub(crate) mod auth;
 pub(crate) mod field;
+pub mod fixed;
 pub mod internal;
 pub mod lock;
 mod login;

@@ -214,7 +214,8 @@ impl<'a> Table<'a> {
     /// Finds the login service for a route that `asker` claims; `None` if the registry does not know the address.
     ///
     /// A name with a dot is a route's host. Any other name is, in this order: a Compose service of the asker's project
-    /// or a container on its node, a service, or a Compose service of the only other project on the node that has it.
+    /// on its node, a container on that node, or a service. A container outside the asker's project counts only if an operator
+    /// has chosen the name, and if the project has no service of that name itself.
     #[must_use]
     pub fn login_instances(
         &self,
@@ -239,18 +240,24 @@ impl<'a> Table<'a> {
         }
         let project = |record: &Record| record.container.as_ref()?.project.clone();
         let is_name = |name: &str| name.eq_ignore_ascii_case(&login.host);
+        let mut own_logins = asker.origin.iter().flat_map(|origin| &origin.own_logins);
+        let is_projects_own = own_logins.any(|name| is_name(name));
         let rank = |record: &Record| {
             let container = record.container.as_ref();
             if container.map_or(record.port, |one| one.port) != login.port {
                 return None;
             }
+            let is_in_project = project(record).is_some() && project(record) == project(asker);
+            if is_projects_own && !is_in_project {
+                return None;
+            }
             let local = container.filter(|_| record.node == asker.node);
             let is_compose = local.is_some_and(|one| one.service.as_deref().is_some_and(is_name));
             let ranks = [
-                is_compose && project(record) == project(asker),
+                is_compose && is_in_project,
                 local.is_some_and(|one| is_name(&one.name)),
-                is_name(&record.name),
-                is_compose,
+                is_name(&record.name)
+                    && (is_in_project || crate::merged::unnamed_in(record).is_none()),
             ];
             ranks.iter().position(|fits| *fits)
         };
@@ -359,6 +366,41 @@ mod tests {
             let table = Table::new(records.iter().map(|record| Claim { since: 1, record }));
             let found = table.routes[0].shared_by_projects();
             assert_eq!(found.is_some(), is_reported, "{service} {projects:?}");
+        }
+    }
+
+    #[test]
+    fn forward_auth_leaves_a_project_only_for_a_chosen_name_that_the_project_lacks() {
+        // The project, the Compose service, the container's name, the image and the registered service.
+        let container = |text: &str| {
+            let words: Vec<&str> = text.split(' ').collect();
+            let mut record = record(words[4], words[2], &[]);
+            let container = record.container.as_mut().unwrap();
+            (container.project, container.service) = (Some(words[0].into()), Some(words[1].into()));
+            (container.name, container.image) = (words[2].into(), words[3].into());
+            container.port = 80;
+            record
+        };
+        let login = ForwardAuth {
+            host: "login".into(),
+            port: 80,
+            ..ForwardAuth::default()
+        };
+        for (candidate, is_defined, is_asked) in [
+            ("a login a-login-1 sso sso", true, true),
+            ("a other a-other-1 sso login", true, true),
+            ("b login b-login-1 sso sso", false, false),
+            ("b login b-login-1 login login", false, false),
+            ("b login login sso sso", false, true),
+            ("b login login sso sso", true, false),
+            ("b other b-other-1 sso login", false, true),
+            ("b other b-other-1 sso login", true, false),
+        ] {
+            let (mut asker, other) = (container("a app a-app-1 app app"), container(candidate));
+            let own_logins = &mut asker.origin.get_or_insert_default().own_logins;
+            own_logins.extend(is_defined.then(|| "login".to_owned()));
+            let found = Table::default().login_instances(&login, &asker, &[&asker, &other]);
+            assert_eq!(found.is_some(), is_asked, "{candidate} {is_defined}");
         }
     }
 

@@ -39,6 +39,8 @@ pub struct Keys {
     registry: Option<String>,
     /// The held routes, each with its owner.
     pub locks: Vec<(Route, String)>,
+    /// The container that holds each protected route, by [`lock::name`].
+    pub held_by: BTreeMap<String, lock::HeldBy>,
     /// Includes those of workers, which take no clients.
     pub proxies: Vec<FrontEnd>,
     /// By host.
@@ -113,6 +115,9 @@ impl Keys {
             let name = key.strip_prefix(&self.lock_prefix());
             self.locks
                 .extend(name.and_then(|name| lock::held(name, value)));
+            self.held_by.extend(
+                name.and_then(|name| Some((name.to_owned(), lock::parse(name, value)?.1.held_by?))),
+            );
         } else if key.starts_with(REGISTRATOR_PREFIX)
             && key.ends_with(expected::KEY_SUFFIX)
             && let Some(host) = ExpectingHost::parse(key, value, self.registry())

@@ -12,6 +12,7 @@ pub mod hosts;
 mod keys;
 mod lost_hosts;
 mod outages;
+mod protections;
 mod routes;
 mod services;
 #[cfg(test)]
@@ -86,6 +87,13 @@ pub fn judge(keys: &Keys) -> Verdict<'_> {
     all.extend(verdict.silent_hosts(&all));
     all.extend(containers);
     all.extend(verdict.finished_servers());
+    all.extend(
+        verdict
+            .routes
+            .values()
+            .filter_map(|route| verdict.hold(route)),
+    );
+    all.extend(verdict.closed_routes().map(|(_, finding)| finding));
     all.extend(verdict.missing_routes());
     all.extend(verdict.add_failing_requests());
     all.extend(keys.reported.values().flatten().cloned());

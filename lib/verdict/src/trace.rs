@@ -333,14 +333,22 @@ impl Trace {
                 self.note("login", format!("{host}:{port} is not in the registry, so the proxy connects to that address"));
                 return Some(());
             }
-            let hint = format!(
-                "start it; if it runs, add the labels muster.port={port} and muster.name={host} to its container"
-            );
-            return self.fail(
-                "login",
-                format!("no container or service {host} has a registered port {port}"),
-                hint,
-            );
+            let mut own_logins = asker.origin.iter().flat_map(|origin| &origin.own_logins);
+            let (text, labels) = if own_logins.any(|name| name == host) {
+                (
+                    format!(
+                        "the service {host} of the route's own Compose project has no registered port {port}"
+                    ),
+                    format!("label muster.port={port}"),
+                )
+            } else {
+                (
+                    format!("no container or service {host} has a registered port {port}"),
+                    format!("labels muster.port={port} and muster.name={host}"),
+                )
+            };
+            let hint = format!("start it; if it runs, add the {labels} to its container");
+            return self.fail("login", text, hint);
         };
         if found.records.is_empty() {
             let hint = format!("give the right one the label muster.name={host}");

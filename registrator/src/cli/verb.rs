@@ -200,7 +200,7 @@ fn run(args: &Args) -> Option<ExitCode> {
             Verb::Lint => lint::container(&config, &operands[0], args.json).await,
             Verb::Events => show::events(&config, args.json).await,
             Verb::Doctor => show::doctor(&config, args).await,
-            _ => drain::run(&config, args, verb, operands).await,
+            _ => Box::pin(drain::run(&config, args, verb, operands)).await,
         };
         match done {
             Err(reason) if matches!(verb, Verb::List | Verb::Plan) => {

@@ -19,7 +19,7 @@ use crate::decide::agent::{Action, Input, Recalled};
 use crate::decide::status::Status;
 use crate::observe::docker::Engine;
 use crate::rules::container::{Container, Run};
-use crate::settings::config::Config;
+use crate::settings::config::{Config, Registry};
 use crate::system::clock::wall_nanos;
 
 /// Each costs a request to the engine, and a host may keep thousands.
@@ -42,14 +42,25 @@ pub(super) struct Keeper<'a> {
 }
 
 impl Keeper<'_> {
-    /// Does nothing if the registry has no statuses. Never returns.
+    /// Keeps no expectations if the registry has no statuses. Never returns.
     pub(super) async fn run(self) {
         if self.config.has_statuses() && self.until(|status| status.synced).await {
             let keep = async {
                 self.recall().await;
-                tokio::join!(self.save_file(), self.save_key(), self.find_unstarted());
+                tokio::join!(
+                    self.save_file(),
+                    self.save_key(),
+                    self.find_unstarted(),
+                    self.recheck_holders(Vec::new())
+                );
             };
             tokio::join!(keep, self.confirm_stops());
+        } else if catalog::layout::with_locks(&self.config.rules.layouts).is_some()
+            && self.config.registry == Registry::Etcd
+            && self.until(|status| status.synced).await
+        {
+            self.recheck_holders(self.engine.stopped_now(STOPPED_MAX).await)
+                .await;
         }
         std::future::pending::<()>().await;
     }
@@ -273,6 +284,24 @@ impl Keeper<'_> {
                 if let Ok(Some(container)) = self.engine.inspect_now(&id).await {
                     self.send(Input::Unstarted(Box::new(container))).await;
                 }
+            }
+        }
+    }
+
+    /// Inspects the containers `ids`, and from then on the stopped containers that hold protected routes. The event of a removal
+    /// may be lost, and a policy may change.
+    async fn recheck_holders(&self, mut ids: Vec<String>) {
+        loop {
+            let mut found = Vec::new();
+            for id in std::mem::take(&mut ids) {
+                let inspected = self.engine.inspect_now(&id).await;
+                found.extend(inspected.map(|container| (id, container)));
+            }
+            self.send(Input::Rechecked(found)).await;
+            while ids.is_empty() {
+                sleep(UNSTARTED_INTERVAL).await;
+                let status = self.status.borrow();
+                ids.extend(status.stopped_holders.iter().map(ToString::to_string));
             }
         }
     }

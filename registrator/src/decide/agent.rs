@@ -21,6 +21,7 @@ mod monitoring;
 mod notes;
 mod ports;
 mod profile;
+mod protected;
 mod registry;
 mod report;
 mod restarting;
@@ -130,6 +131,7 @@ pub struct Agent {
     has_unknown_outcome: bool,
     /// The routes of all containers until their removal, including the stopped ones that `containers` forgets.
     ledger: Ledger,
+    protected: protected::Protected,
     expectations: Expectations,
     warnings: notes::Warnings,
     /// Active health checks, by instance.
@@ -182,6 +184,7 @@ impl Agent {
             commits_started: 0,
             has_unknown_outcome: false,
             ledger: Ledger::default(),
+            protected: protected::Protected::default(),
             expectations: Expectations::default(),
             warnings: notes::Warnings::default(),
             monitors: BTreeMap::new(),
@@ -226,9 +229,18 @@ impl Agent {
                 self.rules.unpublished = found;
                 self.evaluate_all(now, effects);
             }
-            Input::Recalled(recalled) => self.expectations.recall(now, *recalled, &self.rules),
+            Input::Recalled(recalled) => {
+                for container in &recalled.stopped {
+                    self.hold_routes(now, container);
+                }
+                self.expectations.recall(now, *recalled, &self.rules);
+            }
+            Input::Rechecked(found) => self.on_rechecked(now, found),
             Input::Unstarted(new) if self.containers.contains_key(new.id.as_str()) => {}
-            Input::Unstarted(new) => self.expectations.add_stopped(now, &new, &self.rules),
+            Input::Unstarted(new) => {
+                self.hold_routes(now, &new);
+                self.expectations.add_stopped(now, &new, &self.rules);
+            }
             Input::EngineAccepted { attempt_nanos } => {
                 self.expectations.engine_accepted(attempt_nanos);
             }
@@ -405,7 +417,7 @@ impl Agent {
         self.last_event_nanos = self.last_event_nanos.max(event.time_nanos);
         let id = event.id.as_str();
         if event.action == Action::Destroy {
-            self.ledger.removed(now.mono_ms, id, &self.rules.owners);
+            self.forget_routes(now, id);
         }
         self.expectations.notice(now, event, &self.rules);
         if matches!(event.action, Action::Attach | Action::Prune) {

@@ -64,6 +64,9 @@ pub struct Status {
     /// For this engine's lock keeper; not merged.
     #[serde(skip)]
     pub tenure: Tenure,
+    /// The ids of the stopped containers that hold protected routes; not merged.
+    #[serde(skip)]
+    pub stopped_holders: Vec<Arc<str>>,
     /// Whether an instance has a route that is closed, or takes no traffic for its routes.
     #[serde(skip)]
     pub has_idle_route: bool,

@@ -3,13 +3,13 @@
 //! it replaces the removed one in the same Compose service: Compose 1 starts the new container first.
 //! `registry/etcd/locks.rs` checks the other hosts and moves the lock.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::record::Record;
-use catalog::route::lock::{self, Mark, Owners};
+use catalog::route::lock::{self, HeldBy, Lock, Mark, Owners};
 
 /// 10,000 containers with routes, far more than an engine runs. The limit is reached only if removals go unnoticed; the
 /// oldest container is then forgotten.
@@ -34,6 +34,8 @@ struct Claim {
     compose: Option<u64>,
     /// See [`Mark::options`].
     options: u64,
+    /// See [`Tenure::logins`].
+    login: Option<Box<(String, String)>>,
     serial: u64,
     at_ms: u64,
 }
@@ -55,6 +57,30 @@ pub struct Tenure {
     pub present: BTreeMap<String, Mark>,
     /// Oldest first.
     pub successors: Vec<Successor>,
+    /// The names of this engine's containers that have a protected route, running or not, by lock and service.
+    pub holders: BTreeMap<(String, String), BTreeSet<String>>,
+    /// Whether `holders` includes the containers that were stopped before the agent's start.
+    pub knows_stopped: bool,
+    /// The host name and path of each forward auth service that may be a route.
+    pub logins: BTreeSet<(String, String)>,
+}
+
+impl Tenure {
+    /// The container that a lock should name, given the one that it names. `host` changes no other host's entry.
+    pub(crate) fn held_by(&self, host: &str, name: &str, lock: &Lock) -> Option<HeldBy> {
+        let own = self.holders.get(&(name.to_owned(), lock.service.clone()));
+        let stays = |held: &HeldBy| {
+            held.host != host
+                || !self.knows_stopped
+                || own.is_some_and(|own| own.contains(&held.container))
+        };
+        lock.held_by.clone().filter(stays).or_else(|| {
+            Some(HeldBy {
+                host: host.to_owned(),
+                container: own?.first()?.clone(),
+            })
+        })
+    }
 }
 
 /// A claim that was made after the owner's removal. It gets one attempt; after that it is a waiting claim.
@@ -76,6 +102,9 @@ impl Ledger {
         let service = record.name.as_str();
         for route in &record.routes {
             let (lock, options) = (lock::name(route), lock::digest(route));
+            let login = route.options.forward_auth.as_ref();
+            let login = login.filter(|login| login.host.contains('.'));
+            let login = login.map(|login| Box::new((login.host.clone(), login.uri.clone())));
             if self
                 .vacancies
                 .get(&lock)
@@ -88,7 +117,7 @@ impl Ledger {
                 .iter_mut()
                 .find(|one| *one.lock == *lock && *one.service == *service)
             {
-                claim.options = options;
+                (claim.options, claim.login) = (options, login);
                 continue;
             }
             self.serial += 1;
@@ -98,6 +127,7 @@ impl Ledger {
                 service: service.into(),
                 compose: compose_service(record),
                 options,
+                login,
                 serial: self.serial,
                 at_ms: now_ms,
             });
@@ -136,6 +166,7 @@ impl Ledger {
         claims.sort_unstable_by_key(|claim| claim.serial);
         for claim in claims {
             if claim.owns(owners) {
+                tenure.logins.extend(claim.login.as_deref().cloned());
                 let mark = Mark {
                     owner: claim.service.to_string(),
                     options: claim.options,
@@ -193,6 +224,41 @@ mod tests {
             "state": "up", "tags": [], "meta": {}, "updated_at": "", "routes": [{"host": "x.test", "path": "/"}],
             "container": {"id": "", "name": "", "image": "", "port": 1, "started_at": "", "project": "p", "service": compose}});
         serde_json::from_value(json).unwrap()
+    }
+
+    #[test]
+    fn a_host_names_one_of_its_containers_in_a_lock_and_withdraws_only_its_own() {
+        let held = |text: &str| {
+            let (host, container) = text.split_once('/')?;
+            let (host, container) = (host.to_owned(), container.to_owned());
+            Some(HeldBy { host, container })
+        };
+        for (stored, containers, knows_stopped, expected) in [
+            ("", "a b", true, "own/a"),
+            ("own/b", "a b", true, "own/b"),
+            ("own/b", "a", true, "own/a"),
+            ("own/b", "", true, ""),
+            ("own/b", "", false, "own/b"),
+            ("other/c", "a", true, "other/c"),
+            ("other/c", "", true, "other/c"),
+        ] {
+            let containers = containers.split_whitespace().map(str::to_owned).collect();
+            let tenure = Tenure {
+                holders: [(("x.test/".into(), "shop".into()), containers)].into(),
+                knows_stopped,
+                ..Tenure::default()
+            };
+            let lock = Lock {
+                service: "shop".into(),
+                held_by: held(stored),
+                ..Lock::default()
+            };
+            assert_eq!(
+                tenure.held_by("own", "x.test/", &lock),
+                held(expected),
+                "{stored}"
+            );
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod errors;
 mod history;
 mod inspect;
 mod isolation;
+mod project;
 pub(crate) mod query;
 mod removal;
 mod socket;
@@ -383,6 +384,7 @@ impl Engine {
         let json = json.transpose().map_err(|error| error.to_string())?;
         let container = inspect::container(found);
         let mut container = container.ok_or("the engine's answer has no id")?;
+        container.setup.project_services = self.project_services(&container).await?;
         if let Some(json) = json {
             let mut faults = go_tags::render_tags(&mut container, &json);
             if let Some((tags, fault)) = self.go_tags.as_ref().map(|tags| tags.render(&json)) {

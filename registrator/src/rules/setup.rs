@@ -29,6 +29,11 @@ pub struct Setup {
     pub exit: Option<Exit>,
     /// The status and output of the last run of its `HEALTHCHECK`, if that failed and the container is not healthy.
     pub health_failure: Option<String>,
+    /// The ports that the engine publishes while it runs.
+    pub bound_ports: Vec<super::container::Port>,
+    /// The services of its Compose project that have a container, running or not, in lower case. Only read if its routes may
+    /// have forward auth.
+    pub project_services: Vec<String>,
 }
 
 /// A restart policy.
@@ -96,6 +101,8 @@ impl Setup {
             is_interactive: false,
             exit: None,
             health_failure: None,
+            bound_ports: Vec::new(),
+            project_services: Vec::new(),
             link,
         }
     }

@@ -9,20 +9,20 @@ services:
     instance: a
     address: 10.0.0.1
     port: 80
-    route: app.test
+    route: app.example
     options: {forward_auth: {host: login, port: 9091, uri: "/verify?rd=%2F", headers: [remote-user]}, compress: true}
   - name: far
     instance: b
     address: 10.0.0.2
     port: 80
-    route: far.test
+    route: far.example
     options: {forward_auth: {host: login.example.com, port: 443, https: true, uri: /verify}}
   - name: office
     instance: c
     address: 10.0.0.3
     port: 80
-    route: office.test
+    route: office.example
     options: {allow: [10.0.0.0/8, "fd00::/8"], rate_limit: {requests: 10, period_seconds: 1, burst: 20}, http2: true}
-  - {name: www, instance: d, address: 10.0.0.4, port: 80, route: www.test, options: {redirect: {to: "https://app.test", keep: all, permanent: true}}}
-  - {name: cart, instance: e, address: 10.0.0.5, port: 80, route: shop.test, options: &seat {sticky: {cookie: seat, secure: true, same_site: Lax}}}
-  - {name: cart, instance: f, address: "fd00::6", port: 80, route: shop.test, options: *seat}
+  - {name: www, instance: d, address: 10.0.0.4, port: 80, route: www.example, options: {redirect: {to: "https://app.example", keep: all, permanent: true}}}
+  - {name: cart, instance: e, address: 10.0.0.5, port: 80, route: shop.example, options: &seat {sticky: {cookie: seat, secure: true, same_site: Lax}}}
+  - {name: cart, instance: f, address: "fd00::6", port: 80, route: shop.example, options: *seat}

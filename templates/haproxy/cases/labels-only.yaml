@@ -3,4 +3,4 @@ vars:
   stats_socket: ""
   routes: []
 services:
-  - {name: web, instance: a, address: 10.0.0.1, port: 80, route: "one.test,*"}
+  - {name: web, instance: a, address: 10.0.0.1, port: 80, route: "one.example,*"}

@@ -1,4 +1,5 @@
 # Draining gets weight 0, maintenance is disabled, starting and down are left out, weights stay within bounds.
+vars: {routes: [{host: _, path: /, service: web}]}
 services:
   - {name: web, instance: a, address: 10.0.0.1, port: 80}
   - {name: web, instance: b, address: 10.0.0.2, port: 80, state: draining}

@@ -4,10 +4,10 @@ vars:
   listen_tls: 127.0.0.1:8443
   tls_port: 8443
   certificates:
-    - {names: [shop.test, "*.shop.test"], file: certificates/shop.pem}
+    - {names: [shop.example, "*.shop.example"], file: certificates/shop.pem}
   certificates_folder: certificates
   stats_socket: ""
   routes: []
 services:
-  - {name: web, instance: a, address: 10.0.0.1, port: 80, route: "shop.test,plain.test"}
-  - {name: api, instance: b, address: 10.0.0.2, port: 80, route: "api.shop.test/v1"}
+  - {name: web, instance: a, address: 10.0.0.1, port: 80, route: "shop.example,plain.example"}
+  - {name: api, instance: b, address: 10.0.0.2, port: 80, route: "api.shop.example/v1"}

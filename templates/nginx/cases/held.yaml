@@ -1,7 +1,7 @@
-# The owner of shop.test/api has no record, and a load balancer stands in front.
+# The owner of shop.example/api has no record, and a load balancer stands in front.
 vars: {routes: [], trusted_proxies: [10.9.0.0/16]}
 keys:
-  /muster/routes/services/shop.test/: '{"service":"shop"}'
-  /muster/routes/services/shop.test/api: '{"service":"api","strip":true}'
+  /muster/routes/services/shop.example/: '{"service":"shop"}'
+  /muster/routes/services/shop.example/api: '{"service":"api","strip":true}'
 services:
-  - {name: shop, instance: a, address: 10.0.0.1, port: 80, route: shop.test}
+  - {name: shop, instance: a, address: 10.0.0.1, port: 80, route: shop.example}

@@ -2,4 +2,4 @@
 vars:
   routes: []
 services:
-  - {name: web, instance: a, address: 10.0.0.1, port: 80, route: one.test/api}
+  - {name: web, instance: a, address: 10.0.0.1, port: 80, route: one.example/api}

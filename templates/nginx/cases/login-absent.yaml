@@ -2,5 +2,5 @@
 vars:
   routes: []
 services:
-  - {name: app, instance: a, address: 10.0.0.1, port: 80, route: app.test, options: {forward_auth: {host: login, port: 80, uri: /}}}
-  - {name: web, instance: b, address: 10.0.0.2, port: 80, route: web.test}
+  - {name: app, instance: a, address: 10.0.0.1, port: 80, route: app.example, options: {forward_auth: {host: login, port: 80, uri: /}}}
+  - {name: web, instance: b, address: 10.0.0.2, port: 80, route: web.example}

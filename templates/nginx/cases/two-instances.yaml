@@ -1,4 +1,5 @@
 # Instances in stable order; one that is not up, one that speaks UDP, and a second record of the same address are left out.
+vars: {routes: [{host: _, path: /, service: web}]}
 services:
   - {name: web, instance: b, address: 10.0.0.2, port: 80}
   - {name: web, instance: a, address: 10.0.0.1, port: 8080, weight: 50}

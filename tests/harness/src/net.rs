@@ -148,6 +148,8 @@ impl Net {
                 "--clear-groups".to_owned(),
             ]);
         }
+        // The members ask each other for names under `.test`.
+        command.args(["/usr/bin/env", "MUSTER_PRIVATE_NETWORKS=198.18.0.0/15"]);
         command.arg(program);
         command
     }

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 
 use catalog::agent::{CONFD_PREFIX, FrontEnd, REGISTRATOR_PREFIX, Unrouted, Withheld};
 use catalog::record::{Record, State};
-use catalog::route::{Route, internal, lock};
+use catalog::route::{Route, lock};
 use catalog::table::{ServedRoute, Table};
 use catalog::traffic::Summary;
 use serde_json::{Value, json};
@@ -137,9 +137,12 @@ impl Routes {
         format!("\ncontainers with a missing route:\n{table}")
     }
 
-    /// The lines below the routes that say which clients get the selected internal names.
+    /// The lines below the routes that say which clients get the selected private names.
     fn internal_lines(&self, table: &Table<'_>, front_ends: &[&FrontEnd]) -> String {
-        let mut internal = table.routes.iter().filter(|one| one.route.is_internal());
+        let mut internal = table
+            .routes
+            .iter()
+            .filter(|served| is_private(served.route, front_ends));
         if !internal.any(|one| self.is_selected(&one.route.to_string(), one.service)) {
             return String::new();
         }
@@ -153,8 +156,7 @@ impl Routes {
             let names = Vec::from_iter(all.map(|one| one.name.as_str())).join(", ");
             (!names.is_empty()).then(|| {
                 format!(
-                    "\nroutes under {} without an IP allowlist are served {clients} by {}\n",
-                    internal::DOMAINS_TEXT,
+                    "\nprivate names without an IP allowlist are served {clients} by {}\n",
                     printable(&names)
                 )
             })
@@ -162,10 +164,34 @@ impl Routes {
         lines.collect()
     }
 
+    /// The lines below the routes about held protected routes and closed fixed routes.
+    fn protection_lines(&self, verdict: &Verdict<'_>) -> String {
+        let holds = verdict
+            .routes
+            .values()
+            .filter_map(|route| verdict.hold(route));
+        let all = holds.chain(verdict.closed_routes().map(|(_, finding)| finding));
+        all.filter(|finding| self.is_selected(&finding.text, &finding.service))
+            .map(|finding| {
+                format!(
+                    "\n{}\n  hint: {}\n",
+                    printable(&finding.text),
+                    printable(&finding.hint)
+                )
+            })
+            .collect()
+    }
+
     fn is_selected(&self, route: &str, service: &str) -> bool {
         let mut texts = self.texts.iter();
         self.texts.is_empty() || texts.any(|text| route.contains(text) || service.contains(text))
     }
+}
+
+/// Whether the route has a private name for any of the proxies, and no IP allowlist.
+fn is_private(route: &Route, proxies: &[&FrontEnd]) -> bool {
+    let mut further = proxies.iter().map(|proxy| &proxy.proxy.private_domains);
+    route.is_internal(&[]) || further.any(|domains| route.is_internal(domains))
 }
 
 pub(crate) const fn tone(condition: Condition) -> Tone {
@@ -384,6 +410,7 @@ impl View for Routes {
         };
         [
             routes,
+            self.protection_lines(&verdict),
             self.internal_lines(table, &all),
             self.unrouted_table(&keys, style),
         ]
@@ -446,10 +473,13 @@ impl View for Routes {
             if served.instances().is_empty() {
                 value["why"] = "the owner has no instance".into();
             }
+            if served.instances().is_empty() {
+                value["held_by"] = json!(keys.held_by.get(&lock::name(served.route)));
+            }
             value["ready"] = served.serves.into();
             value["state"] = json!(served.condition);
             value["problem"] = json!(served.reason);
-            value["internal"] = served.route.is_internal().into();
+            value["internal"] = is_private(served.route, &all).into();
             value["warning"] = served.served.as_ref().and_then(ServedRoute::shared_by_projects).into();
             value["left_out"] = json!(left_out_by(&all, served.route));
             (served.route.to_string(), served.service, value)
@@ -483,7 +513,7 @@ mod tests {
     use crate::overview::view::{Listed, replace};
 
     const CONFD: &str = r#"{"agent":"confd","version":1,"node":"n1","program":"","since":"","confdir":"","revision":9,"resources":[
-        {"name":"a","dest":"","state":"current","revision":9,"proxy":{"registry":"/services/","left_out":{"shop.test/api":"no"}}},
+        {"name":"a","dest":"","state":"current","revision":9,"proxy":{"registry":"/services/","left_out":{"shop.site/api":"no"}}},
         {"name":"b","dest":"","state":"retrying","revision":2,"proxy":{"registry":"/services/"},"failure":{"step":"check","message":""}},
         {"name":"c","dest":"","state":"current","revision":9,"proxy":{"registry":"/other/"}},
         {"name":"d","dest":"","state":"current","revision":9}]}"#;
@@ -504,8 +534,8 @@ mod tests {
             )
             .into_bytes()
         };
-        let shop = r#""routes":[{"host":"shop.test","path":"/"}],"#;
-        let api = r#""routes":[{"host":"shop.test","path":"/api"}],"#;
+        let shop = r#""routes":[{"host":"shop.site","path":"/"}],"#;
+        let api = r#""routes":[{"host":"shop.site","path":"/api"}],"#;
         let listed = [
             ("/services/web/a", record("web", "a", "up", shop), 3),
             ("/services/web/b", record("web", "b", "draining", shop), 4),
@@ -514,17 +544,17 @@ mod tests {
             ("/services/db/e", record("db", "e", "up", ""), 7),
             ("/services/db/f", b"10.0.0.1:80".to_vec(), 8),
             (
-                "/muster/routes/services/shop.test/",
+                "/muster/routes/services/shop.site/",
                 br#"{"service":"web"}"#.to_vec(),
                 9,
             ),
             (
-                "/muster/routes/services/shop.test/#n1",
+                "/muster/routes/services/shop.site/#n1",
                 br#"{"owner":"web","options":1}"#.to_vec(),
                 9,
             ),
             (
-                "/muster/routes/services/wiki.test/",
+                "/muster/routes/services/wiki.site/",
                 br#"{"service":"wiki"}"#.to_vec(),
                 9,
             ),
@@ -543,7 +573,7 @@ mod tests {
     fn a_held_route_with_a_withheld_instance_has_one_row() {
         let (mut rows, view) = (rows(), view(&["wiki"]));
         let withheld = json!({"service": "wiki", "container": "w", "address": "10.0.0.9:80", "state": "down", "reason": "its check fails",
-            "routes": [{"host": "wiki.test", "path": "/"}]});
+            "routes": [{"host": "wiki.site", "path": "/"}]});
         let status = json!({"agent": "registrator", "version": 1, "node": "n1", "program": "", "since": "", "revision": 1,
             "containers": 1, "services": 0, "instances": 0, "pending": 0, "withheld": [withheld]});
         let key = "/muster/status/registrator/n1";
@@ -565,10 +595,10 @@ mod tests {
             view(&[]).page(&rows, 0, Style::default()),
             "\
 ROUTE          SERVICE  INSTANCES         FRONT ENDS
-shop.test/api  api      1 down            n1/b (stale: check fails), n1/a (left out: no)
-shop.test      web      1 up, 1 draining  n1/a, n1/b (stale: check fails)
-wiki.test      wiki     none (held)       n1/a, n1/b (stale: check fails)
-shop.test      thief    1 up              does not count: service web had it before
+shop.site/api  api      1 down            n1/b (stale: check fails), n1/a (left out: no)
+shop.site      web      1 up, 1 draining  n1/a, n1/b (stale: check fails)
+wiki.site      wiki     none (held)       n1/a, n1/b (stale: check fails)
+shop.site      thief    1 up              does not count: service web had it before
 "
         );
         let one = view(&["thief"]).page(&rows, 0, Style::default());
@@ -610,7 +640,7 @@ shop.test      thief    1 up              does not count: service web had it bef
         };
         let status = json!({"agent": "registrator", "version": 1, "node": "n1", "program": "", "since": "", "revision": 1,
             "containers": 2, "services": 0, "instances": 0, "pending": 0,
-            "withheld": [withheld("ill", "ill.test"), withheld("web", "shop.test")]});
+            "withheld": [withheld("ill", "ill.site"), withheld("web", "shop.site")]});
         let (key, status, mut rows) = (registrator_key("n1"), status.to_string(), rows());
         let row = view(&[]).read(&key, status.as_bytes(), 1).unwrap();
         rows.insert(key.clone().into_bytes(), row);
@@ -619,7 +649,7 @@ shop.test      thief    1 up              does not count: service web had it bef
                 .page(&rows, 0, Style::default())
                 .lines()
                 .nth(1),
-            Some("ill.test  ill      1 down     not served: ill-1: its health check fails")
+            Some("ill.site  ill      1 down     not served: ill-1: its health check fails")
         );
         let list = view(&["ill"]).list(&rows, 0);
         assert_eq!(
@@ -653,6 +683,6 @@ shop.test      thief    1 up              does not count: service web had it bef
             assert_eq!(view(&[text]).list(&rows(), 0)[0]["ready"], ready, "{text}");
         }
         let change = view(&[]).line(&rows()[&b"/services/api/d"[..]], 0);
-        assert_eq!(change, "shop.test/api api down d");
+        assert_eq!(change, "shop.site/api api down d");
     }
 }

@@ -82,6 +82,16 @@ impl Proxies {
             proxy
                 .private_networks
                 .clone_from(&routing.read.private_networks);
+            proxy
+                .private_domains
+                .clone_from(&routing.read.private_domains);
+            proxy.closed = routing
+                .read
+                .closed
+                .iter()
+                .take(LEFT_OUT_MAX)
+                .cloned()
+                .collect();
             let signs = routing.read.https.as_ref().is_some_and(|one| one.signs);
             let is_built_in = proxy.http.is_some();
             proxy.authority = self.authority.clone().filter(|_| signs || is_built_in);

@@ -22,7 +22,7 @@ use crate::render::directives::{self, Directive, Fault, find};
 const INTERNAL: &str = "/.muster/";
 const LOGIN: &str = "/.muster/login-";
 /// The marks that the template sets: on the answer for paths without a route, on the test of a route's address list and of
-/// that for internal names, and on the log that counts requests.
+/// that for private names, and on the log that counts requests.
 const UNROUTED: &str = "unrouted";
 const ADDRESS_LIST: &str = "address list";
 const INTERNAL_LIST: &str = "internal list";
@@ -30,6 +30,11 @@ const COUNTER: &str = "counter";
 /// nginx's default lacks the host, so the hosts of a wildcard route would share their responses. The user matters behind
 /// a password from an addition.
 const CACHE_KEY: &str = "proxy_cache_key $remote_user:$scheme$host$proxy_host$request_uri";
+/// A page for a request with credentials may be meant for that user alone.
+const CACHE_EXCEPTIONS: [&str; 2] = [
+    "proxy_no_cache $http_cookie $http_authorization",
+    "proxy_cache_bypass $http_cookie $http_authorization",
+];
 /// nginx's own files that neither set a header nor open a location.
 const INCLUDES: [&str; 5] = [
     "mime.types",
@@ -200,6 +205,7 @@ fn merge_http(http: &mut Block, chosen: &Chosen<Block>, refused: &mut Refused) {
         .iter()
         .filter(|one| one.name().ends_with("_set_header"));
     let headers = BTreeSet::from_iter(headers.map(|one| one.words.clone()));
+    let certificates = default_certificates(http);
     for server in &mut *http {
         let Some(host) = host_of(server) else {
             continue;
@@ -223,6 +229,11 @@ fn merge_http(http: &mut Block, chosen: &Chosen<Block>, refused: &mut Refused) {
                 .for_each(|file| blocks::complete(route, file));
         }
         merge_server(server, &host, chosen);
+        // nginx asks for a client's certificate only in a server that names a certificate of its own.
+        if find(server, "ssl_verify_client").is_some() && find(server, "ssl_certificate").is_none()
+        {
+            server.extend(certificates.iter().cloned());
+        }
         if let Some(targets) = targets {
             targets.resolve(server, refused);
         }
@@ -233,9 +244,28 @@ fn merge_http(http: &mut Block, chosen: &Chosen<Block>, refused: &mut Refused) {
     chosen
         .at(Place::Global, ANY_HOST)
         .for_each(|file| blocks::replace(http, file));
+    for exception in CACHE_EXCEPTIONS.map(Directive::new) {
+        if caches && find(http, exception.name()).is_none() {
+            http.push(exception);
+        }
+    }
     http.extend(servers);
     conflicts::resolve(http, is_counted, refused);
     blocks::inherit(http, &[]);
+}
+
+/// The directives that name the certificates of the default server, which the servers without any use too.
+fn default_certificates(http: &[Directive]) -> Block {
+    let is_default =
+        |directive: &Directive| directive.words.iter().any(|word| word == "default_server");
+    let servers = http.iter().map(Directive::children);
+    let directives = servers
+        .filter(|server| server.iter().any(is_default))
+        .flatten();
+    directives
+        .filter(|directive| matches!(directive.name(), "ssl_certificate" | "ssl_certificate_key"))
+        .cloned()
+        .collect()
 }
 
 fn merge_server(server: &mut Block, host: &str, chosen: &Chosen<Block>) {
@@ -252,9 +282,28 @@ fn merge_server(server: &mut Block, host: &str, chosen: &Chosen<Block>) {
         blocks::complete(server, &others);
         blocks::complete(&mut added, &locations);
     }
+    let global = chosen.at(Place::Global, host).flatten();
+    let verification =
+        (server.iter().chain(global)).find(|setting| setting.name() == "ssl_verify_client");
+    if verification.is_some_and(|setting| setting.word(1).eq_ignore_ascii_case("on")) {
+        require_certificate(server);
+    }
     let places = [Place::Global, Place::Host, Place::Route].into_iter();
     let all = Vec::from_iter(places.flat_map(|place| chosen.at(place, host)).flatten());
     locations::add(server, added, &all);
+}
+
+/// nginx checks a client's certificate only on a TLS connection. These rules refuse the other requests, before any rule of the
+/// operator's and after the answer to ACME's challenge.
+fn require_certificate(server: &mut Block) {
+    let rules = [
+        logins::when("$muster_to_tls = get", "return 301 $muster_tls_url"),
+        logins::when("$muster_to_tls", "return 308 $muster_tls_url"),
+        logins::when("$ssl_client_verify != SUCCESS", "return 403"),
+    ];
+    let first = server.iter().position(|directive| directive.file.is_some());
+    let at = first.unwrap_or(server.len());
+    server.splice(at..at, rules);
 }
 
 #[cfg(test)]

@@ -393,14 +393,16 @@ fn revision(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
 }
 
 fn services(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
-    check("services", &kwargs, &["name", "state", "root"])?;
+    check("services", &kwargs, &["name", "state", "root", "protected"])?;
     let root: &str = kwargs.get("root")?.unwrap_or(SERVICES_ROOT);
     let name: Option<&str> = kwargs.get("name")?;
     let states = states(&kwargs)?;
+    let protected: Option<bool> = kwargs.get("protected")?;
     let lists = with_frame(|frame| Ok(frame.reader.service_lists(root, name)))?;
     let mut values = Vec::with_capacity(lists.iter().map(|list| list.entries.len()).sum());
     for entry in lists.iter().flat_map(|list| &list.entries) {
         if (states.as_ref()).is_none_or(|states| states.contains(&entry.record().state.to_string()))
+            && routing::has_protection(entry.record(), protected)?
         {
             let value = if let Some(value) = entry.tera.get() {
                 value

@@ -106,10 +106,11 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
     let mut routing = routing::build(&registry, &https, selection, &mut output);
 
     let private_networks = &globals.route_defaults.private_networks;
+    let private_domains = &globals.route_defaults.private_domains;
     if request.support.enforces_allow() {
-        reader.record_private_networks(private_networks);
+        reader.record_private_networks(private_networks, private_domains);
     } else if request.support.enforces_internal() && !private_networks.is_empty() {
-        reader.record_private_networks(&catalog::route::internal::networks(&[]));
+        reader.record_private_networks(&catalog::route::internal::networks(&[]), private_domains);
     }
     if let Some((served, supply)) = routing.served.take().zip(supply) {
         supply.set_served(served.ids);
@@ -126,6 +127,9 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
     }
     for (folder, files) in output.files {
         reader.side_files(&folder).extend(files);
+    }
+    for closed in output.closed {
+        reader.record_closed(closed);
     }
     output.notes.into_iter().for_each(|note| reader.note(note));
     frame.certificates = Some(routing.certificates.clone());

@@ -16,8 +16,8 @@ pub struct CertificateArgs {
     /// proxies [default: sealing.key in the data folder of `up`, or in the state folder of `confd --proxy`]
     #[arg(long, value_name = "FILE", env = "MUSTER_SEALING_KEY", value_parser = |text: &str| Ok::<_, String>(PathBuf::from(text)))]
     pub sealing_key: Option<PathBuf>,
-    /// Further domains that get certificates from the local CA, comma-separated [always: localhost, internal, test,
-    /// home.arpa]
+    /// Further domains whose names answer only private clients and get certificates from the local CA,
+    /// comma-separated [always: localhost, internal, test, home.arpa]
     #[arg(long, value_name = "DOMAINS", env = "MUSTER_PRIVATE_DOMAINS")]
     pub private_domains: Option<String>,
 }

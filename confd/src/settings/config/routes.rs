@@ -10,7 +10,7 @@ use crate::render::engine::RouteDefaults;
 
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct RouteArgs {
-    /// Further addresses or networks whose clients may use routes under .localhost, .internal and .home.arpa,
+    /// Further addresses or networks whose clients may use private names, whatever forwarding headers they send,
     /// comma-separated; `all` admits every client [always: loopback and private networks]
     #[arg(long, value_name = "NETWORKS", env = "MUSTER_PRIVATE_NETWORKS")]
     pub private_networks: Option<String>,
@@ -24,14 +24,25 @@ pub struct RouteArgs {
 }
 
 impl RouteArgs {
-    pub(super) fn defaults(&self) -> Result<RouteDefaults, ConfigError> {
+    pub(super) fn defaults(
+        &self,
+        further_domains: Vec<String>,
+    ) -> Result<RouteDefaults, ConfigError> {
         let further = parsed(
             ("--private-networks", self.private_networks.as_deref()),
             networks,
             "must be addresses or networks like 203.0.113.5,2001:db8::/48, or all",
         )?;
+        let listed = further.as_deref().unwrap_or_default();
+        let admits_all = self.private_networks.as_deref().is_some_and(is_all);
         Ok(RouteDefaults {
-            private_networks: further.unwrap_or_else(|| internal::networks(&[])),
+            private_networks: if admits_all {
+                Vec::new()
+            } else {
+                internal::networks(listed)
+            },
+            private_domains: [RouteDefaults::default().private_domains, further_domains].concat(),
+            balancer_networks: internal::balancer_networks(listed),
             timeout_seconds: parsed(
                 ("--route-timeout", self.route_timeout.as_deref()),
                 timeout_seconds,
@@ -68,9 +79,13 @@ fn timeout_seconds(text: &str) -> Option<u32> {
     seconds.filter(|seconds| (1..=TIMEOUT_SECONDS_MAX).contains(seconds))
 }
 
-/// Empty for all clients, like a route's address list.
-fn networks(text: &str) -> Option<Vec<String>> {
-    if text.eq_ignore_ascii_case("all") {
+fn is_all(text: &str) -> bool {
+    text.trim().eq_ignore_ascii_case("all")
+}
+
+/// Empty for `all`.
+fn networks(text: &str) -> Option<Vec<IpNet>> {
+    if is_all(text) {
         return Some(Vec::new());
     }
     let words = text.split(|char: char| char == ',' || char.is_whitespace());
@@ -78,8 +93,7 @@ fn networks(text: &str) -> Option<Vec<String>> {
         let address = word.parse::<IpAddr>().map(IpNet::from);
         address.or_else(|_| word.parse()).ok()
     };
-    let further: Option<Vec<IpNet>> = words.filter(|word| !word.is_empty()).map(network).collect();
-    Some(internal::networks(&further?))
+    words.filter(|word| !word.is_empty()).map(network).collect()
 }
 
 #[cfg(test)]
@@ -94,7 +108,7 @@ mod tests {
                 route_timeout: Some(timeout.to_owned()),
                 route_body_max: Some(body_max.to_owned()),
             };
-            args.defaults().ok()
+            args.defaults(Vec::new()).ok()
         };
         assert_eq!(parse("", "", ""), Some(RouteDefaults::default()));
         let given = parse("203.0.113.5, 2001:db8::1/48", "75s", "64m").unwrap();

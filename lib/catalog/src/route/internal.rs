@@ -1,15 +1,10 @@
-//! The names that answer only clients in private networks. Any client can send any `Host`, so a name that no public DNS
+//! Private names answer only clients in private networks. Any client can send any `Host`, so a name that no public DNS
 //! resolves is not hidden by that alone.
 
 use ipnet::IpNet;
 
 use super::Route;
-use crate::domain::is_within;
-
-/// Reserved for one machine (RFC 6761), one organisation (ICANN) and one home (RFC 8375).
-const DOMAINS: [&str; 3] = ["localhost", "internal", "home.arpa"];
-/// [`DOMAINS`] in a message.
-pub const DOMAINS_TEXT: &str = ".localhost, .internal and .home.arpa";
+use crate::domain::is_private;
 
 /// Loopback, RFC 1918, the shared range of RFC 6598 that Tailscale uses, link-local and unique local addresses.
 const NETWORKS: [&str; 9] = [
@@ -24,13 +19,6 @@ const NETWORKS: [&str; 9] = [
     "fe80::/10",
 ];
 
-/// Whether a host, or every host of a pattern, is an internal name. A catch-all is not: it answers under any other name
-/// too.
-#[must_use]
-pub fn is_internal(host: &str) -> bool {
-    DOMAINS.iter().any(|domain| is_within(host, domain))
-}
-
 /// The private networks and `further`, merged.
 #[must_use]
 pub fn networks(further: &[IpNet]) -> Vec<String> {
@@ -40,11 +28,39 @@ pub fn networks(further: &[IpNet]) -> Vec<String> {
     merged.iter().map(ToString::to_string).collect()
 }
 
+/// The private networks without `exempt`. A sender in them may be a load balancer that forwards the requests of any client.
+#[must_use]
+pub fn balancer_networks(exempt: &[IpNet]) -> Vec<String> {
+    let mut open: Vec<IpNet> = NETWORKS
+        .iter()
+        .filter_map(|text| text.parse().ok())
+        .collect();
+    let mut found = Vec::new();
+    while let Some(network) = open.pop() {
+        if exempt.iter().any(|other| other.contains(&network)) {
+            continue;
+        }
+        if exempt.iter().any(|other| network.contains(other)) {
+            open.extend(
+                network
+                    .subnets(network.prefix_len() + 1)
+                    .into_iter()
+                    .flatten(),
+            );
+        } else {
+            found.push(network);
+        }
+    }
+    found.sort();
+    found.iter().map(ToString::to_string).collect()
+}
+
 impl Route {
-    /// Whether front ends limit it to private networks. An address list of its own replaces that limit.
+    /// Whether a proxy with these `--private-domains` limits it to private networks. An IP allowlist replaces that limit. A
+    /// catch-all has none: it answers under any other name too.
     #[must_use]
-    pub fn is_internal(&self) -> bool {
-        self.options.allow.is_empty() && is_internal(&self.host)
+    pub fn is_internal(&self, private_domains: &[String]) -> bool {
+        self.options.allow.is_empty() && is_private(&self.host, private_domains)
     }
 }
 
@@ -61,13 +77,23 @@ mod tests {
             ("*.internal", true),
             ("*.nas.home.arpa", true),
             ("*", false),
-            ("shop.test", false),
+            ("shop.test", true),
+            ("admin.corp", true),
+            ("shop.example", false),
             ("notinternal", false),
             ("internal.example.com", false),
         ] {
             let route = Route::parse(text).unwrap();
-            assert_eq!(route.is_internal(), expected, "{text}");
+            assert_eq!(route.is_internal(&["corp".to_owned()]), expected, "{text}");
         }
         assert_eq!(networks(&[]), NETWORKS);
+    }
+
+    #[test]
+    fn an_exempt_network_is_cut_out_of_the_private_ones() {
+        assert_eq!(balancer_networks(&[]), NETWORKS);
+        let exempt = ["10.64.0.0/10", "203.0.113.5/32"].map(|text| text.parse().unwrap());
+        let expected = [&["10.0.0.0/10", "10.128.0.0/9"], &NETWORKS[1..]].concat();
+        assert_eq!(balancer_networks(&exempt), expected);
     }
 }

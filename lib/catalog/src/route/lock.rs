@@ -29,6 +29,18 @@ pub struct Lock {
     /// Whether a wider route gets the requests while the owner has no instance. Never set for a protected route.
     #[serde(default, skip_serializing_if = "super::is_default")]
     pub fall_through: bool,
+    /// Present while a container of the owner with this route protected exists. Every registrator renews such a lock, so it
+    /// also outlasts that container's host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_by: Option<HeldBy>,
+}
+
+/// A container that keeps a protected route from wider routes, whether or not it runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeldBy {
+    /// The node id of its registrator.
+    pub host: String,
+    pub container: String,
 }
 
 /// The value of a host's mark. No reader takes it for a lock.

@@ -67,20 +67,21 @@ impl Trace {
         self.fail("login", text, hint)
     }
 
-    /// Reports which clients a front end admits to an internal name.
+    /// Reports which clients a front end admits to a private name.
     fn internal_name(&mut self, front_end: &FrontEnd, route: &Route) {
         let (name, networks) = (&front_end.name, &front_end.proxy.private_networks);
-        let has_list = route.is_internal() && !networks.is_empty();
+        let is_private = route.is_internal(&front_end.proxy.private_domains);
+        let has_list = is_private && !networks.is_empty();
         // The default list admits the hosts that run `explain`, so it is not the cause of a 403.
         self.is_limited = has_list && !networks.iter().any(|one| one == "127.0.0.0/8");
         if has_list {
             let text = format!(
-                "{name} serves this internal name only to {}; muster.route.allow or --private-networks admits others",
+                "{name} serves this private name only to {}; muster.route.allow or --private-networks admits others",
                 networks.join(", ")
             );
             self.pass("allow", text);
-        } else if route.is_internal() {
-            let text = format!("{name} serves this internal name to every client that sends it");
+        } else if is_private {
+            let text = format!("{name} serves this private name to every client that sends it");
             self.note("allow", text);
         }
     }

@@ -163,6 +163,19 @@ async fn explain_address(
         ))
         .await;
     }
+    if let Some(hold) = verdict
+        .route_for(requested)
+        .and_then(|route| verdict.hold(route))
+    {
+        trace.note("hold", format!("{}; {}", hold.text, hold.hint));
+    }
+    let is_claimed = verdict.route_for(requested).is_some();
+    for (closed, finding) in verdict.closed_routes() {
+        // A fixed route for every host gets only the requests that no other route takes.
+        if closed.matches(requested) && !(is_claimed && closed.host == ANY_HOST) {
+            trace.fail::<()>("fixed route", finding.text, finding.hint);
+        }
+    }
     trace_order(&mut trace, &mut kv, &requested.host).await;
     let mut served = verdict.table.routes.iter();
     let served = served.find(|one| one.route.matches(&requested.host, &requested.path));

@@ -155,6 +155,9 @@ impl Agent {
                         self.ledger.claimed(now.mono_ms, &tracked.id, record);
                     }
                 }
+                if inspected.run == Run::Running {
+                    self.protected.claimed(inspected, &evaluation, true);
+                }
                 let damping_state = match inspected.run {
                     Run::Running => tracked.damping.update(inspected, now.wall_nanos),
                     _ => DampingState::Stable,

@@ -78,6 +78,8 @@ pub enum Input {
     Recalled(Box<Recalled>),
     /// A container that was created, and has not started.
     Unstarted(Box<Container>),
+    /// Stopped containers that may hold protected routes, by id; `None` for a removed one. The first comes after `Recalled`.
+    Rechecked(Vec<(String, Option<Container>)>),
     /// The engine has accepted a new connection.
     EngineAccepted {
         /// The wall time before the attempt.

@@ -67,10 +67,10 @@ impl Agent {
                 self.retry_in(now, id, wait);
             }
             Inspected::NotFound => {
-                self.ledger.removed(now.mono_ms, id, &self.rules.owners);
                 tracked.kept_until_ms = None;
                 tracked.halted = Some(Halted::Removed);
                 tracked.inspected = None;
+                self.forget_routes(now, id);
                 self.evaluate(now, id, effects);
                 self.mark_inspected(id);
             }
@@ -98,6 +98,11 @@ impl Agent {
                 tracked.inspected_nanos = nanos;
                 if let Some(deadline_ms) = tracked.exit_deadline_ms() {
                     self.timers.set(Timer::Drained(id.to_owned()), deadline_ms);
+                }
+                if container.run == Run::Running {
+                    self.reinspect_askers(&container);
+                } else {
+                    self.hold_routes(now, &container);
                 }
                 self.evaluate(now, id, effects);
                 self.mark_inspected(id);

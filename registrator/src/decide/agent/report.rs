@@ -160,6 +160,14 @@ impl Agent {
                 .is_some_and(|owner| *owner != one.service)
         };
         status.routes_refused = status.claimants.iter().filter(is_refused).count();
+        for (claimant, container) in self.protected.claims() {
+            let route = (claimant.lock.clone(), claimant.service.clone());
+            let holders = status.tenure.holders.entry(route).or_default();
+            holders.insert(container.to_owned());
+            status.claimants.push(claimant.clone());
+        }
+        status.tenure.knows_stopped = self.protected.is_complete;
+        status.stopped_holders = self.stopped_holders();
         status
     }
 

@@ -59,12 +59,7 @@ pub(super) fn instances(last: &CompactEvaluation) -> Vec<Withheld> {
 
 /// A run can be shorter than an inspection. Ports that are registered only where they are published stay unknown.
 pub(super) fn never_seen_running(container: &Container, rules: &Rules) -> Vec<Withheld> {
-    let mut running = container.clone();
-    running.run = Run::Running;
-    for network in &mut running.networks {
-        network.v4.get_or_insert(PLACEHOLDER);
-    }
-    let evaluation = evaluate(&running, rules, State::Up, "");
+    let evaluation = evaluate(&as_running(container), rules, State::Up, "");
     let mut all = evaluation
         .withhold(State::Down, String::new().into())
         .withheld;
@@ -72,4 +67,14 @@ pub(super) fn never_seen_running(container: &Container, rules: &Rules) -> Vec<Wi
         one.address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, one.address.port()));
     }
     all
+}
+
+/// The container as if it ran, with a placeholder for each missing address.
+pub(super) fn as_running(container: &Container) -> Container {
+    let mut running = container.clone();
+    running.run = Run::Running;
+    for network in &mut running.networks {
+        network.v4.get_or_insert(PLACEHOLDER);
+    }
+    running
 }

@@ -149,6 +149,13 @@ fn setup(response: &Inspection) -> Option<Setup> {
     let host = response.host_config.as_ref();
     setup.is_auto_removed = host.is_some_and(|host| host.auto_remove == Some(true));
     setup.is_interactive = config.tty == Some(true) && config.attach_stdin == Some(true);
+    let bound = host
+        .iter()
+        .flat_map(|host| host.port_bindings.iter().flat_map(BTreeMap::keys));
+    let publishes_all = host.is_some_and(|host| host.publish_all_ports == Some(true));
+    let exposed = config.exposed_ports.iter().filter(|_| publishes_all);
+    let ports = bound.chain(exposed.flat_map(BTreeMap::keys));
+    setup.bound_ports = ports.filter_map(|text| Port::parse(text)).collect();
     setup.exit = response.state.as_ref().and_then(exit);
     setup.health_failure = response.state.as_ref().and_then(health_failure);
     Some(setup)

@@ -86,6 +86,8 @@ pub(super) struct HostConfig {
     pub(super) network_mode: Option<String>,
     pub(super) auto_remove: Option<bool>,
     pub(super) restart_policy: Option<RestartPolicy>,
+    pub(super) port_bindings: Option<BTreeMap<String, IgnoredAny>>,
+    pub(super) publish_all_ports: Option<bool>,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -2,21 +2,21 @@
 //! they own. `routes/ownership.rs` and `decide/succession.rs` decide.
 //! Registration never waits for a lock: a free route is served at once.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use catalog::layout::{Kind, Layout};
+use catalog::layout::Kind;
 use catalog::record::Record;
-use catalog::route::lock::{self, Lock, Mark, Owners};
-use etcd_client::{Client, Compare, CompareOp, KeyValue, PutOptions, Txn, TxnOp};
-use futures::future::try_join_all;
-use store_client::mirror::{Event, Follow};
+use catalog::route::lock::{self, Lock, Owners};
+use etcd_client::{Client, Compare, CompareOp, PutOptions, Txn, TxnOp};
+use store_client::mirror::Follow;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::DENIED_RETRY;
-use super::call::{attempt, call, follow};
+use super::call::{attempt, call};
 use super::host_marks::HostMarks;
+use super::lock_table::LockTable;
 use super::override_store::EtcdOverrides;
 use crate::decide::succession::{Successor, Tenure};
 use crate::registry::{OverrideStore as _, RegistryError, RouteOwners};
@@ -24,134 +24,13 @@ use crate::rules::routes::ownership::{Claimant, acquisitions, unprotected};
 
 /// 20 s between two renewals at most: the host that granted a lease may have a shorter `--route-hold`.
 const RENEWAL_MAX: Duration = Duration::from_secs(20);
-/// Renewals that arrive together share their packets, and the store's rounds between its members.
-const RENEWALS_AT_ONCE: usize = 50;
 /// 1 s after a failed call. A lost connection also ends the session, which has its own backoff.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The locks of one registry at one revision.
-pub(crate) struct LockTable {
-    prefix: String,
-    revision: i64,
-    locks: BTreeMap<String, StoredLock>,
-    /// The service of each host mark, by lock and node id.
-    marks: BTreeMap<(String, String), String>,
-}
-
-struct StoredLock {
-    lock: Lock,
-    /// Revision of its last write.
-    revision: i64,
-    /// Looked up at the first renewal, because the mirror does not keep leases.
-    lease: Option<i64>,
-}
-
-impl LockTable {
-    pub(crate) async fn read(client: &Client, layout: &Layout) -> Result<Self, RegistryError> {
-        Ok(Self::follow(client, layout).await?.0)
-    }
-
-    async fn follow(client: &Client, layout: &Layout) -> Result<(Self, Follow), RegistryError> {
-        let prefix = layout.lock_prefix();
-        let (listed, changes) = follow(client, &prefix).await?;
-        let mut table = Self {
-            prefix,
-            revision: 0,
-            locks: BTreeMap::new(),
-            marks: BTreeMap::new(),
-        };
-        table.apply(&listed);
-        Ok((table, changes))
-    }
-
-    pub(crate) fn owners(&self) -> Owners {
-        let locks = self.locks.iter();
-        locks
-            .map(|(name, stored)| (name.clone(), stored.lock.service.clone()))
-            .collect()
-    }
-
-    /// Returns whether a lock has changed.
-    fn apply(&mut self, event: &Event) -> bool {
-        self.revision = event.snapshot().revision();
-        let mut has_changed = false;
-        for change in event.changes() {
-            let key = str::from_utf8(&change.key).ok();
-            let Some(name) = key.and_then(|key| key.strip_prefix(&self.prefix)) else {
-                continue;
-            };
-            if let Some((name, node)) = name.split_once(lock::HOST_SEPARATOR) {
-                let mark = (name.to_owned(), node.to_owned());
-                let value = change.after.as_ref();
-                match value.and_then(|state| serde_json::from_slice(&state.value).ok()) {
-                    Some(Mark { owner, .. }) => self.marks.insert(mark, owner),
-                    None => self.marks.remove(&mark),
-                };
-                continue;
-            }
-            has_changed = true;
-            let Some(state) = &change.after else {
-                self.locks.remove(name);
-                continue;
-            };
-            if let Ok(lock) = serde_json::from_slice(&state.value) {
-                let stored = StoredLock {
-                    lock,
-                    revision: state.mod_revision,
-                    lease: None,
-                };
-                self.locks.insert(name.to_owned(), stored);
-            }
-        }
-        has_changed
-    }
-
-    /// The lease of a lock; `None` if the service does not own it, or if it is permanent.
-    async fn lease(
-        &mut self,
-        client: &Client,
-        name: &str,
-        service: &str,
-    ) -> Result<Option<i64>, RegistryError> {
-        let stored = self.locks.get_mut(name);
-        let Some(stored) = stored.filter(|stored| stored.lock.service == service) else {
-            return Ok(None);
-        };
-        if stored.lease.is_none() {
-            let key = format!("{}{name}", self.prefix);
-            let found = call(client.kv_client().get(key, None)).await?;
-            let mut pairs = found.kvs().iter();
-            stored.lease = pairs
-                .find(|pair| pair.mod_revision() == stored.revision)
-                .map(KeyValue::lease);
-        }
-        Ok(stored.lease.filter(|lease| *lease != 0))
-    }
-
-    /// Renews the locks that these claimants own.
-    async fn renew(
-        &mut self,
-        client: &Client,
-        claimants: Vec<&Claimant>,
-    ) -> Result<(), RegistryError> {
-        let mut leases = Vec::new();
-        for claimant in claimants {
-            leases.extend(
-                self.lease(client, &claimant.lock, &claimant.service)
-                    .await?,
-            );
-        }
-        for batch in leases.chunks(RENEWALS_AT_ONCE) {
-            // Opening the stream sends one renewal and waits for its answer.
-            let renew = async |lease: i64| {
-                attempt(client.lease_client().keep_alive(lease))
-                    .await
-                    .map(drop)
-            };
-            try_join_all(batch.iter().copied().map(renew)).await?;
-        }
-        Ok(())
-    }
+/// The lock and the service of each claimant.
+fn locks_of<'a>(claimants: impl IntoIterator<Item = &'a Claimant>) -> BTreeSet<(String, String)> {
+    let pair = |claimant: &Claimant| (claimant.lock.clone(), claimant.service.clone());
+    claimants.into_iter().map(pair).collect()
 }
 
 /// Keeps the locks for one agent.
@@ -231,6 +110,8 @@ impl LockKeeper {
         let mut missed = BTreeSet::new();
         // The locks that this agent has tried to open since their claims changed.
         let mut opened = BTreeSet::new();
+        // The locks in which this agent could not name a container. It tries again at the next renewal.
+        let mut refused = BTreeSet::new();
         let mut status = self.0.status.clone();
         loop {
             let other_claims = async {
@@ -241,6 +122,8 @@ impl LockKeeper {
                     .await;
                 other.map(|now| (now.claimants.clone(), now.tenure.clone()))
             };
+            let mut locks = table.locks.values();
+            let has_held = locks.any(|stored| stored.lock.held_by.is_some());
             tokio::select! {
                 // Safe to cancel: each loses no item.
                 event = changes.next() => {
@@ -257,16 +140,18 @@ impl LockKeeper {
                     // A worker gets a lock only once it has a record.
                     missed.retain(|name| changed.iter().all(|one| one.lock != *name));
                     opened.retain(|name| changed.iter().all(|one| one.lock != *name));
-                    table.renew(client, changed).await?;
+                    table.renew(client, locks_of(changed)).await?;
                     (claimants, tenure) = (now, new_tenure);
                     marks.set(client, &tenure.present).await?;
                 }
                 () = sleep_until(handover), if !self.0.observed().is_empty() => self.0.forget_observed(),
-                () = sleep_until(renewal), if !claimants.is_empty() || !tenure.present.is_empty() => {
+                () = sleep_until(renewal), if !claimants.is_empty() || !tenure.present.is_empty() || has_held => {
                     renewal = Instant::now() + period;
                     missed.clear();
-                    table.renew(client, Vec::from_iter(BTreeSet::from_iter(&claimants))).await?;
+                    refused.clear();
+                    table.renew(client, locks_of(&claimants)).await?;
                     marks.renew(client).await?;
+                    table.renew_shared(client, &self.0.node_id, &tenure).await;
                 }
             }
             // The table is behind until the watch has brought this agent's own writes.
@@ -274,7 +159,11 @@ impl LockKeeper {
                 let is_locked = |name: &str| table.locks.contains_key(name);
                 for claimant in acquisitions(&claimants, is_locked, &self.0.observed()) {
                     if !missed.contains(&claimant.lock) {
-                        match self.acquire(client, &table, claimant, (0, false)).await? {
+                        let lock = self.lock_for(claimant, &tenure);
+                        match self
+                            .acquire(client, &table, (&claimant.lock, lock), 0)
+                            .await?
+                        {
                             Some(revision) => written = revision,
                             None => drop(missed.insert(claimant.lock.clone())),
                         }
@@ -282,22 +171,83 @@ impl LockKeeper {
                 }
                 let marked = self.mark(client, &mut table, &claimants, &mut opened);
                 written = marked.await?.unwrap_or(written);
-                for successor in &tenure.successors {
-                    // A container that has not passed its health gate is no successor yet.
-                    let claimant = claimants
-                        .iter()
-                        .filter(|one| !one.is_withheld)
-                        .find(|one| one.lock == successor.lock && one.service == successor.service);
-                    if let Some(claimant) = claimant.filter(|_| !self.0.has_attempted(successor)) {
-                        let revision = self
-                            .succeed(client, &mut table, claimant, successor)
-                            .await?;
-                        written = revision.unwrap_or(written);
-                        self.0.attempted(successor, &tenure.successors);
-                    }
-                }
+                let passed = self.pass_on(client, &mut table, &claimants, &tenure);
+                written = passed.await?.unwrap_or(written);
+            }
+            if table.revision >= written {
+                let named = self.name_holders(client, &mut table, &tenure, &mut refused);
+                written = named.await?.unwrap_or(written);
             }
         }
+    }
+
+    /// Gives each successor its one attempt, and returns the revision of the last write.
+    async fn pass_on(
+        &self,
+        client: &Client,
+        table: &mut LockTable,
+        claimants: &[Claimant],
+        tenure: &Tenure,
+    ) -> Result<Option<i64>, RegistryError> {
+        let mut written = None;
+        for successor in &tenure.successors {
+            // A container that has not passed its health gate is no successor yet.
+            let claimant = claimants
+                .iter()
+                .filter(|one| !one.is_withheld)
+                .find(|one| one.lock == successor.lock && one.service == successor.service);
+            if let Some(claimant) = claimant.filter(|_| !self.0.has_attempted(successor)) {
+                let lock = self.lock_for(claimant, tenure);
+                written = self
+                    .succeed(client, table, lock, successor)
+                    .await?
+                    .or(written);
+                self.0.attempted(successor, &tenure.successors);
+            }
+        }
+        Ok(written)
+    }
+
+    fn lock_for(&self, claimant: &Claimant, tenure: &Tenure) -> Lock {
+        let mut lock = Lock {
+            service: claimant.service.clone(),
+            strip: claimant.strip,
+            ..Lock::default()
+        };
+        lock.held_by = tenure.held_by(&self.0.node_id, &claimant.lock, &lock);
+        lock
+    }
+
+    /// Keeps [`Lock::held_by`] true to this host's containers, and returns the revision of the last write.
+    async fn name_holders(
+        &self,
+        client: &Client,
+        table: &mut LockTable,
+        tenure: &Tenure,
+        refused: &mut BTreeSet<(String, i64)>,
+    ) -> Result<Option<i64>, RegistryError> {
+        let outdated = table.locks.iter().filter_map(|(name, stored)| {
+            let held_by = tenure.held_by(&self.0.node_id, name, &stored.lock);
+            (held_by != stored.lock.held_by).then(|| {
+                let lock = Lock {
+                    held_by,
+                    fall_through: false,
+                    ..stored.lock.clone()
+                };
+                ((name.clone(), stored.revision), lock)
+            })
+        });
+        let outdated: Vec<_> = outdated.filter(|(key, _)| !refused.contains(key)).collect();
+        let mut written = None;
+        for ((name, guard), lock) in outdated {
+            let revision = match table.lease(client, &name, &lock.service).await? {
+                Some(_) => self.acquire(client, table, (&name, lock), guard).await?,
+                None => None,
+            };
+            refused.extend(revision.is_none().then_some((name, guard)));
+            written = revision.or(written);
+        }
+        Ok(written)
     }
 
     /// Keeps [`Lock::fall_through`] true to this host's claims, and returns the revision of the last write. A host always
@@ -317,13 +267,20 @@ impl LockKeeper {
                 opened.remove(name);
                 continue;
             };
-            let (guard, wanted) = (stored.revision, is_open && self.0.falls_through);
+            let wanted = is_open && self.0.falls_through && stored.lock.held_by.is_none();
+            let (guard, held_by) = (stored.revision, stored.lock.held_by.clone());
             let is_due = !wanted || opened.insert(name.clone());
             if is_due
                 && stored.lock.fall_through != wanted
                 && table.lease(client, name, service).await?.is_some()
             {
-                let revision = self.acquire(client, table, claimant, (guard, wanted));
+                let lock = Lock {
+                    service: service.clone(),
+                    strip: claimant.strip,
+                    fall_through: wanted,
+                    held_by,
+                };
+                let revision = self.acquire(client, table, (name, lock), guard);
                 written = revision.await?.or(written);
             }
         }
@@ -335,7 +292,7 @@ impl LockKeeper {
         &self,
         client: &Client,
         table: &mut LockTable,
-        claimant: &Claimant,
+        lock: Lock,
         successor: &Successor,
     ) -> Result<Option<i64>, RegistryError> {
         let Successor {
@@ -352,13 +309,11 @@ impl LockKeeper {
             return Ok(None);
         }
         let guard = table.locks.get(name).map_or(0, |stored| stored.revision);
-        let written = self
-            .acquire(client, table, claimant, (guard, false))
-            .await?;
+        let written = self.acquire(client, table, (name, lock), guard).await?;
         if written.is_some() {
             tracing::info!(
                 "route {name} passes from the removed service {owner} to {}",
-                claimant.service
+                successor.service
             );
         }
         Ok(written)
@@ -396,20 +351,14 @@ impl LockKeeper {
         &self,
         client: &Client,
         table: &LockTable,
-        claimant: &Claimant,
-        (guard, fall_through): (i64, bool),
+        (name, lock): (&str, Lock),
+        guard: i64,
     ) -> Result<Option<i64>, RegistryError> {
         let seconds = i64::try_from(self.0.hold.as_secs()).unwrap_or(i64::MAX);
         let lease = call(client.lease_client().grant(seconds, None)).await?.id();
-        let key = format!("{}{}", table.prefix, claimant.lock);
-        let service = claimant.service.clone();
+        let key = format!("{}{name}", table.prefix);
         // Serializing strings cannot fail.
-        let value = serde_json::to_vec(&Lock {
-            service,
-            strip: claimant.strip,
-            fall_through,
-        })
-        .unwrap_or_default();
+        let value = serde_json::to_vec(&lock).unwrap_or_default();
         let txn = Txn::new()
             .when([Compare::mod_revision(key.as_str(), CompareOp::Equal, guard)])
             .and_then([TxnOp::put(

@@ -191,6 +191,15 @@ impl Draft<'_> {
         if settings.name.is_some() && catalog::merged::may_have_image_name(&record) {
             record.origin.get_or_insert_default().named = true;
         }
+        for name in &container.setup.project_services {
+            if record.login_hosts().any(|host| host == name) {
+                record
+                    .origin
+                    .get_or_insert_default()
+                    .own_logins
+                    .push(name.clone());
+            }
+        }
         (record, out)
     }
 

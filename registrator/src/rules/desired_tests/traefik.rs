@@ -58,64 +58,74 @@ fn written(labels: &str, owners: &[(&str, &str)]) -> (Vec<String>, Vec<String>) 
 
 #[test]
 fn traefik_gets_what_it_can_resolve_and_other_readers_a_closed_route() {
-    let labels = "R.a.rule=Host(`a.test`); R.a.entrypoints=websecure; R.a.tls.certResolver=le; R.a.middlewares=login@file, m; \
+    let labels = "R.a.rule=Host(`a.example`); R.a.entrypoints=websecure; R.a.tls.certResolver=le; R.a.middlewares=login@file, m; \
                   M.m.headers.framedeny=true";
     let (routers, routes) = written(labels, &[]);
-    assert_eq!(routers, ["websecure login@file headers Host(`a.test`) le"]);
-    assert_eq!(routes, ["a.test (closed)"]);
-    let (routers, routes) = written("R.a.rule=Host(`a.test`); R.a.entrypoints=vpn", &[]);
+    assert_eq!(
+        routers,
+        ["websecure login@file headers Host(`a.example`) le"]
+    );
+    assert_eq!(routes, ["a.example (closed)"]);
+    let (routers, routes) = written("R.a.rule=Host(`a.example`); R.a.entrypoints=vpn", &[]);
     assert_eq!(
         (routers, routes),
-        (vec!["vpn Host(`a.test`)".to_owned()], Vec::new())
+        (vec!["vpn Host(`a.example`)".to_owned()], Vec::new())
     );
 }
 
 #[test]
 fn a_pair_of_routers_stays_a_pair() {
-    let pair = "R.a.rule=Host(`a.test`); R.a.entrypoints=web; R.b.rule=Host(`a.test`); R.b.entrypoints=websecure; R.b.tls=true";
+    let pair = "R.a.rule=Host(`a.example`); R.a.entrypoints=web; R.b.rule=Host(`a.example`); R.b.entrypoints=websecure; R.b.tls=true";
     for (more, plain) in [
         (
             "R.a.middlewares=secure@file",
-            "web secure@file Host(`a.test`)",
+            "web secure@file Host(`a.example`)",
         ),
         (
             "R.a.middlewares=m; M.m.redirectscheme.scheme=https",
-            "web redirectscheme Host(`a.test`)",
+            "web redirectscheme Host(`a.example`)",
         ),
         (
             "R.a.middlewares=unknown",
-            "web redirectscheme Host(`a.test`)",
+            "web redirectscheme Host(`a.example`)",
         ),
     ] {
         let (routers, _) = written(&format!("{pair}; {more}"), &[]);
-        assert_eq!(routers, [plain, "websecure Host(`a.test`) tls"], "{more}");
+        assert_eq!(
+            routers,
+            [plain, "websecure Host(`a.example`) tls"],
+            "{more}"
+        );
     }
 }
 
 #[test]
 fn a_middleware_from_a_file_is_never_bypassed() {
-    let guarded = "R.a.rule=Host(`a.test`); R.b.middlewares=login@file";
+    let guarded = "R.a.rule=Host(`a.example`); R.b.middlewares=login@file";
     for more in [
-        "R.b.rule=Host(`a.test`) && Method(`POST`)",
-        "R.b.rule=Host(`a.test`); R.b.priority=100",
+        "R.b.rule=Host(`a.example`) && Method(`POST`)",
+        "R.b.rule=Host(`a.example`); R.b.priority=100",
     ] {
         let (routers, _) = written(&format!("{guarded}; {more}"), &[]);
-        assert_eq!(routers, ["basicauth Host(`a.test`)"], "{more}");
+        assert_eq!(routers, ["basicauth Host(`a.example`)"], "{more}");
     }
     let (routers, _) = written(&format!("{guarded}; R.b.rule=PathPrefix(`/x`)"), &[]);
-    let closed = "basicauth Host(`a.test`) && PathPrefix(`/x`)".to_owned();
+    let closed = "basicauth Host(`a.example`) && PathPrefix(`/x`)".to_owned();
     assert!(routers.contains(&closed), "{routers:?}");
-    let labels = format!("{guarded}; R.b.rule=Host(`a.test`) && PathPrefix(`/x`)");
+    let labels = format!("{guarded}; R.b.rule=Host(`a.example`) && PathPrefix(`/x`)");
     assert_eq!(written(&labels, &[]).0.len(), 2);
-    assert_eq!(written(&labels, &[("a.test/x", "other")]).0, [""; 0]);
+    assert_eq!(written(&labels, &[("a.example/x", "other")]).0, [""; 0]);
 }
 
 #[test]
 fn a_route_of_another_kind_does_not_bypass_a_middleware_from_a_file() {
-    let labels = "R.a.rule=Host(`a.test`); R.a.middlewares=login@file; muster.route=b.test";
+    let labels = "R.a.rule=Host(`a.example`); R.a.middlewares=login@file; muster.route=b.example";
     let (routers, _) = written(labels, &[]);
     assert_eq!(
         routers,
-        ["basicauth Host(`b.test`)", "login@file Host(`a.test`)"]
+        [
+            "basicauth Host(`b.example`)",
+            "login@file Host(`a.example`)"
+        ]
     );
 }

@@ -54,6 +54,17 @@ impl<'a> Proxy<'a> {
         };
         match (reason, line.text.split_once(SET_LEVEL)) {
             (Some(reason), _) => Err(reason),
+            // A page for a request with credentials may be meant for that user alone, and so may a cookie that it sets.
+            (None, _) if matches!(words[..], ["http-request", "cache-use", _]) => {
+                let unless =
+                    "{ req.fhdr(cookie) -m found } || { req.fhdr(authorization) -m found }";
+                Ok(format!("{} unless {unless}", words.join(" ")).into())
+            }
+            (None, _) if matches!(words[..], ["http-response", "cache-store", _]) => Ok(format!(
+                "{} unless {{ res.fhdr(set-cookie) -m found }}",
+                words.join(" ")
+            )
+            .into()),
             (None, Some((before, rest))) if silences => {
                 Ok(format!("{before}{SET_LEVEL}{}", rest.replacen("silent", "debug", 1)).into())
             }

@@ -180,7 +180,7 @@ fn defer_return(own: &mut Directive, number: usize) -> Option<Directive> {
     Some(named)
 }
 
-/// Gives the paths without a route the address list of an internal name.
+/// Gives the paths without a route the address list of a private name.
 fn limit_unrouted(server: &mut Block) {
     let is_list = |one: &&mut Directive| one.has_mark(INTERNAL_LIST);
     let list = of_routes(server).flatten().find(is_list).cloned();

@@ -6,7 +6,7 @@ use crate::render::directives::{Directive, find};
 /// The statuses with which a password or a `deny` of the operator's refuses a request.
 const REFUSALS: [u16; 2] = [401, 403];
 
-fn when(condition: &str, action: &str) -> Directive {
+pub(super) fn when(condition: &str, action: &str) -> Directive {
     Directive::new(&format!("if ({condition})")).with_block(vec![Directive::new(action)])
 }
 
@@ -32,6 +32,8 @@ pub(super) fn shield(server: &mut Block) {
             "proxy_intercept_errors off",
             "error_page 599 /.muster/none",
             "satisfy all",
+            // The refusal must come from the cache, also for a request with a cookie.
+            "proxy_cache_bypass 0",
             "set $muster_refusal $args:$muster_login_status",
         ];
         let refusals = REFUSALS.map(|status| {

@@ -1,5 +1,7 @@
 //! Pure: The Tera functions that return routes: `routes()` for a list, and `routing()` for a whole proxy.
 
+use catalog::record::Record;
+use catalog::route::fixed::{ClosedRoute, protected_paths};
 use tera::{Error, Kwargs, State, TeraResult, Value};
 
 use super::lists::{addresses, certificates, fixed_routes, switches};
@@ -71,6 +73,25 @@ pub(super) fn routing(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
         |route: &Route| (found.kept).route(route, None, || Value::try_from_serializable(route));
     let proxy = Proxy::new(&found.routing, &addresses, switches(&vars), convert)?;
     Value::try_from_serializable(&proxy)
+}
+
+/// Whether a record fits the argument `protected` of `services()`. Reports a protected service that it leaves out.
+pub(super) fn has_protection(record: &Record, wanted: Option<bool>) -> TeraResult<bool> {
+    let Some(wanted) = wanted else {
+        return Ok(true);
+    };
+    let routes: Vec<_> = record.routes.iter().collect();
+    let is_protected = !protected_paths(&routes).is_empty();
+    if is_protected && !wanted {
+        with_frame(|frame| {
+            frame.reader.record_closed(ClosedRoute {
+                service: record.name.clone(),
+                ..ClosedRoute::default()
+            });
+            Ok(())
+        })?;
+    }
+    Ok(is_protected == wanted)
 }
 
 /// The clients of a host that a template serves without `routes()`; empty for all.

@@ -37,9 +37,9 @@ pub(super) fn keys(
     service: &str,
     server: Server<'_>,
 ) -> Fields {
-    // Traefik reads no records, so the limit of an internal name has to be in its keys.
+    // Traefik reads no records, so the limit of a private name has to be in its keys.
     let mut route = route.clone();
-    if route.is_internal() {
+    if route.is_internal(&[]) {
         route.options.allow = internal::networks(&[]);
     }
     let route = &route;
@@ -199,7 +199,7 @@ mod tests {
 
     #[test]
     fn a_route_is_a_router_a_middleware_and_a_server() {
-        let route = Route::parse("*.a.test/api").unwrap().with_strip();
+        let route = Route::parse("*.a.example/api").unwrap().with_strip();
         let keys = keys(
             &route,
             None,
@@ -213,8 +213,8 @@ mod tests {
             lines.collect::<Vec<_>>(),
             [
                 "services/G/loadbalancer/servers/255/url http://10.0.0.1:80",
-                r"routers/G_ff/rule HostRegexp(`^.+\.a\.test$`) && (Path(`/api`) || PathPrefix(`/api/`))",
-                "routers/G_ff/priority -1951988",
+                r"routers/G_ff/rule HostRegexp(`^.+\.a\.example$`) && (Path(`/api`) || PathPrefix(`/api/`))",
+                "routers/G_ff/priority -1933988",
                 "routers/G_ff/service G",
                 "middlewares/G_ff_stripprefix/stripprefix/prefixes/0 /api",
                 "routers/G_ff/middlewares/0 G_ff_stripprefix",
@@ -223,10 +223,10 @@ mod tests {
         let order = [
             "*",
             "/long/path",
-            "*.test",
-            "*.a.test",
-            "a.test",
-            "a.test/x",
+            "*.example",
+            "*.a.example",
+            "a.example",
+            "a.example/x",
         ];
         assert!(
             order
@@ -259,12 +259,12 @@ mod tests {
             list("api.internal", &["0.0.0.0/0"]).as_deref(),
             Some("0.0.0.0/0")
         );
-        assert_eq!(list("shop.test", &[]), None);
+        assert_eq!(list("shop.example", &[]), None);
     }
 
     #[test]
     fn instances_share_no_key_and_no_service_across_protections() {
-        let mut route = Route::parse("a.test").unwrap();
+        let mut route = Route::parse("a.example").unwrap();
         route.options.sticky = Some(Sticky {
             cookie: "id".into(),
             ..Sticky::default()
@@ -285,7 +285,7 @@ mod tests {
     fn readers_see_one_instance_and_a_refused_route_has_no_router() {
         let layout = Layout::new(Kind::Traefik, "traefik");
         let mut record = example();
-        record.routes = vec![Route::parse("a.test").unwrap()];
+        record.routes = vec![Route::parse("a.example").unwrap()];
         let entries = layout.entries(&record).unwrap();
         let read = entries
             .iter()

@@ -1,0 +1,53 @@
+//! What keeps a protection in force where no instance's route does: a container that holds its protected route, and a fixed route
+//! that a proxy has closed.
+
+use catalog::agent::{ClosedRoute, LEFT_OUT_MAX, line};
+use catalog::route::lock;
+
+use crate::routes::RouteVerdict;
+use crate::{Finding, Kind, Severity, Verdict, word};
+
+impl Verdict<'_> {
+    /// Names the container that holds a protected route without an instance, and says how to release the route.
+    #[must_use]
+    pub fn hold(&self, route: &RouteVerdict<'_>) -> Option<Finding> {
+        let name = lock::name(route.route);
+        let is_down = route.instances().is_empty() && route.withheld.is_empty();
+        let held = self.keys.held_by.get(&name).filter(|_| is_down)?;
+        let (container, host) = (word(&held.container), line(&held.host));
+        Some(Finding {
+            service: route.service.to_owned(),
+            text: format!(
+                "{} is protected, so it answers 503 as long as the container {container} exists on {host}",
+                route.route
+            ),
+            hint: format!(
+                "to release the route, run `docker rm --force {container}` on {host} unless that host is gone, \
+                 then wait for --route-hold or run `muster ctl del '{}{name}'`",
+                self.keys.lock_prefix()
+            ),
+            severity: Severity::Note,
+            ..Finding::of(Kind::Container, &format!("{host}/{}", held.container))
+        })
+    }
+
+    /// The fixed routes that the proxies have closed, each with its finding.
+    pub fn closed_routes(&self) -> impl Iterator<Item = (&ClosedRoute, Finding)> {
+        self.front_ends.iter().flat_map(|proxy| {
+            proxy.proxy.closed.iter().take(LEFT_OUT_MAX).map(|closed| {
+                let finding = Finding {
+                    service: line(&closed.service),
+                    text: line(&format!("{}: {closed}", proxy.name)),
+                    hint: ClosedRoute::HINT.to_owned(),
+                    severity: if closed.is_part {
+                        Severity::Note
+                    } else {
+                        Severity::Warning
+                    },
+                    ..Finding::of(Kind::Route, &format!("{}{}", closed.host, closed.path))
+                };
+                (closed, finding)
+            })
+        })
+    }
+}
