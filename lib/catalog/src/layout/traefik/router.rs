@@ -37,6 +37,8 @@ pub(super) fn keys(
     service: &str,
     server: Server<'_>,
 ) -> Fields {
+    // The limit of a private name is no protection: an instance with a password must still rank above one without.
+    let own_priority = priority(route);
     // Traefik reads no records, so the limit of a private name has to be in its keys.
     let mut route = route.clone();
     if route.is_internal(&[]) {
@@ -52,7 +54,7 @@ pub(super) fn keys(
         // A claimed route with the address of a closed part wins.
         let parts = route.options.closed_parts.iter();
         let all = parts.map(|part| (part, priority(part) - 2));
-        all.chain([(route, priority(route))])
+        all.chain([(route, own_priority)])
             .flat_map(move |(route, priority)| {
                 let group = group(route, router, service);
                 let mut keys = service_keys(route, &group, server);
