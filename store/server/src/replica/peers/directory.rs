@@ -46,6 +46,11 @@ impl Directory {
         self.membership().members.clone()
     }
 
+    /// Whether this is the cluster's only member.
+    pub(super) fn is_alone(&self) -> bool {
+        matches!(&self.membership().members[..], [member] if member.id == self.own)
+    }
+
     /// Whether the member has been removed.
     pub(super) fn is_removed(&self, id: u64) -> bool {
         self.membership().removed.contains(&id)

@@ -78,6 +78,8 @@ enum StreamError {
     Frame(#[from] FrameError),
     #[error("read from the peer: the memory limit for frames from unknown members is reached")]
     MemoryLimit,
+    #[error("accept messages: this cluster has no other member")]
+    Alone,
 }
 
 /// Why an incoming connection was rejected.
@@ -276,6 +278,11 @@ impl PeerServer {
                     }
                     (Frame::Ping(_) | Frame::Pong(_), None) => {}
                 }
+            }
+            // The only member adds every other one itself, so it has no unknown leader. Its peer port is open by default,
+            // and must not bypass the clients' passwords and certificates.
+            if peer.is_none() && self.directory.is_alone() {
+                return Err(StreamError::Alone);
             }
             match peer {
                 Some(peer) => peer.counters.received_bytes.add(bytes as u64),

@@ -254,6 +254,29 @@ fn a_peer_whose_port_is_closed_is_down_only_once_its_own_stream_has_ended() {
 }
 
 #[test]
+fn the_only_member_takes_messages_only_after_it_has_added_the_sender() {
+    let (one, two) = (listener(), listener());
+    let (one_clone, two_clone) = (one.try_clone().unwrap(), two.try_clone().unwrap());
+    let here = end(id(7, 1), one, 2, &two_clone);
+    here.directory
+        .set(&[member(1, &one_clone)], BTreeSet::new());
+    let other = end(id(7, 2), two, 1, &one_clone);
+    let is_delivered = || {
+        other.send(1, append(1, 2, 9));
+        let mut messages = Vec::new();
+        here.inbox.drain_into(&mut messages);
+        (messages.iter()).any(|message| matches!(message, DriverMessage::Peer { .. }))
+    };
+    other.wait("a stream to end", |counters| {
+        assert!(!is_delivered());
+        counters.sent_failures.get() > 0
+    });
+    let both = [member(1, &one_clone), member(2, &two_clone)];
+    here.directory.set(&both, BTreeSet::new());
+    other.wait("a delivery", |_| is_delivered());
+}
+
+#[test]
 fn a_moved_peer_is_reconnected_and_a_removed_one_is_dropped() {
     let (one, two, elsewhere) = (listener(), listener(), listener());
     let (one_clone, two_clone) = (one.try_clone().unwrap(), two.try_clone().unwrap());
