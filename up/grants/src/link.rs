@@ -53,7 +53,7 @@ pub struct Args {
     /// The service, as in the grant's --connect
     #[arg(value_name = "SERVICE[:PORT]")]
     service: Service,
-    /// Where to accept connections; without a host, on all addresses
+    /// Where to accept connections; without a host, on all addresses with a grant, and otherwise on 127.0.0.1
     #[arg(long, value_name = "[HOST]:PORT")]
     listen: String,
     /// The folder of a grant [default: /muster, if one is mounted there]
@@ -80,12 +80,13 @@ pub fn run(args: &Args) -> Result<ExitCode, Failure> {
     let _ = setrlimit(Resource::Nofile, limit);
     let destination = Arc::new(Destination::of(args)?);
     let _request = destination.request()?;
+    let has_grant = destination.data_dir.is_none();
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build();
     let runtime = runtime.map_err(|error| Failure::during("start the runtime", &error))?;
     runtime.block_on(async {
-        let (mut signals, listener) = (Shutdown::listen()?, listen(&args.listen).await?);
+        let (mut signals, listener) = (Shutdown::listen()?, listen(&args.listen, has_grant).await?);
         let mut open = JoinSet::new();
         let accept = async {
             loop {
@@ -146,8 +147,10 @@ pub fn failure(mut words: Vec<OsString>) -> Option<String> {
         .problem()
 }
 
-async fn listen(text: &str) -> Result<TcpListener, Failure> {
+/// A link without a grant runs on the host itself, where all addresses would include the public ones.
+async fn listen(text: &str, has_grant: bool) -> Result<TcpListener, Failure> {
     let bound = match text.strip_prefix(':').map(str::parse::<u16>) {
+        Some(Ok(port)) if !has_grant => TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await,
         Some(Ok(port)) => {
             TcpListener::bind(
                 &[
@@ -312,5 +315,26 @@ impl Destination {
             return Ok(());
         }
         Ok(sockopt::set_socket_linger(&client, None)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_port_alone_means_loopback_without_a_grant() {
+        for (text, has_grant, is_loopback) in [
+            (":0", false, true),
+            (":0", true, false),
+            ("0.0.0.0:0", false, false),
+        ] {
+            let address = listen(text, has_grant).await.unwrap().local_addr().unwrap();
+            assert_eq!(
+                address.ip().is_loopback(),
+                is_loopback,
+                "{text} {has_grant}"
+            );
+        }
     }
 }
