@@ -3,7 +3,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -19,11 +19,14 @@ use crate::ports::{ACME_HINT, ACME_PORT, Listen, Ports, Scheme, taken};
 use crate::process::Process;
 use crate::proxy::{Front, Proxy, ProxyOptions, STOP_TIMEOUT};
 use crate::requests::Requests;
+use crate::sockets::RELAY_FOLDER;
 use crate::traffic;
 
-/// Accounts for nginx's workers, in order of preference. Its compiled-in account may not exist on this host.
-const NGINX_ACCOUNTS: [&str; 5] = [
+/// Accounts for nginx's workers, in order of preference. Its compiled-in account may not exist on this host. The package creates
+/// `muster-proxy`, because other programs share the accounts after it, and could use the workers' sockets.
+const NGINX_ACCOUNTS: [&str; 6] = [
     "nginx nginx",
+    "muster-proxy muster-proxy",
     "nobody nogroup",
     "nobody nobody",
     "www-data www-data",
@@ -198,7 +201,7 @@ pub(crate) fn plain_front(
         tls: None,
         trusted_proxies: options.trusted_proxies.clone(),
         requests,
-        user: user(proxy),
+        user: user(proxy, folder),
         fallback_reason: None,
         program,
     }
@@ -253,18 +256,34 @@ fn succeeds(program: &Path, args: &[&str]) -> bool {
 }
 
 /// The account that the workers switch to when the proxy is started as root.
-fn user(proxy: Proxy) -> Option<&'static str> {
+fn user(proxy: Proxy, folder: &Path) -> Option<&'static str> {
     let accounts = match proxy {
         Proxy::Nginx => &NGINX_ACCOUNTS[..],
         Proxy::Haproxy => &["haproxy"],
     };
-    let exists = |account: &&str| {
+    let existing = accounts.iter().filter_map(|&account| {
         let (user, group) = account.split_once(' ').unwrap_or((account, account));
-        accounts::user(&Account::Name(user.to_owned())).is_ok()
-            && accounts::group(&Account::Name(group.to_owned())).is_ok()
-    };
-    let found = accounts.iter().copied().find(exists);
-    found.filter(|_| geteuid().is_root())
+        accounts::group(&Account::Name(group.to_owned())).ok()?;
+        Some((
+            account,
+            accounts::user(&Account::Name(user.to_owned())).ok()?,
+        ))
+    });
+    let owner = folder
+        .join(RELAY_FOLDER)
+        .metadata()
+        .ok()
+        .map(|meta| meta.uid());
+    choose_account(existing, owner).filter(|_| geteuid().is_root())
+}
+
+/// A proxy that kept running keeps its account, the `owner` of its sockets, or its workers would be locked out of them.
+fn choose_account(
+    existing: impl Iterator<Item = (&'static str, u32)>,
+    owner: Option<u32>,
+) -> Option<&'static str> {
+    let found = existing.min_by_key(|(_, user)| Some(*user) != owner);
+    found.map(|(account, _)| account)
 }
 
 /// Stops a proxy that outlived a killed confd of release 3bd33fb, which kept no record of it. It is identified by its PID
@@ -314,6 +333,18 @@ mod tests {
             hint.contains("remove --proxy ") && hint.contains("/etc/default/muster"),
             "{hint}"
         );
+    }
+
+    #[test]
+    fn the_first_account_is_chosen_unless_a_running_proxy_has_another() {
+        let existing = [("muster-proxy", 990), ("nobody", 65534)];
+        for (owner, expected) in [
+            (None, "muster-proxy"),
+            (Some(0), "muster-proxy"),
+            (Some(65534), "nobody"),
+        ] {
+            assert_eq!(choose_account(existing.into_iter(), owner), Some(expected));
+        }
     }
 
     #[test]
