@@ -158,12 +158,13 @@ mod tests {
         let local = digits([[0; 4], [0; 4], [0; 4], [0, 0, 0, 1]]);
         let peer = digits([[0; 4], [0; 4], [0, 0, 255, 255], [10, 0, 0, 1]]);
         let found = parse(&format!(
-            "1: {local}:1F90 {peer}:0050 08 0:0 0:0 0 0 0 77 1"
+            "1: {local}:1F90 {peer}:0050 08 0:0 0:0 0 1000 0 77 1"
         ));
         let expected = Entry {
             local: "[::1]:8080".parse().unwrap(),
             peer: "10.0.0.1:80".parse().unwrap(),
             state: CLOSE_WAIT,
+            user: 1000,
             inode: 77,
         };
         assert_eq!(found, Some(expected));

@@ -59,7 +59,11 @@ pub(crate) enum Fact {
     /// A step of a pass is carried out.
     Perform(Box<Effect>),
     /// The step has ended.
-    Done { name: String, pass: u64, done: Done },
+    Done {
+        name: String,
+        pass: u64,
+        done: Box<Done>,
+    },
     /// Its machine's deadline is due.
     Wake,
     /// Its mirror's deadline is due.
@@ -268,7 +272,10 @@ impl Renderer {
         }
         match fact {
             Fact::Perform(effect) => return self.perform(context, *effect),
-            Fact::Done { name, pass, done } => self.step(context, Input::Done { name, pass, done }),
+            Fact::Done { name, pass, done } => {
+                let done = *done;
+                self.step(context, Input::Done { name, pass, done });
+            }
             Fact::Wake => self.wake(context),
             Fact::Connect => self.connect(context),
             Fact::Timeout { ask } => self.on_timeout(context, ask),

@@ -111,6 +111,7 @@ impl Renderer {
             return Ok(());
         }
         let delay = context.rng.skewed(10, 20_000);
+        let done = Box::new(done);
         self.later(context, delay, Fact::Done { name, pass, done });
         Ok(())
     }
