@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::net::Net;
+use crate::net::{Net, PRIVATE_NETWORKS};
 use crate::process::{self, Process, Signal};
 use crate::{programs, wait};
 
@@ -108,6 +108,7 @@ impl Host {
             "env",
             "-i",
             "PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
+            PRIVATE_NETWORKS,
         ]);
         command.args(["unshare", "--uts", "sh", "-c", ENTER, "sh", &self.name]);
         command.arg(self.folder()).args([&self.engine, line]);

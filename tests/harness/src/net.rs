@@ -15,6 +15,9 @@ use crate::programs;
 /// The prefix of the names of everything made here; the process id of the owner follows.
 const PREFIX: &str = "muster";
 
+/// Lets the members and the test use names under `.test`, which answer only private clients.
+pub const PRIVATE_NETWORKS: &str = "MUSTER_PRIVATE_NETWORKS=198.18.0.0/15";
+
 /// 198.18.0.0/15 is set aside for trials of networks (RFC 2544, appendix C.2.2): no real host has such an address.
 const NETWORK: [u8; 2] = [198, 18];
 
@@ -148,8 +151,7 @@ impl Net {
                 "--clear-groups".to_owned(),
             ]);
         }
-        // The members ask each other for names under `.test`.
-        command.args(["/usr/bin/env", "MUSTER_PRIVATE_NETWORKS=198.18.0.0/15"]);
+        command.args(["/usr/bin/env", PRIVATE_NETWORKS]);
         command.arg(program);
         command
     }
