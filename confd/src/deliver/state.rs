@@ -3,7 +3,8 @@
 //! The file is renamed into place without fsync, since it only has to survive a crash of this process. After a host
 //! crash the services restart and load the current files, so the record no longer matters.
 
-use std::io;
+use std::io::{self, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
@@ -65,7 +66,10 @@ impl StateFile {
             return Ok(());
         }
         let staged = path.with_extension("json.new");
-        std::fs::write(&staged, manifest.to_json())?;
+        // Its digests would let other users guess a weak password in a rendered file.
+        let mut file = std::fs::File::create(&staged)?;
+        file.set_permissions(std::fs::Permissions::from_mode(0o600))?;
+        file.write_all(manifest.to_json().as_ref())?;
         std::fs::rename(&staged, path)?;
         *written = manifest.version();
         Ok(())
@@ -87,6 +91,8 @@ mod tests {
         manifest.begin_replace(Path::new("/d"), ContentHash::of(b"2"), 2);
         file.save(&manifest).unwrap();
         file.save(&older).unwrap();
+        let saved = std::fs::metadata(directory.join(NAME)).unwrap();
+        assert_eq!(saved.permissions().mode() & 0o777, 0o600);
         assert_eq!(StateFile::open(Some(directory)).unwrap().1, manifest);
     }
 
