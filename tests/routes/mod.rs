@@ -24,6 +24,7 @@ pub(crate) mod node;
 mod options;
 mod outages;
 mod policies;
+mod refusals;
 mod rejected;
 mod reloads;
 mod renames;
