@@ -228,6 +228,31 @@ fn a_protected_route_is_held_although_its_check_has_never_passed() {
 }
 
 #[test]
+fn a_custom_template_gets_the_hold_of_a_protected_route_without_asking() {
+    let (store, confdir) = (
+        Store::start(StoreKind::Muster(MUSTER.into())),
+        Confdir::new(),
+    );
+    echo::register(&store.endpoint(), "site", 1, &["a.test/"]);
+    let template = "{% for route in routes() %}{{ route.path }}={{ route.serving }} {% endfor %}";
+    confdir.add("routes", "/services", template, "");
+    let mut confd = Agent::confd(MUSTER, confdir.path(), &store.endpoint()).started();
+    confdir.becomes("routes", "/=1 ");
+    for (path, lock) in [
+        ("open", r#"{"service":"open"}"#),
+        (
+            "admin",
+            r#"{"service":"admin","held_by":{"host":"h1","container":"admin-1"}}"#,
+        ),
+    ] {
+        let key = format!("/muster/routes/services/a.test/{path}");
+        let _ = store.client().run(&["put", &key, lock]);
+    }
+    confdir.becomes("routes", "/admin=0 /=1 ");
+    confd.stop();
+}
+
+#[test]
 fn a_front_end_that_may_not_read_the_locks_serves_and_names_the_grant() {
     let (store, confdir) = (
         Store::start(StoreKind::Muster(MUSTER.into())),

@@ -23,7 +23,7 @@ pub(super) struct Request<'a> {
     pub(super) certificates: Vec<Certificate>,
     pub(super) support: AuthSupport,
     pub(super) per_host: bool,
-    /// Include the routes that have an owner but no instance.
+    /// Include all routes that have an owner but no instance. Protected ones are always included.
     pub(super) held: bool,
     pub(super) map_folder: Option<&'a str>,
     pub(super) certificate_folder: Option<&'a str>,
@@ -67,9 +67,10 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
         since: one.created,
         record: &one.record,
     }));
-    let locks = match request.held && !is_worker {
-        true => reader.held_routes(request.root),
-        false => Vec::new(),
+    let locks = if is_worker {
+        Vec::new()
+    } else {
+        reader.held_routes(request.root, request.held)
     };
     table.hold(&locks);
     let supply = globals.host.certificates();

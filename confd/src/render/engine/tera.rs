@@ -185,14 +185,14 @@ impl Template for Compiled {
             let sources = self.sources.iter();
             sources.flat_map(move |(_, source)| source.text.split(function).skip(1))
         };
-        let is_given = |argument: &str| {
-            let mut all = calls("routes(").chain(calls("routing("));
-            all.any(|call| call.contains(argument))
-        };
+        let mut route_calls = calls("routes(").chain(calls("routing("));
         let all = [
-            (is_given("held"), catalog::route::lock::PREFIX),
             (
-                is_given("certificate_folder")
+                route_calls.clone().next().is_some(),
+                catalog::route::lock::PREFIX,
+            ),
+            (
+                route_calls.any(|call| call.contains("certificate_folder"))
                     || calls("routing(").any(|call| call.contains("https=")),
                 catalog::certificate::SERVED_PREFIX,
             ),

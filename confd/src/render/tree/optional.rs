@@ -91,7 +91,11 @@ impl Reader {
     }
 
     /// The routes that the locks of the registry at `root` hold, with their owners. Locks lie outside the view.
-    pub(crate) fn held_routes(&mut self, root: &str) -> Vec<(Route, String)> {
+    pub(crate) fn held_routes(
+        &mut self,
+        root: &str,
+        with_unprotected: bool,
+    ) -> Vec<(Route, String)> {
         self.reads.routes.get_or_insert_default().has_locks = true;
         if !self.scope.space.is_empty() {
             return Vec::new();
@@ -112,10 +116,10 @@ impl Reader {
             .snapshot
             .prefix(prefix.as_bytes())
             .filter_map(|(key, entry)| {
-                lock::held(
-                    std::str::from_utf8(&key[prefix.len()..]).ok()?,
-                    &entry.value,
-                )
+                let name = std::str::from_utf8(&key[prefix.len()..]).ok()?;
+                let (route, lock) = lock::parse(name, &entry.value)?;
+                let is_held = lock.held_by.is_some() || (with_unprotected && !lock.fall_through);
+                is_held.then_some((route, lock.service))
             });
         locks.collect()
     }
