@@ -228,6 +228,31 @@ fn a_protected_route_is_held_although_its_check_has_never_passed() {
 }
 
 #[test]
+fn a_protected_route_is_held_although_its_container_cannot_be_registered() {
+    let fixture = Fixture::start("nginx");
+    let host = format!("lost-{}.localhost", fixture.proxy.port());
+    let start = |spec: Spec| web::start_with(&Engine::of_machine(), &spec);
+    let part = |name: &str| {
+        Spec::web(&format!("{name}-{host}")).label("muster.route", &format!("{host}/{name}"))
+    };
+    let protected = |name: &str| part(name).label("muster.route.allow", "127.0.0.1");
+    let _open = start(part("open").label("muster.network", "missing"));
+    let _network = start(protected("network").label("muster.network", "missing"));
+    let named = start(protected("named").label("muster.name", "{{ missing }}"));
+    for path in ["/network", "/named"] {
+        becomes(fixture.proxy, &host, path, 503);
+    }
+    let site = start(Spec::web(&host).label("muster.route", &host));
+    fixture.answers(&host, "/open", &site, "/open");
+    becomes(fixture.proxy, &host, "/network", 503);
+
+    drop(named);
+    let corrected = start(protected("named"));
+    fixture.answers(&host, "/named", &corrected, "/named");
+    fixture.stop();
+}
+
+#[test]
 fn a_custom_template_gets_the_hold_of_a_protected_route_without_asking() {
     let (store, confdir) = (
         Store::start(StoreKind::Muster(MUSTER.into())),

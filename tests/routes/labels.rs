@@ -47,7 +47,8 @@ fn labels_of_an_unnamed_proxy_publish_nothing_and_still_protect() {
     let flag = "start muster with --labels nginx-proxy";
     let listed = ["containers with a missing route", flag, "--labels traefik"];
     fixture.prints(&["routes"], 0, &listed);
-    for name in ["variable", "router", "old"] {
+    becomes(&fixture, &host("old"), "/", 403);
+    for name in ["variable", "router"] {
         becomes(&fixture, &host(name), "/", 404);
     }
     fixture.prints(&["doctor"], 1, &[flag]);

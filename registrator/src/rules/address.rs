@@ -135,6 +135,12 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
+    /// For an evaluation whose records are not written.
+    pub(crate) fn placeholder(port: Port) -> Self {
+        let nowhere = IpAddr::from([192, 0, 2, 1]);
+        Self::new(vec![nowhere], port.number, String::new())
+    }
+
     fn new(addresses: Vec<IpAddr>, port: u16, origin: String) -> Self {
         Self {
             addresses,

@@ -73,7 +73,7 @@ pub struct Rules {
     /// Tags of every instance; templates.
     pub tags: Vec<String>,
     /// Whether the agent has gliderlabs registrator's command line, and so writes its records: an ignored port still counts
-    /// when it decides whether a container has several, and variables that look secret become attributes too.
+    /// when it decides whether a container has several.
     pub upstream_names: bool,
     /// Prefix for the service names and ids of containers.
     pub service_prefix: Option<String>,
@@ -188,9 +188,9 @@ pub fn evaluate_with_routes(
     kept: Option<BTreeMap<Port, Vec<Route>>>,
 ) -> Evaluation {
     let again = (rules.unpublished.is_some() && !rules.internal).then(|| kept.clone());
-    let mut evaluation = evaluate_ports(container, rules, conditions, kept, rules.internal);
+    let mut evaluation = evaluate_ports(container, rules, conditions, kept, Reach::of(rules));
     if let Some(kept) = again {
-        let inside = evaluate_ports(container, rules, conditions, kept, true);
+        let inside = evaluate_ports(container, rules, conditions, kept, Reach::Own);
         unpublished::add(&mut evaluation, inside, container, rules);
     }
     evaluation.unrouted = unrouted::reason(container, rules, &evaluation);
@@ -198,14 +198,50 @@ pub fn evaluate_with_routes(
     evaluation
 }
 
-/// `internal` replaces [`Rules::internal`].
+/// Evaluates a container as if its ports had addresses and valid settings. The records only show which routes it wants, and for
+/// which service.
+#[must_use]
+pub(crate) fn evaluate_as_reachable(container: &Container, rules: &Rules) -> Evaluation {
+    let actual = evaluate(container, rules, State::Up, "");
+    // The relay may still ask for an unpublished port, under another name.
+    if unrouted::has_route(&actual) || (rules.unpublished.is_some() && !rules.internal) {
+        return actual;
+    }
+    let conditions = Conditions {
+        state: State::Up,
+        check_results: &CheckResults::new(),
+        updated_at: "",
+    };
+    evaluate_ports(container, rules, conditions, None, Reach::Assumed)
+}
+
+/// The addresses at which ports are registered.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reach {
+    Published,
+    Own,
+    /// A placeholder for each port.
+    Assumed,
+}
+
+impl Reach {
+    const fn of(rules: &Rules) -> Self {
+        if rules.internal {
+            Self::Own
+        } else {
+            Self::Published
+        }
+    }
+}
+
 fn evaluate_ports(
     container: &Container,
     rules: &Rules,
     conditions: Conditions<'_>,
     kept: Option<BTreeMap<Port, Vec<Route>>>,
-    internal: bool,
+    reach: Reach,
 ) -> Evaluation {
+    let internal = rules.internal || reach == Reach::Own;
     let mut evaluation = Evaluation::default();
     if let Some(reason) = not_serving_reason(container) {
         evaluation.skipped = Some(reason.into());
@@ -260,6 +296,7 @@ fn evaluate_ports(
         };
         ignored += usize::from(settings.ignore.is_some() && rules.upstream_names);
         let decided = match (fault, port_exclusion_reason(&settings, &rules.admission)) {
+            (_, None) if reach == Reach::Assumed => Ok(vec![Endpoint::placeholder(port)]),
             (Some(reason), _) => Err(SkipReason::Invalid(reason)),
             (None, Some(reason)) => Err(reason.into()),
             (None, None) => endpoints_of(container, port, &settings, rules, &labels, &source),

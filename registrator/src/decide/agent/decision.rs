@@ -237,8 +237,12 @@ impl Agent {
         }
         let was_invalid = tracked.evaluation.is_invalid();
         let is_invalid = compact.is_invalid();
+        let is_unrouted = compact.unrouted.is_some();
         tracked.evaluation = compact;
         if let Some(container) = &inspected {
+            if is_unrouted {
+                self.hold_routes(now, container);
+            }
             self.follow_ports(now, container);
         }
         self.claim(id);

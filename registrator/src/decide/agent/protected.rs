@@ -4,14 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use catalog::record::{Record, State};
+use catalog::record::Record;
 use catalog::route::lock;
 
 use super::input::Now;
 use super::inspection::Change;
 use super::{Agent, restarting};
 use crate::rules::container::{Binding, Container, Run};
-use crate::rules::desired::{Evaluation, Outcome, evaluate};
+use crate::rules::desired::{Evaluation, Outcome, evaluate_as_reachable};
 use crate::rules::routes::ownership::Claimant;
 
 #[derive(Debug, Default)]
@@ -90,7 +90,7 @@ impl Protected {
 }
 
 impl Agent {
-    /// Finds the protected routes of a container that does not run.
+    /// Finds the protected routes of a container that has no record, because it does not run or cannot be reached.
     pub(super) fn hold_routes(&mut self, now: Now, container: &Container) {
         let known = self.protected.by_id.get_mut(container.id.as_str());
         if let Some(claims) = known.filter(|claims| claims.has_run) {
@@ -106,7 +106,7 @@ impl Agent {
             running.published.entry(*port).or_insert(vec![binding]);
         }
         running.listening = Some(container.exposed.clone());
-        let evaluation = evaluate(&running, &self.rules, State::Up, "");
+        let evaluation = evaluate_as_reachable(&running, &self.rules);
         self.protected.claimed(container, &evaluation, false);
         // The ledger lets a new service take the route at once after this container's removal.
         if let Some((id, _)) = self.protected.by_id.get_key_value(container.id.as_str()) {

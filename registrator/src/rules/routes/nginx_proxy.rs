@@ -101,7 +101,10 @@ fn guard_other_kinds(settings: &Settings<'_>, found: &mut Claims) {
         guard.allow = options::private_networks();
     }
     // An application may have a variable of that name for its own purposes.
-    let is_internal = |text: &str| text.eq_ignore_ascii_case("internal");
+    let is_internal = |text: &str| {
+        let word = text.trim_matches([' ', '"', '\'']).to_ascii_lowercase();
+        word == "internal" || is_typo(&word, "internal")
+    };
     let is_meant = |name: &&str| *name != ACCESS || settings.peek(ACCESS).is_some_and(is_internal);
     if let Some(name) = restriction(settings).filter(is_meant) {
         guard.auth = Some(Auth::closed(&format!("{name} may restrict access")));

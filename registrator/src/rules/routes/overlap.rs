@@ -23,7 +23,9 @@ impl Claims {
             let is_weaker = |claim: &&Claim| {
                 !wanted.is_protected() || !claim.route.options.is_as_strict_as(wanted)
             };
-            let reason = format!("the route {skipped} may restrict access and cannot be served");
+            let mut reason =
+                format!("the route {skipped} may restrict access and cannot be served");
+            reason.extend(self.rejection.iter().map(|cause| format!(": {cause}")));
             let closed = self.claims.iter().filter(is_weaker).filter_map(|claim| {
                 let route = within(&skipped, &claim.route)?;
                 Some(Claim {

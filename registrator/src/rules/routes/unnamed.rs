@@ -108,17 +108,15 @@ impl Claims {
     }
 }
 
-/// A whole host stays unknown unless a wildcard of this container matches it: a closed route would keep the address from the
-/// container that serves it. A path is closed also without a wider route here, because another container may have one.
+/// An address is closed also without a wider route here, because another container may have one.
 fn needs_closing(place: &Route, served: &[Route]) -> bool {
-    let is_whole_host = place.path == "/" && !place.exact;
     let gets_requests = |route: &&Route| {
         covers(&route.host, &place.host)
             && intersection(route, place).is_some()
             && (route.host != place.host || !place.contains(route))
     };
     let mut wider = served.iter().filter(gets_requests);
-    let is_covered = is_whole_host || served.iter().any(|route| route.contains(place));
+    let is_covered = served.iter().any(|route| route.contains(place));
     place.options.is_protected()
         && (!is_covered || wider.any(|route| !route.options.is_as_strict_as(&place.options)))
 }

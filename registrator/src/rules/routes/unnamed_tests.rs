@@ -18,7 +18,6 @@ fn an_unnamed_proxy_gives_no_route() {
     check(
         &Context::default(),
         "T; traefik.enable=true ->
-        T; GUARD ->
         VIRTUAL_HOST=box.lan ->
         P; caddy=o.test ->
         T; N; P; caddy=c.test; muster.route=m.test -> m.test
@@ -29,27 +28,30 @@ fn an_unnamed_proxy_gives_no_route() {
 
 #[test]
 fn the_protections_of_an_unnamed_proxy_apply_or_close_the_route() {
-    let table = "T; GUARD; muster.route=m.test -> m.test password
+    let table = "T; GUARD -> o.test closed
+        T; GUARD; muster.route=m.test -> m.test password, o.test closed
         T; GUARD; muster.route=o.test -> o.test password
         T; GUARD; muster.route=o.test; m.allow=::1 -> o.test ::1/128 password
-        T; R.a.middlewares=m; M.m.ipallowlist.sourcerange=::1; muster.route=m.test -> m.test ::1/128
-        T; R.a.middlewares=m; M.m.forwardauth.address=http://login:1/v; muster.route=m.test -> m.test login login:1/v []
-        T; R.a.middlewares=sso@file; muster.route=m.test -> m.test closed
+        T; R.a.middlewares=m; M.m.ipallowlist.sourcerange=::1; muster.route=m.test -> m.test ::1/128, o.test closed
+        T; R.a.middlewares=m; M.m.forwardauth.address=http://login:1/v; muster.route=m.test -> m.test login login:1/v [], o.test closed
+        T; R.a.middlewares=sso@file; muster.route=m.test -> m.test closed, o.test closed
         T; R.a.middlewares=sso@file; muster.route=o.test; m.allow=::1 -> o.test closed
         R.a.rule=PathRegexp(`x$`); GUARD; muster.route=m.test -> m.test closed
         T; GUARD; R.b.rule=Host(`o.test`) && PathPrefix(`/x`); R.b.middlewares=m; muster.route=o.test -> o.test password
         R.a.rule=Host(`o.test`) && PathPrefix(`/x`); GUARD; muster.route=o.test -> o.test, o.test/x closed
         R.a.rule=Host(`o.test`) && PathPrefix(`/x`); GUARD; muster.route=o.test; m.allow=::1 -> o.test ::1/128, o.test/x closed
         R.a.rule=Host(`o.test`) && PathPrefix(`/x`); GUARD -> o.test/x closed
-        P; caddy=o.test; caddy.basic_auth.ann=HASH; muster.route=m.test -> m.test password
-        N; NETWORK_ACCESS=internal; muster.route=m.test -> m.test PRIVATE
+        P; caddy=o.test; caddy.basic_auth.ann=HASH; muster.route=m.test -> m.test password, o.test closed
+        N; NETWORK_ACCESS=internal; muster.route=m.test -> box.lan closed, m.test PRIVATE
         NETWORK_ACCESS=internal; muster.route=m.test -> m.test PRIVATE
+        NETWORK_ACCESS=internl; muster.route=m.test -> m.test closed
+        NETWORK_ACCESS='internal'; muster.route=m.test -> m.test closed
         NETWORK_ACCESS=full; muster.route=m.test -> m.test
         com.github.nginx-proxy.nginx-proxy.ssl_verify_client=on; muster.route=m.test -> m.test closed";
     check(&Context::default(), &table.replace("PRIVATE", PRIVATE));
     check(
         &naming("nginx-proxy"),
-        "T; N; GUARD -> box.lan password
+        "T; N; GUARD -> box.lan password, o.test closed
         T; N; R.a.entrypoints=vpn ->
         T; N; traefik.enable=false -> box.lan",
     );
@@ -62,7 +64,7 @@ fn a_router_needs_traefik_enable_unless_the_operator_waives_it() {
         &context,
         "T; traefik.enable=true -> o.test
         T; R.a.tls=true ->
-        T; GUARD; muster.route=m.test -> m.test password",
+        T; GUARD; muster.route=m.test -> m.test password, o.test closed",
     );
     context.requires_traefik_enable = Some(false);
     check(&context, "T; R.a.tls=true -> o.test");
