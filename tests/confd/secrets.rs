@@ -124,7 +124,11 @@ fn an_open_file_with_a_secret_is_closed_except_under_the_name_confd() {
     assert_eq!((code, mode(&confdir, "secret")), (Some(0), 0o644), "{text}");
 
     let (code, text) = run(MUSTER, "confd diff --backend env", &confdir);
-    assert_eq!((code, &*text), (Some(2), "mode 0644 -> 0600\n"));
+    let change = format!(
+        "{}: mode 0644 -> 0600\n",
+        confdir.output("secret").display()
+    );
+    assert_eq!((code, text), (Some(2), change));
     let (code, text) = run(MUSTER, "confd --onetime --backend env", &confdir);
     assert!(
         code == Some(0) && text.contains("so its mode is now 0600"),

@@ -4,8 +4,9 @@ use std::net::SocketAddr;
 
 use end_to_end::agents::Agent;
 use end_to_end::confdir::Confdir;
+use end_to_end::docker::{Engine, Spec};
 use end_to_end::store::{Store, StoreKind};
-use end_to_end::{http, port, wait};
+use end_to_end::{http, port, programs, wait, web};
 use serde_json::json;
 
 use super::internal::run_template;
@@ -61,4 +62,57 @@ fn a_fixed_route_is_closed_where_its_service_is_protected() {
             }
         }
     }
+}
+
+#[test]
+fn a_template_that_serves_by_name_leaves_out_a_protected_container_without_a_route() {
+    let (store, confdir) = (
+        Store::start(StoreKind::Muster(MUSTER.into())),
+        Confdir::new(),
+    );
+    let (engine, name) = (Engine::of_machine(), format!("named-{}", store.port()));
+    let users = format!("ann:{}", echo::HASH);
+    let spec = || Spec::web(&name);
+    let specs = [
+        spec().label("muster.route.auth", &users),
+        spec().label("muster.route-auth", &users),
+        spec()
+            .label("muster.route", "https://a.example")
+            .label("muster.route.allow", "192.0.2.1"),
+        spec().env("NETWORK_ACCESS", "internal"),
+        spec().label("muster.route.allow", "0.0.0.0/0,::/0"),
+    ];
+    let containers = specs.map(|spec| web::start_with(&engine, &spec));
+    let open = containers[4].address();
+    let template = format!(
+        "{{{{ services(name='{name}') | length }}}} \
+         {{% for instance in services(name='{name}', protected=false) %}}{{{{ instance.address }}}} {{% endfor %}}"
+    );
+    confdir.add("tera", "/services", &template, "");
+    let shipped = programs::source().join("deploy/own-proxy/nginx-keys.tmpl");
+    let shipped = std::fs::read_to_string(shipped).expect("the shipped template");
+    confdir.write(
+        "templates/keys.tmpl",
+        &shipped.replace("/web/", &format!("/{name}/")),
+    );
+    let dest = confdir.output("keys");
+    let resource = format!(
+        "src: keys.tmpl\ndest: {}\nkeys: [/services]\n",
+        dest.display()
+    );
+    confdir.write("conf.d/keys.yaml", &resource);
+    let _registrator =
+        Agent::registrator_at(MUSTER, &engine.address(), &store.endpoint(), "h1").started();
+    let mut confd = Agent::confd(MUSTER, confdir.path(), &store.endpoint()).started();
+    confdir.becomes("tera", &format!("5 {open} "));
+    wait::until("only the open container", wait::LONG, || {
+        let text = confdir.rendered("keys").unwrap_or_default();
+        let servers = text.lines().filter(|line| line.ends_with(":8080;"));
+        let is_right = servers.eq([format!("  server {open}:8080;").as_str()]);
+        is_right.then_some(()).ok_or(text)
+    });
+    confd
+        .process()
+        .wait_line(&format!("service {name} is left out"), wait::LONG);
+    confd.stop();
 }

@@ -223,7 +223,7 @@ impl Reader {
     }
 
     pub(crate) fn record_closed(&mut self, closed: catalog::agent::ClosedRoute) {
-        let note = format!("{closed}; {}", catalog::agent::ClosedRoute::HINT);
+        let note = format!("{closed}; {}", closed.hint());
         if !self.notes.contains(&note) {
             self.notes.push(note);
             if let Some(routes) = &mut self.reads.routes {

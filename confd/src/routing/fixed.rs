@@ -20,10 +20,7 @@ pub(super) fn routes(
         let all = registry.registrations.iter().enumerate();
         let own = all.filter(|(_, registration)| registration.key.starts_with(&folder));
         let instances: Vec<usize> = own.map(|(at, _)| at).collect();
-        let claims = instances
-            .iter()
-            .flat_map(|at| &registry.records[*at].routes);
-        let protected = protected_paths(&claims.collect::<Vec<_>>());
+        let protected = protected_paths(instances.iter().map(|at| registry.records[*at]));
         if protected.iter().any(|path| fixed.path.starts_with(path)) {
             first.push(closed(fixed, &fixed.path, selection, output));
             continue;

@@ -205,6 +205,9 @@ pub struct Origin {
     /// container answers for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub own_logins: Vec<String>,
+    /// Its container's labels have a protection, or a mistyped label, but no route that could carry it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub protected: bool,
 }
 
 impl Record {

@@ -38,7 +38,7 @@ impl Verdict<'_> {
                 let finding = Finding {
                     service: line(&closed.service),
                     text: line(&format!("{}: {closed}", proxy.name)),
-                    hint: ClosedRoute::HINT.to_owned(),
+                    hint: closed.hint().to_owned(),
                     severity: if closed.is_part {
                         Severity::Note
                     } else {

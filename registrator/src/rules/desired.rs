@@ -326,6 +326,7 @@ fn evaluate_ports(
     let registered: Vec<_> = registered.collect();
     let routes = claims.assign(&registered, rules.routes.as_ref());
     let mut routes = kept.unwrap_or(routes);
+    let has_protection = claims.has_protection() || scheme.closing_label.is_some();
     for own in routes.values_mut() {
         own.retain(|route| {
             rules
@@ -349,6 +350,7 @@ fn evaluate_ports(
         conditions,
         policy: rules.gate.policy_of(container),
         routes: Vec::new(),
+        is_protected_without_route: has_protection && routes.values().all(Vec::is_empty),
     };
     for candidate in eligible {
         let draft = Draft {

@@ -31,6 +31,7 @@ use catalog::record::Proto;
 use catalog::route::{Auth, Options, Route, RouteError, covers};
 
 use crate::rules::container::{Container, NetworkMode, Port};
+use crate::rules::scheme::spelling::without_value;
 pub use entry_points::EntryPoints;
 use kinds::LabelKind;
 pub use kinds::LabelKinds;
@@ -89,6 +90,8 @@ pub struct Claims {
     pub notes: BTreeSet<String>,
     /// Whether a label asks for a route, with or without success.
     pub wants_route: bool,
+    /// Whether the labels of any kind protect an address, whether or not it gets a route.
+    has_protected_place: bool,
     /// The first of the `faults` that costs a route.
     pub rejection: Option<String>,
 }
@@ -213,6 +216,11 @@ impl Claims {
             _ => None,
         });
         labelled.chain(self.fallback_ports.iter().copied()).map(tcp)
+    }
+
+    /// Whether any label asks to keep clients away from the container.
+    pub(crate) fn has_protection(&self) -> bool {
+        self.has_protected_place || self.default_auth.is_some() || self.defaults.keeps_clients_out()
     }
 
     /// Names the flags that would serve the routes in the labels of an unnamed proxy, if any are missing.
@@ -399,6 +407,7 @@ impl Claims {
     /// Reports a label whose route is rejected.
     fn reject(&mut self, label: &str, reason: impl std::fmt::Display) {
         self.wants_route = true;
+        let label = without_value(label);
         if label.starts_with(crate::rules::scheme::PREFIX) {
             let text = format!("label {label}: {reason}");
             self.rejection.get_or_insert_with(|| text.clone());
@@ -411,6 +420,7 @@ impl Claims {
 
     /// Reports authentication that cannot be applied, and returns the setting that rejects every request.
     fn closed(&mut self, label: &str, reason: impl std::fmt::Display) -> Auth {
+        let label = without_value(label);
         let list = match label.starts_with(crate::rules::scheme::PREFIX) {
             true => &mut self.faults,
             false => &mut self.unsupported,

@@ -106,13 +106,14 @@ impl Scheme {
             let Some((key, reason)) = scheme.read_label(label, value) else {
                 continue;
             };
+            let label = spelling::without_value(label);
             let fault = format!("label {label}: {reason}");
             let is_route = |part| nearest(part, ["route"].into_iter()).is_some();
             if key.split('.').any(is_route) {
                 scheme.route_fault.get_or_insert_with(|| fault.clone());
             }
             if key == "enable" || reason.starts_with(spelling::UNKNOWN) {
-                scheme.closing_label.get_or_insert((label.clone(), reason));
+                scheme.closing_label.get_or_insert((label, reason));
             }
             scheme.faults.push(fault);
         }

@@ -7,6 +7,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{ANY_HOST, Route, covers};
+use crate::record::Record;
 
 /// A fixed route, or a part of it, that a proxy refuses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,8 +22,15 @@ pub struct ClosedRoute {
 }
 
 impl ClosedRoute {
-    pub const HINT: &str = "remove the route from the resource's vars, and add its address to the service's label muster.route, \
-                            so that it gets the same protections";
+    #[must_use]
+    pub fn hint(&self) -> &'static str {
+        if self.host.is_empty() {
+            "serve it by its label muster.route, or remove its protection labels; `muster explain CONTAINER` shows them"
+        } else {
+            "remove the route from the resource's vars, and add its address to the service's label muster.route, \
+             so that it gets the same protections"
+        }
+    }
 
     #[must_use]
     pub fn matches(&self, requested: &Route) -> bool {
@@ -32,31 +40,53 @@ impl ClosedRoute {
 
 impl fmt::Display for ClosedRoute {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.host.is_empty() {
+            let service = &self.service;
+            return write!(
+                f,
+                "service {service} is left out, because the template would bypass the protection in its labels"
+            );
+        }
         let host = if self.host == ANY_HOST {
             "*"
         } else {
             &self.host
         };
-        let space = if host.is_empty() { "" } else { " " };
         write!(
             f,
-            "the fixed route{space}{host}{} to service {} is closed, because it would bypass the protection of that service's own routes",
+            "the fixed route {host}{} to service {} is closed, because it would bypass the protection of that service's own routes",
             self.path, self.service
         )
     }
 }
 
-/// The path prefixes at which a service gets only requests that have passed a protection. `routes` are all its routes.
-#[must_use]
-pub fn protected_paths<'a>(routes: &[&'a Route]) -> BTreeSet<&'a str> {
+/// The path prefixes at which a service gets only requests that have passed a protection. `records` are its instances.
+pub fn protected_paths<'a>(records: impl IntoIterator<Item = &'a Record>) -> BTreeSet<&'a str> {
+    let mut routes = Vec::new();
+    for record in records {
+        if record
+            .origin
+            .as_ref()
+            .is_some_and(|origin| origin.protected)
+        {
+            return ["/"].into();
+        }
+        routes.extend(&record.routes);
+    }
+    paths_of(&routes)
+}
+
+fn paths_of<'a>(routes: &[&'a Route]) -> BTreeSet<&'a str> {
     let parts = routes.iter().flat_map(|route| &route.options.closed_parts);
     let all: Vec<&Route> = routes.iter().copied().chain(parts).collect();
     // Another host name may serve the same path without a protection.
     let is_open = |path: &str| {
-        let mut open = all.iter().filter(|route| !route.options.is_protected());
+        let mut open = all
+            .iter()
+            .filter(|route| !route.options.keeps_clients_out());
         open.any(|open| {
             let is_narrower = |other: &&Route| {
-                other.options.is_protected()
+                other.options.keeps_clients_out()
                     && other.host == open.host
                     && other.path.len() >= open.path.len()
                     && other.matches(&open.host, path)
@@ -65,7 +95,7 @@ pub fn protected_paths<'a>(routes: &[&'a Route]) -> BTreeSet<&'a str> {
                 || (!open.exact && open.matches(&open.host, path) && !all.iter().any(is_narrower))
         })
     };
-    let protected = all.iter().filter(|route| route.options.is_protected());
+    let protected = all.iter().filter(|route| route.options.keeps_clients_out());
     if protected.clone().count() == all.len() {
         return all.first().map(|_| "/").into_iter().collect();
     }
@@ -109,7 +139,7 @@ mod tests {
             };
             let all: Vec<Route> = routes.split_whitespace().map(parse).collect();
             let all: Vec<&Route> = all.iter().collect();
-            let found: Vec<&str> = protected_paths(&all).into_iter().collect();
+            let found: Vec<&str> = paths_of(&all).into_iter().collect();
             assert_eq!(found.join(" "), expected, "{routes}");
         }
     }

@@ -129,6 +129,14 @@ impl Options {
         self.auth.is_some() || self.has_guards()
     }
 
+    /// Like [`Options::is_protected`], but an IP allowlist of all addresses does not count.
+    #[must_use]
+    pub fn keeps_clients_out(&self) -> bool {
+        let has = |network: &&str| self.allow.iter().any(|allowed| allowed == network);
+        let admits_all = self.allow.is_empty() || ["0.0.0.0/0", "::/0"].iter().all(has);
+        self.auth.is_some() || self.forward_auth.is_some() || !admits_all
+    }
+
     /// Whether it has a protection other than a password.
     #[must_use]
     pub fn has_guards(&self) -> bool {

@@ -29,6 +29,8 @@ pub(super) struct Draft<'a> {
     pub(super) policy: Policy,
     /// Routes of the port.
     pub(super) routes: Vec<Route>,
+    /// See [`record::Origin::protected`].
+    pub(super) is_protected_without_route: bool,
 }
 
 /// See [`record::Container::engine`].
@@ -190,6 +192,9 @@ impl Draft<'_> {
         };
         if settings.name.is_some() && catalog::merged::may_have_image_name(&record) {
             record.origin.get_or_insert_default().named = true;
+        }
+        if self.is_protected_without_route {
+            record.origin.get_or_insert_default().protected = true;
         }
         for name in &container.setup.project_services {
             if record.login_hosts().any(|host| host == name) {

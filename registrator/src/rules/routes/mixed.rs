@@ -121,6 +121,14 @@ impl Claims {
             }
         }
         for reading in readings {
+            let guards = reading
+                .guards
+                .iter()
+                .filter(|guard| guard.binds == Binds::All);
+            let mut places = (reading.claims.iter().map(|claim| &claim.route))
+                .chain(&reading.restricted)
+                .chain(guards.map(|guard| &guard.place));
+            self.has_protected_place |= places.any(|place| place.options.keeps_clients_out());
             self.claims.extend(reading.claims);
             self.restricted.extend(reading.restricted);
         }

@@ -220,7 +220,16 @@ pub(super) fn apply(
             "policy" => policies(value, definitions, effects, found, depth),
             _ if HEADER_LABELS.iter().any(|kind| key.starts_with(kind)) => continue,
             _ if !ROUTE_LABELS.contains(&key.as_str()) => {
-                Err("an unknown option may be a misspelled protection".to_owned())
+                let near = syntax::spelling::nearest(key, ROUTE_LABELS.into_iter());
+                let fix = if key.contains(':') {
+                    "; write = between the name and the value".to_owned()
+                } else {
+                    near.map(|name| format!("; did you mean {name}?"))
+                        .unwrap_or_default()
+                };
+                Err(format!(
+                    "an unknown option may be a misspelled protection{fix}"
+                ))
             }
             _ => match key.split_once('.') {
                 Some((parent, _)) if !fields.contains_key(parent) => {

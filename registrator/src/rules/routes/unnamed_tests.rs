@@ -157,6 +157,28 @@ fn a_mistyped_label_closes_the_routes_and_names_the_fix() {
 }
 
 #[test]
+fn a_value_after_a_colon_closes_the_route_and_is_in_no_message() {
+    for name in ["muster.route.auth:", "muster.route.auth: ", "muster.auth:"] {
+        let mut all = labels("muster.route=a.test");
+        all.insert(format!("{name}ann:$6$salt$hunter2.x"), String::new());
+        let (claims, scheme) = (
+            Claims::new(&all, &[]),
+            crate::rules::scheme::Scheme::new(&all),
+        );
+        let closed: Vec<Route> = claims
+            .routes()
+            .filter(|route| route.options.is_closed())
+            .collect();
+        let shown = format!("{closed:?} {:?} {:?}", claims.faults, scheme.faults);
+        assert_eq!(closed.len(), 1, "{shown}");
+        assert!(
+            shown.contains("write =") && !shown.contains("hunter2"),
+            "{shown}"
+        );
+    }
+}
+
+#[test]
 fn labels_of_other_programs_and_harmless_values_close_nothing() {
     for label in [
         "muster-deploy.spare-of=a/b",

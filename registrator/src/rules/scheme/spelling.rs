@@ -28,6 +28,12 @@ pub(crate) fn is_typo(word: &str, known: &str) -> bool {
     }
 }
 
+/// A label's name for a message. A colon in place of `=` makes the value, which may be a secret, a part of the name.
+pub(crate) fn without_value(label: &str) -> String {
+    let split = label.split_once(':');
+    split.map_or_else(|| label.to_owned(), |(name, _)| format!("{name}:…"))
+}
+
 fn words(text: &str) -> impl Iterator<Item = &str> {
     let all = text.split(|char: char| !char.is_alphanumeric());
     all.filter(|word| !word.is_empty())
@@ -89,6 +95,9 @@ pub(super) fn wrong_prefix(key: &str) -> String {
 
 /// Returns the message for an unknown key, with a suggestion if one is close.
 pub(super) fn unknown(key: &str) -> String {
+    if key.contains(':') {
+        return format!("{UNKNOWN}; write = between the name and the value");
+    }
     if let Some(option) = key.strip_prefix("route.") {
         return match nearest(option, ROUTE_LABELS.into_iter()) {
             Some(name) => format!("{UNKNOWN}; did you mean route.{name}?"),

@@ -80,8 +80,7 @@ pub(super) fn has_protection(record: &Record, wanted: Option<bool>) -> TeraResul
     let Some(wanted) = wanted else {
         return Ok(true);
     };
-    let routes: Vec<_> = record.routes.iter().collect();
-    let is_protected = !protected_paths(&routes).is_empty();
+    let is_protected = !protected_paths([record]).is_empty();
     if is_protected && !wanted {
         with_frame(|frame| {
             frame.reader.record_closed(ClosedRoute {
