@@ -100,7 +100,7 @@ fn a_non_utf8_value_fails_the_render_and_a_huge_one_is_rendered() {
         .parse()
         .expect("an address");
     let request = format!(
-        "POST /v3/kv/put HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
+        "POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{body}",
         body.len()
     );
     let answer = http::request(address, &request).expect("an answer");

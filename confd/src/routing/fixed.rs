@@ -2,7 +2,7 @@
 
 use catalog::agent::ClosedRoute;
 use catalog::route::ANY_HOST;
-use catalog::route::fixed::protected_paths;
+use catalog::table::protected_paths;
 
 use super::{FixedRoute, Output, Registry, Route, Selection, id_of};
 

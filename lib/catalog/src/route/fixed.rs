@@ -7,7 +7,6 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{ANY_HOST, Route, covers};
-use crate::record::Record;
 
 /// A fixed route, or a part of it, that a proxy refuses.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,23 +59,8 @@ impl fmt::Display for ClosedRoute {
     }
 }
 
-/// The path prefixes at which a service gets only requests that have passed a protection. `records` are its instances.
-pub fn protected_paths<'a>(records: impl IntoIterator<Item = &'a Record>) -> BTreeSet<&'a str> {
-    let mut routes = Vec::new();
-    for record in records {
-        if record
-            .origin
-            .as_ref()
-            .is_some_and(|origin| origin.protected)
-        {
-            return ["/"].into();
-        }
-        routes.extend(&record.routes);
-    }
-    paths_of(&routes)
-}
-
-fn paths_of<'a>(routes: &[&'a Route]) -> BTreeSet<&'a str> {
+/// The path prefixes at which a service gets only requests that have passed a protection. `routes` are all its routes.
+pub(crate) fn protected_paths<'a>(routes: &[&'a Route]) -> BTreeSet<&'a str> {
     let parts = routes.iter().flat_map(|route| &route.options.closed_parts);
     let all: Vec<&Route> = routes.iter().copied().chain(parts).collect();
     // Another host name may serve the same path without a protection.
@@ -139,7 +123,7 @@ mod tests {
             };
             let all: Vec<Route> = routes.split_whitespace().map(parse).collect();
             let all: Vec<&Route> = all.iter().collect();
-            let found: Vec<&str> = paths_of(&all).into_iter().collect();
+            let found: Vec<&str> = protected_paths(&all).into_iter().collect();
             assert_eq!(found.join(" "), expected, "{routes}");
         }
     }

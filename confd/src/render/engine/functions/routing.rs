@@ -1,7 +1,8 @@
 //! Pure: The Tera functions that return routes: `routes()` for a list, and `routing()` for a whole proxy.
 
 use catalog::record::Record;
-use catalog::route::fixed::{ClosedRoute, protected_paths};
+use catalog::route::fixed::ClosedRoute;
+use catalog::table::protected_paths;
 use tera::{Error, Kwargs, State, TeraResult, Value};
 
 use super::lists::{addresses, certificates, fixed_routes, switches};
