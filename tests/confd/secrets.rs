@@ -125,7 +125,7 @@ fn an_open_file_with_a_secret_is_closed_except_under_the_name_confd() {
 
     let (code, text) = run(MUSTER, "confd diff --backend env", &confdir);
     let change = format!(
-        "{}: mode 0644 -> 0600\n",
+        "mode 0644 -> 0600 for {}\n",
         confdir.output("secret").display()
     );
     assert_eq!((code, text), (Some(2), change));

@@ -84,7 +84,7 @@ impl Proxy {
     }
 }
 
-/// A proxy with two files, which serves `shop.test`. The service `blog` shows when confd has caught up.
+/// A proxy with two files, which serves `shop.example.org`. The service `blog` shows when confd has caught up.
 struct Site {
     confd: Agent,
     _proxies: (Option<Nginx>, Option<Haproxy>),
@@ -112,8 +112,8 @@ impl Site {
             _proxies: (None, None),
             proxy,
             address: SocketAddr::from(([127, 0, 0, 1], port::free())),
-            shop: register(&fixture, "shop", &routes("shop.test")),
-            blog: register(&fixture, "blog", &routes("blog.test")),
+            shop: register(&fixture, "shop", &routes("shop.example.org")),
+            blog: register(&fixture, "blog", &routes("blog.example.org")),
             fixture,
             folder,
         };
@@ -142,7 +142,7 @@ impl Site {
             site._proxies.1 = Some(Haproxy::start(&files));
         }
         site.confd.start();
-        site.answers("shop.test/", 200);
+        site.answers("shop.example.org/", 200);
         site.await_no_failure();
         site
     }
@@ -201,11 +201,11 @@ impl Site {
     fn waits(&mut self, url: &str, key: &str) {
         let name = self.proxy.name;
         for _ in 0..2 {
-            let successor = register(&self.fixture, "blog", &routes("blog.test"));
+            let successor = register(&self.fixture, "blog", &routes("blog.example.org"));
             self.remove(&self.blog);
             self.blog = successor;
             wait::until("the new instance of blog", wait::LONG, || {
-                let sender = self.get("blog.test/")?.body;
+                let sender = self.get("blog.example.org/")?.body;
                 let response = self.get(url)?;
                 assert_ne!(response.body, key, "{name} serves {url}");
                 (sender == self.blog).then_some(()).ok_or(sender)
@@ -286,14 +286,14 @@ fn an_instance_with_a_new_protected_path_waits_as_a_whole(proxy: &'static Proxy)
         site.edit("    keepaliv 32;\n", "");
         site.fixture.await_status(r#""instances_current":true"#);
         let fields = json!({"guarded_routes": [
-                {"host": "shop.test", "path": "/"}, {"host": "shop.test", "path": "/admin", "options": options}]});
+                {"host": "shop.example.org", "path": "/"}, {"host": "shop.example.org", "path": "/admin", "options": options}]});
         let key = register(&site.fixture, "shop", &fields);
         site.remove(&site.shop);
-        site.waits("shop.test/admin", &key);
+        site.waits("shop.example.org/admin", &key);
 
         site.edit("", "");
-        site.answers("shop.test/", 200);
-        site.answers("shop.test/admin", 403);
+        site.answers("shop.example.org/", 200);
+        site.answers("shop.example.org/admin", 403);
     }
 }
 
@@ -317,18 +317,18 @@ fn a_new_site_and_a_new_route_wait_for_an_invalid_setting(proxy: &'static Proxy)
 
 fn a_new_site_waits_while_the_file_with_its_allowlist_fails(proxy: &'static Proxy) {
     let mut site = Site::start(proxy);
-    site.fixture.put("/allow/other.test", "192.0.2.0/33");
-    site.fixture.put("/allow/admin.test", OFFICE);
+    site.fixture.put("/allow/other.example.org", "192.0.2.0/33");
+    site.fixture.put("/allow/admin.example.org", OFFICE);
     // The site arrives while confd may not know yet that the other file fails.
-    let key = register(&site.fixture, "admin", &routes("admin.test"));
-    site.waits("admin.test/", &key);
+    let key = register(&site.fixture, "admin", &routes("admin.example.org"));
+    site.waits("admin.example.org/", &key);
     let warning = format!("sites waits until the error of allow is fixed: {key}");
     site.fixture.await_status("the error of allow");
     site.fixture.prints("doctor", &["WARN   agents", &warning]);
     site.fixture
         .prints("routes", &["sites (stale: publish fails)"]);
     site.fixture
-        .prints("explain admin.test", &["FAILED publish", &key]);
+        .prints("explain admin.example.org", &["FAILED publish", &key]);
 
     // The settings of the file that works still apply.
     site.fixture.put("/proxy/timeout", "31");
@@ -341,10 +341,10 @@ fn a_new_site_waits_while_the_file_with_its_allowlist_fails(proxy: &'static Prox
         text.contains("# 31").then_some(()).ok_or(text)
     });
 
-    site.remove("/allow/other.test");
-    site.answers("admin.test/", 403);
-    site.remove("/allow/admin.test");
-    site.answers("admin.test/", 200);
+    site.remove("/allow/other.example.org");
+    site.answers("admin.example.org/", 403);
+    site.remove("/allow/admin.example.org");
+    site.answers("admin.example.org/", 200);
     site.await_no_failure();
 }
 
@@ -357,12 +357,12 @@ fn a_new_site_waits_while_the_edit_with_its_allowlist_does_not_parse_or_render(
         let edit = format!("{{% if {condition} %}}{restriction}{{% {end} %}}");
         site.edit(&edit, "");
         site.fixture.await_status(r#""step":"load""#);
-        let key = register(&site.fixture, "admin", &routes("admin.test"));
-        site.waits("admin.test/", &key);
+        let key = register(&site.fixture, "admin", &routes("admin.example.org"));
+        site.waits("admin.example.org/", &key);
         site.fixture.prints("doctor", &["WARN   agents", &key]);
 
         site.edit(restriction, "");
-        site.answers("admin.test/", 403);
+        site.answers("admin.example.org/", 403);
         site.await_no_failure();
     }
 }
@@ -373,17 +373,17 @@ fn a_host_name_in_new_metadata_waits(proxy: &'static Proxy) {
     register(
         &site.fixture,
         "wiki",
-        &json!({"meta": {"host": "wiki.test"}}),
+        &json!({"meta": {"host": "wiki.example.org"}}),
     );
-    site.answers("wiki.test/", 200);
+    site.answers("wiki.example.org/", 200);
     site.fixture.put("/proxy/timeout", "soon");
     site.fixture.await_status(r#""instances_current":true"#);
-    let fields = json!({"meta": {"host": "admin.test"}});
+    let fields = json!({"meta": {"host": "admin.example.org"}});
     let key = register(&site.fixture, "wiki", &fields);
-    site.waits("admin.test/", &key);
+    site.waits("admin.example.org/", &key);
 
     site.fixture.put("/proxy/timeout", "30");
-    site.answers("admin.test/", 200);
+    site.answers("admin.example.org/", 200);
 }
 
 fn a_new_site_waits_while_the_file_with_its_allowlist_fails_its_verification(
@@ -392,41 +392,41 @@ fn a_new_site_waits_while_the_file_with_its_allowlist_fails_its_verification(
     // The verification takes long enough for the other file to get ahead.
     let verify = "verify_cmd: sleep 1; ! grep -q fatal {{dest}}\n";
     let mut site = Site::start_with(proxy, verify);
-    site.fixture.put("/allow/fatal.test", OFFICE);
+    site.fixture.put("/allow/fatal.example.org", OFFICE);
     site.fixture.await_status(r#""step":"verify""#);
-    let key = register(&site.fixture, "admin", &routes("admin.test"));
+    let key = register(&site.fixture, "admin", &routes("admin.example.org"));
     site.fixture.await_status("the error of allow");
-    for host in ["admin.test", "other.test"] {
+    for host in ["admin.example.org", "other.example.org"] {
         site.fixture.put(&format!("/allow/{host}"), OFFICE);
-        site.waits("admin.test/", &key);
+        site.waits("admin.example.org/", &key);
     }
 
-    site.remove("/allow/fatal.test");
-    site.remove("/allow/admin.test");
-    site.answers("admin.test/", 200);
+    site.remove("/allow/fatal.example.org");
+    site.remove("/allow/admin.example.org");
+    site.answers("admin.example.org/", 200);
 }
 
 fn edits_of_the_resources_release_nothing(proxy: &'static Proxy) {
     let mut site = Site::start(proxy);
-    site.fixture.put("/allow/admin.test", "192.0.2.0/33");
-    let key = register(&site.fixture, "admin", &routes("admin.test"));
-    site.waits("admin.test/", &key);
+    site.fixture.put("/allow/admin.example.org", "192.0.2.0/33");
+    let key = register(&site.fixture, "admin", &routes("admin.example.org"));
+    site.waits("admin.example.org/", &key);
 
     site.write(
         "conf.d/sites.yaml",
         &proxy.sites_with("/proxy/, /services/, /more/"),
     );
-    site.waits("admin.test/", &key);
+    site.waits("admin.example.org/", &key);
     let folder = site.fixture.confdir.path().join("conf.d");
     for (old, new) in [("allow", "networks"), ("sites", "hosts")] {
         let file = |name| folder.join(format!("{name}.yaml"));
         std::fs::rename(file(old), file(new)).expect("a rename");
         site.fixture.await_status(&format!(r#""name":"{new}""#));
-        site.waits("admin.test/", &key);
+        site.waits("admin.example.org/", &key);
     }
 
-    site.remove("/allow/admin.test");
-    site.answers("admin.test/", 200);
+    site.remove("/allow/admin.example.org");
+    site.answers("admin.example.org/", 200);
 }
 
 fn a_new_site_waits_for_a_new_resource_that_does_not_parse(proxy: &'static Proxy) {
@@ -434,12 +434,12 @@ fn a_new_site_waits_for_a_new_resource_that_does_not_parse(proxy: &'static Proxy
         let mut site = Site::start(proxy);
         site.write("conf.d/more.yaml", &proxy.allow_with(mistake));
         site.fixture.await_status(r#""state":"broken""#);
-        let key = register(&site.fixture, "admin", &routes("admin.test"));
-        site.waits("admin.test/", &key);
+        let key = register(&site.fixture, "admin", &routes("admin.example.org"));
+        site.waits("admin.example.org/", &key);
 
         let file = site.fixture.confdir.path().join("conf.d/more.yaml");
         std::fs::remove_file(file).expect("a removal");
-        site.answers("admin.test/", 200);
+        site.answers("admin.example.org/", 200);
     }
 }
 
@@ -447,10 +447,10 @@ fn an_instance_that_waits_is_no_replacement(proxy: &'static Proxy) {
     let site = Site::start(proxy);
     site.fixture.put("/proxy/timeout", "soon");
     site.fixture.await_status(r#""instances_current":true"#);
-    let mut fields = routes("blog.test");
+    let mut fields = routes("blog.example.org");
     fields["node"] = json!("h2");
     register(&site.fixture, "blog", &fields);
-    fields["routes"][0]["host"] = json!("shop.test");
+    fields["routes"][0]["host"] = json!("shop.example.org");
     fields["tags"] = json!(["new"]);
     let key = register(&site.fixture, "shop", &fields);
     site.fixture
@@ -468,5 +468,5 @@ fn an_instance_that_waits_is_no_replacement(proxy: &'static Proxy) {
         "{output:?}"
     );
     assert_eq!(output.status.code(), Some(1));
-    site.answers("shop.test/", 200);
+    site.answers("shop.example.org/", 200);
 }

@@ -413,7 +413,7 @@ pub fn diff(
         .to_string();
     if let Some(stat) = target.stat.filter(|stat| stat.mode != attributes.mode) {
         text.push_str(&format!(
-            "{dest}: mode {:04o} -> {:04o}\n",
+            "mode {:04o} -> {:04o} for {dest}\n",
             stat.mode, attributes.mode
         ));
     }

@@ -180,7 +180,7 @@ fn differences_are_shown_and_nothing_is_written() {
         .unwrap()
         .unwrap();
     assert!(
-        text.contains("-b\n+B\n") && text.ends_with("mode 0644 -> 0600\n"),
+        text.contains("-b\n+B\n") && text.contains("\nmode 0644 -> 0600 for /"),
         "{text}"
     );
     assert_eq!(
