@@ -159,7 +159,9 @@ fn a_paused_name_shows_its_whole_link_and_is_ordered_on_request() {
     host.problem(SHOP, &link);
     prints(&host.store, &["certs"], 0, &[&link]);
     prints(&host.store, &["explain", SHOP], 1, &[&link]);
-    assert_eq!(host.running().lines_with(&link), 1);
+    // The link's token is a credential, so only the commands show it.
+    assert_eq!(host.running().lines_with("/unpause?jwt=[redacted]"), 1);
+    assert_eq!(host.running().lines_with(&link), 0);
     renew(&host, SHOP);
 }
 
