@@ -42,7 +42,9 @@ impl Reconciler {
             | Checking(_)
             | Replacing { .. }
             | Restoring(_)
-            | Withdrawing(_) => true,
+            | Withdrawing(_)
+            // Its rejected file is still in place, and another member's rollback must not load that.
+            | Searching(_, Occasion::ReloadFailed(..)) => true,
             Searching(..) | Reloading(_) | Verifying(_) | ReloadingRestored(_)
             | VerifyingRestored(_) | ReloadingWithout(_) => false,
         }
