@@ -279,8 +279,12 @@ fn meet_every_event(proxy: &str, way: &str, template: &str, store_kind: StoreKin
     second.docker(&["kill"]);
     serves(&[]);
     fixture.put("/proxy/timeout", "600");
-    let status = http::get(address, "/").map(|response| response.status);
-    assert_eq!(status, Ok(if proxy == "nginx" { 502 } else { 503 }));
+    // After a reload, a worker with the dead address still accepts connections for a moment.
+    let expected = if proxy == "nginx" { 502 } else { 503 };
+    wait::until("the refusal", wait::LONG, || {
+        let status = http::get(address, "/")?.status;
+        (status == expected).then_some(()).ok_or(status.to_string())
+    });
 
     first.docker(&["start"]);
     second.docker(&["start"]);

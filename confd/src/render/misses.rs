@@ -74,7 +74,7 @@ pub(crate) fn warnings(
             // An optional key is normal, also beside a similar one that the template reads too.
             Read::Key(_) => {
                 let is_read =
-                    near.is_some_and(|near| reads.entries().any(|one| one.covers(&near)));
+                    near.is_some_and(|near| reads.entries().any(|read| read.covers(&near)));
                 (!advice.is_empty() && !is_read).then(|| format!("there is no key {path}{advice}"))
             }
             Read::Pattern(glob) => Some(format!("no key matches {}{advice}", glob.text())),

@@ -194,8 +194,8 @@ impl LockKeeper {
             // A container that has not passed its health gate is no successor yet.
             let claimant = claimants
                 .iter()
-                .filter(|one| !one.is_withheld)
-                .find(|one| one.lock == successor.lock && one.service == successor.service);
+                .filter(|claim| !claim.is_withheld)
+                .find(|claim| claim.lock == successor.lock && claim.service == successor.service);
             if let Some(claimant) = claimant.filter(|_| !self.0.has_attempted(successor)) {
                 let lock = self.lock_for(claimant, tenure);
                 written = self
