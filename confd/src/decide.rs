@@ -24,6 +24,7 @@ pub(crate) mod reader;
 pub(crate) mod rehearsal;
 pub mod reload;
 pub mod resource;
+pub mod saved_inputs;
 pub mod saved_keys;
 pub mod secrecy;
 mod turnover;

@@ -1,5 +1,5 @@
 //! While a setting or the template is invalid, nginx gets the last accepted one with the current instances.
-//! `confd/src/decide/agent/transcripts/fallback.txt` has the order of the steps, and the cases without a fallback.
+//! `confd/src/decide/agent/transcripts/fallback.txt` has the order of the steps.
 
 use std::path::PathBuf;
 
@@ -217,7 +217,7 @@ fn the_guard_applies_to_the_current_instances() {
 }
 
 #[test]
-fn a_drain_completes_and_doctor_warns_until_a_restart_freezes_the_file() {
+fn a_drain_completes_and_doctor_warns_if_damaged_inputs_freeze_the_file() {
     let mut site = Site::start(TERA, &resource(DRIVER));
     let fixture = &site.fixture;
     let services = "services: [{name: web, address: 192.0.2.9, port: 80}]";
@@ -244,8 +244,15 @@ fn a_drain_completes_and_doctor_warns_until_a_restart_freezes_the_file() {
     fixture.prints("undrain service/web", &[]);
     fixture.await_status("192.0.2.9:80");
     site.confd.stop();
+    fixture
+        .confdir
+        .write("state/inputs.json", "{\"version\":1,");
     site.confd.start();
     fixture.await_status(r#""is_frozen_proxy":true"#);
+    let lines = site.confd.process().lines();
+    let reports = lines.iter().filter(|line| line.contains("inputs.json"));
+    assert_eq!(reports.count(), 1, "{lines:?}");
+    assert!(site.text().contains("192.0.2.9"), "{}", site.text());
     fixture.prints(
         "doctor",
         &[warning[0], warning[1], "keeps its old addresses"],
@@ -253,17 +260,21 @@ fn a_drain_completes_and_doctor_warns_until_a_restart_freezes_the_file() {
 }
 
 #[test]
-fn doctor_warns_once_a_restart_freezes_the_file_of_a_resource_that_does_not_load() {
+fn doctor_warns_if_missing_inputs_freeze_the_file_of_a_resource_that_does_not_load() {
     for (file, text) in [("templates/web", "{% endfr %}"), ("conf.d/web.yaml", "[")] {
         let mut site = Site::start(TERA, &resource(DRIVER));
         let fixture = &site.fixture;
         fixture.confdir.write(file, text);
         fixture.await_status(r#""instances_current":true"#);
         let (warning, failure) = ("WARN   agents       confd on ", "web fails to load");
-        fixture.prints("doctor", &[warning, failure, "until it restarts"]);
+        fixture.prints("doctor", &[warning, failure, "uses the previous version"]);
 
         site.confd.stop();
+        std::fs::remove_file(fixture.confdir.path().join("state/inputs.json")).expect("a file");
         site.confd.start();
+        site.confd
+            .process()
+            .wait_line("the saved inputs are missing", wait::LONG);
         fixture.await_status(r#""state":"broken""#);
         fixture.await_status(r#""is_frozen_proxy":true"#);
         fixture.prints("doctor", &[warning, failure, "keeps its old addresses"]);

@@ -15,6 +15,7 @@ mod mistakes;
 mod own_proxy;
 mod pace;
 mod processes;
+mod recovery;
 mod rejected;
 mod reloads;
 mod restarts;

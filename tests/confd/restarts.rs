@@ -290,7 +290,7 @@ fn a_signal_waits_for_the_handler_of_a_service_that_starts() {
         .process()
         .wait_line("the service does not run", wait::LONG);
     fixture.await_status(r#""reload_due":true"#);
-    fixture.prints("agents", &["current", "its reload waits"]);
+    fixture.prints("agents", &["waiting", "its reload waits"]);
     let script = format!("echo $$ > pid; sleep 1; trap '{log}' HUP; while sleep 0.1; do :; done");
     let mut service = Command::new("sh");
     let _service = Process::spawn("service", service.args(["-c", &script]).current_dir(folder));

@@ -25,6 +25,7 @@ mod publish;
 pub(crate) mod redact_output;
 mod render_timer;
 pub(crate) mod requests;
+mod saved_inputs;
 mod saved_keys;
 pub(crate) mod services;
 mod settings;
@@ -59,6 +60,7 @@ use self::jobs::{Jobs, StepResult};
 use self::listeners::RelayWatch;
 use self::process_check::Processes;
 use self::requests::Requests;
+use self::saved_inputs::InputsSaver;
 use self::saved_keys::Saved;
 pub(crate) use self::settings::load;
 use self::supervised::Supervised;
@@ -104,6 +106,8 @@ struct Runner {
     saved: Option<Saved>,
     /// `None` without custom templates, and until the store has been read.
     processes: Option<Processes>,
+    /// `None` without a state folder, and in a single run.
+    inputs: Option<InputsSaver>,
     supervised: Supervised,
     absent_services: AbsentServices,
     certificates: CertificateWatch,
@@ -161,6 +165,7 @@ impl Runner {
             saved: exec.as_ref().and_then(|_| Saved::open(&config)),
             processes: None,
             additions: AdditionWatch::start(&config),
+            inputs: None,
             old_workers: None,
             trial: Trial::new(seed(started_unix), orders),
             supervised: Supervised::new(exec.as_ref()),
@@ -223,6 +228,8 @@ impl Runner {
             let trial_at = self.advance_trial(&mut effects);
             let start_at = self.start_service(&mut effects);
             self.perform(&mut effects);
+            let save_at = self.save_inputs_when_due();
+            let slow_at = self.machine.next_long_render().map(|at| self.started + at);
             // Only `event` clears this flag.
             let publish_now = std::mem::replace(&mut self.publish_now, true);
             let publish_at = self.publish_now_or_at(publish_now);
@@ -232,10 +239,12 @@ impl Runner {
                 .map(|deadline| self.started + deadline);
             let is_debouncing = self.jobs.running_steps() == 0 && self.machine.is_debouncing();
             idle::allow(deadline.filter(|_| is_debouncing).map(Instant::into_std));
-            let deadline = [publish_at, start_at, trial_at, check_at, deadline]
-                .into_iter()
-                .flatten()
-                .min();
+            let deadline = [
+                publish_at, save_at, slow_at, start_at, trial_at, check_at, deadline,
+            ]
+            .into_iter()
+            .flatten()
+            .min();
             tokio::select! {
                 // The source keeps an event until it is polled.
                 event = next_event(&mut self.source) => self.stored(event, &mut effects),
@@ -321,6 +330,7 @@ impl Runner {
         }
         self.jobs
             .mark_outdated(|name| self.machine.is_render_outdated(name));
+        self.jobs.hurry(|name| self.machine.should_give_way(name));
         if self.jobs.remembered() > self.machine.resource_count() {
             self.jobs.retain(|name| self.machine.has_resource(name));
         }
@@ -399,7 +409,9 @@ impl Runner {
         let ranges = self
             .jobs
             .compiled_resources()
-            .flat_map(|compiled| compiled.resource.scope().ranges());
+            .map(|compiled| &*compiled.resource)
+            .chain(self.machine.accepted_resources())
+            .flat_map(|resource| resource.scope().ranges());
         let optional = layers::optional_ranges(&self.config, self.jobs.compiled_resources());
         let ranges = ranges.chain(self.instances.ranges()).chain(optional);
         let ranges = KeyRange::normalise(ranges.collect());
@@ -423,7 +435,9 @@ impl Runner {
                 .jobs
                 .compiled_resources()
                 .map(|compiled| &*compiled.resource);
-            let resources = resources.chain(self.instances.bases());
+            let resources = resources
+                .chain(self.instances.bases())
+                .chain(self.machine.accepted_resources());
             let source_seed = seed(self.started_unix);
             let source = layers::open(
                 &self.backend,

@@ -4,6 +4,8 @@
 mod names;
 #[path = "run_tests/restart.rs"]
 mod restart;
+#[path = "run_tests/saved_inputs.rs"]
+mod saved_inputs;
 #[path = "run_tests/service.rs"]
 mod service;
 #[path = "run_tests/slow_commands.rs"]

@@ -2,7 +2,7 @@
 //! It uses no files, processes, templates or clock: `daemon/run.rs` performs its effects.
 //!
 //! `reconciler.rs` runs the passes of one resource, and `groups.rs` combines the reloads of resources that share a
-//! service. `holds.rs` keeps new instances out of a program's files while one of them fails.
+//! service. `holds.rs` keeps new instances out of a program's files while one of them fails. `index.rs` says which pass is next.
 
 mod changes;
 mod durations;
@@ -11,6 +11,8 @@ mod exec;
 mod fault;
 mod groups;
 mod holds;
+mod index;
+mod inputs;
 mod last_good;
 mod loading;
 mod proposal;
@@ -28,19 +30,19 @@ pub use self::durations::Durations;
 pub use self::effect::Effect;
 use self::exec::Exec;
 pub use self::fault::{Absence, Fault, FaultKind};
-use self::groups::{Groups, Reload};
+use self::groups::Groups;
 use self::holds::Broken;
+use self::index::Reconcilers;
+pub use self::inputs::SavedInputs;
 pub use self::last_good::{LastGood, LastGoodFiles};
 pub(crate) use self::proposal::Values;
-use self::reconciler::{Next, Outcome, Peers, Reconciler, Retired};
+pub use self::reconciler::{Accepted, FileInputs};
+use self::reconciler::{Context, Holder, Orders, Outcome, Peers, Reconciler};
 pub use self::report::{Phase, Relaying, Report, Routing, Step};
 use crate::decide::plan::{Generation, Manifest};
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
 use crate::render::reads::ReadSet;
-
-/// Most concurrent passes. 8: a first start with hundreds of resources must not fork hundreds of checks.
-const PASSES_MAX: usize = 8;
 
 #[derive(Debug, Clone)]
 pub struct Options {
@@ -93,7 +95,7 @@ pub enum Done {
     Rendered(Output),
     /// The newest version failed to render with this error; the output is from the active version.
     RenderedOlder(Output, Box<Fault>),
-    /// The render was cancelled because it was outdated; see [`Machine::is_render_outdated`].
+    /// The render or check was cancelled; see [`Machine::is_render_outdated`] and [`Machine::should_give_way`].
     Superseded,
     /// True if the file on disk already has the desired content, mode and owner. Nothing is staged then.
     Staged(Result<bool, Fault>),
@@ -145,24 +147,17 @@ pub enum Input {
 }
 
 /// Runs passes for each resource independently, and retries failed ones. Times are offsets from any fixed instant.
-/// ```text
-///   idle ─ change ─► quiet ─► rendering ─► staging ─► checking ─► replacing ─► reloading ─► verifying ─► idle
-///                                │            │           │            │           │           │
-///                                └────────────┴───────────┴── fault ───┘           └── fault ──┴─► restoring ─► reloading
-///                                                              ▼                                                 ▼
-///                                                   idle, retry with backoff                     idle, until something changes
-/// ```
+///
 /// The old file stays in place until a checked new one replaces it. A pass is level-triggered: it renders the newest
-/// snapshot, compares the result with the current state and performs the missing steps. After a failure, a second pass keeps
-/// the instances current (`reconciler/fallback.rs`).
+/// snapshot, compares the result with the current state and performs the missing steps. `reconciler.rs` has its diagram.
 #[derive(Debug)]
 pub struct Machine {
     options: Options,
-    reconcilers: BTreeMap<String, Reconciler>,
+    reconcilers: Reconcilers,
     /// Resources that have never loaded successfully.
     broken: BTreeMap<String, Broken>,
-    /// The files of `for_each` whose name has vanished during an error, and may return.
-    retired: BTreeMap<String, Retired>,
+    /// The inputs that no reconciler has taken over: of the previous run, and of `for_each` names that have vanished.
+    dormant: SavedInputs,
     /// True once the resources were loaded.
     loaded: bool,
     snapshot: Option<Snapshot>,
@@ -187,9 +182,9 @@ impl Machine {
     pub fn new(options: Options, manifest: Manifest) -> Self {
         Self {
             options,
-            reconcilers: BTreeMap::new(),
+            reconcilers: Reconcilers::default(),
             broken: BTreeMap::new(),
-            retired: BTreeMap::new(),
+            dormant: SavedInputs::default(),
             loaded: false,
             snapshot: None,
             checked: None,
@@ -235,6 +230,7 @@ impl Machine {
             Input::Done { name, pass, done } => self.on_step_done(now, &name, pass, &done, effects),
             Input::Tick => {}
         }
+        self.refresh();
         self.record_reloads(now, &effects[known..]);
     }
 
@@ -249,6 +245,20 @@ impl Machine {
         self.start_group_reloads(now, effects);
         self.run_start_checks(now, effects);
         self.record_reloads(now, &effects[known..]);
+        self.refresh();
+    }
+
+    /// Brings the indexes up to date.
+    fn refresh(&mut self) {
+        let (keys, manifest) = (
+            self.checked.as_ref().or(self.snapshot.as_ref()),
+            &self.manifest,
+        );
+        self.reconcilers.refresh(|reconciler| {
+            if let Some(keys) = keys {
+                reconciler.note_failure(keys, manifest);
+            }
+        });
     }
 
     fn record_reloads(&mut self, now: Duration, effects: &[Effect]) {
@@ -273,16 +283,29 @@ impl Machine {
         if self.paused.contains(name) {
             return Err("a change is being checked; try again when it has finished".to_owned());
         }
-        let reconciler = self
-            .reconcilers
-            .get_mut(name)
-            .ok_or_else(|| format!("there is no resource {name:?}"))?;
-        let pass = self.passes + 1;
-        let (good, restore) = reconciler.start_rollback(pass, to, &self.manifest)?;
-        reconciler.forget_accepted();
-        self.passes = pass;
-        effects.push(restore);
-        Ok(good)
+        self.roll_back(name, to, effects)
+    }
+
+    fn roll_back(
+        &mut self,
+        name: &str,
+        to: Option<u64>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<Generation, String> {
+        self.passes += 1;
+        let (number, mut orders) = (self.passes, Orders::default());
+        let start = |reconciler: &mut Reconciler, context: &mut Context<'_>| {
+            reconciler.start_rollback(number, to, context)
+        };
+        let started = self.drive(
+            self.scheduled_at,
+            name,
+            (&[], Peers::Uninvolved),
+            &mut orders,
+            start,
+        );
+        self.dispatch(self.scheduled_at, orders, effects);
+        started.unwrap_or_else(|| Err(format!("there is no resource {name:?}")))
     }
 
     /// Call this after requesting different key ranges; the next store event is the first to cover them.
@@ -295,21 +318,27 @@ impl Machine {
         if !self.has_keys() || self.is_aborted() {
             return None;
         }
-        let due = || self.reconcilers.values().filter_map(Reconciler::due);
-        // A pass that waits for a slot can start when a render turns out to be slow.
-        let slow = self.reconcilers.values().filter_map(Reconciler::slow_at);
-        let waits = due().any(|due| due <= self.scheduled_at);
-        due()
-            .chain(slow.take_while(|_| waits))
-            .chain(self.exec.retry_at)
-            .chain(self.overdue_times())
-            .chain(self.start_checks.values().map(|check| check.due))
-            .filter(|due| *due > self.scheduled_at)
-            .chain(
-                self.groups
-                    .due(self.scheduled_at, |group| self.not_before(group)),
-            )
-            .min()
+        if !self.reconcilers.is_fresh() {
+            return Some(self.scheduled_at);
+        }
+        (self
+            .reconcilers
+            .index
+            .next_change(self.scheduled_at)
+            .into_iter())
+        .chain(self.exec.retry_at)
+        .chain(self.overdue_times())
+        .chain(self.start_checks.values().map(|check| check.due))
+        .filter(|due| *due > self.scheduled_at)
+        .chain(self.groups.due(self.scheduled_at))
+        .min()
+    }
+
+    /// When a running render changes its resource's status by taking too long. Pass [`Input::Tick`] then.
+    pub fn next_long_render(&self) -> Option<Duration> {
+        let working = self.reconcilers.index.working();
+        let times = working.filter_map(|name| self.reconcilers.get(name)?.long_render_at());
+        times.filter(|at| *at > self.scheduled_at).min()
     }
 
     /// Whether the resource's keys, template or settings may have changed since its running render started.
@@ -317,6 +346,13 @@ impl Machine {
         self.reconcilers
             .get(name)
             .is_some_and(Reconciler::is_render_outdated)
+    }
+
+    /// Whether the resource's running render or check only repeats a failure, while a change waits for it.
+    pub fn should_give_way(&self, name: &str) -> bool {
+        self.reconcilers
+            .get(name)
+            .is_some_and(Reconciler::should_give_way)
     }
 
     /// Whether any resource is in its quiet period.
@@ -328,12 +364,12 @@ impl Machine {
 
     /// Number of resources that have loaded. A removed one counts until its pass has ended, or while it may return.
     pub fn resource_count(&self) -> usize {
-        self.reconcilers.len() + self.retired.len()
+        self.reconcilers.len() + self.dormant.files.len()
     }
 
     /// Whether [`Self::resource_count`] includes this resource.
     pub fn has_resource(&self, name: &str) -> bool {
-        self.reconcilers.contains_key(name) || self.retired.contains_key(name)
+        self.reconcilers.contains_key(name) || self.dormant.files.contains_key(name)
     }
 
     /// The current manifest, which the caller saves again at shutdown.
@@ -355,7 +391,9 @@ impl Machine {
     pub fn reports(&self) -> BTreeMap<String, Report> {
         let newest = self.revision();
         let reconcilers = self.reconcilers.iter().map(|(name, reconciler)| {
-            let report = self.exec.qualify(reconciler.report(newest, &self.manifest));
+            let report =
+                self.exec
+                    .qualify(reconciler.report(self.scheduled_at, newest, &self.manifest));
             (name.clone(), self.with_start_check(name, report))
         });
         let broken = self.broken.iter().map(|(name, Broken { fault, .. })| {
@@ -373,7 +411,10 @@ impl Machine {
         {
             return None;
         }
-        if self.is_aborted() && !self.reconcilers.values().any(Reconciler::is_busy) {
+        if !self.reconcilers.index.busy.is_empty() {
+            return None;
+        }
+        if self.is_aborted() {
             return Some(false);
         }
         let outcomes: Option<Vec<Outcome>> =
@@ -420,86 +461,83 @@ impl Machine {
                 }
             }
         }
-        // Look at the whole group before any member advances.
-        let is_exit = matches!(done, Done::Verified(Err(fault)) if fault.kind == FaultKind::Exit);
-        let at_least = match ended.len() {
-            1 if !(is_exit && self.has_other_suspect(now, name)) => Peers::Uninvolved,
-            _ => Peers::Involved,
-        };
-        let peers = ended.iter().map(|(name, _)| match done {
-            Done::Reloaded(Err(_)) | Done::Verified(Err(_)) => self
-                .group_peers(name)
-                .map(Reconciler::involvement)
-                .fold(at_least, Peers::max),
-            _ => Peers::Uninvolved,
-        });
-        let peers: Vec<Peers> = peers.collect();
-        for ((name, pass), peers) in ended.into_iter().zip(peers) {
-            self.advance(now, name, pass, done.clone(), peers, effects);
+        let peers = self.peers(now, name, done, ended.len());
+        // Only a file that is about to be replaced waits for those that are merely slower.
+        let may_replace = matches!(done, Done::Staged(Ok(false)) | Done::Checked(Ok(())));
+        let mut orders = Orders::default();
+        for (name, pass) in ended {
+            let holders = self.holders_of(&name, !may_replace);
+            self.drive(
+                now,
+                &name,
+                (&holders, peers),
+                &mut orders,
+                |reconciler, context| {
+                    if reconciler.pass() == pass {
+                        reconciler.on_step_done(done.clone(), context);
+                    } else {
+                        reconciler.on_abandoned_done(pass, context);
+                    }
+                },
+            );
         }
-        self.drop_removed();
+        self.dispatch(now, orders, effects);
     }
 
-    /// Passes a step's result to one resource and emits the effects that follow.
-    fn advance(
+    /// Lets one resource act, and collects its orders. Returns `None` if it does not exist.
+    fn drive<T>(
         &mut self,
         now: Duration,
-        name: String,
-        pass: u64,
-        done: Done,
-        peers: Peers,
-        effects: &mut Vec<Effect>,
-    ) {
-        let holders = match done {
-            Done::Staged(Ok(false)) | Done::Checked(Ok(())) => self.holders_of(&name),
-            _ => Vec::new(),
+        name: &str,
+        (holders, peers): (&[Holder], Peers),
+        orders: &mut Orders,
+        act: impl FnOnce(&mut Reconciler, &mut Context<'_>) -> T,
+    ) -> Option<T> {
+        let keys = self.exec.stand_in_for(name).or(self.checked.as_ref());
+        let keys = keys.or(self.snapshot.as_ref()).cloned().unwrap_or_default();
+        let reconciler = self.reconcilers.get_mut(name)?;
+        let mut context = Context {
+            now,
+            keys: &keys,
+            holders,
+            peers,
+            manifest: &mut self.manifest,
+            orders,
         };
-        let Some(reconciler) = self.reconcilers.get_mut(&name) else {
-            return;
-        };
-        let next = match reconciler.pass() == pass {
-            true => Some(reconciler.on_step_done(now, done, peers, &holders, &mut self.manifest)),
-            false => reconciler.on_abandoned_done(now, pass),
-        };
-        let Some(next) = next else { return };
-        for text in reconciler.take_news() {
-            let name = name.clone();
-            effects.push(Effect::Warn { name, text });
+        let result = act(reconciler, &mut context);
+        let warnings = reconciler.take_news().into_iter();
+        orders.effects.extend(warnings.map(|text| Effect::Warn {
+            name: name.to_owned(),
+            text,
+        }));
+        orders.must_save |= reconciler.record_failures(&mut self.manifest);
+        self.refresh();
+        Some(result)
+    }
+
+    /// Turns orders into effects. A reload that is shared waits for its group.
+    fn dispatch(&mut self, now: Duration, orders: Orders, effects: &mut Vec<Effect>) {
+        self.dormant.files.extend(orders.retired);
+        for effect in orders.effects {
+            effects.extend(self.enqueue_if_shared(now, effect));
         }
-        let must_save = reconciler.record_failures(&mut self.manifest)
-            || matches!(next, Next::SaveCopyAndManifest(_) | Next::Save);
-        match (next, reconciler.group()) {
-            (Next::Nothing | Next::Save, _) => {}
-            (Next::Perform(effect @ Effect::Reload { .. }), Some(group)) => {
-                let reload = Reload {
-                    name,
-                    pass: reconciler.pass(),
-                    effect,
-                    is_urgent: reconciler.is_reloading_restored(),
-                };
-                self.groups.enqueue(now, group.to_owned(), reload);
-            }
-            (Next::Perform(effect), _) => effects.push(effect),
-            (Next::SaveCopyAndManifest(content), _) => effects.push(Effect::SaveCopy {
-                name,
-                content,
-                retained: Arc::new(self.manifest.rollback_targets().collect()),
-            }),
+        if !orders.copies.is_empty() {
+            let retained: Arc<BTreeSet<_>> = Arc::new(self.manifest.rollback_targets().collect());
+            effects.extend(
+                orders
+                    .copies
+                    .iter()
+                    .map(|(name, content)| Effect::SaveCopy {
+                        name: name.clone(),
+                        content: *content,
+                        retained: retained.clone(),
+                    }),
+            );
         }
-        if must_save {
+        if orders.must_save || !orders.copies.is_empty() {
             let manifest = Arc::new(self.manifest.clone());
             effects.push(Effect::Save { manifest });
         }
-    }
-
-    /// The other members of the resource's reload group.
-    fn group_peers<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Reconciler> {
-        let group = self.reconcilers.get(name).and_then(Reconciler::group);
-        let all = self.reconcilers.iter();
-        all.filter(move |(other, reconciler)| {
-            group.is_some() && *other != name && reconciler.group() == group
-        })
-        .map(|(_, reconciler)| reconciler)
     }
 
     /// Whether `fail_fast` has stopped the run.
@@ -510,73 +548,41 @@ impl Machine {
             && (!self.broken.is_empty() || self.reconcilers.values().any(failed))
     }
 
-    /// Whether a pass must wait because it, or a running pass of its group, is isolated.
-    fn must_wait(&self, name: &str) -> bool {
-        let is_isolated = self
-            .reconcilers
-            .get(name)
-            .is_some_and(Reconciler::is_isolated);
-        self.group_peers(name)
-            .any(|other| other.is_busy() && (is_isolated || other.is_isolated()))
-    }
-
-    /// Starts due passes, oldest first, up to [`PASSES_MAX`].
+    /// Starts the passes that are due, as far as there are places for them.
     fn start_passes(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         if !self.has_keys() {
             return;
         }
         self.scheduled_at = now;
-        let busy = self
-            .reconcilers
-            .values()
-            .filter(|reconciler| reconciler.takes_slot(now))
-            .count();
-        let mut free = PASSES_MAX.saturating_sub(busy.saturating_sub(self.groups.waiting_count()));
-        if free == 0 || self.is_aborted() {
-            return;
-        }
-        let mut due: Vec<(Duration, String)> = self
-            .reconcilers
-            .iter()
-            .filter(|(name, reconciler)| {
-                !self.is_partial
-                    || !reconciler.may_need_new_keys()
-                    || self.exec.stand_in_for(name).is_some()
-            })
-            .filter_map(|(name, reconciler)| {
-                Some((reconciler.due().filter(|due| *due <= now)?, name.clone()))
-            })
-            .collect();
-        due.sort();
-        let any_isolated = self.reconcilers.values().any(Reconciler::is_isolated);
-        for (_, name) in due {
-            if free == 0 {
-                return;
-            }
-            if self.paused.contains(&name) || (any_isolated && self.must_wait(&name)) {
-                continue;
-            }
-            let falls_back = self
-                .reconcilers
-                .get(&name)
-                .is_some_and(Reconciler::is_fallback_due);
-            let holders = if falls_back {
-                self.holders_of(&name)
-            } else {
-                Vec::new()
-            };
-            let keys = self.exec.stand_in_for(&name).or(self.checked.as_ref());
-            let keys = keys.or(self.snapshot.as_ref());
-            let (Some(reconciler), Some(snapshot)) = (self.reconcilers.get_mut(&name), keys) else {
-                continue;
-            };
-            free -= 1;
+        self.refresh();
+        while let Some(name) = self.next_pass(now) {
+            self.end_excuses(now, &name);
+            self.return_inputs(&name);
             self.passes += 1;
-            let fallback = reconciler.start_fallback(now, self.passes, snapshot, &holders);
-            effects.push(
-                fallback.unwrap_or_else(|| reconciler.start_pass(now, self.passes, snapshot)),
+            let (number, mut orders) = (self.passes, Orders::default());
+            let holders = self.holders_of(&name, true);
+            self.drive(
+                now,
+                &name,
+                (&holders, Peers::Uninvolved),
+                &mut orders,
+                |reconciler, context| {
+                    reconciler.start_pass(number, context);
+                },
             );
+            self.dispatch(now, orders, effects);
         }
+    }
+
+    fn next_pass(&self, now: Duration) -> Option<String> {
+        let may_start = |name: &str| {
+            let lacks_keys = self.is_partial
+                && self.reconcilers[name].may_need_new_keys()
+                && self.exec.stand_in_for(name).is_none();
+            !lacks_keys && !self.paused.contains(name) && !self.must_wait(name)
+        };
+        let next = self.reconcilers.index.next_due(now, may_start);
+        next.filter(|_| !self.is_aborted()).cloned()
     }
 }
 

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use store_client::mirror::{Change, ChangeKind, KeyState};
 
+use super::index::PASSES_MAX;
 use super::*;
 use crate::decide::reader::Reader;
 
@@ -153,11 +154,15 @@ impl Script {
                 self.step(Input::Tick)
             }
             "crash" => {
-                // A restarted agent knows only the manifest.
+                // A restarted agent knows only what was saved.
                 self.agent.record_trials(self.now, &mut Vec::new());
                 let manifest = Manifest::from_json(&self.agent.manifest.to_json());
+                let inputs = self.agent.saved_inputs().only_read_keys();
                 self.agent = Machine::new(options(), manifest);
-                if rest == ["exec"] {
+                if !rest.contains(&"without-inputs") {
+                    self.agent.restore_inputs(inputs);
+                }
+                if rest.contains(&"exec") {
                     self.agent.enable_exec(None);
                 }
                 self.keys.clear();
@@ -181,6 +186,11 @@ impl Script {
                 self.agent.render_again(self.now, names.iter(), values);
                 String::new()
             }
+            "resync" => {
+                self.agent.resync(self.now);
+                self.step(Input::Tick)
+            }
+            "gives-way" => format!("gives way: {}\n", self.agent.should_give_way(rest[0])),
             "pause" => format!("at rest: {}\n", self.agent.pause(|_| true)),
             "last-good" => format!("{:?}\n", self.agent.last_good_files().unwrap().resources),
             "resources" => {
@@ -262,6 +272,7 @@ impl Script {
                         "fault" => Err(fault("boom")),
                         head => Ok(head == "same"),
                     }),
+                    "cancelled" => Done::Superseded,
                     "compared" => Done::Compared(Ok(head == "differs")),
                     "checked" => Done::Checked(result(head)),
                     "replaced" => Done::Replaced(result(head).map(|()| Replaced {
@@ -908,4 +919,66 @@ fn a_first_start_with_many_resources_is_bounded() {
             .values()
             .all(|report| report.phase == Phase::Current)
     );
+}
+
+/// The 200 files of one `for_each`, with these settings.
+fn sites(words: &[&str]) -> BTreeMap<String, Result<LoadedResource, Fault>> {
+    let site = |number| {
+        let name = format!("sites/{number}");
+        let mut site = loaded(&format!("site{number}"), words);
+        Arc::make_mut(&mut site.resource).expanded_from = Some(crate::decide::plan::Owner {
+            resource: "sites".to_owned(),
+            name: name.clone(),
+        });
+        (name, Ok(site))
+    };
+    (0..200).map(site).collect()
+}
+
+/// Performs each step in 50 ms, but ends no reload. Returns the resources that were reloaded.
+fn run_until_reloads(resources: BTreeMap<String, Result<LoadedResource, Fault>>) -> Vec<String> {
+    let (mut agent, mut now) = (Machine::new(options(), Manifest::default()), Duration::ZERO);
+    let (mut effects, mut reloaded) = (Vec::new(), Vec::new());
+    agent.step(now, Input::Resources(resources), &mut effects);
+    let keys = event(&BTreeMap::new(), &BTreeMap::new(), 1);
+    agent.step(now, Input::Store(keys), &mut effects);
+    while !effects.is_empty() {
+        let (name, pass, done) = match effects.remove(0) {
+            Effect::Render { name, pass, .. } => {
+                let output = Output {
+                    result: Ok(Arc::from(*b"x")),
+                    reads: ReadSet::default(),
+                    notes: Vec::new(),
+                    waits_for: None,
+                };
+                (name, pass, Done::Rendered(output))
+            }
+            Effect::Stage { name, pass, .. } => (name, pass, Done::Staged(Ok(false))),
+            Effect::Replace { name, pass, .. } => {
+                (name, pass, Done::Replaced(Ok(Replaced::default())))
+            }
+            Effect::Reload { name, .. } => {
+                reloaded.push(name);
+                continue;
+            }
+            _ => continue,
+        };
+        now += Duration::from_millis(50);
+        agent.step(now, Input::Done { name, pass, done }, &mut effects);
+    }
+    reloaded
+}
+
+#[test]
+fn the_first_run_of_a_for_each_has_one_reload_however_long_it_takes() {
+    assert_eq!(run_until_reloads(sites(&["shared"])).len(), 1);
+}
+
+#[test]
+fn slow_commands_of_a_for_each_are_bounded_and_delay_no_other_resource() {
+    let mut resources = sites(&["reload"]);
+    resources.insert("web".to_owned(), Ok(loaded("web", &["reload"])));
+    let reloaded = run_until_reloads(resources);
+    assert!(reloaded.iter().any(|name| name == "web"), "{reloaded:?}");
+    assert_eq!(reloaded.len(), 16 + 1);
 }

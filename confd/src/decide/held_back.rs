@@ -1,5 +1,5 @@
 //! Pure: Combines the keys of an accepted file with the current instances that `followed.rs` admits.
-//! `agent/reconciler/fallback.rs` renders the result while the file's own inputs fail, and `agent/holds.rs` while another file's do.
+//! `agent/reconciler/candidates.rs` renders the result while the file's own inputs fail, and `agent/holds.rs` while another file's do.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -29,13 +29,8 @@ pub(crate) struct Merged {
 }
 
 impl Merged {
-    /// The keys that are held back and that a render has read.
     pub(crate) fn waiting(&self, scope: &Scope, reads: &ReadSet) -> Waiting {
-        let is_read = |path| reads.matches(path, ChangeKind::Created);
-        let keys = self.held_back.iter();
-        let read = keys.filter(|key| scope.path(key).is_some_and(is_read));
-        let entry = |key: &Bytes| (self.registries.service(key).is_none(), key.clone());
-        Waiting(read.map(entry).collect())
+        Waiting::new(&self.held_back, &self.registries, scope, reads)
     }
 }
 
@@ -44,6 +39,21 @@ impl Merged {
 pub(crate) struct Waiting(BTreeSet<(bool, Bytes)>);
 
 impl Waiting {
+    /// The keys that are held back and that a render has read.
+    pub(crate) fn new(
+        held_back: &[Bytes],
+        registries: &Registries,
+        scope: &Scope,
+        reads: &ReadSet,
+    ) -> Self {
+        let is_read = |path| reads.matches(path, ChangeKind::Created);
+        let read = held_back
+            .iter()
+            .filter(|key| scope.path(key).is_some_and(is_read));
+        let entry = |key: &Bytes| (registries.service(key).is_none(), key.clone());
+        Self(read.map(entry).collect())
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -127,16 +137,31 @@ pub(crate) fn has_instances(keys: &Snapshot, scope: &Scope) -> bool {
     Registries::find(&[keys], scope).has_instance(keys, scope)
 }
 
+/// The keys that are no instances, with their values.
+pub(crate) fn settings<'a>(
+    keys: &'a Snapshot,
+    scope: &Scope,
+) -> impl Iterator<Item = (&'a [u8], &'a [u8])> + use<'a> {
+    let registries = Registries::find(&[keys], scope);
+    keys.values()
+        .filter(move |(key, _)| registries.service(key).is_none())
+}
+
 /// Returns `current` with the settings of `accepted` and the instances that it admits, as far as `scope` shows them.
 pub(crate) fn merge(accepted: &Snapshot, current: &Snapshot, scope: &Scope) -> Merged {
     let registries = Registries::find(&[accepted], scope);
     combine(accepted, current, accepted, registries, scope)
 }
 
-/// Like [`merge`], but the settings are those of `current`.
-pub(crate) fn admit_instances(accepted: &Snapshot, current: &Snapshot, scope: &Scope) -> Merged {
+/// Like [`merge`], but the settings are those of `settings`.
+pub(crate) fn admit_instances(
+    accepted: &Snapshot,
+    current: &Snapshot,
+    settings: &Snapshot,
+    scope: &Scope,
+) -> Merged {
     let registries = Registries::find(&[accepted, current], scope);
-    combine(accepted, current, current, registries, scope)
+    combine(accepted, current, settings, registries, scope)
 }
 
 fn combine(
@@ -150,12 +175,18 @@ fn combine(
     let mut drained = BTreeSet::new();
     let mut models: BTreeMap<&[u8], Vec<_>> = BTreeMap::new();
     let record = |entry: &KeyState| Record::from_json(&entry.value).ok();
+    let only_settings = settings
+        .iter()
+        .filter(|(key, _)| accepted.get(key).is_none());
     let deleted = accepted
         .iter()
+        .chain(only_settings)
         .filter(|(key, _)| current.get(key).is_none());
     for (key, _) in current.iter().chain(deleted) {
         let (before, now) = (accepted.get(key), current.get(key));
-        if before.map(|entry| &entry.value) == now.map(|entry| &entry.value) {
+        let is_unchanged =
+            |old: Option<&KeyState>| old.map(|entry| &entry.value) == now.map(|entry| &entry.value);
+        if is_unchanged(before) && is_unchanged(settings.get(key)) {
             continue;
         }
         let is_new_route = before.is_none() && key.starts_with(lock::PREFIX.as_bytes());
@@ -166,7 +197,9 @@ fn combine(
                 let instances = accepted.prefix(service);
                 instances.map(|(_, entry)| record(entry)).collect()
             });
-            let admitted = now.filter(|instance| admits(models, record(instance).as_ref()));
+            let admitted = now.filter(|instance| {
+                is_unchanged(before) || admits(models, record(instance).as_ref())
+            });
             if admitted.is_none() && now.is_some_and(is_drained) {
                 drained.insert(String::from_utf8_lossy(key).into_owned());
             }
@@ -299,7 +332,7 @@ mod tests {
         let scope = Scope::new("", &["/".to_owned()]);
         let accepted = snapshot("/a=1 /b=1 /services/web/1=@up");
         let current = "/a=2 /my/registry/web/1=@up /services/api/1=@up /services/web/2=@up";
-        let merged = admit_instances(&accepted, &snapshot(current), &scope);
+        let merged = admit_instances(&accepted, &snapshot(current), &snapshot(current), &scope);
         let expected = snapshot("/a=2 /services/web/2=@up");
         assert!(merged.keys.iter().eq(expected.iter()), "{merged:?}");
     }

@@ -5,7 +5,7 @@
 //! unconfirmed reload, which it repeats. An extra reload is harmless; a missed one would leave the service on its old
 //! configuration.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -32,6 +32,12 @@ pub struct Record {
     /// The resource version that produced `bad`. Another version may try the same content again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bad_by: Option<ContentHash>,
+    /// Why content was rolled back. It outlasts `bad`, until the service accepts the current inputs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rejection: Option<Rejection>,
+    /// Identifies the inputs of the file in place. Saved inputs with another value are outdated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub basis: Option<ContentHash>,
     /// Set for a file of a `for_each` resource.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
@@ -47,6 +53,10 @@ pub struct Record {
 }
 
 impl Record {
+    /// Whether content has been rolled back, and the service has not accepted the current inputs since.
+    pub fn has_rejection(&self) -> bool {
+        self.bad.is_some() || self.rejection.is_some()
+    }
     /// Whether a bad file may still be there that has no earlier content, because its removal was interrupted.
     pub fn awaits_removal(&self) -> bool {
         self.bad.is_some()
@@ -54,6 +64,20 @@ impl Record {
             && self.reloaded.is_none()
             && self.good.is_empty()
     }
+}
+
+/// Hashes of the version and of the keys with their values in which failing inputs differ from the accepted ones.
+pub type Suspects = BTreeSet<u64>;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Rejection {
+    /// An operator has asked for the rollback.
+    Manual,
+    /// The service has accepted a file without these suspects.
+    Proven(Suspects),
+    /// The service may have failed by chance or because of an instance, so the content is retried.
+    Unproven(Suspects),
 }
 
 /// The rollback of content on which the `--exec` service has exited.
@@ -323,7 +347,7 @@ impl Manifest {
     }
 
     /// Like [`Self::confirm`], but other content stays marked bad.
-    pub fn confirm_fallback(&mut self, dest: &Path, content: ContentHash, revision: i64) -> bool {
+    pub fn confirm_followed(&mut self, dest: &Path, content: ContentHash, revision: i64) -> bool {
         let bad = self
             .records
             .get_mut(dest)
@@ -377,39 +401,74 @@ impl Manifest {
         }
     }
 
-    /// Records that the service runs on `good` again instead of `bad`. If `restorable`, `bad` remains a rollback
-    /// target.
-    pub fn roll_back(&mut self, dest: &Path, bad: ContentHash, good: Generation, restorable: bool) {
-        let record = self.records.entry(dest.to_owned()).or_default();
-        record.applied = Some(good.hash);
-        record.reloaded = Some(good.hash);
-        record.revision = good.revision;
-        record.bad = Some(bad);
-        record.undoing = None;
-        // Move `good` to the end, which makes it the next rollback target.
-        record
-            .good
-            .retain(|one| one.hash != good.hash && (restorable || one.hash != bad));
-        record.good.push(good);
-        self.version += 1;
+    /// Records a manual rollback from `bad`, which `version` has produced. It remains a rollback target.
+    pub fn roll_back(
+        &mut self,
+        dest: &Path,
+        bad: ContentHash,
+        good: Generation,
+        version: ContentHash,
+    ) {
+        self.put_back(dest, good);
+        self.mark_reloaded(dest);
+        self.set_bad(dest, bad, version);
+        self.set_rejection(dest, Some(Rejection::Manual));
+        self.set_basis(dest, None);
     }
 
-    /// Records that a new file with this content was removed again. If `is_bad`, it is not applied again.
-    pub fn withdraw(&mut self, dest: &Path, content: ContentHash, is_bad: bool) {
-        let record = self.records.entry(dest.to_owned()).or_default();
-        (record.applied, record.reloaded) = (None, None);
-        record.bad = is_bad.then_some(content);
-        record.undoing.take_if(|_| is_bad);
-        record.good.retain(|good| good.hash != content);
-        self.version += 1;
+    /// Records that a copy is in place again, and is the next rollback target. Its reload is unconfirmed.
+    pub fn put_back(&mut self, dest: &Path, good: Generation) {
+        self.update(dest, |record| {
+            (record.applied, record.reloaded) = (Some(good.hash), None);
+            record.revision = good.revision;
+            record.good.retain(|other| other.hash != good.hash);
+            record.good.push(good);
+        });
     }
 
-    /// Records the resource version that produced the bad content.
-    pub fn set_bad_version(&mut self, dest: &Path, version: ContentHash) {
-        if let Some(record) = self.records.get_mut(dest) {
-            record.bad_by = Some(version);
-            self.version += 1;
-        }
+    /// Records that the service runs on the file in place.
+    pub fn mark_reloaded(&mut self, dest: &Path) {
+        self.update(dest, |record| {
+            (record.reloaded, record.undoing) = (record.applied, None);
+        });
+    }
+
+    /// Records that the service has rejected this content of `version`.
+    pub fn reject(&mut self, dest: &Path, content: ContentHash, version: ContentHash) {
+        self.set_bad(dest, content, version);
+        self.update(dest, |record| {
+            record.good.retain(|good| good.hash != content);
+            record.undoing = None;
+        });
+    }
+
+    /// Returns whether the manifest changed.
+    pub fn set_rejection(&mut self, dest: &Path, rejection: Option<Rejection>) -> bool {
+        self.update(dest, |record| record.rejection = rejection)
+    }
+
+    pub fn set_basis(&mut self, dest: &Path, basis: Option<ContentHash>) {
+        self.update(dest, |record| record.basis = basis);
+    }
+
+    /// Changes a record, if it exists. Returns whether the manifest changed.
+    fn update(&mut self, dest: &Path, change: impl FnOnce(&mut Record)) -> bool {
+        let Some(record) = self.records.get_mut(dest) else {
+            return false;
+        };
+        let before = record.clone();
+        change(record);
+        let is_changed = *record != before;
+        self.version += u64::from(is_changed);
+        is_changed
+    }
+
+    /// Records that a new file with this content was removed again.
+    pub fn withdraw(&mut self, dest: &Path, content: ContentHash) {
+        self.update(dest, |record| {
+            (record.applied, record.reloaded) = (None, None);
+            record.good.retain(|good| good.hash != content);
+        });
     }
 
     /// Clears the bad mark if another version set it; the resource may have been edited while confd was not running.
@@ -436,12 +495,11 @@ impl Manifest {
             .is_some_and(|record| record.bad == Some(content))
     }
 
-    /// Marks content that is not in place as bad.
-    pub fn set_bad(&mut self, dest: &Path, content: ContentHash) {
-        if let Some(record) = self.records.get_mut(dest) {
-            record.bad = Some(content);
-            self.version += 1;
-        }
+    /// Marks content of `version` that is not in place as bad.
+    pub fn set_bad(&mut self, dest: &Path, content: ContentHash, version: ContentHash) {
+        self.update(dest, |record| {
+            (record.bad, record.bad_by) = (Some(content), Some(version));
+        });
     }
 
     /// Allows the bad content to be tried again, for example after the template or resource changed.
@@ -538,8 +596,7 @@ mod tests {
         ] {
             let (unwanted, good) = manifest.plan_rollback(dest, to).unwrap();
             assert_eq!((unwanted, good.hash), (hash(bad), hash(place)), "{to:?}");
-            manifest.roll_back(dest, unwanted, good, true);
-            manifest.set_bad_version(dest, hash("version"));
+            manifest.roll_back(dest, unwanted, good, hash("version"));
             manifest.clear_bad_of_other_version(dest, hash("version"));
             assert!(manifest.is_bad(dest, hash(bad)));
             // The agent, looking again, finds the same.
@@ -559,11 +616,10 @@ mod tests {
             manifest.confirm(dest, hash(text), 1);
         }
         let (bad, good) = manifest.plan_rollback(dest, None).unwrap();
-        manifest.roll_back(dest, bad, good, true);
-        // As an earlier program has left it.
+        manifest.roll_back(dest, bad, good, hash("version"));
         manifest.clear_bad_of_other_version(dest, hash("version"));
         assert!(manifest.is_bad(dest, bad));
-        manifest.set_bad_version(dest, hash("version"));
+
         manifest.clear_bad_of_other_version(dest, hash("other"));
         assert!(!manifest.is_bad(dest, bad));
     }

@@ -14,6 +14,7 @@ mod schema;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Map, Value};
@@ -30,7 +31,7 @@ use crate::decide::guard::Guard;
 use crate::decide::plan::Owner;
 use crate::decide::reload::Driver;
 use crate::decide::vars::{self, WrittenNumber};
-use crate::render::engine::EngineName;
+use crate::render::engine::{EngineName, Sources};
 use crate::render::hash::ContentHash;
 use crate::render::relayed::Way;
 use crate::render::tree::Scope;
@@ -128,6 +129,20 @@ pub struct Resource {
     pub other_backends: Option<String>,
     /// Settings that are accepted but probably mistakes, one line each.
     pub warnings: Vec<String>,
+    /// Set if it was loaded from the configuration folder.
+    pub definition: Option<Arc<Definition>>,
+}
+
+/// The texts from which a resource can be compiled again.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Definition {
+    /// The path below `conf.d`.
+    pub file: String,
+    pub text: Arc<str>,
+    /// Selects one of the file's resources.
+    pub name: String,
+    /// The templates that it uses.
+    pub templates: Sources,
 }
 
 impl Resource {

@@ -71,6 +71,72 @@ impl<'a> SavedKeys<'a> {
     }
 }
 
+/// A snapshot in a file.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Keys<'a> {
+    revision: i64,
+    keys: BTreeMap<Cow<'a, str>, KeyEntry<'a>>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct KeyEntry<'a> {
+    value: Text<'a>,
+    created: i64,
+    modified: i64,
+}
+
+impl<'a> Keys<'a> {
+    /// Borrows the wanted keys. No template sees a key whose name is not text, so those are left out.
+    pub fn new(snapshot: &'a Snapshot, is_wanted: impl Fn(&[u8]) -> bool) -> Self {
+        let wanted = snapshot.iter().filter(|(key, _)| is_wanted(key));
+        let keys = wanted.filter_map(|(key, state)| {
+            let saved = KeyEntry {
+                value: Text::new(&state.value),
+                created: state.create_revision,
+                modified: state.mod_revision,
+            };
+            Some((str::from_utf8(key).ok()?.into(), saved))
+        });
+        Self {
+            revision: snapshot.revision(),
+            keys: keys.collect(),
+        }
+    }
+
+    pub fn into_snapshot(self) -> Snapshot {
+        let entries = self.keys.into_iter().map(|(key, saved)| {
+            let state = KeyState {
+                value: saved.value.into_bytes(),
+                create_revision: saved.created,
+                mod_revision: saved.modified,
+            };
+            (Bytes::from(key.into_owned()), state)
+        });
+        Snapshot::from_entries(self.revision, entries.collect())
+    }
+}
+
+/// A string, or a list of bytes if they are not UTF-8.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum Text<'a> {
+    Utf8(Cow<'a, str>),
+    Binary(Cow<'a, [u8]>),
+}
+
+impl<'a> Text<'a> {
+    pub(crate) fn new(bytes: &'a [u8]) -> Self {
+        str::from_utf8(bytes).map_or(Self::Binary(bytes.into()), |text| Self::Utf8(text.into()))
+    }
+
+    pub(crate) fn into_bytes(self) -> Bytes {
+        match self {
+            Self::Utf8(text) => text.into_owned().into(),
+            Self::Binary(bytes) => bytes.into_owned().into(),
+        }
+    }
+}
+
 /// The saved keys, and the corrections that they need.
 #[derive(Debug)]
 pub struct StandIn {

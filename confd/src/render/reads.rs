@@ -117,6 +117,14 @@ impl Read<'_> {
             Read::Names(directory) | Read::Tree(directory) => below(directory),
         }
     }
+
+    /// The text with which the paths of all its keys begin.
+    pub(crate) fn literal_prefix(self) -> String {
+        match self {
+            Self::Key(path) | Self::Names(path) | Self::Tree(path) => path.to_owned(),
+            Self::Pattern(glob) => glob.literal_prefix(),
+        }
+    }
 }
 
 impl ReadSet {
@@ -186,6 +194,18 @@ impl ReadSet {
         self.host
     }
 
+    /// A copy that only knows which keys of the view were read.
+    pub(crate) fn of_keys(&self) -> Self {
+        let folders = self.instances.iter().flat_map(|read| &read.folders);
+        Self {
+            exact: self.exact.clone(),
+            globs: self.globs.clone(),
+            names: self.names.clone(),
+            trees: self.trees.iter().chain(folders).cloned().collect(),
+            ..Self::default()
+        }
+    }
+
     /// Adds the reads of `other`.
     pub fn merge(&mut self, other: Self) {
         self.exact.extend(other.exact);
@@ -246,6 +266,13 @@ impl ReadSet {
             let name = path.strip_prefix(&lock::registry_prefix(&routes.registry));
             name.is_some_and(|name| routes.served.contains(name))
         })
+    }
+
+    /// Whether a listing or a pattern has found this key, or would have.
+    pub(crate) fn lists(&self, path: &str) -> bool {
+        self.globs.iter().any(|glob| glob.matches(path))
+            || contains_ancestor(&self.trees, path)
+            || contains_ancestor(&self.names, path)
     }
 
     /// True if a change of `path` can change what was read.

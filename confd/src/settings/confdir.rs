@@ -10,7 +10,7 @@ use crate::decide::agent::{Fault, LoadedResource};
 use crate::decide::defaults::Defaults;
 use crate::decide::format::Format;
 use crate::decide::reader::Reader;
-use crate::decide::resource::{self, Resource};
+use crate::decide::resource::{self, Definition, Part, Resource};
 use crate::decide::vars;
 use crate::render::engine::{self, CompileOptions, EngineName, Sources, Template};
 use crate::render::hash::ContentHash;
@@ -71,8 +71,13 @@ pub fn missing(confdir: &Path) -> Option<ConfdirError> {
 
 /// Loads all resources. A missing directory counts as empty. Fails only if `conf.d` or `templates` cannot be listed.
 pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, ConfdirError> {
-    let templates = confdir.join("templates");
-    let (mut sources, mut unreadable) = sources(&templates)?;
+    let path = confdir.join("templates");
+    let (sources, unreadable) = sources(&path)?;
+    let mut folder = Templates {
+        path,
+        sources,
+        unreadable,
+    };
     let mut units = CompiledResources::new();
     let files = files(&confdir.join("conf.d"))?;
     let has_toml = files.keys().any(|name| name.ends_with("toml"));
@@ -93,38 +98,21 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, Co
         }
         let parts = read(&path)
             .map_err(|problem| Fault::new(format!("resource {name}: {problem}")))
-            .and_then(|text| {
-                resource::parse_all(&name, &text, defaults).map_err(|error| unparsed(error, &text))
+            .and_then(|text| match resource::parse_all(&name, &text, defaults) {
+                Ok(parts) => Ok((Arc::<str>::from(text), parts)),
+                Err(error) => Err(unparsed(error, &text)),
             });
         let stem = name
             .rsplit_once('.')
             .map_or(name.as_str(), |(stem, _)| stem);
         let parts: Vec<(String, Result<CompiledResource, Fault>)> = match parts {
-            Ok(parts) => parts
+            Ok((text, parts)) => parts
                 .into_iter()
                 .map(|part| {
-                    let parsed = part.resource.map_err(|error| unparsed(error, &part.source));
-                    let built = parsed.and_then(|mut resource| {
-                        if resource.lenient {
-                            resolve_paths(&mut resource, &templates, &mut sources, &mut unreadable);
-                        }
-                        language::select(&mut resource, &sources)?;
-                        if std::path::absolute(templates.join(&resource.src))
-                            .is_ok_and(|src| src == resource.dest)
-                        {
-                            resource.warnings.push(
-                                "dest is the template itself, so a render overwrites it".to_owned(),
-                            );
-                        }
-                        let source_text = format!("{}\0{}", defaults.fingerprint(), part.source);
-                        let reader = Some(Box::new(Reader::of(&resource)));
-                        let mut compiled =
-                            compile_resource(resource, &source_text, &sources, &unreadable)
-                                .map_err(|fault| Fault { reader, ..fault })?;
-                        add_warnings(&mut compiled, &sources, &part.source);
-                        Ok(compiled)
-                    });
-                    (part.name, built)
+                    (
+                        part.name.clone(),
+                        folder.build((&name, &text), part, defaults),
+                    )
                 })
                 .collect(),
             Err(fault) => vec![(stem.to_owned(), Err(fault))],
@@ -149,6 +137,89 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, Co
         Arc::make_mut(&mut first.resource).warnings.extend(strays);
     }
     Ok(units)
+}
+
+/// Compiles a resource from its saved texts instead of the folder's.
+pub(crate) fn compile_saved(
+    confdir: &Path,
+    definition: &Definition,
+    defaults: &Defaults,
+) -> Option<CompiledResource> {
+    let Definition {
+        file,
+        text,
+        name,
+        templates,
+    } = definition;
+    let mut folder = Templates {
+        path: confdir.join("templates"),
+        sources: templates.clone(),
+        unreadable: BTreeMap::new(),
+    };
+    let mut parts = resource::parse_all(file, text, defaults).ok()?.into_iter();
+    folder
+        .build(
+            (file, text),
+            parts.find(|part| part.name == *name)?,
+            defaults,
+        )
+        .ok()
+}
+
+/// The folder `templates`.
+struct Templates {
+    path: PathBuf,
+    sources: Sources,
+    /// The files that cannot be read, each with the reason.
+    unreadable: BTreeMap<String, String>,
+}
+
+impl Templates {
+    /// Compiles one of the resources of the file with this name and text.
+    fn build(
+        &mut self,
+        (file, text): (&str, &Arc<str>),
+        part: Part,
+        defaults: &Defaults,
+    ) -> Result<CompiledResource, Fault> {
+        let mut resource = part
+            .resource
+            .map_err(|error| unparsed(error, &part.source))?;
+        if resource.lenient {
+            resolve_paths(
+                &mut resource,
+                &self.path,
+                &mut self.sources,
+                &mut self.unreadable,
+            );
+        }
+        let sources = &self.sources;
+        language::select(&mut resource, sources)?;
+        if std::path::absolute(self.path.join(&resource.src)).is_ok_and(|src| src == resource.dest)
+        {
+            let warning = "dest is the template itself, so a render overwrites it";
+            resource.warnings.push(warning.to_owned());
+        }
+        let source_text = format!("{}\0{}", defaults.fingerprint(), part.source);
+        let reader = Some(Box::new(Reader::of(&resource)));
+        let mut compiled = compile_resource(resource, &source_text, sources, &self.unreadable)
+            .map_err(|fault| Fault { reader, ..fault })?;
+        add_warnings(&mut compiled, sources, &part.source);
+        let used = compiled
+            .parts()
+            .iter()
+            .flat_map(|part| part.template.files().iter().chain([&part.resource.src]));
+        let templates =
+            used.filter_map(|name| Some((name.clone(), engine::source(sources, name)?.to_vec())));
+        let definition = Definition {
+            file: file.to_owned(),
+            text: text.clone(),
+            name: part.name,
+            templates: templates.collect(),
+        };
+        Arc::make_mut(&mut compiled.resource).definition = Some(Arc::new(definition));
+        Ok(compiled)
+    }
 }
 
 /// Adds the warnings about the template, and about `vars`, which only Tera reads. Those of a set's files also go to the

@@ -7,7 +7,7 @@ use catalog::certificate::SERVED_PREFIX;
 use catalog::fleet::HOSTS_PREFIX;
 use store_client::mirror::KeyRange;
 
-use crate::backends::{Backend, Overlays, Source, from_kind};
+use crate::backends::{Backend, BackendKind, Overlays, Source, from_kind};
 use crate::decide::agent::Fault;
 use crate::decide::resource::{Layer, Resource, Secrecy};
 use crate::render::relayed::Way;
@@ -62,6 +62,14 @@ fn backends(config: &Config, resource: &Resource) -> Vec<&'static str> {
         names.push(config.backend.name());
     }
     names
+}
+
+/// Whether one of the resource's backends is Vault.
+pub(crate) fn reads_vault(config: &Config, resource: &Resource) -> bool {
+    let is_vault = |kind: &BackendKind| matches!(kind, BackendKind::Vault(_));
+    let mut layers = resource.layers.iter();
+    (resource.layers.is_empty() && is_vault(&config.backend))
+        || layers.any(|layer| config.layer(layer).as_ref().map_or(true, is_vault))
 }
 
 fn is_store(backend: &str) -> bool {

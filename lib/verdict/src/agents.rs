@@ -78,10 +78,10 @@ fn failing_file(
     }
     if failure.instances_current {
         note.text += "; its instances are current";
-        hint = "new settings, services, routes, tags and metadata wait until you fix that error, and a restart of confd would freeze the file";
+        hint = "new settings, services, routes, tags and metadata wait until you fix that error";
     }
     if step == "load" && resource.state != "broken" {
-        note.text += "; confd uses the previous version until it restarts";
+        note.text += "; confd uses the previous version";
     }
     if let Some(waiting) = &resource.waiting {
         note.text += &format!("; {name} {waiting}");

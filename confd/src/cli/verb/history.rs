@@ -224,8 +224,7 @@ async fn roll_back_offline(
         Err(fault) => return Err(fault),
     };
     services::verify(&compiled.resource).await.0?;
-    manifest.roll_back(dest, bad, generation, true);
-    manifest.set_bad_version(dest, compiled.version);
+    manifest.roll_back(dest, bad, generation, compiled.version);
     if is_absent {
         manifest.mark_unconfirmed(dest);
     }

@@ -40,7 +40,10 @@ impl Runner {
         }
         let manifest = Arc::new(self.machine.manifest().clone());
         self.jobs.perform(Effect::Save { manifest });
+        self.save_inputs();
         self.publish();
+        // Waits for the last write.
+        self.inputs = None;
         self.jobs.writer.clone().flush().await;
     }
 }

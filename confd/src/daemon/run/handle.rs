@@ -117,6 +117,7 @@ impl Agent {
                 let mut runner = Runner::new(config, backend, status_tx, exec, orders);
                 let mut effects = Vec::new();
                 runner.pass_additions();
+                runner.restore_inputs(&compiled_resources);
                 runner.loaded(compiled_resources, &mut effects);
                 runner.publish();
                 // Fails only if the caller has stopped waiting.

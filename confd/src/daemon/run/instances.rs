@@ -40,6 +40,11 @@ impl Instances {
         self.loaded = compiled_resources;
     }
 
+    /// Takes over a version that the previous run has accepted. Call this before the first load.
+    pub(super) fn restore(&mut self, base: &CompiledResource) {
+        self.bases.insert(base.resource.name.clone(), base.clone());
+    }
+
     /// Logs only new errors and warnings. Otherwise a log file in the watched directory would trigger reloads
     /// endlessly.
     pub(crate) fn log_new_problems(&self, compiled_resources: &CompiledResources) {
@@ -114,23 +119,7 @@ impl Instances {
                 }
             }
             for (part, one) in self.wanted.get(name).into_iter().flatten() {
-                // The hash of this text is stored in the state file, so the format must not change.
-                let Item {
-                    name,
-                    dest,
-                    deleted,
-                    guarded,
-                } = one;
-                let version = format!(
-                    "{:?} One {{ name: {name:?}, dest: {dest:?}, gone: {deleted}, guarded: {guarded} }}",
-                    String::from(base.version)
-                );
-                let compiled = CompiledResource {
-                    resource: for_each::resource(&base.resource, part, one).into(),
-                    template: base.template.clone(),
-                    version: ContentHash::of(version.as_bytes()),
-                    files: Vec::new(),
-                };
+                let compiled = expand_item(base, part, one);
                 compiled_resources.insert(part.clone(), Ok(compiled));
             }
         }
@@ -148,5 +137,26 @@ impl Instances {
         self.bases
             .values()
             .flat_map(|base| for_each::ranges(&base.resource))
+    }
+}
+
+/// The resource `part`, for one name of `base`.
+pub(super) fn expand_item(base: &CompiledResource, part: &str, item: &Item) -> CompiledResource {
+    // The hash of this text is stored in the state file, so the format must not change.
+    let Item {
+        name,
+        dest,
+        deleted,
+        guarded,
+    } = item;
+    let version = format!(
+        "{:?} One {{ name: {name:?}, dest: {dest:?}, gone: {deleted}, guarded: {guarded} }}",
+        String::from(base.version)
+    );
+    CompiledResource {
+        resource: for_each::resource(&base.resource, part, item).into(),
+        template: base.template.clone(),
+        version: ContentHash::of(version.as_bytes()),
+        files: Vec::new(),
     }
 }

@@ -63,7 +63,7 @@ struct Job {
     compiled: CompiledResource,
     /// Kept after the render only to redact secrets in printed diffs, or to search for rejected routes.
     snapshot: Option<Snapshot>,
-    /// For a fallback pass: the version and the keys that it renders. Their secrets may no longer be in the store.
+    /// Set if it renders accepted inputs: their version and keys. Their secrets may no longer be in the store.
     accepted: Option<(CompiledResource, Snapshot)>,
     /// A search must see the additions that the render saw.
     globals: Arc<Globals>,
@@ -96,7 +96,7 @@ pub(super) struct Jobs {
     running_steps: usize,
     /// Resources whose last render took less than [`INLINE_RENDER_MAX`].
     renders_inline: BTreeSet<String>,
-    /// The renders on the blocking pool, by resource.
+    /// The renders on the blocking pool and the checks, by resource.
     timers: BTreeMap<String, PassTimer>,
     /// How long an outdated render may run, where that is more than [`GRACE_MIN`]: twice as long as the resource's last
     /// render. Each cancellation thus doubles it, and a slow render still finishes under steady change.
@@ -209,14 +209,33 @@ impl Jobs {
         outdated.for_each(|(_, timer)| timer.mark_outdated());
     }
 
+    /// Cancels the running renders and checks of these resources after a second.
+    pub(super) fn hurry(&self, should_give_way: impl Fn(&str) -> bool) {
+        let hurried = self.timers.iter().filter(|(name, _)| should_give_way(name));
+        hurried.for_each(|(_, timer)| timer.hurry());
+    }
+
+    /// See [`Versions::restore`].
+    pub(super) fn restore_version(&mut self, name: &str, compiled: &CompiledResource) {
+        self.versions.restore(name, compiled);
+    }
+
     fn record_render_time(&mut self, finished: &StepResult) {
         let is_over_limit = match &finished.done {
             Done::Rendered(output) => output.is_over_limit(),
             Done::RenderedOlder(..) | Done::Superseded => false,
+            Done::Checked(_) => return drop(self.timers.remove(&finished.name)),
             _ => return,
         };
         let (name, elapsed) = (&finished.name, finished.elapsed);
         self.timers.remove(name);
+        if self
+            .jobs
+            .get(name)
+            .is_some_and(|job| job.accepted.is_some())
+        {
+            return;
+        }
         if elapsed < INLINE_RENDER_MAX {
             self.renders_inline.insert(name.clone());
         } else {

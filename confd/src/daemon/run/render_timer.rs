@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use template_runtime::limits::{Exceeded, Interrupt};
+use tokio::sync::watch;
 
 use crate::render::engine::Timer;
 
@@ -72,7 +73,10 @@ pub(super) struct PassTimer(Arc<Pass>);
 
 #[derive(Debug)]
 struct Pass {
+    started: Instant,
     grace_end: Instant,
+    /// Set if a change waits for this step, which then ends after [`GRACE_MIN`].
+    is_hurried: watch::Sender<bool>,
     is_outdated: AtomicBool,
     is_cancelled: AtomicBool,
 }
@@ -80,6 +84,8 @@ struct Pass {
 impl PassTimer {
     pub(super) fn new(grace: Duration) -> Self {
         Self(Arc::new(Pass {
+            started: Instant::now(),
+            is_hurried: watch::Sender::new(false),
             grace_end: Instant::now() + grace,
             is_outdated: AtomicBool::new(false),
             is_cancelled: AtomicBool::new(false),
@@ -88,6 +94,22 @@ impl PassTimer {
 
     pub(super) fn mark_outdated(&self) {
         self.0.is_outdated.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn hurry(&self) {
+        self.0.is_hurried.send_replace(true);
+    }
+
+    /// Returns when a hurried step has had its time. Cancel safe.
+    pub(super) async fn hurried(&self) {
+        // Cannot fail: this timer has the sender.
+        let _ = self
+            .0
+            .is_hurried
+            .subscribe()
+            .wait_for(|is_hurried| *is_hurried)
+            .await;
+        tokio::time::sleep_until((self.0.started + GRACE_MIN).into()).await;
     }
 
     /// Whether a render was cancelled.
@@ -101,7 +123,8 @@ impl Timer for PassTimer {
         let (pass, mut check) = (self.0.clone(), TimeLimit::default().stopwatch());
         Box::new(move || {
             let now = Instant::now();
-            if pass.is_outdated.load(Ordering::Relaxed) && now >= pass.grace_end {
+            let is_hurried = now >= pass.started + GRACE_MIN && *pass.is_hurried.borrow();
+            if is_hurried || (pass.is_outdated.load(Ordering::Relaxed) && now >= pass.grace_end) {
                 pass.is_cancelled.store(true, Ordering::Relaxed);
                 return Err(Exceeded::Cancelled);
             }

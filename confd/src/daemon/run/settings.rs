@@ -7,7 +7,8 @@ use agent::chain;
 
 use super::{Runner, backend};
 use crate::decide::agent::Effect;
-use crate::settings::confdir::{self, CompiledResources, ConfdirError};
+use crate::decide::resource::Definition;
+use crate::settings::confdir::{self, CompiledResource, CompiledResources, ConfdirError};
 use crate::settings::config::{Config, ConfigError};
 use crate::settings::{built_in, layers};
 
@@ -27,12 +28,25 @@ pub(crate) fn load(config: &Config) -> Result<CompiledResources, ConfdirError> {
     if let Some(only) = &config.only {
         confdir::retain_only(&mut compiled_resources, only);
     }
-    layers::reject_invalid(config, &mut compiled_resources);
+    apply_settings(config, &mut compiled_resources);
+    Ok(compiled_resources)
+}
+
+/// Compiles a resource that an earlier run has saved. Returns `None` if it is invalid with today's settings.
+pub(super) fn compile_saved(config: &Config, definition: &Definition) -> Option<CompiledResource> {
+    let compiled = confdir::compile_saved(&config.confdir, definition, &config.defaults)?;
+    let mut compiled_resources: CompiledResources =
+        [(definition.name.clone(), Ok(compiled))].into();
+    apply_settings(config, &mut compiled_resources);
+    compiled_resources.pop_first()?.1.ok()
+}
+
+fn apply_settings(config: &Config, compiled_resources: &mut CompiledResources) {
+    layers::reject_invalid(config, compiled_resources);
     let child = config.child.as_ref();
     if let Some(file) = child.and_then(|child| child.env_file.as_ref()) {
-        confdir::require_env_format(&mut compiled_resources, file);
+        confdir::require_env_format(compiled_resources, file);
     }
-    Ok(compiled_resources)
 }
 
 /// Reloads settings and resources.

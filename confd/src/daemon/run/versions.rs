@@ -22,7 +22,7 @@ pub(super) struct Versions {
     newest: BTreeMap<String, CompiledResource>,
     /// The versions that last rendered successfully.
     active: BTreeMap<String, CompiledResource>,
-    /// The versions that a fallback pass may ask for, the most recently rendered one last.
+    /// The versions that may be asked for as accepted ones, the most recently rendered one last.
     earlier: BTreeMap<String, Vec<CompiledResource>>,
 }
 
@@ -37,6 +37,16 @@ impl Versions {
             .retain(|name, _| compiled_resources.contains_key(name));
         self.active
             .retain(|name, _| compiled_resources.contains_key(name));
+        for (name, _) in compiled_resources
+            .iter()
+            .filter(|(_, compiled)| compiled.is_err())
+        {
+            if let Some(saved) = self.active.get(name) {
+                self.newest
+                    .entry(name.clone())
+                    .or_insert_with(|| saved.clone());
+            }
+        }
         let valid = compiled_resources
             .iter()
             .filter_map(|(name, compiled)| Some((name, compiled.as_ref().ok()?)));
@@ -47,6 +57,12 @@ impl Versions {
             })
             .map(|(_, compiled)| compiled)
             .collect()
+    }
+
+    /// Takes over a version that the previous run has accepted. Call this before the first load.
+    pub(super) fn restore(&mut self, name: &str, compiled: &CompiledResource) {
+        self.active.insert(name.to_owned(), compiled.clone());
+        self.remember(name, compiled);
     }
 
     /// Forgets the earlier versions of all other resources.
@@ -65,7 +81,7 @@ impl Versions {
         active.filter(|compiled| newest != Some(compiled.version))
     }
 
-    /// An earlier version, for a fallback pass.
+    /// An earlier version that a service has accepted.
     pub(super) fn accepted(
         &mut self,
         name: &str,

@@ -50,7 +50,7 @@ async fn an_unchanged_file_is_ready_only_after_its_verification() {
     for (stored, state) in [
         ("good", Phase::Current),
         ("bad", Phase::RolledBack),
-        ("nothing", Phase::Current),
+        ("nothing", Phase::Waiting),
     ] {
         let fixture = Fixture::new();
         let running = restart_unwell(&fixture, stored).await;

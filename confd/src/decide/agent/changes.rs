@@ -61,7 +61,7 @@ impl Machine {
             .reconcilers
             .get(name)
             .filter(|one| one.outcome().is_some())?;
-        Some(reconciler.report(self.revision(), &self.manifest))
+        Some(reconciler.report(self.scheduled_at, self.revision(), &self.manifest))
     }
 
     /// Whether the last pass of a resource has succeeded; `None` while one runs.
@@ -70,7 +70,7 @@ impl Machine {
         (!reconciler.is_busy()).then(|| reconciler.is_applied())
     }
 
-    /// Like [`Self::is_applied`], but the last render may be a fallback.
+    /// Like [`Self::is_applied`], but the last render may have the accepted inputs.
     pub fn runs_last_render(&self, name: &str) -> Option<bool> {
         let reconciler = self.reconcilers.get(name)?;
         (!reconciler.is_busy()).then(|| reconciler.runs_last_render())
@@ -89,13 +89,17 @@ impl Machine {
     }
 
     pub(super) fn on_store_event(&mut self, now: Duration, snapshot: Snapshot, changes: &[Change]) {
-        for (name, reconciler) in &mut self.reconcilers {
+        for (name, reconciler) in self.reconcilers.iter_mut() {
             reconciler.on_key_changed(now, changes);
             reconciler.check_keys(self.exec.stand_in_for(name).or(Some(&snapshot)));
             reconciler.follow_keys(now, self.checked.as_ref().unwrap_or(&snapshot));
         }
-        self.retired
-            .retain(|_, retired| !retired.is_outdated_by(changes));
+        // The first listing reports every key.
+        if self.snapshot.is_some() && !self.is_partial {
+            self.dormant
+                .files
+                .retain(|_, inputs| !inputs.is_outdated_by(changes));
+        }
         self.snapshot = Some(snapshot);
         self.is_partial = false;
     }

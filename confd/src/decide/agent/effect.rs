@@ -21,7 +21,7 @@ pub enum Effect {
         pass: u64,
         snapshot: Snapshot,
         left_out: Arc<LeftOut>,
-        /// Render this earlier version instead. The other steps of the pass use the version of the previous pass.
+        /// Render this accepted version instead. The other steps use the version of the previous render.
         accepted: Option<ContentHash>,
     },
     /// Render the pass's snapshot without these routes and check the result. No staged file remains.

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use store_client::mirror::Snapshot;
 
-use super::reconciler::{Peers, Reconciler};
+use super::reconciler::{Orders, Peers, Reconciler};
 use super::{Effect, Fault, Machine, Phase, Report, Step};
 use crate::decide::child::{Failure, RECOVERY_MARGIN, STABLE_AFTER, TRIAL};
 
@@ -171,6 +171,7 @@ impl Machine {
             reconciler.service_starting();
         }
         self.expect_start_checks();
+        self.refresh();
         effects.push(Effect::Start);
     }
 
@@ -208,9 +209,11 @@ impl Machine {
         let is_unproven = |one: &Reconciler| {
             one.involvement() == Peers::Applying || one.trial_since(now).is_some()
         };
-        let all = self.reconcilers.values();
-        all.filter(|one| one.exec.state.is_enabled())
-            .any(|one| one.is_restoring() || (!has_seen_exit && is_unproven(one)))
+        let holds = |one: &Reconciler| one.is_restoring() || (!has_seen_exit && is_unproven(one));
+        match &self.exec.only {
+            Some(only) => self.reconcilers.get(only).is_some_and(holds),
+            None => self.exec.state.is_enabled() && self.reconcilers.values().any(holds),
+        }
     }
 
     /// While the service is down because of its files, undoes all changes that are still on trial. Undoing them one by one
@@ -239,31 +242,43 @@ impl Machine {
             .filter(|one| one.is_restoring() || is_overdue(one) || is_suspect(one))
             .count();
         // Without a cause, the service has exited on content that was restored.
-        let mut suspects = Vec::from_iter(self.reconcilers.values_mut().filter(|one| {
+        let suspects = self.reconcilers.iter().filter(|(_, one)| {
             one.trial_since(now).is_some()
                 && !one.is_restoring()
                 && !one.is_reloading_restored()
                 && (causes == 0 || is_suspect(one))
-        }));
-        suspects.sort_by_key(|one| one.trial_since(now));
-        if suspects.last().is_none_or(|newest| !gives_way(newest)) {
+        });
+        let mut suspects: Vec<_> = suspects.collect();
+        suspects.sort_by_key(|(_, one)| one.trial_since(now));
+        if suspects.last().is_none_or(|(_, newest)| !gives_way(newest)) {
             return;
         }
         if causes > 1 {
-            let delay = now.saturating_sub(suspects[0].trial_since(now).unwrap_or(now));
+            let delay = now.saturating_sub(suspects[0].1.trial_since(now).unwrap_or(now));
             self.exec.retry_pause = (delay * 2 + RECOVERY_MARGIN).min(TRIAL);
             self.exec.retry_at = Some(now + self.exec.retry_pause);
         }
-        let mut undone = Vec::new();
-        for suspect in suspects.into_iter().filter(|one| gives_way(one)) {
+        let suspects = suspects.into_iter().filter(|(_, one)| gives_way(one));
+        let names: Vec<String> = suspects.map(|(name, _)| name.clone()).collect();
+        let mut orders = Orders::default();
+        for name in names {
             self.passes += 1;
-            let exit = (fault.clone(), causes > 1);
-            undone.extend(suspect.fail_trial(now, self.passes, exit, &mut self.manifest));
-            self.exec.revives |= suspect.has_abandoned_reload();
+            let (number, exit) = (self.passes, (fault.clone(), causes > 1));
+            let revives = self.drive(
+                now,
+                &name,
+                (&[], Peers::Uninvolved),
+                &mut orders,
+                |suspect, context| {
+                    suspect.fail_trial(number, exit, context);
+                    suspect.has_abandoned_reload()
+                },
+            );
+            self.exec.revives |= revives == Some(true);
         }
         let manifest = Arc::new(self.manifest.clone());
         effects.push(Effect::Save { manifest });
-        effects.extend(undone);
+        self.dispatch(now, orders, effects);
     }
 
     /// Starts the service on the files of a rollback that has overtaken a reload.
@@ -344,7 +359,7 @@ impl Machine {
 
     fn set_exec_state(&mut self, state: ExecState) {
         self.exec.state = state;
-        for (name, reconciler) in &mut self.reconcilers {
+        for (name, reconciler) in self.reconcilers.iter_mut() {
             reconciler.exec.state = self.exec.state_for(name);
         }
     }

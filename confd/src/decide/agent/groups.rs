@@ -4,36 +4,33 @@
 //! files may be the cause, so all roll back and each is retried in isolation (`reconciler/group.rs`).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::reconciler::Reconciler;
-use super::{Effect, Machine};
+use super::reconciler::{Peers, Reconciler};
+use super::{Done, Effect, FaultKind, Machine};
 
-/// Longest wait for other members. 2 s: their files are normally milliseconds apart, and a stuck check must not block
+/// Longest wait for the next member. 2 s: their files are normally milliseconds apart, and a stuck check must not block
 /// the whole group.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Waiting and running reloads, by group.
 #[derive(Debug, Default)]
 pub(super) struct Groups {
-    waiting: BTreeMap<String, Waiting>,
-    running: BTreeMap<String, Running>,
+    waiting: BTreeMap<Arc<str>, Waiting>,
+    running: BTreeMap<Arc<str>, Running>,
 }
 
 #[derive(Debug)]
 struct Waiting {
+    /// When the last member arrived.
     since: Duration,
-    reloads: Vec<Reload>,
-}
-
-/// One resource's request for a reload.
-#[derive(Debug)]
-pub(super) struct Reload {
-    pub(super) name: String,
-    pub(super) pass: u64,
-    pub(super) effect: Effect,
-    /// Ignore `min_reload_interval`, because the service may be running on rejected content.
-    pub(super) is_urgent: bool,
+    /// The end of `min_reload_interval`. It does not apply if the service may be running on rejected content.
+    not_before: Option<Duration>,
+    /// The reload of the first member, which is performed for all.
+    effect: Effect,
+    /// The members and their passes.
+    members: Vec<(String, u64)>,
 }
 
 #[derive(Debug)]
@@ -45,58 +42,6 @@ struct Running {
 }
 
 impl Groups {
-    /// Queues a reload.
-    pub(super) fn enqueue(&mut self, now: Duration, group: String, reload: Reload) {
-        let waiting = self.waiting.entry(group).or_insert_with(|| Waiting {
-            since: now,
-            reloads: Vec::new(),
-        });
-        waiting.reloads.push(reload);
-    }
-
-    /// Whether the resource's reload has not started yet.
-    pub(super) fn is_waiting(&self, name: &str) -> bool {
-        let mut reloads = self.waiting.values().flat_map(|waiting| &waiting.reloads);
-        reloads.any(|reload| reload.name == name)
-    }
-
-    /// The number of passes that are only waiting, and so do not count towards the concurrency limit.
-    pub(super) fn waiting_count(&self) -> usize {
-        let waiting = self.waiting.values().map(|waiting| waiting.reloads.len());
-        let sharing = self.running.values().map(|running| running.others.len());
-        waiting.sum::<usize>() + sharing.sum::<usize>()
-    }
-
-    /// Starts the reloads that are ready. `expects_member` returns whether a member that is not queued yet is about to reload;
-    /// `earliest_reload` returns the earliest time of a group's next reload.
-    pub(super) fn release(
-        &mut self,
-        now: Duration,
-        effects: &mut Vec<Effect>,
-        expects_member: impl Fn(&str, &dyn Fn(&str) -> bool) -> bool,
-        earliest_reload: impl Fn(&str) -> Option<Duration>,
-    ) {
-        let Self { waiting, running } = self;
-        let ready = |group: &String, waiting: &mut Waiting| {
-            let waits = |name: &str| waiting.reloads.iter().any(|reload| reload.name == name);
-            let is_late = now >= waiting.since + WAIT_MAX;
-            let is_held = waiting
-                .not_before(earliest_reload(group))
-                .is_some_and(|earliest_reload| now < earliest_reload);
-            !running.contains_key(group) && !is_held && (is_late || !expects_member(group, &waits))
-        };
-        let started: Vec<_> = waiting.extract_if(.., ready).collect();
-        for (group, waiting) in started {
-            let mut reloads = waiting.reloads.into_iter();
-            if let Some(first) = reloads.next() {
-                effects.push(first.effect);
-                let others = reloads.map(|reload| (reload.name, reload.pass)).collect();
-                let name = first.name;
-                running.insert(group, Running { name, others });
-            }
-        }
-    }
-
     /// Ends the reload performed for `name`, and returns the other passes that share its result.
     pub(super) fn finish(&mut self, name: &str) -> Vec<(String, u64)> {
         let mut ended = self
@@ -107,52 +52,85 @@ impl Groups {
             .map_or_else(Vec::new, |(_, ended)| ended.others)
     }
 
-    /// When to call [`Groups::release`] again, given the time of the last call.
-    pub(super) fn due(
-        &self,
-        scheduled_at: Duration,
-        earliest_reload: impl Fn(&str) -> Option<Duration>,
-    ) -> Option<Duration> {
+    /// When a waiting reload may start at the latest, given the time of the last attempt.
+    pub(super) fn due(&self, scheduled_at: Duration) -> Option<Duration> {
         let idle = self.waiting.iter();
         idle.filter(|(group, _)| !self.running.contains_key(*group))
-            .map(|(group, waiting)| {
-                let earliest_reload = waiting
-                    .not_before(earliest_reload(group))
-                    .filter(|earliest_reload| *earliest_reload > scheduled_at);
-                earliest_reload.unwrap_or(waiting.since + WAIT_MAX)
+            .map(|(_, waiting)| {
+                let not_before = waiting.not_before.filter(|at| *at > scheduled_at);
+                not_before.unwrap_or(waiting.since + WAIT_MAX)
             })
             .min()
     }
 }
 
-impl Waiting {
-    /// Returns `earliest_reload`, unless an urgent reload overrides it.
-    fn not_before(&self, earliest_reload: Option<Duration>) -> Option<Duration> {
-        earliest_reload.filter(|_| !self.reloads.iter().any(|reload| reload.is_urgent))
-    }
-}
-
 impl Machine {
+    /// Queues a reload that has a group. Returns any other effect.
+    pub(super) fn enqueue_if_shared(&mut self, now: Duration, effect: Effect) -> Option<Effect> {
+        let Effect::Reload { name, pass, .. } = &effect else {
+            return Some(effect);
+        };
+        let Some(group) = self.reconcilers.get(name).and_then(Reconciler::group) else {
+            return Some(effect);
+        };
+        let member = (name.clone(), *pass);
+        let reconciler = self.reconcilers.get_mut(name)?;
+        reconciler.set_queued(true);
+        let is_urgent = reconciler.is_rolling_back();
+        let all = &self.reconcilers;
+        let waiting = self.groups.waiting.entry(group.clone()).or_insert_with(|| {
+            let members = all.index.members(&group);
+            Waiting {
+                since: now,
+                not_before: members
+                    .filter_map(|name| all[name].schedule.not_before)
+                    .max(),
+                effect,
+                members: Vec::new(),
+            }
+        });
+        waiting.since = now;
+        waiting.not_before.take_if(|_| is_urgent);
+        waiting.members.push(member);
+        None
+    }
+
     /// Starts the reloads of groups that expect no further members.
     pub(super) fn start_group_reloads(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        let reconcilers = &self.reconcilers;
-        let expects_member = |group: &str, waits: &dyn Fn(&str) -> bool| {
-            let members = || {
-                let all = reconcilers.iter();
-                all.filter(|(_, reconciler)| reconciler.group() == Some(group))
-            };
+        self.refresh();
+        let (Groups { waiting, running }, all) = (&mut self.groups, &self.reconcilers);
+        let is_ready = |group: &Arc<str>, waiting: &mut Waiting| {
             // No other member starts beside an isolated pass.
-            !members().any(|(_, member)| member.is_isolated() && member.is_busy())
-                && members().any(|(name, member)| member.may_reload_soon(now) && !waits(name))
+            let mut isolated = all.index.busy_isolated.iter();
+            let is_complete = !all.index.expects_member(group, now)
+                || isolated.any(|name| all[name].group().as_ref() == Some(group));
+            !running.contains_key(group)
+                && waiting.not_before.is_none_or(|at| at <= now)
+                && (is_complete || now >= waiting.since + WAIT_MAX)
         };
-        let earliest_reload = |group: &str| not_before(reconcilers, group);
-        self.groups
-            .release(now, effects, expects_member, earliest_reload);
-    }
-
-    /// The earliest time of the group's next reload.
-    pub(super) fn not_before(&self, group: &str) -> Option<Duration> {
-        not_before(&self.reconcilers, group)
+        let started: Vec<_> = waiting.extract_if(.., is_ready).collect();
+        for (
+            group,
+            Waiting {
+                effect,
+                mut members,
+                ..
+            },
+        ) in started
+        {
+            for (name, _) in &members {
+                if let Some(reconciler) = self.reconcilers.get_mut(name) {
+                    reconciler.set_queued(false);
+                }
+            }
+            let (name, _) = members.remove(0);
+            let running = Running {
+                name,
+                others: members,
+            };
+            self.groups.running.insert(group, running);
+            effects.push(effect);
+        }
     }
 
     /// Records the start of a reload. The group's longest `min_reload_interval` applies to all its members.
@@ -161,31 +139,79 @@ impl Machine {
             return;
         };
         reconciler.status.reload_started = now;
-        let group = reconciler.group().map(str::to_owned);
-        let shares = |(other, reconciler): &(&String, &mut Reconciler)| {
-            *other == name || group.is_some() && reconciler.group() == group.as_deref()
+        let group = reconciler.group();
+        let (own, all) = (name.to_owned(), &self.reconcilers);
+        let sharing = || {
+            let members = group.iter().flat_map(|group| all.index.members(group));
+            members.chain([&own])
         };
-        let mut sharing: Vec<&mut Reconciler> = self
-            .reconcilers
-            .iter_mut()
-            .filter(shares)
-            .map(|(_, reconciler)| reconciler)
-            .collect();
-        let intervals = sharing
-            .iter()
-            .map(|reconciler| reconciler.resource().min_reload_interval);
-        let interval = intervals.max().unwrap_or_default();
-        for reconciler in &mut sharing {
-            reconciler.schedule.not_before = (!interval.is_zero()).then(|| now + interval);
+        let interval = sharing()
+            .map(|name| all[name].resource().min_reload_interval)
+            .max();
+        let not_before = interval
+            .filter(|interval| !interval.is_zero())
+            .map(|interval| now + interval);
+        let changed = sharing().filter(|name| all[*name].schedule.not_before != not_before);
+        for name in changed.cloned().collect::<Vec<_>>() {
+            if let Some(reconciler) = self.reconcilers.get_mut(&name) {
+                reconciler.schedule.not_before = not_before;
+            }
         }
     }
-}
 
-fn not_before(reconcilers: &BTreeMap<String, Reconciler>, group: &str) -> Option<Duration> {
-    let members = reconcilers
-        .values()
-        .filter(|reconciler| reconciler.group() == Some(group));
-    members
-        .filter_map(|reconciler| reconciler.schedule.not_before)
-        .max()
+    /// The part that the rest of the group had in this result, which `sharing` passes share.
+    pub(super) fn peers(&self, now: Duration, name: &str, done: &Done, sharing: usize) -> Peers {
+        let (Done::Reloaded(Err(fault)) | Done::Verified(Err(fault))) = done else {
+            return Peers::Uninvolved;
+        };
+        let index = &self.reconcilers.index;
+        let others = self.in_group_of(name, index.busy.iter().chain(&index.isolated));
+        let at_least = match self.reconcilers.get(name) {
+            Some(first) if sharing > 1 => first.involvement().max(Peers::Involved),
+            _ if fault.kind == FaultKind::Exit && self.has_other_suspect(now, name) => {
+                Peers::Involved
+            }
+            _ => Peers::Uninvolved,
+        };
+        others
+            .map(Reconciler::involvement)
+            .fold(at_least, Peers::max)
+    }
+
+    /// Whether a pass must wait because it, or a running pass of its group, is isolated.
+    pub(super) fn must_wait(&self, name: &str) -> bool {
+        let index = &self.reconcilers.index;
+        let running = if index.isolated.contains(name) {
+            &index.busy
+        } else {
+            &index.busy_isolated
+        };
+        self.in_group_of(name, running.iter()).next().is_some()
+    }
+
+    /// If this resource is about to try its earlier files on a failing service again, the rest of its group does so too.
+    pub(super) fn end_excuses(&mut self, now: Duration, name: &str) {
+        let all = &self.reconcilers;
+        let Some(group) = all[name].group().filter(|_| all[name].is_excuse_over(now)) else {
+            return;
+        };
+        let members: Vec<String> = all.index.members(&group).cloned().collect();
+        for name in members {
+            if let Some(reconciler) = self.reconcilers.get_mut(&name) {
+                reconciler.end_excuse(now);
+            }
+        }
+    }
+
+    /// Those of `names` that are other members of this resource's group.
+    fn in_group_of<'a>(
+        &'a self,
+        name: &'a str,
+        names: impl Iterator<Item = &'a String>,
+    ) -> impl Iterator<Item = &'a Reconciler> {
+        let group = self.reconcilers.get(name).and_then(Reconciler::group);
+        let others = names.filter(move |other| *other != name);
+        let others = others.filter_map(|other| self.reconcilers.get(other));
+        others.filter(move |other| group.is_some() && other.group() == group)
+    }
 }

@@ -50,7 +50,7 @@ impl Machine {
             if let Some(one) = self.reconcilers.get_mut(name) {
                 match values {
                     Values::Proposed => one.remember_baseline(now, &self.manifest),
-                    Values::Stored => one.expect_baseline(),
+                    Values::Stored => one.expect_baseline(&mut self.manifest),
                 }
                 self.manifest.clear_bad(&one.resource().dest);
                 one.keys_replaced(now);
@@ -62,7 +62,7 @@ impl Machine {
     /// Call this when the proposed values have been stored.
     pub(crate) fn keep_proposal(&mut self) {
         for reconciler in self.reconcilers.values_mut() {
-            reconciler.keep_proposal();
+            reconciler.keep_proposal(&mut self.manifest);
         }
     }
 
@@ -111,20 +111,13 @@ impl Machine {
         content: ContentHash,
         effects: &mut Vec<Effect>,
     ) -> bool {
-        let Some(reconciler) = self.reconcilers.get_mut(name) else {
+        let Some(reconciler) = self.reconcilers.get(name) else {
             return false;
         };
         let record = self.manifest.record(&reconciler.resource().dest);
         let number = record
             .and_then(|record| record.good.iter().find(|one| one.hash == content))
             .map(|one| one.number);
-        self.passes += 1;
-        let start = |_| {
-            reconciler
-                .start_rollback(self.passes, number, &self.manifest)
-                .ok()
-        };
-        let started = number.and_then(start);
-        started.map(|(_, restore)| effects.push(restore)).is_some()
+        number.is_some() && self.roll_back(name, number, effects).is_ok()
     }
 }

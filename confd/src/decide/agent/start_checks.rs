@@ -57,7 +57,7 @@ impl Machine {
 
     /// Call this for each start of the service, before passing on the result of a step.
     pub fn expect_start_checks(&mut self) {
-        for (name, reconciler) in &self.reconcilers {
+        for (name, reconciler) in self.reconcilers.iter() {
             if self.exec.is_users() && reconciler.can_verify_start() {
                 let check = self.start_checks.entry(name.clone()).or_default();
                 *check = StartCheck {

@@ -98,6 +98,7 @@ impl Fields<'_> {
             lenient,
             matches_prefixes: lenient && origin != KeyOrigin::Store,
             other_backends: None,
+            definition: None,
             mode: self.mode()?,
             secrecy: super::Secrecy::Undecided,
             owner: self.account("uid", "owner")?,

@@ -63,6 +63,11 @@ impl Snapshot {
         self.revision
     }
 
+    /// Whether both are unchanged clones of one snapshot. It compares no entries.
+    pub fn is_clone_of(&self, other: &Self) -> bool {
+        self.revision == other.revision && Arc::ptr_eq(&self.pages, &other.pages)
+    }
+
     /// Number of keys.
     pub fn len(&self) -> usize {
         self.len

@@ -22,7 +22,7 @@ impl Jobs {
                 waits_for: Some(key),
                 ..
             }) => {
-                tracing::warn!(%resource, "key {key} does not exist: the file stays as it is");
+                tracing::warn!(%resource, "key {key} does not exist: the file keeps its settings");
                 return;
             }
             Done::Rendered(Output {
@@ -75,7 +75,12 @@ impl Jobs {
             }
             Done::Superseded => {
                 let elapsed = finished.elapsed;
-                tracing::warn!(%resource, "cancelled a render after {elapsed:.1?} because its input has changed");
+                // Only renders are timed.
+                if elapsed.is_zero() {
+                    tracing::info!(%resource, "cancelled a repeated check because its input has changed");
+                } else {
+                    tracing::warn!(%resource, "cancelled a render after {elapsed:.1?} because its input has changed");
+                }
                 return;
             }
             Done::Withdrawn(Ok(())) => {

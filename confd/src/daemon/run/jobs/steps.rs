@@ -95,7 +95,7 @@ impl Jobs {
                 false => (done, Vec::new()),
             }
         };
-        // The time of a failed render says nothing about that of its fallback.
+        // The time of a failed render says nothing about that of the accepted inputs.
         if self.renders_inline.contains(&name) && !may_block && accepted.is_none() {
             let timer = PassTimer::new(INLINE_RENDER_TIMEOUT);
             timer.mark_outdated();
@@ -224,8 +224,21 @@ impl Jobs {
         let Some(resource) = self.resource(&name).filter(|_| !staged.is_empty()) else {
             return self.fail_without_pass(name, pass, Done::Checked);
         };
-        let check = async move { services::check(&resource, &staged).await };
-        self.spawn(name, pass, Done::Checked, check);
+        let timer = PassTimer::new(GRACE_MIN);
+        self.timers.insert(name.clone(), timer.clone());
+        let check = async move {
+            tokio::select! {
+                // Cancelling kills `check_cmd`.
+                outcome = services::check(&resource, &staged) => outcome,
+                // Only observes.
+                () = timer.hurried() => (Err(Fault::new("cancelled").with_kind(FaultKind::OverLimit)), String::new()),
+            }
+        };
+        let done = |result: Result<(), Fault>| match result {
+            Err(fault) if fault.kind == FaultKind::OverLimit => Done::Superseded,
+            result => Done::Checked(result),
+        };
+        self.spawn(name, pass, done, check);
     }
 
     /// Moves the staged files into place, or deletes the file of a removed `for_each` item.

@@ -4,9 +4,10 @@
 
 use std::time::Duration;
 
-use super::rollback::Cause;
+use super::Reconciler;
+use super::accepted::FirstFile;
 use super::trial::Trial;
-use super::{FirstFile, Next, Reconciler};
+
 use crate::decide::plan::{Generation, Manifest, Record};
 use crate::render::hash::ContentHash;
 
@@ -30,8 +31,8 @@ impl Reconciler {
         now: Duration,
         manifest: &Manifest,
     ) {
-        self.fallback.forget_rejection();
-        self.fallback.is_suspended = true;
+        self.failure = None;
+        self.history.begin_proposal();
         let record = manifest.record(&self.resource().dest);
         let mut record = record.cloned().unwrap_or_default();
         if self.awaits_retry(manifest).is_some() {
@@ -40,7 +41,7 @@ impl Reconciler {
         self.baseline = Some(Baseline {
             first_file: record
                 .applied
-                .map_or(FirstFile::Created, |_| self.first_file),
+                .map_or(FirstFile::Created, |_| self.history.first_file),
             record,
             version: self.versions.active.version,
             trial: self.trial_since(now).and(self.trial.clone()),
@@ -49,45 +50,40 @@ impl Reconciler {
     }
 
     /// Call this when the proposed values are taken back.
-    pub(in crate::decide::agent) fn expect_baseline(&mut self) {
-        self.fallback.end_proposal(false);
+    pub(in crate::decide::agent) fn expect_baseline(&mut self, manifest: &mut Manifest) {
+        self.failure = None;
+        self.end_proposal(false, manifest);
         if let Some(baseline) = &mut self.baseline {
-            baseline.last_pass = Some(self.pass);
+            baseline.last_pass = Some(self.pass.number);
         }
     }
 
-    pub(in crate::decide::agent) fn keep_proposal(&mut self) {
-        self.fallback.end_proposal(true);
+    pub(in crate::decide::agent) fn keep_proposal(&mut self, manifest: &mut Manifest) {
+        self.end_proposal(true, manifest);
     }
 
-    /// Handles the first render of the stored keys. If that content had been rolled back, returns the step that repeats this.
+    /// Handles the first render of the stored keys. If that content had been rolled back, it is marked again.
     pub(super) fn return_to_baseline(
         &mut self,
         now: Duration,
         stored: ContentHash,
         manifest: &mut Manifest,
-    ) -> Option<Next> {
-        let is_due = |one: &mut Baseline| one.last_pass.is_some_and(|last| self.pass > last);
-        let baseline = self.baseline.take_if(is_due)?;
+    ) {
+        let is_due = |baseline: &mut Baseline| {
+            baseline
+                .last_pass
+                .is_some_and(|last| self.pass.number > last)
+        };
+        let Some(baseline) = self.baseline.take_if(is_due) else {
+            return;
+        };
         self.drop_proposed_targets(&baseline, stored, manifest);
         if baseline.record.bad == Some(stored) && baseline.version == self.versions.active.version {
             self.trial = baseline.trial.map(|trial| trial.resumed(now));
-            manifest.set_bad(&self.resource().dest, stored);
+            let dest = &self.resource().dest;
+            manifest.set_bad(dest, stored, baseline.version);
+            manifest.set_rejection(dest, baseline.record.rejection);
         }
-        let dest = &self.resource().dest;
-        // A value that was stored during the trial has acted at once, and may have been rolled back to the proposed one.
-        let record = manifest
-            .record(dest)
-            .filter(|one| one.bad == Some(stored))?;
-        let has_file = record.applied.is_some();
-        Some(match manifest.last_good(dest, stored) {
-            Some(good) => Next::Perform(self.restore(stored, good, Cause::Recheck, manifest)),
-            None if has_file && baseline.record.applied.is_none() => self.withdraw_again(stored),
-            None => {
-                self.end_rolled_back(now);
-                Next::Save
-            }
-        })
     }
 
     /// The stored content may fail too, and its rollback must not lead to values that were never stored.
@@ -119,7 +115,7 @@ impl Reconciler {
         if earlier.is_empty() {
             // Otherwise the next replacement would keep the proposed content as the original file.
             manifest.mark_unconfirmed(dest);
-            self.first_file = baseline.first_file;
+            self.history.first_file = baseline.first_file;
         }
     }
 }

@@ -1,10 +1,14 @@
-//! A resource as a member of a reload group (see `groups.rs`): whether a shared reload should wait for it, and whether
-//! its file may have caused a shared reload to fail.
+//! A resource among the others: what its pass is doing, whether a shared reload should wait for it (see `groups.rs`), and
+//! whether its file may have caused a shared reload to fail.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use super::PassState::*;
-use super::{Occasion, Reconciler};
+use super::PassStep::{Check, Reload, Render, Replace, Search, Stage, Verify};
+use super::{Occasion, Reconciler, State};
+
+/// After 1 s a render no longer counts among the concurrent passes. It forks nothing, and others must not wait for it.
+const SLOW_AFTER: Duration = Duration::from_secs(1);
 
 /// The part that the other members of the group had in a failed reload or verification, from least to most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,58 +21,89 @@ pub(in crate::decide::agent) enum Peers {
     Applying,
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::decide::agent) enum Activity {
+    Idle,
+    /// It renders or writes, and takes a place among the concurrent passes until this time.
+    Working(Duration),
+    /// It waits for a command of its own.
+    Waiting,
+    /// It waits for the reload of its group.
+    Sharing,
+}
+
 impl Reconciler {
-    pub(in crate::decide::agent) fn group(&self) -> Option<&str> {
+    /// The reload that it shares. That of the `--exec` service has an empty name.
+    pub(in crate::decide::agent) fn group(&self) -> Option<Arc<str>> {
         let uses_exec = self.exec.state.is_enabled() && !self.resource().has_reload();
-        let group = self.reader().reload.as_deref();
-        group.or(uses_exec.then_some("--exec"))
+        let group = self.versions.group.clone();
+        group.or_else(|| uses_exec.then(Arc::default))
+    }
+
+    pub(in crate::decide::agent) fn activity(&self) -> Activity {
+        match &self.state {
+            State::Idle if self.abandoned.is_some() => Activity::Waiting,
+            State::Idle => Activity::Idle,
+            State::Trying { step, since, .. } => match step {
+                Render { .. } => Activity::Working(*since + SLOW_AFTER),
+                Stage(_) | Replace { .. } => Activity::Working(Duration::MAX),
+                Reload(_) if self.group().is_some() => Activity::Sharing,
+                Check(_) | Search(..) | Reload(_) | Verify => Activity::Waiting,
+            },
+        }
     }
 
     pub(in crate::decide::agent) fn is_isolated(&self) -> bool {
-        self.isolated
+        self.pass.is_isolated
     }
 
+    pub(in crate::decide::agent) fn set_queued(&mut self, is_queued: bool) {
+        self.pass.is_queued = is_queued;
+    }
+
+    /// Whether the running reload takes back rejected content.
     pub(in crate::decide::agent) fn is_reloading_restored(&self) -> bool {
-        matches!(self.state, ReloadingRestored(_) | ReloadingWithout(_))
+        matches!(self.trying(), Some((candidate, Reload(_))) if !candidate.is_rendered())
     }
 
-    /// Whether a pass is due or running that has not reached its reload yet.
-    pub(in crate::decide::agent) fn may_reload_soon(&self, now: Duration) -> bool {
-        match self.state {
-            Idle => !self.isolated && self.due().is_some_and(|due| due <= now),
-            Rendering { .. }
-            | Comparing
-            | Staging(_)
-            | Checking(_)
-            | Replacing { .. }
-            | Restoring(_)
-            | Withdrawing(_)
+    /// Whether the service may be running on a file that the pass has given up.
+    pub(in crate::decide::agent) fn is_rolling_back(&self) -> bool {
+        self.trying().is_some_and(|(candidate, _)| {
+            !candidate.is_rendered() || self.pass.unwanted().is_some()
+        })
+    }
+
+    /// From when a pass is due or running that has not reached its reload yet.
+    pub(in crate::decide::agent) fn may_reload_from(&self) -> Option<Duration> {
+        match self.trying() {
+            None => self.due().filter(|_| !self.pass.is_isolated),
+            Some((_, Render { .. } | Stage(_) | Check(_) | Replace { .. })) => Some(Duration::ZERO),
             // Its rejected file is still in place, and another member's rollback must not load that.
-            | Searching(_, Occasion::ReloadFailed(..)) => true,
-            Searching(..) | Reloading(_) | Verifying(_) | ReloadingRestored(_)
-            | VerifyingRestored(_) | ReloadingWithout(_) => false,
+            Some((_, Search(_, Occasion::ReloadFailed(..)))) => Some(Duration::ZERO),
+            Some((_, Search(..) | Reload(_) | Verify)) => None,
         }
     }
 
     /// This resource's part in a failure of another member of its group.
     pub(in crate::decide::agent) fn involvement(&self) -> Peers {
-        match self.state {
-            Replacing { .. }
-            | Reloading(_)
-            | Verifying(_)
-            | Searching(_, Occasion::ReloadFailed(..)) => Peers::Applying,
-            Restoring(_) | ReloadingRestored(_) | VerifyingRestored(_) | Withdrawing(_)
-            | ReloadingWithout(_) => Peers::Involved,
-            _ if self.isolated => Peers::Involved,
-            Idle | Rendering { .. } | Comparing | Staging(_) | Checking(_) | Searching(..) => {
-                Peers::Uninvolved
-            }
+        match self.trying() {
+            Some((
+                candidate,
+                Replace { .. } | Reload(_) | Verify | Search(_, Occasion::ReloadFailed(..)),
+            )) if candidate.is_rendered() => Peers::Applying,
+            _ if self.is_rolling_back() || self.pass.is_isolated => Peers::Involved,
+            _ => Peers::Uninvolved,
         }
     }
 
-    /// Ends the pass without an outcome and repeats it at once, apart from the rest of the group.
-    pub(super) fn retry_isolated(&mut self, now: Duration) {
-        self.isolated = true;
-        self.repeat_pass(now);
+    /// The reads of a running render are unknown, so any change among the resource's keys counts.
+    pub(in crate::decide::agent) fn is_render_outdated(&self) -> bool {
+        let Some((candidate, Render { buffered, .. })) = self.trying() else {
+            return false;
+        };
+        let is_outdated =
+            !buffered.is_empty() || self.schedule.is_debouncing() || self.schedule.is_urgent();
+        // Under steady change, a slow render of the accepted inputs would never finish.
+        (is_outdated && candidate.has_current_settings()) || self.versions.removed
     }
 }

@@ -1,18 +1,18 @@
 //! A resource's two parts in `holds.rs`: it holds others back while it is behind, and it leaves out the instances that others
-//! hold back. A *held* pass is an ordinary pass without those instances, so the resource's own settings still apply.
+//! hold back. [`Candidate::Held`] is the current inputs without those instances, so the resource's own settings still apply.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::mem;
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use store_client::mirror::Snapshot;
 
-use super::fallback::Inputs;
-use super::{Next, PassState, Reconciler};
-use crate::decide::agent::{Effect, Step};
-use crate::decide::held_back::{Merged, Waiting, admit_instances, has_instances, merge};
+use super::{Accepted, Candidate, Context, Ending, Reconciler};
+use crate::decide::held_back::{Merged, Waiting, admit_instances, has_instances, settings};
 use crate::decide::plan::Manifest;
 use crate::decide::reader::{Reader, includes};
 
@@ -20,7 +20,7 @@ use crate::decide::reader::{Reader, includes};
 #[derive(Debug, Clone)]
 pub(in crate::decide::agent) struct Holder {
     /// See [`Reconciler::family`].
-    pub(in crate::decide::agent) name: String,
+    pub(in crate::decide::agent) name: Arc<str>,
     /// The newest keys that it is known to work with. They have the models.
     pub(in crate::decide::agent) keys: Snapshot,
     /// Otherwise it has only not finished its newest change yet.
@@ -34,11 +34,23 @@ impl PartialEq for Holder {
     }
 }
 
+/// How far a resource is behind. Files of one `for_each` with equal values count as one holder.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::decide::agent) struct Lag {
+    pub(in crate::decide::agent) is_failing: bool,
+    /// The revision of its last good keys.
+    revision: i64,
+    /// The revision that has passed its check.
+    checked: Option<i64>,
+    is_held: bool,
+    is_queued: bool,
+    fails_on_instances: bool,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Hold {
     /// The resources that keep instances out of this file.
     holders: Vec<Holder>,
-    stage: Stage,
     waiting: Waiting,
     /// See [`Merged::drained`].
     pub(super) drained: BTreeSet<String>,
@@ -57,19 +69,8 @@ pub(super) struct Hold {
 #[derive(Debug)]
 struct Checked {
     keys: Snapshot,
-    /// The inputs of the file that it replaces.
-    replaced: Option<Inputs>,
-    /// Whether it has another version or other settings than those. Few passes need that comparison.
+    /// Whether it has another version or other settings than the file in place. Few passes need that comparison.
     has_new_inputs: OnceCell<bool>,
-}
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum Stage {
-    /// The running or next pass has all instances.
-    #[default]
-    Whole,
-    Due,
-    Running,
 }
 
 impl Hold {
@@ -83,7 +84,7 @@ impl Hold {
             .holders
             .iter()
             .filter(|holder| holder.is_failing == is_failing);
-        let names: BTreeSet<&str> = holders.map(|holder| holder.name.as_str()).collect();
+        let names: BTreeSet<&str> = holders.map(|holder| &*holder.name).collect();
         (!names.is_empty()).then(|| names.into_iter().collect::<Vec<_>>().join(" and "))
     }
 
@@ -113,34 +114,24 @@ impl Hold {
             .filter(|_| !mem::replace(&mut self.is_logged, true))
     }
 
-    fn release(&mut self) {
+    pub(super) fn release(&mut self) {
         self.holders.clear();
         (self.waiting, self.drained, self.is_logged) = Default::default();
-        if self.stage == Stage::Due {
-            self.stage = Stage::Whole;
-        }
     }
 
-    /// Call this when an ordinary pass has succeeded.
-    pub(super) fn succeed(&mut self) {
-        if self.stage == Stage::Whole {
-            self.release();
-        }
-    }
-
-    /// Call this when any pass has ended. The check of the whole keys counts until the held pass is over.
     pub(super) fn end_pass(&mut self) {
-        if self.stage != Stage::Due {
-            (self.stage, self.checked) = (Stage::Whole, None);
-        }
+        self.checked = None;
     }
 }
 
 impl Reconciler {
     /// The name of the resource, or of the `for_each` that it belongs to.
-    pub(in crate::decide::agent) fn family(&self) -> &str {
-        let owner = self.resource().expanded_from.as_ref();
-        owner.map_or(&self.name, |owner| &owner.resource)
+    pub(in crate::decide::agent) fn family(&self) -> &Arc<str> {
+        &self.versions.family
+    }
+
+    pub(in crate::decide::agent) fn is_held(&self) -> bool {
+        self.hold.is_active()
     }
 
     pub(in crate::decide::agent) fn reader(&self) -> &Reader {
@@ -152,27 +143,6 @@ impl Reconciler {
         !self.options.once && !self.options.noop && !self.resource().reach.is_built_in()
     }
 
-    /// The keys of the running pass, if only its reload can still reject them.
-    pub(in crate::decide::agent) fn keys_at_reload(&self) -> Option<&Snapshot> {
-        let checked = self.hold.checked.as_ref();
-        Some(&checked.filter(|_| !self.resource().is_verified())?.keys)
-    }
-
-    /// New instances count once they have passed the check. New settings do not, because the service may still reject them.
-    fn keys_of_pass<'a>(&self, checked: &'a Checked) -> &'a Snapshot {
-        let has_new_inputs = |replaced: &&Inputs| {
-            let compare = || {
-                self.has_new_inputs(
-                    replaced,
-                    &merge(&replaced.keys, &checked.keys, &self.versions.scope),
-                )
-            };
-            *checked.has_new_inputs.get_or_init(compare)
-        };
-        let replaced = checked.replaced.as_ref().filter(has_new_inputs);
-        replaced.map_or(&checked.keys, |replaced| &replaced.keys)
-    }
-
     pub(in crate::decide::agent) fn keys_before_failure(&self) -> Option<&Snapshot> {
         self.hold.before_failure.as_ref()
     }
@@ -182,53 +152,85 @@ impl Reconciler {
         self.hold.before_failure = keys;
     }
 
-    /// Remembers the last good keys when the resource begins to fail. Returns whether it fails or is held.
-    pub(in crate::decide::agent) fn note_failure(
-        &mut self,
-        keys: &Snapshot,
-        manifest: &Manifest,
-    ) -> bool {
+    /// Remembers the last good keys when the resource begins to fail.
+    pub(in crate::decide::agent) fn note_failure(&mut self, keys: &Snapshot, manifest: &Manifest) {
         let known = self.hold.before_failure.take();
         // A service that does not run, or that fails with any file, finds the newest one.
-        let content = self.fallback.content;
+        let content = self.current.content;
         let is_in_place =
             || !self.is_busy() && content.is_some() && content == self.applied(manifest);
         let is_retrying = known.is_some() && (self.is_busy() || self.schedule.is_urgent());
+        let has_failed_now = self
+            .trying()
+            .is_some_and(|(candidate, _)| !candidate.has_current_settings());
         let is_failing = is_retrying
+            || has_failed_now
             || self.versions.error().is_some()
             || self.status.is_kept
             || (self.status.stale.is_some() && !is_in_place());
         if is_failing && self.may_be_held() {
             // A rollback can go back further than the last success.
-            let good = known.iter().chain(self.keys_in_place(manifest));
+            let good = known.iter().chain(self.base().map(|base| &base.keys));
             let oldest = good.min_by_key(|keys| keys.revision());
             self.hold.before_failure = Some(oldest.unwrap_or(keys).clone());
         }
-        is_failing || self.hold.is_active()
     }
 
     /// `None` if the resource has nothing left to do, or has no keys to compare with.
-    pub(in crate::decide::agent) fn as_holder(&self, manifest: &Manifest) -> Option<Holder> {
+    pub(in crate::decide::agent) fn lag(&self) -> Option<Lag> {
         let is_pending =
             self.is_busy() || self.schedule.is_debouncing() || self.schedule.is_urgent();
-        let keys = match &self.hold.before_failure {
-            Some(keys) => keys,
-            None if is_pending && self.may_be_held() => match &self.hold.checked {
-                Some(checked) => self.keys_of_pass(checked),
-                None => self.keys_in_place(manifest)?,
-            },
-            None => return None,
-        };
-        Some(Holder {
-            name: self.family().to_owned(),
-            keys: keys.clone(),
-            is_failing: self.hold.before_failure.is_some(),
+        let (failing, checked) = (
+            self.hold.before_failure.as_ref(),
+            self.hold.checked.as_ref(),
+        );
+        let good = failing.or_else(|| self.base().filter(|_| is_pending).map(|base| &base.keys));
+        Some(Lag {
+            is_failing: failing.is_some(),
+            revision: good?.revision(),
+            checked: checked.map(|checked| checked.keys.revision()),
+            is_held: matches!(self.trying(), Some((Candidate::Held, _))),
+            is_queued: self.pass.is_queued,
+            fails_on_instances: self.status.fails_on_instances,
         })
     }
 
-    /// Whether this resource's check may fail only because it includes the other file, which lacks the new instances.
+    /// Call this only if it has a [`Lag`]. `shares_reload` says that one reload loads its file and that of the asker.
+    pub(in crate::decide::agent) fn as_holder(&self, shares_reload: bool) -> Option<Holder> {
+        let holder = |keys: &Snapshot, is_failing| Holder {
+            name: self.family().clone(),
+            keys: keys.clone(),
+            is_failing,
+        };
+        let checked = self.hold.checked.as_ref();
+        // One reload accepts or rejects both files, and each may refer to the new instances of the other.
+        let is_decided_together =
+            shares_reload && self.pass.is_queued && !self.resource().is_verified();
+        if let Some(checked) = checked.filter(|_| is_decided_together) {
+            return Some(holder(&checked.keys, false));
+        }
+        if let Some(keys) = &self.hold.before_failure {
+            return Some(holder(keys, true));
+        }
+        // Otherwise the service may still reject the file. But if both files wait for each other, one has to go first.
+        let base = self.base()?;
+        let is_waiting = matches!(self.trying(), Some((Candidate::Held, _)));
+        let has_only_instances = |checked: &&Checked| {
+            let compare = || self.has_new_inputs(base, &checked.keys);
+            !*checked.has_new_inputs.get_or_init(compare)
+        };
+        let checked = checked
+            .filter(|_| shares_reload || is_waiting)
+            .filter(has_only_instances);
+        Some(holder(
+            checked.map_or(&base.keys, |checked| &checked.keys),
+            false,
+        ))
+    }
+
+    /// Whether this resource's check or reload may fail only because it includes the other file, which lacks the new instances.
     pub(in crate::decide::agent) fn check_needs(&self, other: &Self) -> bool {
-        if !matches!(self.status.stale, Some((Step::Check, ..))) || self.fallback.has_new_inputs {
+        if !self.status.fails_on_instances || self.status.stale.is_none() {
             return false;
         }
         let resource = self.resource();
@@ -243,31 +245,25 @@ impl Reconciler {
         texts.any(|text| files.iter().any(|file| includes(text, &file.dest)))
     }
 
-    /// The keys for the ordinary pass that starts now.
-    pub(super) fn keys_for_pass(&mut self, keys: &Snapshot) -> Snapshot {
-        if self.reads.is_none() && self.resource().expanded_from.is_none() {
+    pub(super) fn note_first_keys(&mut self, keys: &Snapshot) {
+        if self.current.reads.is_none() && self.resource().expanded_from.is_none() {
             self.hold.first_keys = Some(keys.clone());
         }
-        if self.hold.stage != Stage::Due {
-            return keys.clone();
-        }
-        self.hold.stage = Stage::Running;
-        self.admitted(keys)
     }
 
-    /// The keys from which the fallback pass that starts now takes its instances.
-    pub(super) fn keys_for_fallback(&mut self, keys: &Snapshot, holders: &[Holder]) -> Snapshot {
+    /// The keys from which [`Candidate::Followed`] takes its instances.
+    pub(super) fn admitted_by_failing(&mut self, keys: &Snapshot, holders: &[Holder]) -> Snapshot {
         let failing = holders.iter().filter(|holder| holder.is_failing);
         self.hold.holders = self.objecting(failing, keys);
         self.admitted(keys)
     }
 
     /// Leaves out the instances that the holders do not admit, and notes them for the status.
-    fn admitted(&mut self, keys: &Snapshot) -> Snapshot {
-        let (mut keys, scope) = (keys.clone(), &self.versions.scope);
+    pub(super) fn admitted(&mut self, keys: &Snapshot) -> Snapshot {
+        let mut keys = keys.clone();
         let (mut waiting, mut drained) = (Waiting::default(), BTreeSet::new());
         for holder in &self.hold.holders {
-            let merged = admit_instances(self.models(holder), &keys, scope);
+            let merged = self.admit(holder, &keys);
             waiting.extend(self.waiting_in(&merged));
             drained.extend(merged.drained);
             keys = merged.keys;
@@ -276,9 +272,26 @@ impl Reconciler {
         keys
     }
 
+    /// The keys as far as this holder admits them. A template that lists a new setting may make a new site from it, so a
+    /// file with instances then keeps all its settings.
+    fn admit(&self, holder: &Holder, keys: &Snapshot) -> Merged {
+        let (scope, reads) = (&self.versions.scope, self.current.reads.as_ref());
+        let lists_new_setting = |base: &&Accepted| {
+            let is_listed = |path| reads.is_some_and(|reads| reads.lists(path));
+            let is_new = |key| base.keys.get(key).is_none() && holder.keys.get(key).is_none();
+            base.version.version == self.versions.newest()
+                && settings(keys, scope)
+                    .any(|(key, _)| scope.path(key).is_some_and(is_listed) && is_new(key))
+                && base.has_instances()
+        };
+        let kept = self.base().filter(lists_new_setting).map(|base| &base.keys);
+        admit_instances(self.models(holder), keys, kept.unwrap_or(keys), scope)
+    }
+
     fn waiting_in(&self, merged: &Merged) -> Waiting {
         let mut waiting = Waiting::default();
-        for reads in self.reads.iter().chain(&self.fallback.reads) {
+        let followed = self.followed.iter().map(|followed| &followed.reads);
+        for reads in self.current.reads.iter().chain(followed) {
             waiting.extend(merged.waiting(&self.versions.scope, reads));
         }
         waiting
@@ -291,7 +304,7 @@ impl Reconciler {
         keys: &Snapshot,
     ) -> Vec<Holder> {
         let objects = |holder: &&Holder| {
-            let merged = admit_instances(self.models(holder), keys, &self.versions.scope);
+            let merged = self.admit(holder, keys);
             !self.waiting_in(&merged).is_empty()
         };
         holders.filter(objects).cloned().collect()
@@ -304,48 +317,61 @@ impl Reconciler {
         newer.unwrap_or(&holder.keys)
     }
 
-    /// Schedules a held pass if the last ordinary pass has read an instance that one of these holders does not admit.
-    fn hold_for(&mut self, now: Duration, holders: &[Holder]) -> bool {
-        let found = self.objecting(holders.iter(), self.fallback.keys());
-        if found.is_empty() {
-            return false;
+    /// Ends the candidate if it has read an instance that one of these holders does not admit.
+    fn hold_for<'a>(
+        &mut self,
+        candidate: Candidate,
+        holders: impl Iterator<Item = &'a Holder>,
+    ) -> ControlFlow<Ending> {
+        if !candidate.has_current_settings() {
+            return Continue(());
         }
-        if self.hold.stage != Stage::Running {
+        // A held render has nothing more to leave out for its own holders.
+        let is_new = |holder: &&Holder| {
+            candidate == Candidate::Current || !self.hold.holders.contains(holder)
+        };
+        let found = self.objecting(holders.filter(is_new), &self.current.keys);
+        if found.is_empty() {
+            return Continue(());
+        }
+        if candidate == Candidate::Current {
             self.hold.holders.clear();
         }
         self.hold.holders.extend(found);
-        self.hold.stage = Stage::Due;
-        self.schedule
-            .repeat(now, "new instances wait for another file");
-        true
+        Break(Ending::Held)
     }
 
-    /// Call this before the file is replaced. Returns the end of the pass if it must start again with fewer instances.
+    /// Call this before the file is replaced.
     pub(super) fn await_holders(
         &mut self,
-        now: Duration,
-        holders: &[Holder],
-        manifest: &Manifest,
-    ) -> Option<Next> {
-        if self.fallback.is_running() {
-            return None;
-        }
-        if self.hold.stage != Stage::Running {
+        candidate: Candidate,
+        context: &Context<'_>,
+    ) -> ControlFlow<Ending> {
+        if candidate == Candidate::Current {
             self.hold.checked = Some(Checked {
-                keys: self.fallback.keys().clone(),
-                replaced: self.inputs_in_place(manifest).cloned(),
+                keys: self.current.keys.clone(),
                 has_new_inputs: OnceCell::new(),
             });
         }
-        let name = self.name.clone();
-        self.hold_for(now, holders)
-            .then_some(Next::Perform(Effect::Discard { name }))
+        self.hold_for(candidate, context.holders.iter())
     }
 
+    /// Call this if the render is in place already. Only a failure takes an instance out again.
+    pub(super) fn await_failing_holders(
+        &mut self,
+        candidate: Candidate,
+        context: &Context<'_>,
+    ) -> ControlFlow<Ending> {
+        let failing = context.holders.iter().filter(|holder| holder.is_failing);
+        self.hold_for(candidate, failing)
+    }
+
+    /// Schedules a pass if a holder has moved on, or a new failure finds this file ahead.
     pub(in crate::decide::agent) fn review_hold(
         &mut self,
         now: Duration,
         mut holders: Vec<Holder>,
+        manifest: &mut Manifest,
     ) {
         if !self
             .hold
@@ -356,20 +382,33 @@ impl Reconciler {
             self.hold.release();
             self.schedule.repeat(now, "another file has caught up");
         }
-        if !matches!(self.state, PassState::Idle) {
+        // A file that was failing may still be rejected again.
+        let is_undecided = |known: &Holder| {
+            let mut holders = holders.iter();
+            holders.any(|holder| holder.name == known.name && !holder.is_failing)
+        };
+        if self.trying().is_some() || self.hold.compared.iter().any(is_undecided) {
             return;
         }
         holders.retain(|holder| holder.is_failing);
         if holders.is_empty() {
             self.hold.first_keys = None;
         }
-        // A file that fails only at its reload may do so after this one has published the instance.
-        if holders != self.hold.compared && self.hold.stage == Stage::Whole {
-            let known = self.hold.holders.clone();
-            if self.hold_for(now, &holders) {
-                self.hold.holders.extend(known);
-            }
-            self.hold.compared = holders;
+        if holders == self.hold.compared {
+            return;
         }
+        let is_repaired = |known: &Holder| holders.iter().all(|holder| holder.name != known.name);
+        if self.hold.compared.iter().any(is_repaired) {
+            self.retry_after_repair(now, manifest);
+        }
+        // A file that fails only at its reload may do so after this one has published the instance.
+        if !self
+            .objecting(holders.iter(), &self.current.keys)
+            .is_empty()
+        {
+            self.schedule
+                .repeat(now, "new instances wait for another file");
+        }
+        self.hold.compared = holders;
     }
 }

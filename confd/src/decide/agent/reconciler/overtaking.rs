@@ -8,11 +8,13 @@
 
 use std::time::Duration;
 
-use super::{FirstFile, Next, Occasion, PassState, Reconciler};
+use super::accepted::FirstFile;
+use super::{Context, Occasion, PassStep, Reconciler, State};
 use crate::decide::agent::Effect;
 use crate::decide::agent::exec::Exits;
 use crate::decide::plan::Manifest;
 use crate::decide::reload::command::only_signals;
+use crate::render::hash::ContentHash;
 
 /// How long a rollback waits for a reload. Most take less, and then nothing has to be overtaken.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -28,9 +30,14 @@ impl Reconciler {
     /// When a rollback stops waiting for the running reload. The service must have started and failed during that reload,
     /// because its first exit may be how it is reloaded.
     pub(in crate::decide::agent) fn overdue_at(&self, exits: &Exits) -> Option<Duration> {
-        let since = self.reload_since;
-        let is_reloading =
-            matches!(self.state, PassState::Reloading(_)) || self.is_reloading_restored();
+        let State::Trying {
+            step: PassStep::Reload(_),
+            since,
+            ..
+        } = self.state
+        else {
+            return None;
+        };
         let resource = self.resource();
         // A service that was stopped may need several attempts to start, until its port or lock is free.
         let may_overtake = || {
@@ -38,29 +45,35 @@ impl Reconciler {
                 || (exits.are_crashes_since(since)
                     && resource.reload_cmd.as_deref().is_some_and(only_signals))
         };
-        (is_reloading && may_overtake() && exits.failed_start >= Some(since))
-            .then_some(since + PATIENCE)
+        (may_overtake() && exits.failed_start >= Some(since)).then_some(since + PATIENCE)
     }
 
     /// Whether no running step changes the file or reaches the service.
     pub(in crate::decide::agent) fn leaves_file_alone(&self) -> bool {
-        matches!(
-            self.state,
-            PassState::Idle
-                | PassState::Rendering {
-                    candidate: None,
-                    ..
-                }
-                | PassState::Checking(_)
-                | PassState::Searching(_, Occasion::CheckFailed(_) | Occasion::Precaution)
-        )
+        let is_harmless = |(_, step): (_, &PassStep)| {
+            matches!(
+                step,
+                PassStep::Render { edit: None, .. }
+                    | PassStep::Check(_)
+                    | PassStep::Search(_, Occasion::CheckFailed(_) | Occasion::Precaution)
+            )
+        };
+        self.trying().is_none_or(is_harmless) && !self.is_rolling_back()
+    }
+
+    /// The rendered content whose reload is running.
+    pub(super) fn reloading(&self) -> Option<ContentHash> {
+        match self.trying()? {
+            (candidate, PassStep::Reload(content)) if candidate.is_rendered() => Some(*content),
+            _ => None,
+        }
     }
 
     /// Puts the content of an overdue reload on trial, if it can be undone.
     pub(in crate::decide::agent) fn suspect_reload(&mut self, exits: &Exits, manifest: &Manifest) {
-        if let (&PassState::Reloading(content), Some(start)) = (&self.state, exits.failed_start)
+        if let (Some(content), Some(start)) = (self.reloading(), exits.failed_start)
             && !self.resource().is_removed()
-            && (self.first_file == FirstFile::Created
+            && (self.history.first_file == FirstFile::Created
                 || manifest.last_good(&self.resource().dest, content).is_some())
         {
             self.begin_trial(start, content, manifest);
@@ -69,11 +82,11 @@ impl Reconciler {
 
     /// Call this before a rollback takes the place of the running pass.
     pub(super) fn abandon_step(&mut self) {
-        self.fallback.abandon();
-        if !matches!(self.state, PassState::Idle) {
+        if let State::Trying { step, .. } = std::mem::replace(&mut self.state, State::Idle) {
+            self.hold.end_pass();
             self.abandoned = Some(Abandoned {
-                pass: self.pass,
-                is_reload: matches!(self.state, PassState::Reloading(_)),
+                pass: self.pass.number,
+                is_reload: matches!(step, PassStep::Reload(_)),
             });
         }
     }
@@ -82,34 +95,31 @@ impl Reconciler {
         self.abandoned.is_some_and(|step| step.is_reload)
     }
 
-    /// Handles the end of a step of an earlier pass. Returns `None` if nothing has waited for it.
+    /// Handles the end of a step of an earlier pass.
     pub(in crate::decide::agent) fn on_abandoned_done(
         &mut self,
-        now: Duration,
         pass: u64,
-    ) -> Option<Next> {
-        if !self.abandoned.take_if(|step| step.pass == pass)?.is_reload {
-            self.schedule.debounce(now);
-            let name = self.name.clone();
-            return Some(Next::Perform(Effect::Discard { name }));
+        context: &mut Context<'_>,
+    ) {
+        let Some(abandoned) = self.abandoned.take_if(|step| step.pass == pass) else {
+            return;
+        };
+        let (name, pass) = self.id();
+        if !abandoned.is_reload {
+            self.schedule.debounce(context.now);
+            context.orders.effects.push(Effect::Discard { name });
+        } else if let State::Trying {
+            step: PassStep::Reload(_),
+            since,
+            ..
+        } = &mut self.state
+        {
+            *since = context.now;
+            context.orders.effects.push(Effect::Reload {
+                name,
+                pass,
+                running: None,
+            });
         }
-        Some(match self.is_reloading_restored() {
-            true => self.reload_restored(now),
-            false => Next::Nothing,
-        })
-    }
-
-    /// Goes on with a rollback whose old file is back, unless an abandoned reload still runs.
-    pub(super) fn reload_restored(&mut self, now: Duration) -> Next {
-        self.reload_since = now;
-        if self.has_abandoned_reload() {
-            return Next::Nothing;
-        }
-        // The service may have applied part of the rejected content.
-        Next::Perform(Effect::Reload {
-            name: self.name.clone(),
-            pass: self.pass,
-            running: None,
-        })
     }
 }

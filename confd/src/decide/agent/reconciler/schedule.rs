@@ -16,7 +16,7 @@ use crate::render::hash::ContentHash;
 /// First retry delay. 500 ms: a transient failure, such as a restarting service, ends within seconds.
 const RETRY_MIN: Duration = Duration::from_millis(500);
 /// Longest retry delay. 30 s: a repair is detected within half a minute.
-const RETRY_MAX: Duration = Duration::from_secs(30);
+pub(super) const RETRY_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(in crate::decide::agent) struct Schedule {
@@ -155,17 +155,25 @@ impl Schedule {
         Some(due + self.splay.delay())
     }
 
-    /// Records the content that this pass tries to apply. Different content resets the backoff.
-    pub(super) fn attempt(&mut self, content: Option<ContentHash>) {
-        if content != self.attempted {
-            self.attempted = content;
+    /// Advances the backoff and returns the retry delay. Other content than last time resets the backoff.
+    pub(super) fn count_failure(&mut self, content: Option<ContentHash>) -> Duration {
+        if std::mem::replace(&mut self.attempted, content) != content {
             self.reset_backoff();
         }
+        self.backoff.delay()
     }
 
-    /// Advances the backoff and returns the retry delay.
-    pub(super) fn count_failure(&mut self) -> Duration {
-        self.backoff.delay()
+    /// Schedules a retry at this time, unless one is due earlier.
+    pub(super) fn retry_by(&mut self, time: Option<Duration>) {
+        self.retry_at = self.retry_at.into_iter().chain(time).min();
+    }
+
+    pub(super) fn is_change_due(&self, now: Duration) -> bool {
+        self.quiet_end().is_some_and(|end| end <= now)
+    }
+
+    pub(super) fn is_resync_requested(&self) -> bool {
+        self.is_resync_requested
     }
 
     pub(super) fn reset_backoff(&mut self) {
@@ -174,7 +182,7 @@ impl Schedule {
 
     /// Schedules a retry after the longest delay, without counting a failure.
     pub(super) fn retry_slowly(&mut self, now: Duration) {
-        self.retry_at = Some(now + RETRY_MAX);
+        self.retry_by(Some(now + RETRY_MAX));
     }
 
     pub(super) fn failures(&self) -> Failures {

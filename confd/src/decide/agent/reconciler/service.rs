@@ -3,11 +3,60 @@
 
 use std::time::Duration;
 
-use super::{Next, PassState, Peers, Reconciler, RollbackPolicy};
-use crate::decide::agent::Step;
+use super::candidates::Purpose;
+use super::{PassStep, Peers, Reconciler};
 use crate::decide::agent::exec::ExecState;
-use crate::decide::plan::Manifest;
+use crate::decide::agent::{Fault, FaultKind, Step};
+use crate::decide::plan::{Manifest, Record};
 use crate::render::hash::ContentHash;
+
+/// A service that has rejected every candidate gets only the first for at least this long. Each attempt with the accepted file
+/// puts old addresses in place for a moment, where a service that is starting could find them.
+const EXCUSE_MIN: Duration = Duration::from_secs(10);
+/// If the attempts are slow, the pause is this many times as long as they were.
+const EXCUSE_FACTOR: u32 = 5;
+
+/// What the last passes have shown about the service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Service {
+    Listening,
+    /// The last reload has not reached it.
+    Unheard,
+    /// It did not run at this time, and its driver tells when it appears.
+    Absent(Duration),
+    /// It has rejected the accepted file too. With the settings of this hash, nothing is rolled back until then.
+    Failing {
+        until: Duration,
+        settings: u64,
+    },
+}
+
+impl Service {
+    pub(super) fn note_reload(&mut self, now: Duration, fault: Option<&Fault>) {
+        *self = match fault.map(|fault| fault.kind) {
+            Some(FaultKind::Absent(_)) => Self::Absent(now),
+            Some(FaultKind::Unheard) => Self::Unheard,
+            _ if matches!(self, Self::Failing { .. }) => return,
+            _ => Self::Listening,
+        };
+    }
+
+    pub(super) fn absent_since(self) -> Option<Duration> {
+        match self {
+            Self::Absent(since) => Some(since),
+            _ => None,
+        }
+    }
+
+    /// Whether it cannot be expected to judge a file.
+    pub(super) fn is_away(self, now: Duration) -> bool {
+        match self {
+            Self::Listening => false,
+            Self::Unheard | Self::Absent(_) => true,
+            Self::Failing { until, .. } => now < until,
+        }
+    }
+}
 
 /// A resource's view of the `--exec` service.
 #[derive(Debug, Default)]
@@ -21,6 +70,8 @@ pub(in crate::decide::agent) struct ExecLink {
     pub(super) read_at_start: bool,
     /// The service ran before this process and has not been reloaded since, so the manifest may be wrong about it.
     pub(super) is_adopted: bool,
+    /// The service has just started and may not respond yet, so only an exit causes a rollback.
+    pub(super) is_starting: bool,
 }
 
 impl ExecLink {
@@ -39,6 +90,61 @@ impl Reconciler {
 
     pub(super) fn has_reload(&self) -> bool {
         self.resource().has_reload() || self.exec.state.is_enabled()
+    }
+
+    pub(super) fn record<'a>(&self, manifest: &'a Manifest) -> Option<&'a Record> {
+        manifest.record(&self.resource().dest)
+    }
+
+    /// Whether this failure of a reload or verification leads to the next candidate.
+    pub(super) fn may_roll_back(&self, fault: &Fault) -> bool {
+        let is_excused = match self.service {
+            Service::Failing { until, settings } => {
+                self.pass.started < until && settings == self.hash_settings(&self.current.keys)
+            }
+            _ => self.exec.is_starting,
+        };
+        self.resource().rollback && (fault.kind == FaultKind::Exit || !is_excused)
+    }
+
+    /// Call this when the service has rejected every candidate.
+    pub(super) fn excuse_service(&mut self, now: Duration) {
+        let took = now.saturating_sub(self.pass.started);
+        self.service = Service::Failing {
+            until: now + EXCUSE_MIN.max(took * EXCUSE_FACTOR),
+            settings: self.hash_settings(&self.current.keys),
+        };
+    }
+
+    /// Whether the next pass tries the earlier files again on a service that has rejected them.
+    pub(in crate::decide::agent) fn is_excuse_over(&self, now: Duration) -> bool {
+        matches!(self.service, Service::Failing { until, .. } if until <= now && !until.is_zero())
+    }
+
+    /// Joins such a pass of another member of the group. If both files are invalid, only a shared rollback shows that.
+    pub(in crate::decide::agent) fn end_excuse(&mut self, now: Duration) {
+        let is_idle = !self.is_busy();
+        if let (Service::Failing { until, .. }, true) = (&mut self.service, is_idle) {
+            // Zero marks a member that has joined, and that asks no others to join.
+            *until = Duration::ZERO;
+            self.schedule.retry_by(Some(now));
+        }
+    }
+
+    /// Schedules the reload that is due, if one is. `started` is the start of a service that a reload would restart; that
+    /// is needless if the service has found the current file.
+    pub(in crate::decide::agent) fn service_appeared(
+        &mut self,
+        now: Duration,
+        started: Option<Duration>,
+    ) {
+        if let Service::Absent(since) = self.service {
+            self.service = Service::Listening;
+            self.exec.read_at_start |= !self.is_busy() && started > Some(since);
+            // The last attempt has reloaded nothing, so `min_reload_interval` does not apply.
+            self.schedule.not_before = None;
+            self.schedule.repeat(now, "the service has appeared");
+        }
     }
 
     /// The content that the service is confirmed to run on.
@@ -76,13 +182,6 @@ impl Reconciler {
         self.exec.file_ready || self.status.last_success.is_some()
     }
 
-    /// Ends the pass, so that changes are still rendered until the service starts. The manifest records the unconfirmed reload.
-    pub(super) fn wait_for_service(&mut self, now: Duration) -> Next {
-        self.exec.file_ready = true;
-        self.end_without_failure(now);
-        Next::Nothing
-    }
-
     /// Schedules a pass, because any key may have changed.
     pub(in crate::decide::agent) fn keys_replaced(&mut self, now: Duration) {
         match &mut self.schedule.turnover {
@@ -93,23 +192,27 @@ impl Reconciler {
     }
 
     pub(in crate::decide::agent) fn service_starting(&mut self) {
-        use PassState::{Checking, Idle, Rendering, Staging};
         // Later in a pass, the service may read either the old or the new file.
-        let is_untouched = matches!(
-            self.state,
-            Idle | Rendering { .. } | Staging(_) | Checking(_)
-        );
+        let is_untouched = self.trying().is_none_or(|(_, step)| {
+            matches!(
+                step,
+                PassStep::Render { .. } | PassStep::Stage(_) | PassStep::Check(_)
+            )
+        });
         self.exec.read_at_start = self.exec.state.is_enabled() && is_untouched;
     }
 
     /// Schedules a pass for a file that has been waiting for the service.
     pub(in crate::decide::agent) fn service_started(&mut self, now: Duration, manifest: &Manifest) {
         self.resume_trial(now, manifest);
+        if self.pass.purpose == Purpose::AwaitService {
+            self.schedule.repeat(now, "the service has appeared");
+        }
         if self.running(manifest).is_some() {
             self.exec.read_at_start = false;
         } else if self.exec.file_ready {
             self.schedule.make_urgent(now);
-            self.rollback_policy = RollbackPolicy::Suspended;
+            self.exec.is_starting = true;
         }
     }
 }

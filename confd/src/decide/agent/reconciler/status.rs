@@ -5,9 +5,10 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Reconciler;
-use crate::decide::agent::Fault;
+use super::candidates::{Attempt, Pass};
+use super::{Candidate, Ending, PassStep, Reconciler, State};
 use crate::decide::agent::report::{Counts, Phase, Relaying, Report, Routing, Step};
+use crate::decide::agent::{Absence, Fault, FaultKind};
 use crate::decide::bundle;
 use crate::decide::culprits::{describe, wider_reason};
 use crate::decide::held_back::SERVICES_ROOT;
@@ -16,7 +17,13 @@ use crate::decide::plan::Manifest;
 use crate::render::additions::{SUSPECT, suspect};
 use crate::render::hash::ContentHash;
 use crate::render::instances::InstancesRead;
+use crate::render::reads::ReadSet;
 use crate::render::relayed::Way;
+
+/// 5 s: 10,000 routes take about one.
+const LONG_RENDER: Duration = Duration::from_secs(5);
+const NOTE: &str =
+    "the file keeps its last accepted template and settings, and its instances are current";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::decide::agent) enum Outcome {
@@ -32,10 +39,19 @@ pub(in crate::decide::agent) struct Status {
     /// Time and revision of the last successful pass.
     pub(super) last_success: Option<(Duration, i64)>,
     pub(super) succeeded_pass: u64,
+    failed_pass: u64,
     /// The last render missed a key, and `missing_keys: keep` left the file as it was.
     pub(super) is_kept: bool,
     /// The latest failure, and the time of the first failure in the series.
     pub(super) stale: Option<(Step, Fault, Duration)>,
+    /// Despite that failure, the file lists instances, and has the current ones.
+    has_current_instances: bool,
+    /// The log has said so.
+    has_logged_instances: bool,
+    /// Why a later candidate has failed too.
+    later_fault: Option<(Candidate, Fault)>,
+    /// The check or reload fails although neither the template nor a setting has changed.
+    pub(super) fails_on_instances: bool,
     pub(super) notes: Vec<String>,
     pub(super) would_change: bool,
     /// See [`Files`].
@@ -59,10 +75,20 @@ impl Status {
         Some(String::from_utf8_lossy(&self.rendered.as_ref()?.text))
     }
 
-    pub(super) fn file_applied(&mut self) {
-        if !self.is_kept {
-            self.running.clone_from(&self.rendered);
-        }
+    pub(super) fn has_exit(&self) -> bool {
+        matches!(&self.stale, Some((_, fault, _)) if fault.kind == FaultKind::Exit)
+    }
+
+    pub(super) fn count_success(&mut self, now: Duration, pass: &Pass) {
+        self.outcome = Some(Outcome::Succeeded);
+        self.last_success = Some((now, pass.revision));
+        self.succeeded_pass = pass.number;
+    }
+
+    /// Counts each pass once.
+    pub(super) fn count_failure(&mut self, pass: u64) {
+        self.outcome = Some(Outcome::Failed);
+        self.counts.failed += u64::from(std::mem::replace(&mut self.failed_pass, pass) != pass);
     }
 
     pub(super) fn mark_stale(&mut self, now: Duration, step: Step, fault: Fault) {
@@ -88,6 +114,79 @@ impl Reconciler {
         });
     }
 
+    /// Notes what the pass that ends with this attempt has left in place.
+    pub(super) fn note_attempts(&mut self, last: &Attempt) {
+        let is_followed = self.pass.followed().is_some();
+        if !is_followed && matches!(last.ending, Ending::Inconclusive) {
+            return;
+        }
+        self.followed.take_if(|_| !is_followed);
+        let status = &mut self.status;
+        let fault_of = |attempt: &Attempt| match &attempt.ending {
+            Ending::Rejected(failure) => Some((attempt.candidate, failure.fault.clone())),
+            Ending::Unheard(fault) if fault.absence() != Some(Absence::Accepted) => {
+                Some((attempt.candidate, fault.clone()))
+            }
+            _ => None,
+        };
+        let later = self.pass.attempts.iter();
+        let mut later = later.filter(|attempt| !attempt.candidate.has_current_settings());
+        status.later_fault = later.find_map(fault_of);
+        status.has_current_instances = last.ending.is_placed()
+            && (self.followed.as_ref()).is_some_and(|followed| {
+                followed.lists_instances && followed.content == last.content
+            });
+        let is_current = last.candidate.has_current_settings() && last.ending.is_placed();
+        status.has_logged_instances &= !is_current;
+        let is_rendered = status.rendered.as_ref().map(|file| file.hash) == last.content;
+        if last.ending.is_placed() && fault_of(last).is_none() && (is_current || is_rendered) {
+            status.running.clone_from(&status.rendered);
+        }
+    }
+
+    /// The reads of the render that the file has, or is about to get.
+    pub(super) fn shown_reads(&self) -> Option<&ReadSet> {
+        let followed = self
+            .followed
+            .as_ref()
+            .filter(|_| self.status.has_current_instances);
+        followed
+            .map(|followed| &followed.reads)
+            .or(self.current.reads.as_ref())
+    }
+
+    /// Whether the status says that the file follows the instances despite an error.
+    fn shows_following(&self) -> bool {
+        self.status.has_current_instances && (self.status.stale.is_some() || self.status.is_kept)
+    }
+
+    fn following_note(&self) -> Option<String> {
+        match &self.status.later_fault {
+            _ if self.shows_following() => Some(NOTE.to_owned()),
+            Some((Candidate::Followed, fault)) => Some(format!(
+                "the last accepted template and settings fail with the current instances too: {}",
+                fault.message
+            )),
+            Some((_, fault)) => Some(format!(
+                "the last accepted file fails too: {}",
+                fault.message
+            )),
+            None => None,
+        }
+    }
+
+    fn waiting_note(&self) -> Option<String> {
+        let error = if self.status.is_kept {
+            "the missing key"
+        } else {
+            "this error"
+        };
+        let followed = self.followed.as_ref().filter(|_| self.shows_following());
+        followed
+            .and_then(|followed| followed.waiting.note(error))
+            .or_else(|| self.hold.note())
+    }
+
     fn files(&self, manifest: &Manifest) -> Option<Files> {
         let (status, resource) = (&self.status, self.resource());
         let fault = status.stale.as_ref().map(|(_, fault, _)| fault);
@@ -103,11 +202,18 @@ impl Reconciler {
         let is_loaded = |file: &Arc<File>| {
             fault.is_none() || self.running(manifest).is_none_or(|hash| hash == file.hash)
         };
-        let waiting = self
-            .fallback
-            .waiting
-            .instances()
-            .chain(self.hold.instances());
+        let followed = self.followed.iter();
+        let waiting = followed.flat_map(|followed| followed.waiting.instances());
+        let waiting = waiting.chain(self.hold.instances());
+        let mut waiting_drained = self.hold.drained.clone();
+        if let Some(followed) = self
+            .followed
+            .as_ref()
+            .filter(|_| status.has_current_instances)
+        {
+            waiting_drained.extend(followed.drained.iter().cloned());
+        }
+        let later_fault = status.later_fault.as_ref().map(|(_, fault)| fault);
         Some(Files {
             rendered: status.rendered.clone(),
             running: status.running.clone().filter(is_loaded),
@@ -120,13 +226,13 @@ impl Reconciler {
             delay_max: (resource.quiet_max.saturating_add(resource.splay))
                 .max(resource.min_reload_interval),
             is_stuck: fault.is_some() || status.is_kept,
-            has_current_instances: self.fallback.follows_instances(),
+            has_current_instances: status.has_current_instances,
             waiting: waiting
                 .take(WAITING_MAX)
                 .map(|key| String::from_utf8_lossy(key).into_owned())
                 .collect(),
-            waiting_drained: &self.fallback.drained | &self.hold.drained,
-            is_down: (self.fallback.fault.as_ref().or(fault)).is_some_and(Fault::is_unheard),
+            waiting_drained,
+            is_down: later_fault.or(fault).is_some_and(Fault::is_unheard),
             ..Files::default()
         })
     }
@@ -141,20 +247,25 @@ impl Reconciler {
     /// The warnings that have not been logged yet.
     pub(in crate::decide::agent) fn take_news(&mut self) -> Vec<String> {
         let routes = self.culprits.take_news().into_iter();
-        let waiting = [self.fallback.take_news(), self.hold.take_news()];
+        let is_news = self.shows_following() && !self.status.has_logged_instances;
+        self.status.has_logged_instances |= is_news;
+        let following = is_news.then(|| {
+            format!("{NOTE}; new settings, services, routes, tags and metadata wait until the error is fixed")
+        });
+        let waiting = [following, self.hold.take_news()];
         routes.chain(waiting.into_iter().flatten()).collect()
     }
 
-    /// Whether the service runs on the last render, which may be a fallback.
+    /// Whether the service runs on the last render, which may have the accepted inputs.
     pub(in crate::decide::agent) fn runs_last_render(&self) -> bool {
-        let fallback = &self.fallback;
-        let is_settled = !self.is_busy() && fallback.due().is_none() && fallback.fault.is_none();
-        self.is_applied() || (is_settled && fallback.is_current)
+        let status = &self.status;
+        self.is_applied()
+            || (!self.is_busy() && status.has_current_instances && status.later_fault.is_none())
     }
 
-    /// Whether the service runs on the last render of an ordinary pass.
+    /// Whether the service runs on the last render of the current inputs.
     pub(in crate::decide::agent) fn is_applied(&self) -> bool {
-        !self.is_busy() && !self.has_searched && self.status.stale.is_none()
+        !self.is_busy() && !self.pass.has_searched && self.status.stale.is_none()
     }
 
     /// The result of the passes after number `pass`; `None` until one has ended.
@@ -162,11 +273,22 @@ impl Reconciler {
         let has_succeeded = self.status.succeeded_pass > pass;
         match &self.status.stale {
             Some((_, fault, _)) => {
-                let has_ended =
-                    self.pass > pass && !self.is_busy() && self.fallback.due().is_none();
+                let has_ended = self.pass.number > pass && !self.is_busy();
                 (has_succeeded || has_ended).then_some(Err(fault))
             }
             None => has_succeeded.then_some(Ok(())),
+        }
+    }
+
+    /// When the running render has taken so long that the file no longer counts as current.
+    pub(in crate::decide::agent) fn long_render_at(&self) -> Option<Duration> {
+        match &self.state {
+            State::Trying {
+                step: PassStep::Render { .. },
+                since,
+                ..
+            } if self.status.stale.is_none() && !self.options.once => Some(*since + LONG_RENDER),
+            _ => None,
         }
     }
 
@@ -179,6 +301,7 @@ impl Reconciler {
 
     pub(in crate::decide::agent) fn report(
         &self,
+        now: Duration,
         newest: Option<i64>,
         manifest: &Manifest,
     ) -> Report {
@@ -186,16 +309,16 @@ impl Reconciler {
         let record = manifest.record(&self.resource().dest);
         let rolled_back =
             record.is_some_and(|record| record.bad.is_some()) && schedule.retry_at.is_none();
-        let is_reload_due = self.absent_at.is_some() && !self.options.once;
+        let is_reload_due = self.service.absent_since().is_some() && !self.options.once;
         let phase = match () {
+            () if self.long_render_at().is_some_and(|at| at <= now) => Phase::Waiting,
             () if self.is_busy() => Phase::Working,
             () if newest.is_none() || self.versions.waits_for_keys => Phase::Waiting,
             () if schedule.is_debouncing() || schedule.is_urgent() => Phase::Quiet,
             () if status.stale.is_some() && rolled_back => Phase::RolledBack,
             () if status.stale.is_some() => Phase::Retrying,
-            () if self.exec.state.is_pending() && self.settled.is_none() => Phase::Waiting,
-            // Any other file counts as current, because a script may wait for that before it starts the service.
-            () if is_reload_due && self.resource().is_verified() => Phase::Waiting,
+            () if self.exec.state.is_pending() && self.history.settled.is_none() => Phase::Waiting,
+            () if is_reload_due || (status.is_kept && !self.options.once) => Phase::Waiting,
             () => Phase::Current,
         };
         let revision = match (phase, status.last_success) {
@@ -220,16 +343,16 @@ impl Reconciler {
         left_out.retain(|name, _| !name.starts_with(SUSPECT));
         let rejections = left_out.iter().map(|(name, reason)| describe(name, reason));
         let mut notes = status.notes.clone();
-        notes.extend(rejections.chain(self.fallback.notes()));
+        notes.extend(rejections.chain(self.following_note()));
         notes.extend(self.hold.delay());
         Report {
             phase,
             dest: Some(self.resource().dest.clone()),
             revision,
             stale: status.stale.clone(),
-            has_current_instances: self.fallback.is_current,
+            has_current_instances: self.shows_following(),
             is_reload_due,
-            waiting: self.fallback.waiting().or_else(|| self.hold.note()),
+            waiting: self.waiting_note(),
             load_fault: self.versions.fault().cloned(),
             trigger: status.trigger.clone(),
             attempts: schedule.failures().failed,

@@ -8,9 +8,10 @@
 
 use std::time::Duration;
 
-use super::rollback::Cause;
-use super::{FirstFile, PassState, Peers, Reconciler, Rollback, Withdrawal};
-use crate::decide::agent::{Effect, Fault, FaultKind, Step};
+use super::accepted::FirstFile;
+use super::candidates::Attempt;
+use super::{Candidate, Context, Ending, PassStep, Peers, Reconciler};
+use crate::decide::agent::{Fault, FaultKind, Step};
 use crate::decide::child::TRIAL;
 use crate::decide::plan::{Generation, Manifest, Undoing, Unproven};
 use crate::render::hash::ContentHash;
@@ -18,6 +19,8 @@ use crate::render::hash::ContentHash;
 /// The wait before the new content is applied again. It doubles each time, up to 32 s.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const DOUBLINGS_MAX: u32 = 5;
+/// If the service has run on the old content, each attempt may interrupt it. So that wait doubles up to 512 s.
+const DOUBLINGS_AFTER_ROLLBACK_MAX: u32 = 9;
 /// As many as the manifest has generations. The oldest is forgotten.
 const REPLACED_MAX: usize = 10;
 
@@ -42,6 +45,16 @@ impl Trial {
     /// False for a file with which the service has first started.
     fn is_undoable(&self) -> bool {
         self.proven.is_some() || self.is_created
+    }
+
+    pub(super) fn is_retry_due(&self) -> bool {
+        matches!(self.retry, Retry::Due { .. })
+    }
+
+    /// Counts a round, and returns the wait before the next.
+    fn next_delay(&mut self, doublings_max: u32) -> Duration {
+        self.rounds += 1;
+        RETRY_MIN * (1 << (self.rounds - 1).min(doublings_max))
     }
 
     /// The same trial, for content that is rolled back again now.
@@ -81,7 +94,7 @@ impl Reconciler {
             content,
             since: Some(now),
             proven: proven.or(previous.map(|good| good.hash)),
-            is_created: self.first_file == FirstFile::Created && !self.exec.read_at_start,
+            is_created: self.history.first_file == FirstFile::Created && !self.exec.read_at_start,
             rounds: repeated.as_ref().map_or(0, |trial| trial.rounds),
             replaced,
             retry: repeated.map_or(Retry::No, |trial| trial.retry),
@@ -112,25 +125,25 @@ impl Reconciler {
 
     /// The running rollback, if an exit has caused it.
     fn undoing(&self) -> Option<Undoing> {
-        let (content, target, fault, peers) = match &self.state {
-            PassState::Restoring(Rollback {
-                bad,
-                good,
-                cause: Cause::Rejected { fault, peers, .. },
-            }) => (bad, Some(good.hash), fault, peers),
-            PassState::Withdrawing(Withdrawal {
-                content,
-                fault,
-                peers,
-            }) => (content, None, fault, peers),
-            _ => return None,
-        };
-        (fault.kind == FaultKind::Exit).then_some(Undoing {
-            content: *content,
+        let (first, failure) = self.pass.rejection().filter(|_| self.is_restoring())?;
+        (failure.fault.kind == FaultKind::Exit).then_some(Undoing {
+            content: first.content?,
             version: self.versions.active.version,
-            target,
-            retry: *peers != Peers::Uninvolved && !self.isolated,
+            target: match self.trying()? {
+                (Candidate::AcceptedFile(good), _) => Some(good.hash),
+                _ => None,
+            },
+            retry: failure.peers != Peers::Uninvolved && !self.pass.is_isolated,
         })
+    }
+
+    /// The wait before content is offered again that differs from the restored one only in its instances.
+    pub(super) fn delay_after_exit(&mut self) -> Option<Duration> {
+        Some(
+            self.trial
+                .as_mut()?
+                .next_delay(DOUBLINGS_AFTER_ROLLBACK_MAX),
+        )
     }
 
     /// Repeats a trial that the previous process did not finish. Call this when the service has started.
@@ -170,27 +183,24 @@ impl Reconciler {
 
     /// Whether a pass is putting the old content back, and has not asked for a reload yet.
     pub(in crate::decide::agent) fn is_restoring(&self) -> bool {
-        matches!(
-            self.state,
-            PassState::Restoring(_) | PassState::Withdrawing(_)
-        )
+        matches!(self.trying(), Some((candidate, PassStep::Replace { .. })) if !candidate.is_rendered())
     }
 
-    /// Handles an exit during the trial. Returns the first step of a pass that undoes the change, if that is possible.
+    /// Handles an exit during the trial, as a late rejection. Starts a pass that undoes the change, if that is possible.
     /// With `is_shared`, another file may be the cause.
     pub(in crate::decide::agent) fn fail_trial(
         &mut self,
-        now: Duration,
-        pass: u64,
+        number: u64,
         (mut fault, is_shared): (Fault, bool),
-        manifest: &mut Manifest,
-    ) -> Option<Effect> {
+        context: &mut Context<'_>,
+    ) -> Option<()> {
+        let (now, manifest) = (context.now, &mut *context.manifest);
         let since = self.trial.as_mut()?.since.take()?;
         let mut trial = self.trial.clone()?;
         let dest = self.resource().dest.clone();
         let good = if manifest.is_bad(&dest, trial.content) {
             let Some(good) = self.proven_generation(&trial, manifest) else {
-                manifest.clear_bad(&dest);
+                self.forget_failure(manifest);
                 self.retry_trial(now, fault);
                 return None;
             };
@@ -198,7 +208,7 @@ impl Reconciler {
         } else {
             let good = self.outlasting_generation(&trial, now.saturating_sub(since), manifest);
             let is_running = self.running(manifest) == Some(trial.content)
-                || matches!(self.state, PassState::Reloading(hash) if hash == trial.content);
+                || self.reloading() == Some(trial.content);
             trial.retry = match is_shared && trial.retry != Retry::Running {
                 true => Retry::Due { applied_at: since },
                 false => Retry::No,
@@ -212,19 +222,27 @@ impl Reconciler {
         trial.since = Some(now);
         self.trial = Some(trial);
         self.abandon_step();
-        self.pass = pass;
-        self.status.trigger = "the service exited".to_owned();
+        self.pass = self.pass.next(number, now);
+        "the service exited".clone_into(&mut self.status.trigger);
         manifest.mark_unconfirmed(&dest);
-        let (step, peers) = (Step::Reload, Peers::Uninvolved);
-        Some(match good {
-            Some(good) => self.restore(
-                content,
-                good,
-                Cause::Rejected { step, fault, peers },
-                manifest,
-            ),
-            None => self.withdraw(content, fault, peers),
-        })
+        let inputs = self.history.inputs_of(content);
+        let was_followed = inputs.is_some_and(|inputs| inputs.basis != content);
+        let base = good.and_then(|good| self.history.inputs_of(good.hash));
+        let keys = inputs.map_or(&self.current.keys, |inputs| &inputs.keys);
+        (self.pass.suspects, self.pass.base) = (self.suspects(base, keys), base.cloned());
+        self.pass.attempts.push(Attempt {
+            candidate: if was_followed {
+                Candidate::Followed
+            } else {
+                Candidate::Current
+            },
+            content: Some(content),
+            ending: Ending::rejected(Step::Reload, fault, Peers::Uninvolved),
+        });
+        let candidate = good.map_or(Candidate::NoFile(content), Candidate::AcceptedFile);
+        let flow = self.begin(candidate, context);
+        self.proceed(candidate, flow, context);
+        Some(())
     }
 
     /// The newest content that the service had for longer than it has just taken to exit.
@@ -259,8 +277,7 @@ impl Reconciler {
     }
 
     pub(in crate::decide::agent) fn start_retry(&mut self, now: Duration, manifest: &mut Manifest) {
-        manifest.clear_bad(&self.resource().dest);
-        self.fallback.forget_rejection();
+        self.forget_failure(manifest);
         if let Some(trial) = &mut self.trial {
             (trial.retry, trial.since) = (Retry::Running, None);
             self.schedule.retry_at = Some(now);
@@ -298,10 +315,9 @@ impl Reconciler {
 
     fn retry_trial(&mut self, now: Duration, mut fault: Fault) {
         let Some(trial) = &mut self.trial else { return };
-        self.schedule.retry_at = Some(now + RETRY_MIN * (1 << trial.rounds));
-        trial.rounds = (trial.rounds + 1).min(DOUBLINGS_MAX);
+        self.schedule.retry_at = Some(now + trial.next_delay(DOUBLINGS_MAX));
         trial.retry = Retry::No;
-        self.fallback.forget_rejection();
+
         fault.message += ", also with the old content";
         self.status.mark_stale(now, Step::Reload, fault);
     }
