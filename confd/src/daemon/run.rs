@@ -16,7 +16,7 @@ mod folder_poll;
 mod handle;
 mod host;
 mod idle;
-pub(crate) mod instances;
+pub mod instances;
 mod jobs;
 mod listeners;
 pub(crate) mod preview;
@@ -34,7 +34,7 @@ mod start_check;
 mod supervised;
 mod template_time;
 mod trial;
-mod versions;
+pub mod versions;
 mod writer;
 
 use std::collections::BTreeMap;

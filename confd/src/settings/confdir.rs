@@ -140,11 +140,11 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, Co
 }
 
 /// Compiles a resource from its saved texts instead of the folder's.
-pub(crate) fn compile_saved(
+pub fn compile_saved(
     confdir: &Path,
     definition: &Definition,
     defaults: &Defaults,
-) -> Option<CompiledResource> {
+) -> Result<CompiledResource, Fault> {
     let Definition {
         file,
         text,
@@ -156,14 +156,10 @@ pub(crate) fn compile_saved(
         sources: templates.clone(),
         unreadable: BTreeMap::new(),
     };
-    let mut parts = resource::parse_all(file, text, defaults).ok()?.into_iter();
-    folder
-        .build(
-            (file, text),
-            parts.find(|part| part.name == *name)?,
-            defaults,
-        )
-        .ok()
+    let parts = resource::parse_all(file, text, defaults)?;
+    let part = parts.into_iter().find(|part| part.name == *name);
+    let part = part.ok_or_else(|| Fault::new(format!("{file} has no resource {name:?}")))?;
+    folder.build((file, text), part, defaults)
 }
 
 /// The folder `templates`.

@@ -87,6 +87,8 @@ pub enum Bug {
     FallbackOnlyRemoves,
     /// While a setting is invalid, new services and routes are rendered with the older keys.
     FallbackHasNewServices,
+    /// confd starts without its saved state, so it has forgotten what the proxy has rejected.
+    StateLostAtRestart,
 }
 
 impl Bug {
@@ -101,7 +103,7 @@ impl Bug {
         )
     }
 
-    /// Whether it is a mistake of the shell in `proxies/shell.rs`.
+    /// Whether it is a mistake of the shell in `proxies/`.
     pub(crate) const fn is_of_proxies(self) -> bool {
         matches!(
             self,
@@ -109,6 +111,7 @@ impl Bug {
                 | Self::AbsenceIsRejection
                 | Self::FallbackOnlyRemoves
                 | Self::FallbackHasNewServices
+                | Self::StateLostAtRestart
         )
     }
 
@@ -127,7 +130,7 @@ impl Bug {
 }
 
 /// All of them.
-pub const ALL: [Bug; 38] = [
+pub const ALL: [Bug; 39] = [
     Bug::AckBeforeDurable,
     Bug::ThenBeforeSync,
     Bug::SyncCoversLater,
@@ -166,4 +169,5 @@ pub const ALL: [Bug; 38] = [
     Bug::AbsenceIsRejection,
     Bug::FallbackOnlyRemoves,
     Bug::FallbackHasNewServices,
+    Bug::StateLostAtRestart,
 ];

@@ -1,44 +1,58 @@
 //! The world of `simulate --proxies`: one confd keeps the files of a user's proxy current, while instances, settings and
-//! templates change, and the proxy starts and stops.
+//! templates change, and the proxy, confd and the host stop and start.
 //!
 //! There is no store, so every delay is confd's own, and the invariants of `invariants/followed.rs` can be checked between
-//! any two events.
+//! the faults. This file has the events and says when each invariant is due.
 
+mod drivers;
+mod exec;
 mod inputs;
 mod proxy;
+mod setup;
 mod shell;
+mod state_folder;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use confd::decide::agent::{Done, Effect};
-
-use self::inputs::{Inputs, Setup, TIMEOUTS, UPSTREAMS};
-use self::proxy::{Proxy, check_file};
-use self::shell::Shell;
+use self::inputs::Inputs;
+use self::proxy::Proxy;
+use self::setup::{Reload, Setup};
+use self::shell::{Confd, Work};
+use self::state_folder::StateFolder;
 use crate::clock::Time;
-use crate::invariants::Check;
-use crate::invariants::followed::{self, Content};
+use crate::invariants::followed::{self, Files, Followed, Rest};
+use crate::invariants::{Check, broken};
 use crate::plan::{MS, SECOND};
 use crate::rng::Rng;
 use crate::run::Options;
 
 /// The changes and faults of one run.
 const EVENTS: u64 = 120;
-/// confd's longest retry delay, with time for the pass.
-const RELOAD_WITHIN: Time = 45 * SECOND;
-/// confd's longest quiet period, with time for a rollback and two more passes.
-const RENDER_WITHIN: Time = 10 * SECOND;
+/// confd's `--interval`.
+const RESYNC: Time = 600 * SECOND;
+/// After a change: confd's longest quiet period, with time for a pass that tries several files.
+const CHANGE_WITHIN: Time = 10 * SECOND;
+/// After a fault: confd's longest retry delay, with time for the pass.
+const RECOVERY_WITHIN: Time = 45 * SECOND;
+/// After an exit under `--exec`, confd applies the files that it has rolled back one at a time, up to 30 s apart.
+const EXIT_WITHIN: Time = 2 * RECOVERY_WITHIN;
+/// Under `--exec`, an exit undoes the changes of the last 30 s.
+const TRIAL: Time = 35 * SECOND;
+/// confd is at rest when it has run no step for this long. No pass waits so long for a shared reload.
+const REST_AFTER: Time = 3 * SECOND;
 
-#[derive(Debug)]
 enum Event {
     /// A random change or fault.
     Disturb,
-    /// The proxy that was started with this number becomes reachable.
-    Appear(u64),
-    Perform(Box<Effect>),
-    Done(String, u64, Box<Done>),
-    /// confd's deadline is due, or the invariants are.
-    Tick,
+    StartConfd,
+    StartProxy,
+    KillProxy,
+    /// The start with this number ends.
+    FinishStart(u64),
+    /// Ends with the process of confd.
+    Confd(Work),
+    /// An invariant may be due.
+    Check,
 }
 
 pub(crate) struct World {
@@ -53,22 +67,26 @@ pub(crate) struct World {
     pub(crate) faults: u64,
     pub(crate) placed: u64,
     disturbed_at: Time,
+    /// When confd must have dealt with all events so far.
+    due_at: Time,
+    /// When confd was last found at rest.
+    rested_at: Time,
     inputs: Inputs,
+    disk: Files,
     proxy: Proxy,
-    shell: Shell,
-    /// The services that every file since an accepted one has listed. `None` until the running confd has had a file accepted.
-    known: Option<BTreeSet<String>>,
-    /// The services that have had an instance whenever the keys of [`TIMEOUTS`] were valid since then. While that file fails,
-    /// it holds back all others.
-    known_to_timeouts: BTreeSet<String>,
+    confd: Confd,
+    state: StateFolder,
+    followed: Followed,
+    /// The first violation.
+    result: Check,
 }
 
 impl World {
     pub(crate) fn new(seed: u64, options: Options) -> Self {
         let mut rng = Rng::new(seed);
-        let setup = Setup::draw(&mut rng);
         Self {
             options,
+            setup: Setup::draw(&mut rng),
             now: 0,
             queue: BTreeMap::new(),
             created: 0,
@@ -76,35 +94,47 @@ impl World {
             faults: 0,
             placed: 0,
             disturbed_at: 0,
-            inputs: Inputs::new(&setup),
+            due_at: 0,
+            rested_at: 0,
+            inputs: Inputs::new(&mut rng),
+            disk: Files::new(),
             proxy: Proxy::default(),
-            shell: Shell::new(seed),
-            known: None,
-            known_to_timeouts: BTreeSet::new(),
-            setup,
+            confd: Confd::stopped(),
+            state: StateFolder::default(),
+            followed: Followed::default(),
+            result: Ok(()),
             rng,
         }
     }
 
     pub(crate) fn live(&mut self) -> Check {
         self.trace(format_args!("{:?}", self.setup));
-        self.start_confd();
-        self.after(SECOND, Event::Disturb);
+        self.change(|_, _| {});
+        self.boot();
+        // One run in four has its first errors before any file is accepted.
+        let delay = if self.rng.once_in(4) {
+            MS
+        } else {
+            2 * RECOVERY_WITHIN
+        };
+        self.after(delay, Event::Disturb);
         while let Some(((at, _), event)) = self.queue.pop_first() {
-            if at > self.disturbed_at + 3 * RELOAD_WITHIN {
+            if at > self.due_at + RESYNC + 2 * RECOVERY_WITHIN || self.result.is_err() {
                 break;
             }
             (self.now, self.steps) = (at, self.steps + 1);
             match event {
                 Event::Disturb => self.disturb(),
-                Event::Appear(start) => self.appear(start),
-                Event::Perform(effect) => self.perform(*effect)?,
-                Event::Done(name, pass, done) => self.step_done(name, pass, *done),
-                Event::Tick => self.tick(),
+                Event::StartConfd if !self.confd.is_running => self.start_confd(),
+                Event::StartProxy if self.proxy.is_stopped() => self.start_proxy(),
+                Event::KillProxy if !self.proxy.is_stopped() => self.kill_proxy(),
+                Event::StartConfd | Event::StartProxy | Event::KillProxy => {}
+                Event::FinishStart(start) => self.finish_start(start),
+                Event::Confd(work) => self.work(work),
+                Event::Check => self.check(),
             }
-            self.check()?;
         }
-        Ok(())
+        self.result.clone()
     }
 
     fn after(&mut self, delay: Time, event: Event) {
@@ -119,116 +149,241 @@ impl World {
         }
     }
 
-    fn note_event(&mut self) {
+    /// Ends the run at the first violation.
+    fn report(&mut self, check: Check) {
+        let Err(mut violation) = check else { return };
+        let is_wanted = |number: u8| violation.invariant.starts_with(&number.to_string());
+        if self.result.is_ok() && self.options.invariant.is_none_or(is_wanted) {
+            violation.detail = format!("{}; {:?}", violation.detail, self.setup);
+            self.result = Err(violation);
+        }
+    }
+
+    /// Gives confd this long to deal with an event.
+    fn allow(&mut self, time: Time) {
         self.disturbed_at = self.now;
-        self.after(RENDER_WITHIN, Event::Tick);
-        self.after(RELOAD_WITHIN, Event::Tick);
+        self.after(TRIAL, Event::Check);
+        self.postpone_to(self.now + time);
+    }
+
+    fn postpone_to(&mut self, time: Time) {
+        if time <= self.due_at.max(self.now) {
+            return;
+        }
+        self.due_at = time;
+        let wait = time - self.now;
+        for delay in [
+            wait,
+            wait + RECOVERY_WITHIN,
+            wait + RESYNC + RECOVERY_WITHIN,
+        ] {
+            self.after(delay, Event::Check);
+        }
+    }
+
+    fn fault(&mut self, what: &str) {
+        self.trace(format_args!("* {what}"));
+        self.allow(RECOVERY_WITHIN);
     }
 
     fn disturb(&mut self) {
         self.faults += 1;
-        self.note_event();
-        // Most events fall into the pass of the previous one, or into the proxy's start.
-        let longest = [50 * MS, SECOND, SECOND, 20 * SECOND, 2 * RELOAD_WITHIN][self.rng.place(5)];
-        if self.faults < EVENTS {
-            let delay = self.rng.between(MS, longest);
-            self.after(delay, Event::Disturb);
+        if self.faults == EVENTS {
+            return self.repair();
         }
-        match self.rng.below(40) {
-            0..18 => self.change_keys(Inputs::change_instances),
-            18..24 => self.change_keys(Inputs::change_setting),
-            24..27 => {
-                self.inputs.edit_template(&mut self.rng);
-                self.trace(format_args!("the template is edited"));
-                self.load();
+        // Half of the events fall into the pass of the previous one, or into the proxy's start.
+        let longest = [50 * MS, SECOND, SECOND, 20 * SECOND, 3 * RECOVERY_WITHIN];
+        let longest = longest[self.rng.place(longest.len())];
+        let mut delay = self.rng.between(MS, longest);
+        let (is_running, is_exec) = (self.proxy.loaded().is_some(), self.setup.is_exec());
+        match self.rng.below(64) {
+            0..26 => self.change(Inputs::change_instances),
+            26..33 => self.change(Inputs::change_setting),
+            33..36 => self.change(Inputs::edit_template),
+            36..39 => self.change(Inputs::fix),
+            39..42 => {
+                self.repair();
+                delay += self.rng.below(2) * 2 * RECOVERY_WITHIN;
             }
-            27..36 if self.proxy.is_stopped() => self.start_proxy(),
-            27..31 => {
+            42..52 if self.proxy.is_stopped() && !is_exec => self.start_proxy(),
+            42..45 if !self.proxy.is_stopped() => self.kill_proxy(),
+            45..52 if self.proxy.is_paused => self.resume_proxy(),
+            45 | 46 if is_running => {
+                self.fault("the proxy is paused");
+                self.proxy.is_paused = true;
+            }
+            47..52 if is_exec && !self.proxy.is_stopped() && self.rng.once_in(2) => {
+                self.kill_proxy();
+            }
+            52..59 if self.proxy.has_broken_file => self.set_broken_file(false),
+            52 | 53 => self.set_broken_file(true),
+            59 => self.hang_up(),
+            60 | 61 => {
+                self.kill_confd();
+                self.start_soon(Event::StartConfd);
+            }
+            63 if is_exec => {
+                // A second exit makes confd blame the files.
+                for seconds in [5, 10] {
+                    self.after(seconds * SECOND, Event::KillProxy);
+                }
+            }
+            62 => {
+                self.kill_confd();
+                self.fault("the host restarts");
                 self.proxy.stop();
-                self.trace(format_args!("the proxy stops"));
+                self.boot();
             }
-            36..39 if self.proxy.has_broken_file || self.rng.once_in(3) => {
-                self.proxy.has_broken_file ^= true;
-                let is_broken = self.proxy.has_broken_file;
-                self.trace(format_args!("another file is broken: {is_broken}"));
-            }
-            39 => self.start_confd(),
             _ => {}
         }
-        // confd may accept a file in which a service has no instance. That service is new when it returns.
-        let on_disk = self.shell.disk.get(UPSTREAMS);
-        if self.inputs.are_upstreams_valid()
-            || on_disk.is_some_and(|file| check_file(file).is_err())
-        {
-            let serving = self.inputs.content.services();
-            if let Some(known) = &mut self.known {
-                known.retain(|service| serving.contains(service));
-            }
+        self.after(delay, Event::Disturb);
+    }
+
+    fn change(&mut self, change: fn(&mut Inputs, &mut Rng)) {
+        let before = self.inputs.load(&self.setup);
+        change(&mut self.inputs, &mut self.rng);
+        let truth = &self.inputs.truth;
+        self.followed.changed(truth);
+        let settings = followed::Resource::ALL.map(|resource| truth.settings(resource));
+        self.trace(format_args!("* inputs: {settings:?} {:?}", truth.servers));
+        self.allow(CHANGE_WITHIN);
+        self.pass_changes(&before);
+    }
+
+    /// Ends all errors and faults.
+    fn repair(&mut self) {
+        self.change(Inputs::fix);
+        if self.proxy.has_broken_file {
+            self.set_broken_file(false);
         }
-        if self.inputs.are_timeouts_valid() {
-            self.known_to_timeouts = &self.known_to_timeouts & &self.inputs.content.services();
+        if self.proxy.is_paused {
+            self.resume_proxy();
         }
+        if !self.setup.is_exec() {
+            self.after(CHANGE_WITHIN, Event::StartProxy);
+        }
+    }
+
+    /// Starts confd and the proxy, in any order.
+    fn boot(&mut self) {
+        self.start_soon(Event::StartConfd);
+        if !self.setup.is_exec() {
+            self.start_soon(Event::StartProxy);
+        }
+    }
+
+    fn start_soon(&mut self, start: Event) {
+        let delay = self.rng.skewed(MS, 20 * SECOND);
+        self.after(delay, start);
+    }
+
+    fn set_broken_file(&mut self, is_broken: bool) {
+        self.fault(&format!("another file is broken: {is_broken}"));
+        self.proxy.has_broken_file = is_broken;
     }
 
     fn start_proxy(&mut self) {
-        let started = self.proxy.start(&self.shell.disk);
-        self.trace(format_args!("the proxy starts: {started:?}"));
-        if let Ok(start) = started {
-            let delay = self.rng.between(10 * MS, 2 * SECOND);
-            self.after(delay, Event::Appear(start));
+        self.trace(format_args!("the proxy starts"));
+        let start = self.proxy.start(&self.disk);
+        let delay = self.rng.between(10 * MS, 1_500 * MS);
+        self.after(delay, Event::FinishStart(start));
+    }
+
+    fn finish_start(&mut self, start: u64) {
+        let Some(result) = self.proxy.finish_start(start) else {
+            return;
+        };
+        self.trace(format_args!("the proxy has started: {result:?}"));
+        self.check_loaded();
+        match result {
+            Ok(()) if self.setup.is_exec() => {}
+            Ok(()) => {
+                self.allow(RECOVERY_WITHIN);
+                self.look_for_proxy();
+            }
+            Err(_) => self.child_failed(),
         }
     }
 
-    fn appear(&mut self, start: u64) {
-        if self.proxy.appear(start) {
-            self.trace(format_args!("the proxy is reachable"));
-            self.note_event();
-            self.look_for_proxy();
+    /// A stop and a kill look the same to a confd that does not supervise the proxy.
+    fn kill_proxy(&mut self) {
+        self.fault("the proxy is killed");
+        self.proxy.stop();
+        self.child_killed();
+    }
+
+    fn resume_proxy(&mut self) {
+        self.fault("the proxy resumes");
+        self.proxy.is_paused = false;
+        self.look_for_proxy();
+        if std::mem::take(&mut self.proxy.has_signal) {
+            // Only a verification shows the result of a signal.
+            _ = self.reload_proxy();
         }
     }
 
-    /// Checks what confd has left behind, once no step is running.
-    fn check(&mut self) -> Check {
-        let Some(on_disk) = self.shell.disk.get(UPSTREAMS) else {
-            return Ok(());
-        };
-        if !self.shell.is_at_rest() {
-            return Ok(());
-        }
-        let (file, current) = (Content::parse(on_disk), &self.inputs.content);
-        let (calm, is_valid) = (self.now - self.disturbed_at, self.inputs.is_valid());
-        if is_valid && file == *current && self.shell.is_confirmed() {
-            self.known = Some(file.services());
-            self.known_to_timeouts = file.services();
-        } else if let Some(known) = self.known.as_mut().filter(|_| check_file(on_disk).is_err()) {
-            // Without a check or a running proxy, confd cannot know that this file is invalid.
-            known.retain(|service| file.services().contains(service));
-        }
-        // A confd that has started with the error has no accepted inputs, so its files are frozen.
-        if self.known.is_none() && !is_valid {
-            return Ok(());
-        }
-        if let Some(loaded) = self.proxy.loaded()
-            && calm >= RELOAD_WITHIN
-            && !self.proxy.has_broken_file
-        {
-            followed::loaded(&self.shell.disk, loaded)?;
-        }
-        let Some(known) = &self.known else {
-            return Ok(());
-        };
-        followed::dropped(&file, &self.shell.rendered)?;
+    fn reload_proxy(&mut self) -> Result<(), String> {
+        self.proxy.reload(&self.disk)?;
+        self.check_loaded();
+        Ok(())
+    }
+
+    fn check_loaded(&mut self) {
         if let Some(loaded) = self.proxy.loaded() {
-            let content = |name| Content::parse(loaded.get(name).map_or(&[], |file| file));
-            followed::protected(&content(UPSTREAMS), &content(TIMEOUTS))?;
+            self.report(followed::check_loaded(loaded, &self.inputs.truth));
         }
-        if calm >= RENDER_WITHIN && !is_valid {
-            if self.inputs.are_timeouts_valid() {
-                followed::current(&file, current, known)?;
-            } else {
-                followed::current(&file, current, &(known & &self.known_to_timeouts))?;
+    }
+
+    /// Checks what confd has left behind.
+    fn check(&mut self) {
+        let is_sound =
+            self.confd.is_running && !self.proxy.is_paused && !self.proxy.has_broken_file;
+        let loaded = self.proxy.loaded().filter(|_| is_sound);
+        let is_overdue = is_sound && self.now >= self.due_at + RECOVERY_WITHIN;
+        if is_overdue
+            && self.setup.is_exec()
+            && self.followed.has_settled
+            && self.proxy.is_stopped()
+        {
+            return self.report(broken(
+                followed::CURRENT,
+                "confd does not get its proxy to run".to_owned(),
+            ));
+        }
+        if !self
+            .confd
+            .is_idle_since(self.now.saturating_sub(REST_AFTER))
+        {
+            if is_overdue && loaded.is_some() && self.rested_at < self.due_at {
+                self.report(broken(
+                    followed::CURRENT,
+                    "confd never comes to rest".to_owned(),
+                ));
+            }
+            return;
+        }
+        self.rested_at = self.now;
+        let rest = Rest {
+            truth: &self.inputs.truth,
+            disk: &self.disk,
+            loaded,
+        };
+        self.followed.rested(&rest);
+        let mut checks = vec![self.followed.check_start(&self.disk)];
+        // While another file is broken, an exit or a failed `verify_hash` looks like the rejection of each new file, and the
+        // accepted one seems to work. confd then alternates between them.
+        let is_in_refuge = self.proxy.has_broken_file
+            && (self.setup.is_exec() || self.setup.reload == Reload::Signal);
+        if self.now >= self.due_at && !is_in_refuge {
+            let has_resynced = self.now >= self.due_at + RESYNC + RECOVERY_WITHIN;
+            checks.push(followed::check_current(&rest));
+            checks.push(self.followed.check_admitted(&rest, has_resynced));
+            if !self.setup.is_exec() || self.now >= self.disturbed_at + TRIAL {
+                self.followed.settled(&rest);
             }
         }
-        Ok(())
+        for check in checks {
+            self.report(check);
+        }
     }
 }

@@ -24,6 +24,8 @@ pub struct Options {
     pub agents: bool,
     /// The world has no store, only a confd and its proxy. A bug of that world implies it.
     pub proxies: bool,
+    /// In that world, check only the invariant with this number.
+    pub invariant: Option<u8>,
 }
 
 impl Options {
@@ -96,6 +98,9 @@ impl Outcome {
             .map_or_else(String::new, |bug| format!(" --bug {bug:?}"));
         let blind = if options.blind { " --blind" } else { "" };
         let kind = options.flag();
+        let only = options
+            .invariant
+            .map_or_else(String::new, |number| format!(" --invariant {number}"));
         let (seed, steps) = (self.seed, self.steps);
         let seconds = self.simulated.as_secs_f64();
         let mut detail = violation.to_string();
@@ -105,7 +110,7 @@ impl Outcome {
         }
         Some(format!(
             "seed {seed} violated an invariant at step {steps}, after {seconds:.3} s: {detail}\n  \
-             replay: simulate --seed {seed}{kind}{bug}{blind} --trace"
+             replay: simulate --seed {seed}{kind}{only}{bug}{blind} --trace"
         ))
     }
 }

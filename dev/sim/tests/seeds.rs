@@ -29,27 +29,25 @@ fn a_hundred_seeds_of_proxies_pass() {
 
 #[test]
 fn each_invariant_of_a_proxy_finds_its_bug() {
-    for (bug, invariant) in [
-        (Bug::AbsenceIsSuccess, "a reload is due until it is done"),
-        (
-            Bug::AbsenceIsRejection,
-            "no dropped instance stays in the file",
-        ),
-        (Bug::FallbackOnlyRemoves, "a failure holds back no instance"),
-        (
-            Bug::FallbackHasNewServices,
-            "nothing new is published with older keys",
-        ),
+    for (invariant, bug) in [
+        (1, Bug::AbsenceIsSuccess),
+        (2, Bug::AbsenceIsRejection),
+        (3, Bug::FallbackOnlyRemoves),
+        (4, Bug::FallbackHasNewServices),
+        (5, Bug::StateLostAtRestart),
     ] {
-        let options = Options {
-            bug: Some(bug),
-            ..Options::default()
+        let is_broken = |seed, bug| {
+            let options = Options {
+                bug,
+                proxies: true,
+                invariant: Some(invariant),
+                ..Options::default()
+            };
+            run(seed, options).violation.is_some()
         };
-        let mut violations = (1..=SEEDS_TO_FIND).filter_map(|seed| run(seed, options).violation);
-        assert!(
-            violations.any(|found| found.invariant == invariant),
-            "{bug:?}"
-        );
+        let mut seeds = 1..=SEEDS_TO_FIND;
+        let is_found = seeds.any(|seed| is_broken(seed, Some(bug)) && !is_broken(seed, None));
+        assert!(is_found, "{bug:?}");
     }
 }
 

@@ -13,7 +13,7 @@ use crate::settings::confdir::{self, CompiledResource, CompiledResources};
 
 /// The loaded resources and their latest expansion.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Instances {
+pub struct Instances {
     loaded: CompiledResources,
     /// The last valid version of each `for_each` resource, so that a bad edit deletes no files.
     bases: BTreeMap<String, CompiledResource>,
@@ -23,7 +23,7 @@ pub(crate) struct Instances {
 }
 
 impl Instances {
-    pub(crate) fn load(&mut self, compiled_resources: CompiledResources) {
+    pub fn load(&mut self, compiled_resources: CompiledResources) {
         self.bases
             .retain(|name, _| compiled_resources.contains_key(name));
         for (name, compiled) in &compiled_resources {
@@ -41,7 +41,7 @@ impl Instances {
     }
 
     /// Takes over a version that the previous run has accepted. Call this before the first load.
-    pub(super) fn restore(&mut self, base: &CompiledResource) {
+    pub fn restore(&mut self, base: &CompiledResource) {
         self.bases.insert(base.resource.name.clone(), base.clone());
     }
 
@@ -89,12 +89,12 @@ impl Instances {
     }
 
     /// Whether the expansion is out of date.
-    pub(crate) fn is_outdated(&self, snapshot: Option<&Snapshot>, manifest: &Manifest) -> bool {
+    pub fn is_outdated(&self, snapshot: Option<&Snapshot>, manifest: &Manifest) -> bool {
         !self.bases.is_empty() && self.current_items(snapshot, manifest) != self.wanted
     }
 
     /// Expands the resources for the current names.
-    pub(crate) fn expand(
+    pub fn expand(
         &mut self,
         snapshot: Option<&Snapshot>,
         manifest: &Manifest,
@@ -141,7 +141,7 @@ impl Instances {
 }
 
 /// The resource `part`, for one name of `base`.
-pub(super) fn expand_item(base: &CompiledResource, part: &str, item: &Item) -> CompiledResource {
+pub fn expand_item(base: &CompiledResource, part: &str, item: &Item) -> CompiledResource {
     // The hash of this text is stored in the state file, so the format must not change.
     let Item {
         name,

@@ -34,7 +34,7 @@ pub(crate) fn load(config: &Config) -> Result<CompiledResources, ConfdirError> {
 
 /// Compiles a resource that an earlier run has saved. Returns `None` if it is invalid with today's settings.
 pub(super) fn compile_saved(config: &Config, definition: &Definition) -> Option<CompiledResource> {
-    let compiled = confdir::compile_saved(&config.confdir, definition, &config.defaults)?;
+    let compiled = confdir::compile_saved(&config.confdir, definition, &config.defaults).ok()?;
     let mut compiled_resources: CompiledResources =
         [(definition.name.clone(), Ok(compiled))].into();
     apply_settings(config, &mut compiled_resources);

@@ -18,7 +18,7 @@ const EARLIER_MAX: usize = 12;
 
 /// The versions of all resources that parse.
 #[derive(Default)]
-pub(super) struct Versions {
+pub struct Versions {
     newest: BTreeMap<String, CompiledResource>,
     /// The versions that last rendered successfully.
     active: BTreeMap<String, CompiledResource>,
@@ -29,7 +29,7 @@ pub(super) struct Versions {
 impl Versions {
     /// Updates the versions and returns the resources that are new. An invalid resource keeps its last valid version,
     /// and a deleted one is dropped.
-    pub(super) fn load<'a>(
+    pub fn load<'a>(
         &mut self,
         compiled_resources: &'a CompiledResources,
     ) -> Vec<&'a CompiledResource> {
@@ -60,29 +60,29 @@ impl Versions {
     }
 
     /// Takes over a version that the previous run has accepted. Call this before the first load.
-    pub(super) fn restore(&mut self, name: &str, compiled: &CompiledResource) {
+    pub fn restore(&mut self, name: &str, compiled: &CompiledResource) {
         self.active.insert(name.to_owned(), compiled.clone());
         self.remember(name, compiled);
     }
 
     /// Forgets the earlier versions of all other resources.
-    pub(super) fn retain(&mut self, exists: impl Fn(&str) -> bool) {
+    pub fn retain(&mut self, exists: impl Fn(&str) -> bool) {
         self.earlier.retain(|name, _| exists(name));
     }
 
-    pub(super) fn newest(&self, name: &str) -> Option<&CompiledResource> {
+    pub fn newest(&self, name: &str) -> Option<&CompiledResource> {
         self.newest.get(name)
     }
 
     /// The active version, if it is not the newest.
-    pub(super) fn older(&self, name: &str) -> Option<&CompiledResource> {
+    pub fn older(&self, name: &str) -> Option<&CompiledResource> {
         let newest = self.newest.get(name).map(|compiled| compiled.version);
         let active = self.active.get(name);
         active.filter(|compiled| newest != Some(compiled.version))
     }
 
     /// An earlier version that a service has accepted.
-    pub(super) fn accepted(
+    pub fn accepted(
         &mut self,
         name: &str,
         version: ContentHash,
@@ -109,7 +109,7 @@ impl Versions {
     }
 
     /// Records the result of rendering `tried`, and sets `tried` to the version that produced the output.
-    pub(super) fn record_render(&mut self, name: &str, done: &Done, tried: &mut CompiledResource) {
+    pub fn record_render(&mut self, name: &str, done: &Done, tried: &mut CompiledResource) {
         match (done, self.active.get(name)) {
             (Done::Rendered(output), _) if output.result.is_ok() => {
                 self.active.insert(name.to_owned(), tried.clone());

@@ -42,6 +42,9 @@ struct Args {
     /// Run a confd and its proxy without a store, while the proxy starts and stops and settings are invalid
     #[arg(long, conflicts_with_all = ["fleet", "agents"])]
     proxies: bool,
+    /// Check only this invariant of a proxy; the numbers are in the README
+    #[arg(long, requires = "proxies", value_parser = clap::value_parser!(u8).range(1..=5))]
+    invariant: Option<u8>,
     /// Print a line per run
     #[arg(long)]
     verbose: bool,
@@ -66,6 +69,7 @@ fn main() -> ExitCode {
         fleet: args.fleet,
         agents: args.agents,
         proxies: args.proxies,
+        invariant: args.invariant,
     };
     let default_hook = std::panic::take_hook();
     let kind = options.flag();

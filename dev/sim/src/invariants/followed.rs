@@ -1,150 +1,239 @@
-//! A proxy's files follow the instances, whatever else fails. `proxies.rs` checks these invariants during the faults too.
+//! A proxy's files follow the instances, whatever else fails. These checks run during the faults too.
+//!
+//! They see what a user could see: the inputs, the files, the reloads and the proxy. They know nothing of confd's state, so where
+//! confd may have accepted either of two inputs, they demand only what follows from both.
+
+mod files;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-use bytes::Bytes;
-use catalog::record::{Record, State};
-use store_client::mirror::KeyState;
-
+pub(crate) use self::files::{File, Files, Resource, Server, Settings, Truth};
 use crate::invariants::{Check, broken};
 
-/// The content of each resource's file.
-pub(crate) type Files = BTreeMap<String, Arc<[u8]>>;
+pub(crate) const CURRENT: &str =
+    "1. the proxy runs on the files, which list only current instances";
+pub(crate) const DROPPED: &str = "2. a dropped instance returns only after a rejection";
+pub(crate) const ADMITTED: &str = "3. the files list every admitted instance";
+pub(crate) const NEW: &str = "4. nothing new is loaded with older keys or templates";
+pub(crate) const REJECTED: &str = "5. a start finds no rejected settings";
 
-/// What a file lists.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Content {
-    /// Each instance that is up: its service with its routes, and its address.
-    servers: BTreeSet<(String, String)>,
-    /// The names of those instances' services and routes.
-    published: BTreeSet<String>,
-    /// The names that have their protection.
-    protected: BTreeSet<String>,
+/// The host at a moment when confd runs and has nothing to do.
+pub(crate) struct Rest<'a> {
+    pub(crate) truth: &'a Truth,
+    pub(crate) disk: &'a Files,
+    /// `None` unless the proxy runs, is not paused, and has no other invalid file.
+    pub(crate) loaded: Option<&'a Files>,
 }
 
-impl Content {
-    /// Reads the lines `auth NAME` and `server SERVICE ADDRESS HOST… ;`.
-    pub(crate) fn parse(file: &[u8]) -> Self {
-        let mut content = Self::default();
-        for line in String::from_utf8_lossy(file).lines() {
-            match line.split(' ').collect::<Vec<_>>()[..] {
-                ["auth", name] => _ = content.protected.insert(name.to_owned()),
-                ["server", service, address, ref hosts @ .., ";"] => {
-                    content.add(service, address.to_owned(), hosts.iter().copied());
+/// The past of one file.
+#[derive(Debug, Default)]
+struct History {
+    /// The instances that any version has listed.
+    listed: BTreeSet<Server>,
+    /// Those that have gone, and that a later version has left out.
+    dropped: BTreeSet<Server>,
+    /// confd has seen the proxy fail on the version that is on disk.
+    has_failed: bool,
+    /// A dropped instance that is back on disk without such a failure.
+    returned: Option<Server>,
+    /// The invalid settings on which a reload has just failed.
+    refused: Option<Settings>,
+    /// The settings that the proxy has rejected: it has failed on them, and then accepted others.
+    rejected: BTreeSet<Settings>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Followed {
+    files: BTreeMap<String, History>,
+    /// For each resource, what the models publish: the names that were up whenever confd may have last accepted its inputs.
+    models: [BTreeSet<Vec<String>>; 2],
+    /// The resources that may hold back new instances, because their inputs are or were invalid.
+    holders: BTreeSet<Resource>,
+    /// confd has seen the proxy fail since its files were last current.
+    has_failed: bool,
+    /// One of those failures was not caused by a file, so confd may take valid inputs for rejected until a resync.
+    was_misled: bool,
+    /// The proxy has once run on current files, so confd has files on which it can start.
+    pub(crate) has_settled: bool,
+    settings: [Settings; 2],
+}
+
+impl Followed {
+    /// Call this after each change of the inputs.
+    pub(crate) fn changed(&mut self, truth: &Truth) {
+        let published = published(&truth.servers);
+        for resource in Resource::ALL {
+            if truth.invalid.contains(&resource) {
+                self.holders.insert(resource);
+            } else {
+                self.models[resource as usize].retain(|names| published.contains(names));
+            }
+        }
+        for (name, history) in &mut self.files {
+            history.dropped = &history.dropped - &truth.servers;
+            // Settings that the user puts in again deserve a new attempt.
+            let resource = Resource::of_file(name);
+            let settings = truth.settings(resource);
+            if *settings != self.settings[resource as usize] {
+                history.rejected.remove(settings);
+                history.refused = None;
+            }
+        }
+        self.settings = Resource::ALL.map(|resource| truth.settings(resource).clone());
+    }
+
+    /// confd has replaced a file, or removed it.
+    pub(crate) fn placed(&mut self, name: &str, file: Option<&File>, truth: &Truth) {
+        let history = self.files.entry(name.to_owned()).or_default();
+        let servers = file.map(|file| file.servers.clone()).unwrap_or_default();
+        let has_failed = std::mem::take(&mut history.has_failed);
+        let returned = servers.intersection(&history.dropped).next();
+        history.returned = returned.filter(|_| !has_failed).cloned();
+        let gone = history.listed.difference(&truth.servers);
+        history.dropped = gone
+            .filter(|server| !servers.contains(server))
+            .cloned()
+            .collect();
+        history.listed.extend(servers);
+    }
+
+    /// confd learns that the proxy has failed on the files on disk. `causes` are the invalid ones, if nothing else is wrong.
+    pub(crate) fn failed(&mut self, causes: &Files) {
+        self.has_failed = true;
+        self.was_misled |= causes.is_empty();
+        for (name, history) in &mut self.files {
+            history.has_failed = true;
+            if let Some(file) = causes.get(name) {
+                history.refused = Some(file.settings.clone());
+            }
+        }
+    }
+
+    /// A confd that is killed has not seen how its last attempt ended.
+    pub(crate) fn confd_ended(&mut self) {
+        for history in self.files.values_mut() {
+            history.refused = None;
+        }
+    }
+
+    /// Invariant 2, at each reload that confd orders.
+    pub(crate) fn check_reload(&self) -> Check {
+        for (name, history) in &self.files {
+            if let Some(server) = &history.returned {
+                return broken(DROPPED, format!("{name} is reloaded with {server:?} again"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Invariant 5, whenever a start would be confd's responsibility: at rest, and when confd starts the proxy itself. During
+    /// a pass, a file has to be in place for the proxy to try it.
+    pub(crate) fn check_start(&self, disk: &Files) -> Check {
+        for (name, File { settings, .. }) in disk.iter().map(|(name, file)| (name, &**file)) {
+            if self.files[name].rejected.contains(settings) {
+                return broken(REJECTED, format!("{name} has {settings:?} again"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Call this at each rest, however short.
+    pub(crate) fn rested(&mut self, rest: &Rest<'_>) {
+        if rest.loaded != Some(rest.disk) {
+            return;
+        }
+        for history in self.files.values_mut() {
+            history.has_failed = false;
+            history.rejected.extend(history.refused.take());
+        }
+    }
+
+    /// Invariant 3, a while after the last event. `has_resynced` says that a resync has come since.
+    pub(crate) fn check_admitted(&mut self, rest: &Rest<'_>, has_resynced: bool) -> Check {
+        let truth = rest.truth;
+        self.was_misled &= !(has_resynced && rest.loaded.is_some());
+        if self.was_misled {
+            self.holders.extend(Resource::ALL);
+        } else if rest.loaded.is_some() || !self.has_failed {
+            self.holders.clone_from(&truth.invalid);
+        }
+        let listed = listed(rest.disk);
+        let published = published(&listed);
+        for server in truth.servers.difference(&listed) {
+            let has_model =
+                |holder: &Resource| self.models[*holder as usize].contains(&server.names);
+            if self.holders.iter().all(has_model) || published.contains(&server.names) {
+                return broken(ADMITTED, format!("no file lists {server:?}"));
+            }
+        }
+        match outdated(rest).filter(|_| self.holders.is_empty()) {
+            Some(name) => broken(ADMITTED, format!("{name} lacks its valid settings")),
+            None => Ok(()),
+        }
+    }
+
+    /// Call this when the last event is so long ago that confd must have accepted the files on which the proxy runs.
+    pub(crate) fn settled(&mut self, rest: &Rest<'_>) {
+        let servers = &rest.truth.servers;
+        if rest.loaded == Some(rest.disk)
+            && outdated(rest).is_none()
+            && listed(rest.disk) == *servers
+            && rest.truth.invalid.is_empty()
+        {
+            self.models = [published(servers), published(servers)];
+            (self.has_failed, self.was_misled, self.has_settled) = (false, false, true);
+            self.holders.clear();
+        }
+    }
+}
+
+/// Invariant 1, a while after the last event. The files of a stopped proxy count too, because it may start at any time.
+pub(crate) fn check_current(rest: &Rest<'_>) -> Check {
+    for (name, file) in rest.disk {
+        if let Some(server) = file.servers.difference(&rest.truth.servers).next() {
+            return broken(CURRENT, format!("{name} still lists {server:?}"));
+        }
+    }
+    let loaded = rest.loaded.unwrap_or(rest.disk);
+    let mut names = loaded.keys().chain(rest.disk.keys());
+    match names.find(|name| loaded.get(*name) != rest.disk.get(*name)) {
+        Some(name) => broken(CURRENT, format!("the proxy has not loaded {name}")),
+        None => Ok(()),
+    }
+}
+
+/// Invariant 4, each time that the proxy loads its files. The files of one `for_each` are independent of each other.
+pub(crate) fn check_loaded(loaded: &Files, truth: &Truth) -> Check {
+    let shared = loaded.get_key_value(Resource::Timeouts.name());
+    for (name, file) in loaded {
+        for published in file.servers.iter().flat_map(|server| &server.names) {
+            for (other, keys) in shared.into_iter().chain([(name, file)]) {
+                if truth.predates(Resource::of_file(other), keys, published) {
+                    return broken(NEW, format!("{name} has {published}, and {other} is older"));
                 }
-                _ => {}
             }
         }
-        content
     }
-
-    /// What a file of these keys should list.
-    pub(crate) fn of<'a>(keys: impl Iterator<Item = (&'a Bytes, &'a KeyState)>) -> Self {
-        let mut content = Self::default();
-        for (key, entry) in keys {
-            if let Some(name) = key.strip_prefix(b"/settings/auth/") {
-                let name = String::from_utf8_lossy(name).into_owned();
-                content.protected.insert(name);
-            } else if let Ok(record) = Record::from_json(&entry.value)
-                && record.state == State::Up
-            {
-                let hosts = record.routes.iter().map(|route| route.host.as_str());
-                content.add(&record.name, record.address.to_string(), hosts);
-            }
-        }
-        content
-    }
-
-    fn add<'a>(&mut self, service: &'a str, address: String, hosts: impl Iterator<Item = &'a str>) {
-        let names: Vec<&str> = [service].into_iter().chain(hosts).collect();
-        self.servers.insert((names.join(" "), address));
-        self.published.extend(names.into_iter().map(str::to_owned));
-    }
-
-    /// A service counts once for each set of routes, because an instance with other routes waits during an error.
-    pub(crate) fn services(&self) -> BTreeSet<String> {
-        let servers = self.servers.iter();
-        servers.map(|(service, _)| service.clone()).collect()
-    }
+    Ok(())
 }
 
-/// A while after the last event, a running proxy has loaded the files on disk.
-pub(crate) fn loaded(disk: &Files, loaded: &Files) -> Check {
-    let mut files = disk.iter();
-    match files.find(|(name, content)| loaded.get(*name) != Some(content)) {
-        None => Ok(()),
-        Some((name, _)) => broken(
-            "a reload is due until it is done",
-            format!("the proxy runs, and has not loaded the file {name}"),
-        ),
-    }
+fn listed(disk: &Files) -> BTreeSet<Server> {
+    let servers = disk.values().flat_map(|file| &file.servers);
+    servers.cloned().collect()
 }
 
-/// confd leaves no file with an instance that its last render has dropped.
-pub(crate) fn dropped(file: &Content, rendered: &Content) -> Check {
-    match file.servers.difference(&rendered.servers).next() {
-        None => Ok(()),
-        Some((service, address)) => broken(
-            "no dropped instance stays in the file",
-            format!("the file lists {address} of {service}, which the last render did not have"),
-        ),
-    }
+fn published(servers: &BTreeSet<Server>) -> BTreeSet<Vec<String>> {
+    servers.iter().map(|server| server.names.clone()).collect()
 }
 
-/// While an input is invalid, the file lists exactly the current instances of its services, and keeps the `known` ones.
-pub(crate) fn current(file: &Content, current: &Content, known: &BTreeSet<String>) -> Check {
-    let listed = file.services();
-    let mut different = file.servers.symmetric_difference(&current.servers);
-    match different.find(|(service, _)| known.contains(service) || listed.contains(service)) {
-        None => Ok(()),
-        Some((service, address)) => broken(
-            "a failure holds back no instance",
-            format!("the file and the registry disagree about {address} of {service}"),
-        ),
-    }
-}
-
-/// No file has a service or route whose protection, which was written before it, is missing from `protections`.
-pub(crate) fn protected(file: &Content, protections: &Content) -> Check {
-    match file.published.difference(&protections.protected).next() {
-        None => Ok(()),
-        Some(name) => broken(
-            "nothing new is published with older keys",
-            format!("the file has {name} without its protection"),
-        ),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn file(text: &str) -> Content {
-        Content::parse(text.replace(", ", "\n").as_bytes())
-    }
-
-    #[test]
-    fn each_check_accepts_a_right_file_and_rejects_a_wrong_one() {
-        let (old, new) = (
-            file("server web 1 ;"),
-            file("server web 2 ;, server api 3 ;"),
-        );
-        assert_eq!(dropped(&file("server web 2 ;"), &new), Ok(()));
-        assert!(dropped(&old, &new).is_err());
-
-        let known = old.services();
-        assert_eq!(current(&file("server web 2 ;"), &new, &known), Ok(()));
-        assert!(current(&old, &new, &known).is_err());
-        assert!(current(&file(""), &new, &known).is_err());
-
-        let site = file("server web 1 a ;");
-        assert_eq!(protected(&site, &file("auth web, auth a")), Ok(()));
-        assert!(protected(&site, &file("auth web")).is_err());
-        assert!(protected(&site, &file("auth a")).is_err());
-
-        let files = |content: &str| Files::from([("web".to_owned(), content.as_bytes().into())]);
-        assert_eq!(loaded(&files("new"), &files("new")), Ok(()));
-        assert!(loaded(&files("new"), &files("old")).is_err());
-    }
+/// A file that lacks the current template, setting or protections.
+fn outdated<'a>(rest: &Rest<'a>) -> Option<&'a str> {
+    let timeouts = Resource::Timeouts.name();
+    let mut names = rest.disk.keys().map(String::as_str).chain([timeouts]);
+    names.find(|name| {
+        let file = rest.disk.get(*name);
+        !file.is_some_and(|file| rest.truth.is_current(Resource::of_file(name), file))
+    })
 }

@@ -1,268 +1,238 @@
-//! What the files of `simulate --proxies` are rendered from: records, settings, and the editions of a template.
+//! What the files of `simulate --proxies` are rendered from: records, settings, and the editions of the templates.
 //!
-//! A service or route gets its protection, a key below `/settings/auth/`, before its first record.
+//! Each change also goes into a [`Truth`], so that the checks need none of confd's code.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use bytes::Bytes;
-use catalog::record::{Record, State};
-use confd::decide::defaults::Defaults;
-use confd::decide::resource;
-use confd::render::engine::{CompileOptions, Engine, GoTemplates, Sources, Tera};
-use confd::render::hash::ContentHash;
-use confd::settings::confdir::CompiledResource;
+use confd::decide::agent::Fault;
+use confd::settings::confdir::{CompiledResource, CompiledResources};
 use serde_json::json;
 use store_client::mirror::{Change, KeyState, Snapshot};
 
-use crate::invariants::followed::Content;
+use super::proxy::{MISSPELT, OCCUPIED};
+use super::setup::{Setup, limit_key};
+use crate::invariants::followed::{Resource, Server, Settings, Truth};
 use crate::rng::Rng;
 
-/// The resource that lists the instances.
-pub(super) const UPSTREAMS: &str = "upstreams";
-/// A resource that has a setting and the protections, and shares the reload.
-pub(super) const TIMEOUTS: &str = "timeouts";
-/// The lines that render, and that the proxy rejects.
-pub(super) const REJECTED: [&str; 2] = ["limit 0\n", "keepaliv 32\n"];
-/// The first line of each edition of the template. The proxy rejects the last one.
-const EDITIONS: [&str; 3] = ["keepalive 16\n", "keepalive 32\n", REJECTED[1]];
-const SETTINGS: [&str; 2] = ["/settings/limit", "/timeouts/limit"];
-/// One value does not render, and the proxy rejects the other.
-const INVALID_VALUES: [&str; 2] = ["many", "0"];
+const VALID_EDITIONS: [&str; 2] = ["first", "second"];
+const INVALID_EDITIONS: [&str; 4] = [MISSPELT, OCCUPIED, "does-not-render", "does-not-parse"];
+/// The first does not render.
+const INVALID_LIMITS: [&str; 4] = ["many", MISSPELT, OCCUPIED, OCCUPIED];
+/// Few services and instances keep a run fast, and each service is often down to its last instance.
+const SERVICES_MAX: usize = 3;
+const INSTANCES_MAX: usize = 3;
 
-/// The setting, the protections, and the rest of [`UPSTREAMS`]. The Tera template reads services, and the Go template plain keys.
-const TERA: [&str; 3] = [
-    "limit {{ getv(key=\"KEY\") | must_int }}\n",
-    "{% for name in ls(path=\"/settings/auth\") %}auth {{ name }}\n{% endfor %}",
-    "{% for instance in services(state=\"up\") %}server {{ instance.name }} {{ instance.address }}\
-     {% for route in instance.routes %} {{ route.host }}{% endfor %} ;\n{% endfor %}",
-];
-const GO: [&str; 3] = [
-    "limit {{atoi (getv \"KEY\")}}\n",
-    "{{range ls \"/settings/auth\"}}auth {{.}}\n{{end}}",
-    "{{range getvs \"/services/*/*\"}}{{$record := json .}}{{if eq $record.state \"up\"}}\
-     server {{$record.name}} {{$record.address}}{{range $record.routes}} {{.host}}{{end}} ;\n{{end}}{{end}}",
-];
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Reload {
-    /// Checks the files, also while the proxy is stopped.
-    Nginx,
-    Haproxy,
-    /// Fails in the same way for a stopped proxy as for an invalid file.
-    Command,
+/// What an instance publishes.
+#[derive(Debug, Clone, Default)]
+struct Labels {
+    service: String,
+    hosts: Vec<String>,
+    tag: Option<String>,
+    attribute: Option<String>,
 }
 
-/// The user's choices, which are fixed for a run.
-#[derive(Debug)]
-pub(super) struct Setup {
-    pub(super) reload: Reload,
-    pub(super) absent: &'static str,
-    /// The resources' lines for their check and verification.
-    commands: &'static str,
-    is_go: bool,
-}
-
-impl Setup {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
-        let commands = ["", "check_cmd: check {{src}}\n", "verify_cmd: verify\n"];
-        Self {
-            reload: [Reload::Nginx, Reload::Haproxy, Reload::Command][rng.place(3)],
-            absent: ["fault", "fine"][rng.place(2)],
-            commands: commands[rng.place(commands.len())],
-            is_go: rng.once_in(2),
-        }
-    }
-
-    fn compile(&self, name: &str, keys: &str, source: String) -> CompiledResource {
-        let Self {
-            absent, commands, ..
-        } = self;
-        let reload = match self.reload {
-            Reload::Nginx => format!("reload: {{driver: nginx, absent: {absent}}}"),
-            Reload::Haproxy => {
-                format!("reload: {{driver: haproxy_master, socket: /master, absent: {absent}}}")
-            }
-            Reload::Command => "reload_cmd: reload".to_owned(),
-        };
-        let text = format!("src: {name}\ndest: /etc/{name}\nkeys: {keys}\n{commands}{reload}\n");
-        let parsed = resource::parse(&format!("{name}.yaml"), &text, &Defaults::default());
-        let engine: &dyn Engine = if self.is_go { &GoTemplates } else { &Tera };
-        let version = ContentHash::of(source.as_bytes());
-        let sources = Sources::from([(name.to_owned(), source.into_bytes())]);
-        let template = engine.compile(name, &sources, &CompileOptions { trim_blocks: false });
-        CompiledResource {
-            resource: Arc::new(parsed.unwrap_or_else(|error| unreachable!("{name}: {error}"))),
-            template: template
-                .unwrap_or_else(|error| unreachable!("{name}: {error}"))
-                .into(),
-            version,
-            files: Vec::new(),
-        }
-    }
-}
-
+#[derive(Default)]
 pub(super) struct Inputs {
+    pub(super) truth: Truth,
     keys: BTreeMap<Bytes, KeyState>,
     revision: i64,
-    /// What a file should list at the last revision.
-    pub(super) content: Content,
     /// The changes since [`Self::commit`].
     changes: Vec<Change>,
-    /// The hosts of each service's next instance.
-    routes: BTreeMap<String, Vec<String>>,
-    /// Makes names and addresses unique.
+    /// The labels of each service's next instance.
+    services: Vec<Labels>,
+    /// By the number that gives an instance its name and address.
+    instances: BTreeMap<u64, Labels>,
     serial: u64,
-    pub(super) editions: Vec<CompiledResource>,
-    edition: usize,
-    pub(super) timeouts: CompiledResource,
+    editions: BTreeMap<(Resource, String), Result<CompiledResource, Fault>>,
 }
 
 impl Inputs {
-    pub(super) fn new(setup: &Setup) -> Self {
-        let [setting, protections, rest] = if setup.is_go { GO } else { TERA };
-        let edition = |line: &str| {
-            let source = [
-                line,
-                &setting.replace("KEY", SETTINGS[0]),
-                protections,
-                rest,
-            ]
-            .concat();
-            setup.compile(UPSTREAMS, "[/settings, /services]", source)
-        };
+    pub(super) fn new(rng: &mut Rng) -> Self {
         let mut inputs = Self {
-            keys: BTreeMap::new(),
             revision: 1,
-            content: Content::default(),
-            changes: Vec::new(),
-            routes: BTreeMap::new(),
-            serial: 0,
-            editions: EDITIONS.map(edition).into(),
-            edition: 0,
-            timeouts: setup.compile(
-                TIMEOUTS,
-                "[/timeouts, /settings/auth]",
-                setting.replace("KEY", SETTINGS[1]) + protections,
-            ),
+            ..Self::default()
         };
-        for key in SETTINGS {
-            inputs.write(key, Some("60"));
+        for resource in Resource::ALL {
+            inputs.set(resource, Some(VALID_EDITIONS[0]), Some("60"));
         }
-        inputs.add_service();
+        inputs.add_service(rng);
         inputs
     }
 
-    /// The newest version of each resource.
-    pub(super) fn resources(&self) -> [(&'static str, &CompiledResource); 2] {
-        [
-            (UPSTREAMS, &self.editions[self.edition]),
-            (TIMEOUTS, &self.timeouts),
-        ]
+    /// The resources as they are on disk now.
+    pub(super) fn load(&mut self, setup: &Setup) -> CompiledResources {
+        let load = |resource: Resource| {
+            let edition = &self.truth.settings(resource).edition;
+            let compiled = self.editions.entry((resource, edition.clone()));
+            let compiled = compiled.or_insert_with(|| setup.compile(resource, edition));
+            (resource.name().to_owned(), compiled.clone())
+        };
+        Resource::ALL.map(load).into()
     }
 
-    pub(super) fn is_valid(&self) -> bool {
-        self.are_upstreams_valid() && self.are_timeouts_valid()
+    pub(super) fn snapshot(&self) -> Snapshot {
+        Snapshot::from_entries(self.revision - 1, self.keys.clone().into_iter().collect())
     }
 
-    pub(super) fn are_timeouts_valid(&self) -> bool {
-        !self.is_invalid(SETTINGS[1])
-    }
-
-    pub(super) fn are_upstreams_valid(&self) -> bool {
-        self.edition < EDITIONS.len() - 1 && !self.is_invalid(SETTINGS[0])
-    }
-
-    fn is_invalid(&self, key: &str) -> bool {
-        let value = &self.keys[key.as_bytes()].value;
-        INVALID_VALUES.iter().any(|invalid| value == invalid)
-    }
-
-    pub(super) fn records(&self) -> impl Iterator<Item = (&Bytes, &KeyState)> {
-        let keys = self.keys.iter();
-        keys.filter(|(key, _)| key.starts_with(b"/services/"))
-    }
-
-    /// Ends the revision, and returns its keys and changes.
-    pub(super) fn commit(&mut self) -> (Snapshot, Vec<Change>) {
-        let entries = self.keys.clone().into_iter().collect();
+    /// Ends the revision, and returns its changes.
+    pub(super) fn commit(&mut self) -> Vec<Change> {
         self.revision += 1;
-        self.content = Content::of(self.keys.iter());
-        let snapshot = Snapshot::from_entries(self.revision - 1, entries);
-        (snapshot, std::mem::take(&mut self.changes))
+        std::mem::take(&mut self.changes)
     }
 
     pub(super) fn edit_template(&mut self, rng: &mut Rng) {
-        self.edition = rng.place(EDITIONS.len());
+        let editions = if rng.once_in(2) {
+            &VALID_EDITIONS[..]
+        } else {
+            &INVALID_EDITIONS
+        };
+        let edition = editions[rng.place(editions.len())];
+        self.set(draw_resource(rng), Some(edition), None);
     }
 
     pub(super) fn change_setting(&mut self, rng: &mut Rng) {
-        let key = SETTINGS[usize::from(rng.once_in(4))];
-        if !self.is_invalid(key) && rng.once_in(2) {
-            self.write(key, Some(INVALID_VALUES[rng.place(2)]));
+        let limit = if rng.once_in(2) {
+            rng.between(1, 99).to_string()
         } else {
-            self.write(key, Some(&rng.between(1, 99).to_string()));
+            INVALID_LIMITS[rng.place(INVALID_LIMITS.len())].to_owned()
+        };
+        self.set(draw_resource(rng), None, Some(&limit));
+    }
+
+    /// Replaces each invalid template and setting.
+    pub(super) fn fix(&mut self, _: &mut Rng) {
+        for resource in Resource::ALL {
+            let Settings { edition, limit } = self.truth.settings(resource);
+            let edition = (INVALID_EDITIONS.contains(&&**edition)).then_some(VALID_EDITIONS[0]);
+            let limit = INVALID_LIMITS.contains(&&**limit).then_some("60");
+            self.set(resource, edition, limit);
         }
+    }
+
+    fn set(&mut self, resource: Resource, edition: Option<&str>, limit: Option<&str>) {
+        if limit.is_some() {
+            self.write(limit_key(resource), limit);
+        }
+        let before = self.truth.settings(resource);
+        let (edition, limit) = (
+            edition.unwrap_or(&before.edition),
+            limit.unwrap_or(&before.limit),
+        );
+        let is_valid = !INVALID_EDITIONS.contains(&edition) && !INVALID_LIMITS.contains(&limit);
+        let settings = Settings {
+            edition: edition.to_owned(),
+            limit: limit.to_owned(),
+        };
+        self.truth.set_settings(resource, settings, is_valid);
     }
 
     pub(super) fn change_instances(&mut self, rng: &mut Rng) {
-        let services: Vec<String> = self.routes.keys().cloned().collect();
-        let service = &services[rng.place(services.len())];
-        let prefix = format!("/services/{service}/");
-        let mut keys = self.keys.iter();
-        let first = keys.find(|(key, _)| key.starts_with(prefix.as_bytes()));
-        let record = first.and_then(|(_, entry)| Record::from_json(&entry.value).ok());
-        match (rng.below(12), record) {
-            (0, _) => self.add_service(),
-            (1, _) => {
-                self.add_route(service);
+        let service = rng.place(self.services.len());
+        let numbers = self.numbers_of(service);
+        let Some(&number) = numbers.get(rng.place(numbers.len())) else {
+            return self.add_instance(service);
+        };
+        match rng.below(16) {
+            0 => self.add_service(rng),
+            1 => {
+                self.change_labels(service, rng);
                 self.add_instance(service);
             }
-            (2 | 3, _) | (_, None) => self.add_instance(service),
-            (4 | 5, Some(mut record)) => {
-                record.state = State::Draining;
-                self.write(&(prefix + &record.instance), Some(&record.to_json()));
+            2 => {
+                self.change_labels(service, rng);
+                self.register(number, self.services[service].clone(), "up");
             }
-            (choice, Some(record)) => {
-                self.write(&(prefix + &record.instance), None);
-                if choice > 8 {
-                    self.add_instance(service);
-                }
+            3..6 if numbers.len() < INSTANCES_MAX => self.add_instance(service),
+            6 | 7 => self.register(number, self.instances[&number].clone(), "draining"),
+            8 => self.register(number, self.instances[&number].clone(), "up"),
+            9..12 => {
+                self.remove_instance(number);
+                self.add_instance(service);
             }
+            _ => self.remove_instance(number),
         }
     }
 
-    fn add_service(&mut self) {
-        let service = self.protected_name("service");
-        self.add_route(&service);
-        self.add_instance(&service);
+    fn numbers_of(&self, service: usize) -> Vec<u64> {
+        let name = &self.services[service].service;
+        let instances = self.instances.iter();
+        let own = instances.filter(|(_, labels)| labels.service == *name);
+        own.map(|(number, _)| *number).collect()
     }
 
-    fn add_route(&mut self, service: &str) {
-        let host = self.protected_name("host");
-        let hosts = self.routes.entry(service.to_owned()).or_default();
-        hosts.push(host);
+    fn add_service(&mut self, rng: &mut Rng) {
+        if self.services.len() == SERVICES_MAX {
+            for number in self.numbers_of(0) {
+                self.remove_instance(number);
+            }
+            self.services.remove(0);
+        }
+        let labels = Labels {
+            service: self.new_name("service", rng),
+            hosts: vec![self.new_name("host", rng)],
+            ..Labels::default()
+        };
+        self.services.push(labels);
+        self.add_instance(self.services.len() - 1);
     }
 
-    fn protected_name(&mut self, kind: &str) -> String {
+    fn change_labels(&mut self, service: usize, rng: &mut Rng) {
+        let kind = ["host", "tag", "attribute"][rng.place(3)];
+        let name = self.new_name(kind, rng);
+        let labels = &mut self.services[service];
+        match kind {
+            "host" => labels.hosts.push(name),
+            "tag" => labels.tag = Some(name),
+            _ => labels.attribute = Some(name),
+        }
+    }
+
+    /// Every second name gets a protection, a key that both resources read.
+    fn new_name(&mut self, kind: &str, rng: &mut Rng) -> String {
         self.serial += 1;
-        let name = format!("{kind}{}", self.serial);
-        self.write(&format!("/settings/auth/{name}"), Some("on"));
+        let (name, is_protected) = (format!("{kind}{:03}", self.serial), rng.once_in(2));
+        if is_protected {
+            self.write(&format!("/settings/auth/{name}"), Some("on"));
+        }
+        self.truth.add_name(name.clone(), is_protected);
         name
     }
 
-    fn add_instance(&mut self, service: &str) {
+    fn add_instance(&mut self, service: usize) {
         self.serial += 1;
-        let instance = format!("instance{}", self.serial);
-        let address = format!("10.0.{}.{}", self.serial / 256, self.serial % 256);
+        self.register(self.serial, self.services[service].clone(), "up");
+    }
+
+    fn register(&mut self, number: u64, labels: Labels, state: &str) {
+        let (instance, address) = (format!("instance{number}"), address(number));
         let route = |host: &String| json!({"host": host, "path": "/"});
-        let routes: Vec<_> = self.routes[service].iter().map(route).collect();
-        let record = json!({"version": 1, "id": instance, "instance": instance, "name": service, "node": "here",
+        let routes: Vec<_> = labels.hosts.iter().map(route).collect();
+        let meta: BTreeMap<_, _> = labels.attribute.iter().map(|name| ("a", name)).collect();
+        let record = json!({"version": 1, "id": instance, "instance": instance, "name": labels.service, "node": "here",
             "address": address, "addresses": [{"address": address, "family": "ipv4"}], "port": 80, "proto": "tcp",
-            "port_name": "80", "weight": 100, "priority": 10, "state": "up", "tags": [], "meta": {}, "routes": routes,
-            "updated_at": ""});
-        let key = format!("/services/{service}/{instance}");
-        self.write(&key, Some(&record.to_string()));
+            "port_name": "80", "weight": 100, "priority": 10, "state": state, "tags": labels.tag.as_slice(), "meta": meta,
+            "routes": routes, "updated_at": ""});
+        self.write(&record_key(number, &labels), Some(&record.to_string()));
+        let servers = &mut self.truth.servers;
+        servers.retain(|server| server.address != address);
+        if state == "up" {
+            let names = [&labels.service].into_iter().chain(&labels.hosts);
+            let names = names.chain(&labels.tag).chain(&labels.attribute);
+            let names = names.cloned().collect();
+            servers.insert(Server { address, names });
+        }
+        self.instances.insert(number, labels);
+    }
+
+    fn remove_instance(&mut self, number: u64) {
+        if let Some(labels) = self.instances.remove(&number) {
+            self.write(&record_key(number, &labels), None);
+        }
+        let address = address(number);
+        self.truth
+            .servers
+            .retain(|server| server.address != address);
     }
 
     fn write(&mut self, key: &str, value: Option<&str>) {
@@ -279,4 +249,16 @@ impl Inputs {
             .extend(after.clone().map(|after| (key.clone(), after)));
         self.changes.push(Change { key, before, after });
     }
+}
+
+fn draw_resource(rng: &mut Rng) -> Resource {
+    Resource::ALL[usize::from(rng.once_in(3))]
+}
+
+fn address(number: u64) -> String {
+    format!("10.0.{}.{}", number / 256, number % 256)
+}
+
+fn record_key(number: u64, labels: &Labels) -> String {
+    format!("/services/{}/instance{number}", labels.service)
 }

@@ -1,32 +1,48 @@
-//! A user's proxy. It starts in two steps: it reads its files, and becomes reachable later.
+//! A user's proxy. It starts in two steps: it reads its files, and later becomes reachable or exits.
 
-use super::inputs::REJECTED;
-use crate::invariants::followed::Files;
+use crate::invariants::followed::{File, Files};
+
+/// An edition or limit that the proxy's check rejects.
+pub(super) const MISSPELT: &str = "0";
+/// An edition or limit that passes the check, and fails a reload or start, as an occupied port does.
+pub(super) const OCCUPIED: &str = "443";
 
 #[derive(Debug, Default)]
 enum State {
     #[default]
     Stopped,
-    /// With the number of the start, and the files that the proxy has read.
-    Starting(u64, Files),
+    /// With the files that the proxy has read, or its error.
+    Starting(Result<Files, String>),
     Running(Files),
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Proxy {
     state: State,
+    /// The number of the last start.
     starts: u64,
+    pub(super) is_paused: bool,
+    /// A reload signal waits for the end of the pause.
+    pub(super) has_signal: bool,
     /// One of the files that confd does not write is invalid.
     pub(super) has_broken_file: bool,
 }
 
-/// The proxy's own check of one file.
-pub(super) fn check_file(content: &[u8]) -> Result<(), String> {
-    let text = String::from_utf8_lossy(content);
-    match REJECTED.iter().find(|line| text.contains(**line)) {
-        Some(line) => Err(format!("invalid line {line:?}")),
-        None => Ok(()),
+fn find(file: &File, value: &str) -> Result<(), String> {
+    if file.settings.edition == value || file.settings.limit == value {
+        return Err(format!("invalid value {value}"));
     }
+    Ok(())
+}
+
+/// The proxy's own check of one file.
+pub(super) fn check_file(file: &File) -> Result<(), String> {
+    find(file, MISSPELT)
+}
+
+/// Whether the proxy can run on this file.
+pub(super) fn is_valid(file: &File) -> bool {
+    check_file(file).and(find(file, OCCUPIED)).is_ok()
 }
 
 impl Proxy {
@@ -38,7 +54,7 @@ impl Proxy {
     pub(super) const fn loaded(&self) -> Option<&Files> {
         match &self.state {
             State::Running(files) => Some(files),
-            State::Stopped | State::Starting(..) => None,
+            State::Stopped | State::Starting(_) => None,
         }
     }
 
@@ -53,34 +69,36 @@ impl Proxy {
         Ok(())
     }
 
-    /// Reads the files, and returns the number of this start.
-    pub(super) fn start(&mut self, disk: &Files) -> Result<u64, String> {
+    fn read(&self, disk: &Files) -> Result<Files, String> {
         self.check(disk)?;
-        self.starts += 1;
-        self.state = State::Starting(self.starts, disk.clone());
-        Ok(self.starts)
+        disk.values().try_for_each(|file| find(file, OCCUPIED))?;
+        Ok(disk.clone())
     }
 
-    /// Finishes a start. Returns false if the proxy was stopped meanwhile.
-    pub(super) fn appear(&mut self, start: u64) -> bool {
-        let State::Starting(number, files) = &self.state else {
-            return false;
+    /// Reads the files, and returns the number of this start.
+    pub(super) fn start(&mut self, disk: &Files) -> u64 {
+        self.starts += 1;
+        self.state = State::Starting(self.read(disk));
+        self.starts
+    }
+
+    /// Finishes a start. Returns `None` if the proxy was stopped meanwhile.
+    pub(super) fn finish_start(&mut self, start: u64) -> Option<Result<(), String>> {
+        let State::Starting(read) = &self.state else {
+            return None;
         };
-        let is_current = *number == start;
-        if is_current {
-            self.state = State::Running(files.clone());
-        }
-        is_current
+        let read = (start == self.starts).then(|| read.clone())?;
+        self.state = State::Stopped;
+        Some(read.map(|files| self.state = State::Running(files)))
     }
 
     pub(super) fn stop(&mut self) {
-        self.state = State::Stopped;
+        (self.state, self.is_paused, self.has_signal) = (State::Stopped, false, false);
     }
 
     /// Reloads the reachable proxy. After an error, the earlier files stay loaded.
     pub(super) fn reload(&mut self, disk: &Files) -> Result<(), String> {
-        self.check(disk)?;
-        self.state = State::Running(disk.clone());
+        self.state = State::Running(self.read(disk)?);
         Ok(())
     }
 }
