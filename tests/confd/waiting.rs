@@ -278,7 +278,6 @@ with_each_proxy!(
     a_new_site_waits_for_a_new_resource_that_does_not_parse,
     an_instance_that_waits_is_no_replacement,
     a_restart_of_confd_releases_nothing,
-    a_site_that_a_new_setting_makes_waits_for_its_allowlist,
 );
 
 fn an_instance_with_a_new_protected_path_waits_as_a_whole(proxy: &'static Proxy) {
@@ -475,38 +474,13 @@ fn an_instance_that_waits_is_no_replacement(proxy: &'static Proxy) {
 
 fn a_restart_of_confd_releases_nothing(proxy: &'static Proxy) {
     let mut site = Site::start(proxy);
-    site.fixture.put("/allow/admin.test", "192.0.2.0/33");
-    let key = register(&site.fixture, "admin", &routes("admin.test"));
-    site.waits("admin.test/", &key);
+    site.fixture.put("/allow/admin.example.org", "192.0.2.0/33");
+    let key = register(&site.fixture, "admin", &routes("admin.example.org"));
+    site.waits("admin.example.org/", &key);
     site.confd.stop();
     site.confd.start();
-    site.waits("admin.test/", &key);
+    site.waits("admin.example.org/", &key);
 
-    site.fixture.put("/allow/admin.test", OFFICE);
-    site.answers("admin.test/", 403);
-}
-
-fn a_site_that_a_new_setting_makes_waits_for_its_allowlist(proxy: &'static Proxy) {
-    let mut site = Site::start(proxy);
-    let line = match proxy.name {
-        "nginx" => {
-            "server { listen unix:SITES; server_name {{ host }}; return 200 /proxy/sites/{{ host }}; }"
-        }
-        _ => {
-            " http-request return status 200 content-type text/plain string /proxy/sites/{{ host }} if { hdr(host) {{ host }} }"
-        }
-    };
-    site.edit(
-        &format!("{{% for host in ls(path='/proxy/sites') %}}{line}\n{{% endfor %}}"),
-        "",
-    );
-    site.fixture.put("/proxy/sites/wiki.test", "on");
-    site.answers("wiki.test/", 200);
-    site.await_no_failure();
-    site.fixture.put("/allow/admin.test", "192.0.2.0/33");
-    site.fixture.put("/proxy/sites/admin.test", "on");
-    site.waits("admin.test/", "/proxy/sites/admin.test");
-
-    site.remove("/allow/admin.test");
-    site.answers("admin.test/", 200);
+    site.fixture.put("/allow/admin.example.org", OFFICE);
+    site.answers("admin.example.org/", 403);
 }

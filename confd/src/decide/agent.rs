@@ -171,7 +171,7 @@ pub struct Machine {
     groups: Groups,
     exec: Exec,
     start_checks: start_checks::StartChecks,
-    /// When `start_passes` last ran. Passes that were due then but did not start wait for another pass to end.
+    /// When `start_pass` last ran. Passes that were due then but did not start wait for another pass to end.
     scheduled_at: Duration,
     /// The resources that start no pass, because a check of proposed values uses their staged files.
     paused: BTreeSet<String>,
@@ -238,10 +238,14 @@ impl Machine {
     pub fn start_due(&mut self, now: Duration, effects: &mut Vec<Effect>) {
         let known = effects.len();
         self.blame_change(now, effects);
-        self.revive_service(effects);
         self.retry_change(now);
-        self.review_holds(now);
-        self.start_passes(now, effects);
+        loop {
+            self.review_holds(now);
+            if !self.resume_pass(now, effects) && !self.start_pass(now, effects) {
+                break;
+            }
+        }
+        self.revive_service(effects);
         self.start_group_reloads(now, effects);
         self.run_start_checks(now, effects);
         self.record_reloads(now, &effects[known..]);
@@ -254,7 +258,7 @@ impl Machine {
             self.checked.as_ref().or(self.snapshot.as_ref()),
             &self.manifest,
         );
-        self.reconcilers.refresh(|reconciler| {
+        self.reconcilers.refresh(manifest, |reconciler| {
             if let Some(keys) = keys {
                 reconciler.note_failure(keys, manifest);
             }
@@ -495,12 +499,15 @@ impl Machine {
     ) -> Option<T> {
         let keys = self.exec.stand_in_for(name).or(self.checked.as_ref());
         let keys = keys.or(self.snapshot.as_ref()).cloned().unwrap_or_default();
+        let family = self.reconcilers.get(name)?.family();
+        let is_family_rejected = self.reconcilers.index.rejected.contains_key(family);
         let reconciler = self.reconcilers.get_mut(name)?;
         let mut context = Context {
             now,
             keys: &keys,
             holders,
             peers,
+            is_family_rejected,
             manifest: &mut self.manifest,
             orders,
         };
@@ -548,30 +555,29 @@ impl Machine {
             && (!self.broken.is_empty() || self.reconcilers.values().any(failed))
     }
 
-    /// Starts the passes that are due, as far as there are places for them.
-    fn start_passes(&mut self, now: Duration, effects: &mut Vec<Effect>) {
+    /// Starts a pass that is due, if there is a place for it. Returns whether it did.
+    fn start_pass(&mut self, now: Duration, effects: &mut Vec<Effect>) -> bool {
         if !self.has_keys() {
-            return;
+            return false;
         }
         self.scheduled_at = now;
-        self.refresh();
-        while let Some(name) = self.next_pass(now) {
-            self.end_excuses(now, &name);
-            self.return_inputs(&name);
-            self.passes += 1;
-            let (number, mut orders) = (self.passes, Orders::default());
-            let holders = self.holders_of(&name, true);
-            self.drive(
-                now,
-                &name,
-                (&holders, Peers::Uninvolved),
-                &mut orders,
-                |reconciler, context| {
-                    reconciler.start_pass(number, context);
-                },
-            );
-            self.dispatch(now, orders, effects);
-        }
+        let Some(name) = self.next_pass(now) else {
+            return false;
+        };
+        self.end_excuses(now, &name);
+        self.return_inputs(&name);
+        self.passes += 1;
+        let (number, mut orders) = (self.passes, Orders::default());
+        let holders = self.holders_of(&name, true);
+        self.drive(
+            now,
+            &name,
+            (&holders, Peers::Uninvolved),
+            &mut orders,
+            |reconciler, context| reconciler.start_pass(number, context),
+        );
+        self.dispatch(now, orders, effects);
+        true
     }
 
     fn next_pass(&self, now: Duration) -> Option<String> {

@@ -204,7 +204,8 @@ pub fn resource(base: &Resource, part: &str, item: &Item) -> Resource {
         expanded.output_format = None;
     }
     if expanded.is_removed() {
-        expanded.check_cmd = None;
+        // No file is left to be checked, or to have the service's hash.
+        (expanded.check_cmd, expanded.verify_hash) = (None, None);
     }
     expanded
 }

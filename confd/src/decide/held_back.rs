@@ -153,15 +153,10 @@ pub(crate) fn merge(accepted: &Snapshot, current: &Snapshot, scope: &Scope) -> M
     combine(accepted, current, accepted, registries, scope)
 }
 
-/// Like [`merge`], but the settings are those of `settings`.
-pub(crate) fn admit_instances(
-    accepted: &Snapshot,
-    current: &Snapshot,
-    settings: &Snapshot,
-    scope: &Scope,
-) -> Merged {
+/// Like [`merge`], but the settings stay current.
+pub(crate) fn admit_instances(accepted: &Snapshot, current: &Snapshot, scope: &Scope) -> Merged {
     let registries = Registries::find(&[accepted, current], scope);
-    combine(accepted, current, settings, registries, scope)
+    combine(accepted, current, current, registries, scope)
 }
 
 fn combine(
@@ -175,12 +170,8 @@ fn combine(
     let mut drained = BTreeSet::new();
     let mut models: BTreeMap<&[u8], Vec<_>> = BTreeMap::new();
     let record = |entry: &KeyState| Record::from_json(&entry.value).ok();
-    let only_settings = settings
-        .iter()
-        .filter(|(key, _)| accepted.get(key).is_none());
     let deleted = accepted
         .iter()
-        .chain(only_settings)
         .filter(|(key, _)| current.get(key).is_none());
     for (key, _) in current.iter().chain(deleted) {
         let (before, now) = (accepted.get(key), current.get(key));
@@ -332,7 +323,7 @@ mod tests {
         let scope = Scope::new("", &["/".to_owned()]);
         let accepted = snapshot("/a=1 /b=1 /services/web/1=@up");
         let current = "/a=2 /my/registry/web/1=@up /services/api/1=@up /services/web/2=@up";
-        let merged = admit_instances(&accepted, &snapshot(current), &snapshot(current), &scope);
+        let merged = admit_instances(&accepted, &snapshot(current), &scope);
         let expected = snapshot("/a=2 /services/web/2=@up");
         assert!(merged.keys.iter().eq(expected.iter()), "{merged:?}");
     }

@@ -35,7 +35,7 @@ pub struct Record {
     /// Why content was rolled back. It outlasts `bad`, until the service accepts the current inputs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejection: Option<Rejection>,
-    /// Identifies the inputs of the file in place. Saved inputs with another value are outdated.
+    /// Identifies the inputs of `applied`: the content that they gave when they were current.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub basis: Option<ContentHash>,
     /// Set for a file of a `for_each` resource.
@@ -57,6 +57,20 @@ impl Record {
     pub fn has_rejection(&self) -> bool {
         self.bad.is_some() || self.rejection.is_some()
     }
+
+    /// The [`Self::basis`] of the file in place or of a rollback target.
+    pub fn basis_of(&self, content: ContentHash) -> Option<ContentHash> {
+        if self.applied == Some(content) {
+            return self.basis;
+        }
+        self.good.iter().find(|good| good.hash == content)?.basis
+    }
+
+    /// The newest content that the service has run on.
+    pub fn proven(&self) -> Option<&Generation> {
+        self.good.iter().rfind(|good| !good.is_unheard)
+    }
+
     /// Whether a bad file may still be there that has no earlier content, because its removal was interrupted.
     pub fn awaits_removal(&self) -> bool {
         self.bad.is_some()
@@ -126,6 +140,24 @@ pub struct Generation {
     pub hash: ContentHash,
     /// Revision that it was rendered at; 0 for the original file.
     pub revision: i64,
+    /// See [`Record::basis`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub basis: Option<ContentHash>,
+    /// It has passed its check, but the service has not loaded it yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unheard: bool,
+}
+
+impl Generation {
+    fn new(number: u64, hash: ContentHash, revision: i64) -> Self {
+        Self {
+            number,
+            hash,
+            revision,
+            basis: None,
+            is_unheard: false,
+        }
+    }
 }
 
 /// Generations kept for rollback. 10 is more than a manual rollback needs, and each costs a copy on disk.
@@ -225,6 +257,9 @@ impl Manifest {
                 continue;
             };
             (record.bad, record.bad_by) = (Some(undoing.content), Some(undoing.version));
+            record
+                .rejection
+                .get_or_insert(Rejection::Unproven(Suspects::new()));
             record.good.retain(|good| good.hash != undoing.content);
             record
                 .good
@@ -305,11 +340,7 @@ impl Manifest {
         let record = self.records.entry(dest.to_owned()).or_default();
         if record.good.is_empty() {
             self.version += 1;
-            record.good.push(Generation {
-                number: 0,
-                hash: content,
-                revision: 0,
-            });
+            record.good.push(Generation::new(0, content, 0));
         }
     }
 
@@ -330,13 +361,16 @@ impl Manifest {
         record.undoing = None;
         record.revision = revision;
         record.good.retain(|good| good.hash != content);
-        record.good.push(Generation {
-            number: record.generation,
-            hash: content,
-            revision,
-        });
-        let surplus = record.good.len().saturating_sub(GENERATIONS_MAX);
-        record.good.drain(..surplus);
+        record
+            .good
+            .push(Generation::new(record.generation, content, revision));
+        if record.good.len() > GENERATIONS_MAX {
+            // A service that keeps exiting may have run on none of the later ones.
+            let proven = record.unproven.and_then(|unproven| unproven.proven);
+            record
+                .good
+                .remove(usize::from(Some(record.good[0].hash) == proven));
+        }
         self.version += 1;
         true
     }
@@ -353,7 +387,7 @@ impl Manifest {
             .get_mut(dest)
             .and_then(|record| record.bad.take());
         let is_new = self.confirm(dest, content, revision);
-        self.records.entry(dest.to_owned()).or_default().bad = bad;
+        self.records.entry(dest.to_owned()).or_default().bad = bad.filter(|bad| *bad != content);
         is_new
     }
 
@@ -413,14 +447,13 @@ impl Manifest {
         self.mark_reloaded(dest);
         self.set_bad(dest, bad, version);
         self.set_rejection(dest, Some(Rejection::Manual));
-        self.set_basis(dest, None);
     }
 
     /// Records that a copy is in place again, and is the next rollback target. Its reload is unconfirmed.
     pub fn put_back(&mut self, dest: &Path, good: Generation) {
         self.update(dest, |record| {
             (record.applied, record.reloaded) = (Some(good.hash), None);
-            record.revision = good.revision;
+            (record.revision, record.basis) = (good.revision, good.basis);
             record.good.retain(|other| other.hash != good.hash);
             record.good.push(good);
         });
@@ -430,6 +463,21 @@ impl Manifest {
     pub fn mark_reloaded(&mut self, dest: &Path) {
         self.update(dest, |record| {
             (record.reloaded, record.undoing) = (record.applied, None);
+            for good in &mut record.good {
+                good.is_unheard &= Some(good.hash) != record.applied;
+            }
+        });
+    }
+
+    /// Call this after [`Self::confirm`], if the service has only not been reached. `was_proven` says that it has run on that
+    /// content earlier. Only the newest unproven file is kept, so that such files cannot displace the proven one.
+    pub fn mark_unheard(&mut self, dest: &Path, was_proven: bool) {
+        self.update(dest, |record| {
+            record.reloaded = None;
+            record.good.retain(|good| !good.is_unheard);
+            if let Some(newest) = record.good.last_mut() {
+                newest.is_unheard = !was_proven;
+            }
         });
     }
 
@@ -447,8 +495,15 @@ impl Manifest {
         self.update(dest, |record| record.rejection = rejection)
     }
 
+    /// Sets the basis of the file in place, and of its generation if that is confirmed.
     pub fn set_basis(&mut self, dest: &Path, basis: Option<ContentHash>) {
-        self.update(dest, |record| record.basis = basis);
+        self.update(dest, |record| {
+            record.basis = basis;
+            let mut good = record.good.iter_mut();
+            if let Some(confirmed) = good.rfind(|good| Some(good.hash) == record.reloaded) {
+                confirmed.basis = basis;
+            }
+        });
     }
 
     /// Changes a record, if it exists. Returns whether the manifest changed.
@@ -463,11 +518,11 @@ impl Manifest {
         is_changed
     }
 
-    /// Records that a new file with this content was removed again.
-    pub fn withdraw(&mut self, dest: &Path, content: ContentHash) {
+    /// Records that a new file was removed again.
+    pub fn withdraw(&mut self, dest: &Path) {
         self.update(dest, |record| {
             (record.applied, record.reloaded) = (None, None);
-            record.good.retain(|good| good.hash != content);
+            record.good.clear();
         });
     }
 
@@ -509,6 +564,16 @@ impl Manifest {
         {
             self.version += 1;
         }
+    }
+
+    /// Like [`Self::clear_bad`], also for other content with the same inputs. Those stay suspect.
+    pub fn offer_again(&mut self, dest: &Path) {
+        self.update(dest, |record| {
+            record.bad = None;
+            if let Some(Rejection::Proven(suspects)) = &record.rejection {
+                record.rejection = Some(Rejection::Unproven(suspects.clone()));
+            }
+        });
     }
 
     /// The rollback targets of all destinations.

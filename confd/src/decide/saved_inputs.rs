@@ -74,7 +74,6 @@ struct SavedFile<'a> {
 
 #[derive(Debug, Serialize, Deserialize)]
 struct SavedRender<'a> {
-    content: ContentHash,
     basis: ContentHash,
     /// An index of `resources`.
     resource: usize,
@@ -94,7 +93,6 @@ impl<'a> InputsFile<'a> {
             let resource = &accepted.version.resource;
             let owner = resource.expanded_from.as_ref();
             Some(SavedRender {
-                content: accepted.content,
                 basis: accepted.basis,
                 resource: index_of(&mut definitions, resource.definition.as_ref()?, |a, b| {
                     Arc::ptr_eq(a, b) || a == b
@@ -164,7 +162,6 @@ impl<'a> InputsFile<'a> {
                     guarded: false,
                 });
                 Some(Accepted {
-                    content: render.content,
                     basis: render.basis,
                     version: expand(&name, resources.get(render.resource)?.as_ref()?, item)?,
                     keys: snapshots.get(render.keys)?.clone(),

@@ -268,13 +268,6 @@ impl ReadSet {
         })
     }
 
-    /// Whether a listing or a pattern has found this key, or would have.
-    pub(crate) fn lists(&self, path: &str) -> bool {
-        self.globs.iter().any(|glob| glob.matches(path))
-            || contains_ancestor(&self.trees, path)
-            || contains_ancestor(&self.names, path)
-    }
-
     /// True if a change of `path` can change what was read.
     pub fn matches(&self, path: &str, kind: ChangeKind) -> bool {
         let existence = match kind {

@@ -47,6 +47,8 @@ enum Event {
     StartConfd,
     StartProxy,
     KillProxy,
+    /// After all errors have been fixed.
+    HangUp,
     /// The start with this number ends.
     FinishStart(u64),
     /// Ends with the process of confd.
@@ -71,6 +73,7 @@ pub(crate) struct World {
     due_at: Time,
     /// When confd was last found at rest.
     rested_at: Time,
+    is_last_hang_up_sent: bool,
     inputs: Inputs,
     disk: Files,
     proxy: Proxy,
@@ -96,6 +99,7 @@ impl World {
             disturbed_at: 0,
             due_at: 0,
             rested_at: 0,
+            is_last_hang_up_sent: false,
             inputs: Inputs::new(&mut rng),
             disk: Files::new(),
             proxy: Proxy::default(),
@@ -129,6 +133,10 @@ impl World {
                 Event::StartProxy if self.proxy.is_stopped() => self.start_proxy(),
                 Event::KillProxy if !self.proxy.is_stopped() => self.kill_proxy(),
                 Event::StartConfd | Event::StartProxy | Event::KillProxy => {}
+                Event::HangUp => {
+                    self.is_last_hang_up_sent = true;
+                    self.hang_up();
+                }
                 Event::FinishStart(start) => self.finish_start(start),
                 Event::Confd(work) => self.work(work),
                 Event::Check => self.check(),
@@ -189,6 +197,9 @@ impl World {
     fn disturb(&mut self) {
         self.faults += 1;
         if self.faults == EVENTS {
+            if self.setup.is_exec() {
+                self.after(RESYNC, Event::HangUp);
+            }
             return self.repair();
         }
         // Half of the events fall into the pass of the previous one, or into the proxy's start.
@@ -338,11 +349,17 @@ impl World {
     fn check(&mut self) {
         let is_sound =
             self.confd.is_running && !self.proxy.is_paused && !self.proxy.has_broken_file;
-        let loaded = self.proxy.loaded().filter(|_| is_sound);
+        let mut loaded = self.proxy.loaded().filter(|_| is_sound).cloned();
+        // A signal has no result, and a file that is gone has no hash to verify.
+        if let (Some(loaded), Reload::Signal) = (&mut loaded, self.setup.reload) {
+            loaded.retain(|name, _| self.disk.contains_key(name));
+        }
+        let loaded = loaded.as_ref();
         let is_overdue = is_sound && self.now >= self.due_at + RECOVERY_WITHIN;
         if is_overdue
             && self.setup.is_exec()
             && self.followed.has_settled
+            && self.disk.len() >= followed::Resource::ALL.len()
             && self.proxy.is_stopped()
         {
             return self.report(broken(
@@ -374,8 +391,13 @@ impl World {
         // accepted one seems to work. confd then alternates between them.
         let is_in_refuge = self.proxy.has_broken_file
             && (self.setup.is_exec() || self.setup.reload == Reload::Signal);
-        if self.now >= self.due_at && !is_in_refuge {
-            let has_resynced = self.now >= self.due_at + RESYNC + RECOVERY_WITHIN;
+        // The same holds if the proxy has never run on any.
+        let is_in_refuge = is_in_refuge
+            || (self.setup.is_exec() && !self.followed.has_settled && loaded.is_none());
+        if self.now >= self.due_at && !is_in_refuge && !self.confd.lacks_template {
+            // Under `--exec`, a resync does not risk another exit.
+            let has_resynced = self.is_last_hang_up_sent
+                || (!self.setup.is_exec() && self.now >= self.due_at + RESYNC + RECOVERY_WITHIN);
             checks.push(followed::check_current(&rest));
             checks.push(self.followed.check_admitted(&rest, has_resynced));
             if !self.setup.is_exec() || self.now >= self.disturbed_at + TRIAL {

@@ -74,19 +74,15 @@ impl Versions {
         self.newest.get(name)
     }
 
-    /// The active version, if it is not the newest.
+    /// The active version, if it is not the newest. The name of a `for_each` that has returned has none.
     pub fn older(&self, name: &str) -> Option<&CompiledResource> {
         let newest = self.newest.get(name).map(|compiled| compiled.version);
         let active = self.active.get(name);
-        active.filter(|compiled| newest != Some(compiled.version))
+        active.filter(|compiled| newest != Some(compiled.version) && !compiled.resource.deleted)
     }
 
     /// An earlier version that a service has accepted.
-    pub fn accepted(
-        &mut self,
-        name: &str,
-        version: ContentHash,
-    ) -> Option<CompiledResource> {
+    pub fn accepted(&mut self, name: &str, version: ContentHash) -> Option<CompiledResource> {
         let mut earlier = self.earlier.get(name)?.iter();
         let found = earlier
             .find(|compiled| compiled.version == version)?
@@ -111,7 +107,8 @@ impl Versions {
     /// Records the result of rendering `tried`, and sets `tried` to the version that produced the output.
     pub fn record_render(&mut self, name: &str, done: &Done, tried: &mut CompiledResource) {
         match (done, self.active.get(name)) {
-            (Done::Rendered(output), _) if output.result.is_ok() => {
+            // An error here means that the active version fails too.
+            (Done::Rendered(_), _) => {
                 self.active.insert(name.to_owned(), tried.clone());
                 self.remember(name, tried);
             }

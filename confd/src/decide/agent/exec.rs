@@ -157,7 +157,7 @@ impl Machine {
             && self.has_keys()
             && match &self.exec.only {
                 Some(only) => all.get(only).is_some_and(Reconciler::is_in_place),
-                None => self.broken.is_empty() && all.values().all(Reconciler::is_in_place),
+                None => self.unknown_count() == 0 && all.values().all(Reconciler::is_in_place),
             };
         if is_due {
             self.start_service_now(effects);
@@ -194,6 +194,9 @@ impl Machine {
         } = &mut self.exec;
         if known.is_none() {
             exits.failing_since = now;
+        } else if failure.is_none() {
+            let all = self.reconcilers.values_mut();
+            all.for_each(Reconciler::service_recovered);
         }
         if let Some(exit) = failure.as_ref().filter(|one| one.is_down) {
             exits.failed_start = Some(now.saturating_sub(exit.ran));
@@ -236,6 +239,7 @@ impl Machine {
         for one in self.reconcilers.values_mut().filter(|one| is_overdue(one)) {
             one.suspect_reload(&exits, &self.manifest);
         }
+        self.spare_second_attempts(now);
         let is_suspect = |one: &Reconciler| one.is_suspect(now, &self.manifest);
         let all = self.reconcilers.values();
         let causes = all
@@ -252,6 +256,11 @@ impl Machine {
         suspects.sort_by_key(|(_, one)| one.trial_since(now));
         if suspects.last().is_none_or(|(_, newest)| !gives_way(newest)) {
             return;
+        }
+        // Settings are the likelier cause, and a copy would bring dead addresses back.
+        let has_settings = |suspect: &Reconciler| suspect.has_settings_on_trial(&self.manifest);
+        if causes > 0 && suspects.iter().any(|(_, suspect)| has_settings(suspect)) {
+            suspects.retain(|(_, suspect)| has_settings(suspect));
         }
         if causes > 1 {
             let delay = now.saturating_sub(suspects[0].1.trial_since(now).unwrap_or(now));
@@ -279,6 +288,23 @@ impl Machine {
         let manifest = Arc::new(self.manifest.clone());
         effects.push(Effect::Save { manifest });
         self.dispatch(now, orders, effects);
+    }
+
+    /// A second attempt is the last one, unless another file has got new settings since it began.
+    fn spare_second_attempts(&mut self, now: Duration) {
+        let changed = self.reconcilers.values().filter_map(|file| {
+            let is_rival =
+                !file.is_in_second_attempt() && file.has_settings_on_trial(&self.manifest);
+            let since = file
+                .trial_since(now)
+                .filter(|_| is_rival && file.is_suspect(now, &self.manifest));
+            since.or(file.is_restoring().then_some(now))
+        });
+        if let Some(changed) = changed.max() {
+            for reconciler in self.reconcilers.values_mut() {
+                reconciler.void_second_attempt(changed);
+            }
+        }
     }
 
     /// Starts the service on the files of a rollback that has overtaken a reload.
@@ -318,12 +344,27 @@ impl Machine {
     /// Applies the files that were rolled back together again: the oldest change first, and the next when the service has
     /// survived that one.
     pub(super) fn retry_change(&mut self, now: Duration) {
+        let pause = self.exec.retry_pause;
+        let is_waiting = |file: &Reconciler| file.awaits_retry(&self.manifest).is_some();
+        if self.exec.is_users()
+            && self.exec.retry_at.is_none()
+            && self.reconcilers.values().any(is_waiting)
+        {
+            self.exec.retry_at = Some(now + pause.max(RECOVERY_MARGIN));
+        }
         if self.exec.retry_at.is_none_or(|at| at > now) {
             return;
         }
-        let pause = self.exec.retry_pause;
         let is_involved = |one: &Reconciler| one.involvement() != Peers::Uninvolved;
-        self.exec.retry_at = match self.reconcilers.values().any(is_involved) {
+        // While the service still exits, no second attempt has been survived, and the next would be blamed for that.
+        let has_exited = self.service_failure().is_some_and(|failure| {
+            let start = self.exec.exits.failed_start;
+            failure.is_down || start.is_some_and(|start| now < start + failure.ran + pause)
+        });
+        let is_open =
+            |file: &Reconciler| file.is_in_second_attempt() || file.is_suspect(now, &self.manifest);
+        let is_undecided = has_exited && self.reconcilers.values().any(is_open);
+        self.exec.retry_at = match is_undecided || self.reconcilers.values().any(is_involved) {
             true => Some(now + RECOVERY_MARGIN),
             false => self
                 .reconcilers

@@ -181,6 +181,10 @@ impl Machine {
     /// Whether a pass must wait because it, or a running pass of its group, is isolated.
     pub(super) fn must_wait(&self, name: &str) -> bool {
         let index = &self.reconcilers.index;
+        // The isolated pass may be waiting for this one.
+        if index.ahead.contains(name) {
+            return false;
+        }
         let running = if index.isolated.contains(name) {
             &index.busy
         } else {
@@ -196,9 +200,10 @@ impl Machine {
             return;
         };
         let members: Vec<String> = all.index.members(&group).cloned().collect();
+        let is_shared = members.len() > 1;
         for name in members {
             if let Some(reconciler) = self.reconcilers.get_mut(&name) {
-                reconciler.end_excuse(now);
+                reconciler.end_excuse(now, is_shared);
             }
         }
     }

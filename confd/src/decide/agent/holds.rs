@@ -6,6 +6,9 @@
 //! that a holder's last good keys do not admit (`decide/followed.rs`), the pass goes on without that instance
 //! (`reconciler/hold.rs`). It is repeated with all instances when the holder has moved on.
 //!
+//! A file that goes back to older inputs first waits until the others have dropped the instances that those inputs do not
+//! admit. So the files on disk fit each other at any moment, also for a service that starts just then.
+//!
 //! The files of one `for_each` do not hold each other back.
 
 use std::mem;
@@ -13,8 +16,8 @@ use std::time::Duration;
 
 use store_client::mirror::Snapshot;
 
-use super::reconciler::Holder;
-use super::{Fault, Machine};
+use super::reconciler::{Holder, Orders, Peers, Reconciler};
+use super::{Effect, Fault, Machine};
 
 /// A resource that has never loaded.
 #[derive(Debug)]
@@ -56,6 +59,31 @@ impl Machine {
         broken.chain(loaded).collect()
     }
 
+    /// Continues one pass that no longer waits for the program's other files. Returns whether there was one.
+    pub(super) fn resume_pass(&mut self, now: Duration, effects: &mut Vec<Effect>) -> bool {
+        let (all, index) = (&self.reconcilers, &self.reconcilers.index);
+        let is_blocked = |waiting: &Reconciler| {
+            let mut ahead = index.ahead.iter().map(|name| &all[name]);
+            ahead.any(|peer| {
+                let has_exec = waiting.exec.state.is_enabled();
+                peer.family() != waiting.family()
+                    && peer.reader().is_same(waiting.reader(), has_exec)
+                    // If both wait, one has to go first.
+                    && !(waiting.is_ahead() && peer.awaits_peers_until().is_some())
+            })
+        };
+        let mut waiting = index.awaiting_peers.iter();
+        let found = waiting.find(|(until, name)| *until <= now || !is_blocked(&all[name]));
+        let Some((_, name)) = found.cloned() else {
+            return false;
+        };
+        let (holders, mut orders) = (self.holders_of(&name, true), Orders::default());
+        let others = (&holders[..], Peers::Uninvolved);
+        self.drive(now, &name, others, &mut orders, Reconciler::resume);
+        self.dispatch(now, orders, effects);
+        true
+    }
+
     /// Releases the resources whose holders have moved on, and holds those that a new failure finds ahead.
     pub(super) fn review_holds(&mut self, now: Duration) {
         self.refresh();
@@ -85,5 +113,6 @@ impl Machine {
                 reconciler.review_hold(now, holders, &mut self.manifest);
             }
         }
+        self.refresh();
     }
 }

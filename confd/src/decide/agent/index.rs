@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::reconciler::{Activity, Lag, Reconciler};
+use crate::decide::plan::Manifest;
 
 /// Most passes that render or write at a time. Waiting for a command takes none of these places.
 pub(super) const PASSES_MAX: usize = 8;
@@ -42,6 +43,9 @@ struct Entry {
     may_reload_from: Option<Duration>,
     is_isolated: bool,
     is_held: bool,
+    is_ahead: bool,
+    is_rejected: bool,
+    awaits_peers_until: Option<Duration>,
     lag: Option<Lag>,
     inputs_version: u64,
 }
@@ -65,6 +69,10 @@ pub(super) struct Index {
     /// The members that a shared reload waits for, from these times on.
     expected: BTreeMap<Group, Queue>,
     pub(super) held: BTreeSet<String>,
+    /// See [`Reconciler::is_ahead`].
+    pub(super) ahead: BTreeSet<String>,
+    pub(super) awaiting_peers: Queue,
+    pub(super) rejected: BTreeMap<Family, BTreeSet<String>>,
     /// The failing ones come last.
     pub(super) behind: BTreeMap<(Lag, Family), BTreeSet<String>>,
     /// What `holds.rs` has yet to look at.
@@ -118,7 +126,7 @@ impl Reconcilers {
     }
 
     /// Calls `update` for the marked reconcilers, and brings the indexes up to date. Drops the removed ones that are idle.
-    pub(super) fn refresh(&mut self, mut update: impl FnMut(&mut Reconciler)) {
+    pub(super) fn refresh(&mut self, manifest: &Manifest, mut update: impl FnMut(&mut Reconciler)) {
         let Self {
             all,
             entries,
@@ -128,7 +136,7 @@ impl Reconcilers {
         let mut dropped = Vec::new();
         let mut refresh = |name: &String, reconciler: &mut Reconciler| {
             update(reconciler);
-            let new = (!reconciler.can_be_dropped()).then(|| Entry::of(reconciler));
+            let new = (!reconciler.can_be_dropped()).then(|| Entry::of(reconciler, manifest));
             if entries.get(name) == new.as_ref() && new.is_some() {
                 return;
             }
@@ -157,7 +165,7 @@ impl Reconcilers {
 }
 
 impl Entry {
-    fn of(reconciler: &Reconciler) -> Self {
+    fn of(reconciler: &Reconciler, manifest: &Manifest) -> Self {
         Self {
             family: reconciler.family().clone(),
             group: reconciler.group(),
@@ -166,6 +174,9 @@ impl Entry {
             may_reload_from: reconciler.may_reload_from(),
             is_isolated: reconciler.is_isolated(),
             is_held: reconciler.is_held(),
+            is_ahead: reconciler.is_ahead(),
+            is_rejected: reconciler.has_proven_rejection(manifest),
+            awaits_peers_until: reconciler.awaits_peers_until(),
             lag: reconciler.lag(),
             inputs_version: reconciler.inputs_version(),
         }
@@ -234,6 +245,12 @@ impl Index {
                 set_in(&mut self.expected, group, (from, own()), is_in);
             }
         }
+        if entry.is_rejected {
+            set_in(&mut self.rejected, family, own(), is_in);
+        }
+        if let Some(until) = entry.awaits_peers_until {
+            set(&mut self.awaiting_peers, (until, own()), is_in);
+        }
         if let Some(key) = entry.behind_key() {
             set_in(&mut self.behind, &key, own(), is_in);
         }
@@ -243,6 +260,7 @@ impl Index {
             (&mut self.isolated, entry.is_isolated),
             (&mut self.busy_isolated, is_busy && entry.is_isolated),
             (&mut self.held, entry.is_held),
+            (&mut self.ahead, entry.is_ahead),
         ] {
             if applies {
                 set(names, own(), is_in);
@@ -279,7 +297,7 @@ impl Index {
         })
     }
 
-    /// The first time after `now` at which a pass becomes due, or a slow render frees its place for one that waits.
+    /// The first time after `now` at which a pass becomes due or stops waiting, or a slow render frees its place for one.
     pub(super) fn next_change(&self, now: Duration) -> Option<Duration> {
         let first_after = |queue: &Queue| {
             let later = (now + Duration::from_nanos(1), String::new());
@@ -291,7 +309,12 @@ impl Index {
         };
         let waits = self.due.first().is_some_and(|(due, _)| *due <= now);
         let slow = first_after(&self.working).filter(|_| waits);
-        first_after(&self.due).into_iter().chain(slow).min()
+        let times = [
+            first_after(&self.due),
+            slow,
+            first_after(&self.awaiting_peers),
+        ];
+        times.into_iter().flatten().min()
     }
 
     pub(super) fn working(&self) -> impl Iterator<Item = &String> {

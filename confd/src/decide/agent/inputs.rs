@@ -53,8 +53,7 @@ impl SavedInputs {
         for (scope, accepted) in &readers {
             let Some(reads) = &accepted.reads else {
                 // Restored inputs have only keys that were read.
-                let keys = accepted.keys.iter().map(|(key, _)| key);
-                read.extend(keys.filter(|key| scope.path(key).is_some()).cloned());
+                read.extend(accepted.keys.iter().map(|(key, _)| key.clone()));
                 continue;
             };
             for start in reads

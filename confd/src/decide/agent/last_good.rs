@@ -35,15 +35,22 @@ impl Machine {
     /// Returns `None` if a pass may still provide a file, or if the service has never run on one of them.
     pub fn last_good_files(&self) -> Option<LastGoodFiles> {
         let mut files = LastGoodFiles {
-            broken: self.broken.len(),
+            broken: self.unknown_count(),
             ..LastGoodFiles::default()
         };
         let lacking = self
             .reconcilers
             .iter()
             .filter(|(_, one)| !one.is_in_place());
+        let mut is_any_absent = false;
         for (name, reconciler) in lacking {
             let record = self.manifest.record(&reconciler.resource().dest);
+            let is_new_name = reconciler.resource().expanded_from.is_some()
+                && record.is_none_or(|record| record.applied.is_none());
+            if is_new_name && !reconciler.is_busy() {
+                is_any_absent = true;
+                continue;
+            }
             let record = record.filter(|_| !reconciler.is_busy())?;
             if record.applied.is_none() && record.bad.is_some() {
                 // The service last ran without this file.
@@ -66,7 +73,19 @@ impl Machine {
             files.unclaimed.push(dest.clone());
         }
         let has_any = !files.resources.is_empty() || !files.named.is_empty() || files.broken > 0;
-        has_any.then_some(files)
+        // A name of a `for_each` that has no file keeps a service from its first start, but not from a later one.
+        let mut records = self.manifest.records();
+        let has_run = is_any_absent && records.any(|(_, record)| !record.good.is_empty());
+        (has_run || (has_any && !is_any_absent)).then_some(files)
+    }
+
+    /// How many resources do not parse, and have no known files. A `for_each` has them from its saved inputs.
+    pub(super) fn unknown_count(&self) -> usize {
+        let is_unknown = |name: &&String| {
+            let mut all = self.reconcilers.values();
+            all.all(|file| **file.family() != ***name)
+        };
+        self.broken.keys().filter(is_unknown).count()
     }
 
     /// The files that a service has run on, and that no loaded resource has as its destination.

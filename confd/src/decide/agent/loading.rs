@@ -91,6 +91,7 @@ impl Machine {
         let failures = self.manifest.failures(&loaded.resource.dest);
         let mut reconciler = Reconciler::new(now, name.to_owned(), loaded, &self.options, failures);
         reconciler.exec.begin(self.exec.state_for(name));
+        reconciler.inherit_record(&self.manifest);
         reconciler.inherit_failure(before_failure.or_else(|| self.dormant.failing.remove(name)));
         reconciler
     }

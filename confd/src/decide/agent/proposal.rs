@@ -50,7 +50,7 @@ impl Machine {
             if let Some(one) = self.reconcilers.get_mut(name) {
                 match values {
                     Values::Proposed => one.remember_baseline(now, &self.manifest),
-                    Values::Stored => one.expect_baseline(&mut self.manifest),
+                    Values::Stored => one.expect_baseline(),
                 }
                 self.manifest.clear_bad(&one.resource().dest);
                 one.keys_replaced(now);
@@ -62,7 +62,7 @@ impl Machine {
     /// Call this when the proposed values have been stored.
     pub(crate) fn keep_proposal(&mut self) {
         for reconciler in self.reconcilers.values_mut() {
-            reconciler.keep_proposal(&mut self.manifest);
+            reconciler.keep_proposal();
         }
     }
 

@@ -85,6 +85,8 @@ pub(super) struct Reconciler {
 #[derive(Debug, Default)]
 struct Rendered {
     keys: Snapshot,
+    /// The newest version of the resource at that time.
+    version: Option<ContentHash>,
     /// `None` before the first pass.
     reads: Option<ReadSet>,
     /// `None` if the render has failed.
@@ -92,6 +94,10 @@ struct Rendered {
 }
 
 #[derive(Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "a box would add an allocation to each step"
+)]
 enum State {
     Idle,
     Trying {
@@ -104,6 +110,8 @@ enum State {
 /// The step whose result the pass waits for. A hash identifies the candidate's content.
 #[derive(Debug)]
 enum PassStep {
+    /// Before older inputs return, the program's other files drop the instances that those do not protect (`holds.rs`).
+    AwaitPeers,
     Render {
         /// A newer version of the resource, which this render tries first.
         edit: Option<LoadedResource>,
@@ -136,6 +144,8 @@ pub(super) struct Context<'a> {
     pub(super) holders: &'a [Holder],
     /// The part of the group's other members in the result that has just arrived.
     pub(super) peers: Peers,
+    /// The service has rejected the inputs of a file of the same `for_each`.
+    pub(super) is_family_rejected: bool,
     pub(super) manifest: &'a mut Manifest,
     pub(super) orders: &'a mut Orders,
 }
@@ -258,13 +268,34 @@ impl Reconciler {
             }
             Break(ending) => {
                 self.record_attempt(candidate, ending, context);
-                let Some(next) = self.next_candidate(context) else {
-                    return self.end_pass(context);
-                };
-                let flow = self.begin(next, context);
-                self.proceed(next, flow, context);
+                match self.next_candidate(context) {
+                    Some(next) => self.try_candidate(next, context),
+                    None => self.end_pass(context),
+                }
             }
         }
+    }
+
+    fn try_candidate(&mut self, candidate: Candidate, context: &mut Context<'_>) {
+        let flow = if self.may_be_held() && !candidate.has_current_settings() {
+            Continue(PassStep::AwaitPeers)
+        } else {
+            self.begin(candidate, context)
+        };
+        self.proceed(candidate, flow, context);
+    }
+
+    /// Ends [`PassStep::AwaitPeers`].
+    pub(super) fn resume(&mut self, context: &mut Context<'_>) {
+        let Some((candidate, PassStep::AwaitPeers)) = self.trying() else {
+            return;
+        };
+        self.state = State::Idle;
+        let Some(candidate) = self.admitted_candidate(candidate, context) else {
+            return self.end_pass(context);
+        };
+        let flow = self.begin(candidate, context);
+        self.proceed(candidate, flow, context);
     }
 
     /// The first pass is due at once. `failures` continues the backoff from before a restart.

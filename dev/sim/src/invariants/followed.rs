@@ -30,12 +30,16 @@ pub(crate) struct Rest<'a> {
 /// The past of one file.
 #[derive(Debug, Default)]
 struct History {
+    /// Those of the version on disk.
+    settings: Option<Settings>,
     /// The instances that any version has listed.
     listed: BTreeSet<Server>,
     /// Those that have gone, and that a later version has left out.
     dropped: BTreeSet<Server>,
     /// confd has seen the proxy fail on the version that is on disk.
     has_failed: bool,
+    /// The proxy has run on a version of it.
+    was_loaded: bool,
     /// A dropped instance that is back on disk without such a failure.
     returned: Option<Server>,
     /// The invalid settings on which a reload has just failed.
@@ -57,18 +61,36 @@ pub(crate) struct Followed {
     was_misled: bool,
     /// The proxy has once run on current files, so confd has files on which it can start.
     pub(crate) has_settled: bool,
+    /// At the last change.
     settings: [Settings; 2],
+    were_valid: [bool; 2],
 }
 
 impl Followed {
     /// Call this after each change of the inputs.
     pub(crate) fn changed(&mut self, truth: &Truth) {
         let published = published(&truth.servers);
+        let is_for_each = self.files.keys().any(|name| name.contains('/'));
         for resource in Resource::ALL {
+            let before = &self.settings[resource as usize];
+            // confd takes invalid settings for accepted while they are in place.
+            let is_in_place = self.files.iter().any(|(name, history)| {
+                Resource::of_file(name) == resource && history.settings.as_ref() == Some(before)
+            });
+            let models = &mut self.models[resource as usize];
             if truth.invalid.contains(&resource) {
                 self.holders.insert(resource);
-            } else {
-                self.models[resource as usize].retain(|names| published.contains(names));
+            }
+            if !truth.invalid.contains(&resource)
+                || (is_in_place && !self.were_valid[resource as usize])
+            {
+                models.retain(|names| published.contains(names));
+            }
+            self.were_valid[resource as usize] = !truth.invalid.contains(&resource);
+            // The inputs of a file that has vanished are kept only as long as the error is the same.
+            if is_for_each && resource == Resource::Upstreams && truth.settings(resource) != before
+            {
+                models.retain(|names| published.iter().any(|other| other[0] == names[0]));
             }
         }
         for (name, history) in &mut self.files {
@@ -76,8 +98,21 @@ impl Followed {
             // Settings that the user puts in again deserve a new attempt.
             let resource = Resource::of_file(name);
             let settings = truth.settings(resource);
-            if *settings != self.settings[resource as usize] {
-                history.rejected.remove(settings);
+            // confd forgets a name of `for_each` that vanishes before any file of it was accepted.
+            let has_vanished = name.split_once('/').is_some_and(|(_, service)| {
+                let mut servers = truth.servers.iter();
+                servers.all(|server| server.names[0] != service)
+            });
+            if has_vanished && !history.was_loaded {
+                history.rejected.clear();
+            }
+            let before = &self.settings[resource as usize];
+            if settings != before {
+                history.rejected.retain(|rejected| {
+                    (rejected.limit != settings.limit || before.limit == settings.limit)
+                        && (rejected.edition != settings.edition
+                            || before.edition == settings.edition)
+                });
                 history.refused = None;
             }
         }
@@ -88,6 +123,7 @@ impl Followed {
     pub(crate) fn placed(&mut self, name: &str, file: Option<&File>, truth: &Truth) {
         let history = self.files.entry(name.to_owned()).or_default();
         let servers = file.map(|file| file.servers.clone()).unwrap_or_default();
+        history.settings = file.map(|file| file.settings.clone());
         let has_failed = std::mem::take(&mut history.has_failed);
         let returned = servers.intersection(&history.dropped).next();
         history.returned = returned.filter(|_| !has_failed).cloned();
@@ -111,10 +147,14 @@ impl Followed {
         }
     }
 
-    /// A confd that is killed has not seen how its last attempt ended.
-    pub(crate) fn confd_ended(&mut self) {
-        for history in self.files.values_mut() {
+    /// A confd that is killed has not seen how its last attempt ended. Under `--exec`, the next start continues that attempt.
+    /// A file that was never accepted has no inputs, so it stays if its resource does not load at that start.
+    pub(crate) fn confd_ended(&mut self, disk: &Files, is_exec: bool) {
+        for (name, history) in &mut self.files {
             history.refused = None;
+            if let Some(file) = disk.get(name).filter(|_| is_exec || !history.was_loaded) {
+                history.rejected.remove(&file.settings);
+            }
         }
     }
 
@@ -144,8 +184,9 @@ impl Followed {
         if rest.loaded != Some(rest.disk) {
             return;
         }
-        for history in self.files.values_mut() {
+        for (name, history) in &mut self.files {
             history.has_failed = false;
+            history.was_loaded |= rest.disk.contains_key(name);
             history.rejected.extend(history.refused.take());
         }
     }

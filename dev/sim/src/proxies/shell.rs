@@ -28,9 +28,10 @@ use super::state_folder::StateFolder;
 use super::{Event, RECOVERY_WITHIN, REST_AFTER, RESYNC, World};
 use crate::bugs::Bug;
 use crate::clock::Time;
-use crate::invariants::followed::{File, Files};
+use crate::invariants::followed::{File, Files, Resource};
 use crate::plan::MS;
 
+const UPSTREAMS: &str = Resource::Upstreams.name();
 /// The pause between two saves of the accepted inputs.
 const SAVE_PAUSE: Time = 250 * MS;
 
@@ -51,12 +52,15 @@ pub(super) enum Work {
 pub(super) struct Confd {
     pub(super) is_running: bool,
     pub(super) started_at: Time,
+    /// The template with the instances has not parsed since the start, and no file of it had been accepted before.
+    pub(super) lacks_template: bool,
     pub(super) machine: Machine,
     pub(super) supervisor: Option<Supervisor>,
     instances: Instances,
     versions: Versions,
     /// The version of the inputs that were last collected.
     collected: u64,
+    collected_at: Time,
     is_collecting: bool,
     /// The version of each file's pass.
     passes: BTreeMap<String, CompiledResource>,
@@ -86,11 +90,13 @@ impl Confd {
         Self {
             is_running: false,
             started_at: 0,
+            lacks_template: false,
             machine: Machine::new(options, manifest),
             supervisor: None,
             instances: Instances::default(),
             versions: Versions::default(),
             collected: 0,
+            collected_at: 0,
             is_collecting: false,
             passes: BTreeMap::new(),
             staged: Files::new(),
@@ -112,7 +118,7 @@ impl World {
         self.queue
             .retain(|_, event| !matches!(event, Event::Confd(_)));
         self.confd = Confd::stopped();
-        self.followed.confd_ended();
+        self.followed.confd_ended(&self.disk, self.setup.is_exec());
         if self.setup.is_exec() {
             self.proxy.stop();
         }
@@ -126,6 +132,12 @@ impl World {
         self.confd = Confd {
             is_running: true,
             started_at: self.now,
+            lacks_template: !self
+                .state
+                .inputs
+                .files
+                .keys()
+                .any(|name| name.starts_with(UPSTREAMS)),
             worked_at: self.now,
             ..Confd::new(self.rng.next(), self.state.read_manifest())
         };
@@ -230,6 +242,7 @@ impl World {
                 self.soon(Work::Save(manifest));
                 self.soon(Work::SaveInputs(inputs));
                 (self.confd.collected, self.confd.is_collecting) = (version, false);
+                self.confd.collected_at = self.now;
             }
             Work::SaveInputs(inputs) => self.state.inputs = inputs,
             Work::Tick => {
@@ -245,7 +258,9 @@ impl World {
     }
 
     fn load(&mut self) {
-        self.confd.instances.load(self.inputs.load(&self.setup));
+        let loaded = self.inputs.load(&self.setup);
+        self.confd.lacks_template &= loaded[UPSTREAMS].is_err();
+        self.confd.instances.load(loaded);
         let resources = self.expand();
         self.step(resources);
     }
@@ -287,7 +302,8 @@ impl World {
             .retain(|name| confd.machine.has_resource(name));
         if confd.collected != confd.machine.inputs_version() && !confd.is_collecting {
             confd.is_collecting = true;
-            self.later(SAVE_PAUSE, Work::CollectInputs);
+            let delay = (confd.collected_at + SAVE_PAUSE).saturating_sub(self.now);
+            self.later(delay.max(1), Work::CollectInputs);
         }
         let due = self
             .confd

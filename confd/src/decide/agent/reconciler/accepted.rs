@@ -12,14 +12,13 @@ use store_client::mirror::{Change, ChangeKind, Snapshot};
 use super::{Candidate, Context, Reconciler};
 use crate::decide::agent::LoadedResource;
 use crate::decide::held_back::{has_instances, merge};
-use crate::decide::plan::{Manifest, Record};
+use crate::decide::plan::{Generation, Manifest, Rejection};
 use crate::render::hash::ContentHash;
 use crate::render::reads::ReadSet;
 
 /// The inputs of one file.
 #[derive(Debug, Clone)]
 pub struct Accepted {
-    pub content: ContentHash,
     /// The content that the inputs gave when they were current. It identifies them in the manifest.
     pub basis: ContentHash,
     pub version: LoadedResource,
@@ -36,8 +35,12 @@ impl Accepted {
 
 #[derive(Debug)]
 pub(super) struct History {
-    /// The newest last.
+    /// Those that were in place last come last.
     files: Vec<Accepted>,
+    /// The file in place has none of them. They may lack one of its protections.
+    is_outdated: bool,
+    /// If the name of this `for_each` file has returned: the basis that was accepted before it vanished.
+    returned_with: Option<ContentHash>,
     /// Increases with each change of `files` that is worth saving.
     version: u64,
     /// While `muster config` tries other values: the files from before that.
@@ -45,8 +48,6 @@ pub(super) struct History {
     /// Whether it is trying them now.
     pub(super) is_proposing: bool,
     pub(super) first_file: FirstFile,
-    /// A rollback target that has passed its check, but that the service has not loaded yet.
-    pub(super) unheard: Option<ContentHash>,
     /// Content known to be on disk and loaded by the service. A render with this hash skips the comparison with the disk.
     pub(super) settled: Option<ContentHash>,
     /// The next pass compares with the disk even if the content is settled or was rolled back.
@@ -57,11 +58,12 @@ impl Default for History {
     fn default() -> Self {
         Self {
             files: Vec::new(),
+            is_outdated: false,
+            returned_with: None,
             version: 0,
             stored: None,
             is_proposing: false,
             first_file: FirstFile::No,
-            unheard: None,
             settled: None,
             must_compare: true,
         }
@@ -69,12 +71,29 @@ impl Default for History {
 }
 
 impl History {
-    pub(super) fn inputs_of(&self, content: ContentHash) -> Option<&Accepted> {
-        self.files.iter().find(|file| file.content == content)
+    pub(super) fn find(&self, basis: Option<ContentHash>) -> Option<&Accepted> {
+        self.files.iter().find(|file| Some(file.basis) == basis)
     }
 
-    pub(super) fn knows(&self, content: ContentHash) -> bool {
-        self.inputs_of(content).is_some()
+    /// The newest known keys, even if they are outdated.
+    pub(super) fn keys(&self) -> Option<&Snapshot> {
+        self.files.last().map(|file| &file.keys)
+    }
+
+    /// Whether the file, or one that a rollback may restore, has addresses that can die.
+    pub(super) fn has_instances(&self) -> bool {
+        self.files.iter().rev().any(Accepted::has_instances)
+    }
+
+    pub(super) fn has_returned(&self) -> bool {
+        self.returned_with.is_some()
+    }
+
+    /// Call this when a first file has been removed again.
+    pub(super) fn withdraw(&mut self) {
+        self.files
+            .retain(|file| Some(file.basis) == self.returned_with);
+        self.version += 1;
     }
 
     pub(super) fn clear(&mut self) {
@@ -140,28 +159,41 @@ impl FileInputs {
 }
 
 impl Reconciler {
-    /// The newest inputs, if they render the files of the newest version.
+    /// The inputs that were in place last, if they render the files of the newest version.
     pub(super) fn base(&self) -> Option<&Accepted> {
-        self.history
-            .files
-            .last()
-            .filter(|base| self.is_usable(base))
+        let last = self.history.files.last();
+        last.filter(|base| !self.history.is_outdated && self.is_usable(base))
     }
 
-    /// The newest inputs whose file is a rollback target, and is not `rejected`.
+    /// The inputs of the file that a rollback from this content would restore.
     pub(super) fn proven_base(
         &self,
         rejected: Option<ContentHash>,
         manifest: &Manifest,
     ) -> Option<&Accepted> {
-        let record = self.record(manifest)?;
-        // The name of a `for_each` file has returned, and its record is new.
-        let is_returning = record.good.is_empty() && record.basis.is_none();
-        let is_proven = |file: &&Accepted| {
-            Some(file.content) != rejected && (is_returning || is_target(record, file))
-        };
-        let found = self.history.files.iter().rfind(is_proven);
+        let found = self.proven_inputs(rejected, manifest);
         found.filter(|base| self.is_usable(base))
+    }
+
+    fn proven_inputs(
+        &self,
+        rejected: Option<ContentHash>,
+        manifest: &Manifest,
+    ) -> Option<&Accepted> {
+        let mut targets = self
+            .record(manifest)
+            .into_iter()
+            .flat_map(|record| &record.good);
+        match targets.rfind(|good| !good.is_unheard || Some(good.hash) != rejected) {
+            Some(target) => self.history.find(target.basis),
+            None => self.history.find(self.history.returned_with),
+        }
+    }
+
+    /// See [`Accepted::basis`]. A single run keeps no inputs, and so outdates those that the daemon has saved.
+    pub(super) fn basis(&self, candidate: Candidate, content: ContentHash) -> Option<ContentHash> {
+        let base = self.inputs_of(candidate).map(|base| base.basis);
+        base.or(Some(content)).filter(|_| self.may_be_held())
     }
 
     fn is_usable(&self, base: &Accepted) -> bool {
@@ -195,69 +227,54 @@ impl Reconciler {
         content: ContentHash,
         context: &mut Context<'_>,
     ) {
-        if self.resource().deleted {
+        if self.resource().deleted || !self.may_be_held() {
             return;
         }
-        if !self.may_be_held() {
-            // A single run outdates the inputs that the daemon has saved.
-            let basis = self
-                .record(context.manifest)
-                .and_then(|record| record.basis);
-            let basis = basis.filter(|basis| *basis == content);
-            return context.manifest.set_basis(&self.resource().dest, basis);
-        }
-        let inputs = match (candidate, &self.pass.base, &self.followed) {
-            (Candidate::Followed, Some(base), Some(followed)) => Accepted {
-                content,
+        let inputs = match (self.inputs_of(candidate), &self.followed) {
+            (Some(base), Some(followed)) => Accepted {
                 reads: (base.reads.clone()).or_else(|| Some(Arc::new(followed.reads.of_keys()))),
                 ..base.clone()
             },
-            (Candidate::Followed, ..) => return,
             _ => Accepted {
-                content,
                 basis: content,
                 version: self.versions.active.clone(),
                 keys: self.current.keys.clone(),
                 reads: (self.current.reads.as_ref()).map(|reads| Arc::new(reads.of_keys())),
             },
         };
-        let is_on_trial = self.trial_since(context.now).is_some();
+        let dest = &self.resource().dest;
+        context.manifest.set_basis(dest, Some(inputs.basis));
+        self.set_base(inputs, context);
+    }
+
+    /// Call this when a copy is back in place.
+    pub(super) fn return_to(&mut self, good: Generation, context: &Context<'_>) {
+        match self.history.find(good.basis).cloned() {
+            Some(inputs) => self.set_base(inputs, context),
+            None => self.history.is_outdated = true,
+        }
+    }
+
+    /// Besides these inputs, keeps those of the files that a rollback may return to.
+    fn set_base(&mut self, inputs: Accepted, context: &Context<'_>) {
         let record = self.record(context.manifest);
-        let targets = record.into_iter().flat_map(|record| &record.good);
-        let mut targets = targets.map(|good| good.hash);
-        let unheard = self.history.unheard;
-        let proven = targets.rfind(|target| Some(*target) != unheard);
+        // The trial of the previous run resumes only with the service.
+        let is_on_trial =
+            self.is_on_trial(context.now) || record.is_some_and(|record| record.unproven.is_some());
+        let (targets, proven) =
+            record.map_or((&[][..], None), |record| (&record.good, record.proven()));
+        let returned_with = self.history.returned_with.filter(|_| proven.is_none());
+        let is_needed =
+            |good: &&Generation| is_on_trial || good.is_unheard || Some(*good) == proven;
         self.history.files.retain(|file| {
-            let is_needed = [proven, unheard].contains(&Some(file.content))
-                || (is_on_trial && record.is_some_and(|record| is_target(record, file)));
-            file.content != content && is_needed
+            let mut needed = targets.iter().filter(is_needed);
+            let is_only_proof = returned_with == Some(file.basis);
+            file.basis != inputs.basis
+                && (is_only_proof || needed.any(|good| good.basis == Some(file.basis)))
         });
         self.history.files.push(inputs);
-        self.note_basis(context.manifest);
-    }
-
-    /// Call this when a copy is back in place. The inputs of later files must not return.
-    pub(super) fn return_to(&mut self, content: ContentHash, manifest: &mut Manifest) {
-        let files = &mut self.history.files;
-        let position = files.iter().position(|file| file.content == content);
-        files.truncate(position.map_or(0, |position| position + 1));
-        self.note_basis(manifest);
-    }
-
-    fn note_basis(&mut self, manifest: &mut Manifest) {
+        self.history.is_outdated = false;
         self.history.version += 1;
-        if !self.history.is_proposing {
-            let basis = self.history.files.last().map(|file| file.basis);
-            manifest.set_basis(&self.resource().dest, basis);
-        }
-    }
-
-    /// Call this when `muster config` has stored its values, or has taken them back.
-    pub(super) fn end_proposal(&mut self, is_stored: bool, manifest: &mut Manifest) {
-        if self.history.is_proposing {
-            self.history.end_proposal(is_stored);
-            self.note_basis(manifest);
-        }
     }
 
     /// Call this after each change of the keys. If the change needs no pass, the new keys give the same file, so they replace
@@ -273,16 +290,27 @@ impl Reconciler {
         {
             return;
         }
-        let may_roll_back = self.history.settled.is_none() || self.trial_since(now).is_some();
-        self.current.keys = keys.clone();
+        let may_roll_back =
+            self.history.settled.is_none() || self.is_on_trial(now) || self.exec.state.is_pending();
+        (self.current.keys, self.pass.keys) = (keys.clone(), keys.clone());
+        self.hold.published = Some(keys.clone());
         let files = &mut self.history.files;
         if let Some(last) =
-            (files.last_mut()).filter(|last| Some(last.content) == self.current.content)
+            (files.last_mut()).filter(|last| Some(last.basis) == self.current.content)
         {
             last.keys = keys.clone();
             if !may_roll_back {
                 files.drain(..files.len() - 1);
             }
+        }
+    }
+
+    /// Continues where the previous run has left the file.
+    pub(in crate::decide::agent) fn inherit_record(&mut self, manifest: &Manifest) {
+        let record = self.record(manifest).filter(|_| self.has_service());
+        // A file that confd has replaced would be a rollback target.
+        if record.is_some_and(|record| record.applied.is_some() && record.good.is_empty()) {
+            self.history.first_file = FirstFile::Created;
         }
     }
 
@@ -294,22 +322,23 @@ impl Reconciler {
     ) {
         let mut files = inputs.accepted;
         // Another version may have fixed the error.
-        let is_outdated = inputs.vanished_with.is_some() && inputs.newest != self.versions.newest();
-        let Some(last) = files
-            .last_mut()
-            .filter(|_| self.may_be_held() && !is_outdated)
-        else {
+        let is_fixed = inputs.vanished_with.is_some() && inputs.newest != self.versions.newest();
+        let Some(last) = files.last().filter(|_| self.may_be_held() && !is_fixed) else {
             return;
         };
-        if let Some(record) = manifest.record(&last.version.resource.dest) {
-            if record.basis != Some(last.basis) {
-                return;
-            }
-            // A render with other instances may have followed the save.
-            if record.applied != Some(last.content)
-                && let Some(newest) = record.good.last()
-            {
-                last.content = newest.hash;
+        let record = manifest.record(&last.version.resource.dest);
+        self.hold.published = record.map(|_| last.keys.clone());
+        self.history.is_outdated = false;
+        self.history.returned_with = inputs.vanished_with.as_ref().map(|_| last.basis);
+        if let Some(record) = record.filter(|_| inputs.vanished_with.is_none()) {
+            // A kill can leave a file in place that is newer than the saved inputs. It counts only once it has been accepted.
+            let bases = [record.basis, record.good.last().and_then(|good| good.basis)];
+            let mut known = bases.into_iter().flatten();
+            let position =
+                known.find_map(|basis| files.iter().position(|file| file.basis == basis));
+            match position.filter(|_| record.rejection != Some(Rejection::Manual)) {
+                Some(position) => files[position..].rotate_left(1),
+                None => self.history.is_outdated = true,
             }
         }
         self.history.files = files;
@@ -340,9 +369,16 @@ impl Reconciler {
 
     /// Call this when the name of a `for_each` file has vanished. During an error, the machine keeps its inputs.
     pub(super) fn retire(&mut self, context: &mut Context<'_>) {
-        let inputs = self.inputs().and_then(|mut inputs| inputs.accepted.pop());
-        self.history.clear();
-        let Some(last) = inputs else { return };
+        // Proposed values are not kept.
+        if let Some(stored) = &self.history.stored {
+            self.history.files.clone_from(stored);
+        }
+        let inputs = if self.has_service() {
+            self.proven_inputs(None, context.manifest)
+        } else {
+            self.history.files.last()
+        };
+        let Some(last) = inputs.cloned() else { return };
         let scope = last.version.resource.scope();
         let merged = merge(&last.keys, context.keys, &scope);
         let is_read = |key: &&Bytes| match &last.reads {
@@ -375,8 +411,4 @@ impl Reconciler {
             context.orders.retired.push((self.name.clone(), inputs));
         }
     }
-}
-
-fn is_target(record: &Record, file: &Accepted) -> bool {
-    record.good.iter().any(|good| good.hash == file.content)
 }

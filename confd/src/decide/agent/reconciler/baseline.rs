@@ -50,16 +50,16 @@ impl Reconciler {
     }
 
     /// Call this when the proposed values are taken back.
-    pub(in crate::decide::agent) fn expect_baseline(&mut self, manifest: &mut Manifest) {
+    pub(in crate::decide::agent) fn expect_baseline(&mut self) {
         self.failure = None;
-        self.end_proposal(false, manifest);
+        self.history.end_proposal(false);
         if let Some(baseline) = &mut self.baseline {
             baseline.last_pass = Some(self.pass.number);
         }
     }
 
-    pub(in crate::decide::agent) fn keep_proposal(&mut self, manifest: &mut Manifest) {
-        self.end_proposal(true, manifest);
+    pub(in crate::decide::agent) fn keep_proposal(&mut self) {
+        self.history.end_proposal(true);
     }
 
     /// Handles the first render of the stored keys. If that content had been rolled back, it is marked again.

@@ -103,8 +103,8 @@ pub(super) struct Attempt {
 pub(super) struct Pass {
     pub(super) number: u64,
     pub(super) started: Duration,
-    /// The revision of the keys that were rendered last.
-    pub(super) revision: i64,
+    /// The keys that were rendered last.
+    pub(super) keys: Snapshot,
     pub(super) attempts: Vec<Attempt>,
     /// Once the current inputs have failed: the accepted ones, and what differs from them.
     pub(super) base: Option<Accepted>,
@@ -139,7 +139,7 @@ impl Pass {
         Self {
             number,
             started,
-            revision: self.revision,
+            keys: self.keys.clone(),
             is_isolated: self.is_isolated,
             has_searched: self.has_searched,
             ..Self::default()
@@ -179,7 +179,7 @@ impl Pass {
 
     pub(super) fn followed(&self) -> Option<&Attempt> {
         let mut attempts = self.attempts.iter();
-        attempts.find(|attempt| attempt.candidate == Candidate::Followed)
+        attempts.rfind(|attempt| attempt.candidate == Candidate::Followed)
     }
 }
 
@@ -211,7 +211,8 @@ impl Reconciler {
         };
         let earlier_file = || self.earlier_file(context.manifest);
         match &last.ending {
-            Ending::Held => Some(Candidate::Held),
+            Ending::Held if is_current => Some(Candidate::Held),
+            Ending::Held => Some(Candidate::Followed),
             Ending::Accepted | Ending::Pending => None,
             // Only the service can take back its rejection. Until it does, it must not find those inputs at its start.
             Ending::Unheard(_) if is_current && self.pass.was_suspect => {
@@ -221,15 +222,13 @@ impl Reconciler {
             Ending::Inconclusive => followed().filter(|_| !self.pass.has_searched),
             // That copy has only passed its check.
             Ending::Rejected(_) if !last.candidate.is_rendered() => {
-                let is_unproven = last.content.is_some() && last.content == self.history.unheard;
-                let is_needed = is_unproven
-                    && last.ending.service_failure().is_some()
-                    && self.pass.rejection().is_some();
-                earlier_file().filter(|_| is_needed)
+                let is_unproven =
+                    matches!(last.candidate, Candidate::AcceptedFile(good) if good.is_unheard);
+                earlier_file().filter(|_| is_unproven && last.ending.service_failure().is_some())
             }
             Ending::Rejected(failure) if last.ending.service_failure().is_some() => {
                 match failure.fault.kind {
-                    _ if !self.may_roll_back(&failure.fault) => None,
+                    _ if !self.may_roll_back(failure) => None,
                     // The service is down, and a copy is back sooner than a render.
                     FaultKind::Exit => earlier_file(),
                     _ => followed().or_else(earlier_file),
@@ -248,18 +247,15 @@ impl Reconciler {
             && self.applied(manifest) != manifest.newest_target(&self.resource().dest)
             && self.pass.unwanted().is_none()
             && !self.exec.state.is_enabled();
-        self.pass.base.as_ref().is_some_and(|base| {
-            !self.pass.suspects.is_empty()
-                && self.may_follow(manifest)
-                && (is_reload_due_without_copy || base.has_instances())
-        })
+        self.pass.base.is_some()
+            && !self.pass.suspects.is_empty()
+            && self.may_follow(manifest)
+            && (is_reload_due_without_copy || self.history.has_instances())
     }
 
-    /// After a shared rollback, `trial.rs` applies each file again by itself. `muster config` must see its own result.
+    /// `muster config` must see its own result.
     pub(super) fn may_follow(&self, manifest: &Manifest) -> bool {
-        !self.history.is_proposing
-            && !self.versions.removed
-            && self.awaits_retry(manifest).is_none()
+        !self.history.is_proposing && !self.versions.removed && !self.withholds_instances(manifest)
     }
 
     /// The last two candidates, if the file in place must go, may have been edited, or has a reload due.
@@ -275,6 +271,13 @@ impl Reconciler {
                     attempt.content == Some(content) && attempt.ending.was_in_place()
                 })
         };
+        // The service has run on the very content that it rejects now, so it is at fault itself.
+        let is_proven = record
+            .proven()
+            .is_some_and(|proven| Some(proven.hash) == unwanted);
+        if is_proven && !self.is_on_trial(self.pass.started) {
+            return None;
+        }
         let Some(good) = record.good.iter().rfind(|good| !is_out(good.hash)) else {
             return self.no_file(record, unwanted);
         };
@@ -286,27 +289,67 @@ impl Reconciler {
             may_be_edited || (record.reloaded.is_none() && is_reload_due)
         } else {
             // A newer file with known inputs is only waiting for its service.
-            let is_waiting = |file| record.bad != Some(file) && self.history.knows(file);
-            record.has_rejection() && !record.applied.is_some_and(is_waiting)
+            let is_waiting =
+                record.bad != record.applied && self.history.find(record.basis).is_some();
+            record.has_rejection() && !is_waiting
         };
         is_due.then_some(Candidate::AcceptedFile(*good))
     }
 
     fn no_file(&self, record: &Record, unwanted: Option<ContentHash>) -> Option<Candidate> {
         let is_created = self.history.first_file == FirstFile::Created;
+        let resource = self.resource();
         let may_help = match self.pass.rejection() {
             _ if unwanted.is_none() => {
                 record.awaits_removal() || (is_created && record.bad.is_some())
             }
             _ if !is_created || self.exec.read_at_start => false,
-            // A verification would fail without the file too.
-            Some((_, Failure { step, fault, .. })) => {
-                fault.kind == FaultKind::Exit
-                    || (*step == Step::Reload && fault.kind == FaultKind::Failed)
-            }
+            Some((_, Failure { step, fault, .. })) => match fault.kind {
+                FaultKind::Exit => true,
+                // Any other verification may fail because the service has yet to start, and needs the file for that.
+                _ if *step == Step::Verify => {
+                    resource.reload.is_some() && resource.verify_hash.is_some()
+                }
+                kind => kind == FaultKind::Failed,
+            },
             None => true,
         };
         record.applied.filter(|_| may_help).map(Candidate::NoFile)
+    }
+
+    /// A copy that publishes what another file no longer protects gives way to a render without that.
+    pub(super) fn admitted_candidate(
+        &self,
+        candidate: Candidate,
+        context: &Context<'_>,
+    ) -> Option<Candidate> {
+        let keys = self.keys_of_copy(candidate);
+        if !keys.is_some_and(|keys| self.is_refused_by(context.holders, keys)) {
+            return Some(candidate);
+        }
+        let may_render = self.pass.followed().is_none() && self.pass.base.is_some();
+        may_render.then_some(Candidate::Followed)
+    }
+
+    /// Keys that have, or admit, all instances of a copy.
+    pub(super) fn keys_of_copy(&self, candidate: Candidate) -> Option<&Snapshot> {
+        let Candidate::AcceptedFile(good) = candidate else {
+            return None;
+        };
+        let rendered = self.pass.followed().and_then(|followed| followed.content);
+        if rendered == Some(good.hash) {
+            return Some(&self.pass.keys);
+        }
+        self.inputs_of(candidate).map(|inputs| &inputs.keys)
+    }
+
+    /// The inputs of an older candidate, if they are known.
+    pub(super) fn inputs_of(&self, candidate: Candidate) -> Option<&Accepted> {
+        match candidate {
+            Candidate::Followed => self.pass.base.as_ref(),
+            Candidate::AcceptedFile(good) => self.history.find(good.basis),
+            Candidate::Current | Candidate::Held | Candidate::NoFile(_) => None,
+        }
     }
 
     /// Starts the first step of a candidate.
@@ -330,6 +373,7 @@ impl Reconciler {
 
     fn render_current(&mut self, keys: Snapshot, context: &mut Context<'_>) -> Flow {
         (self.current.keys, self.current.content) = (keys.clone(), None);
+        self.current.version = Some(self.versions.newest());
         // Makes `on_key_changed` buffer changes during the first render too.
         self.current.reads.get_or_insert_default();
         self.order_render(keys, None, context);
@@ -374,7 +418,7 @@ impl Reconciler {
         context: &mut Context<'_>,
     ) {
         let (name, pass) = self.id();
-        self.pass.revision = snapshot.revision();
+        self.pass.keys = snapshot.clone();
         context.orders.effects.push(Effect::Render {
             name,
             pass,

@@ -15,7 +15,8 @@ use super::rejection::KnownFailure;
 use super::schedule::RETRY_MAX;
 use super::{Candidate, Context, Ending, Outcome, Peers, Reconciler, Service, Trial};
 use crate::decide::agent::{Absence, Fault, FaultKind, Step};
-use crate::decide::plan::{Manifest, Record, Rejection};
+use crate::decide::held_back::has_instances;
+use crate::decide::plan::{Manifest, Record, Rejection, Suspects};
 use crate::render::hash::ContentHash;
 use crate::render::reads::ReadSet;
 
@@ -89,8 +90,14 @@ impl Reconciler {
         self.report_current(context);
         self.retry_later_candidate(now);
         let is_back = self.service == Service::Listening && !self.exec.state.is_pending();
-        if self.pass.purpose == Purpose::AwaitService && is_back {
-            self.schedule.repeat(now, "the service has appeared");
+        if self.pass.purpose == Purpose::AwaitService {
+            // Those inputs have yet to be tried.
+            self.failure = None;
+            if is_back {
+                self.schedule.repeat(now, "the service has appeared");
+            } else if matches!(self.service, Service::Unheard | Service::Failing { .. }) {
+                self.retry_later(now, self.current.content);
+            }
         }
     }
 
@@ -132,7 +139,15 @@ impl Reconciler {
             }
             _ => {
                 self.note_earlier_rollback(now, context.manifest);
-                known
+                let is_unproven = matches!(
+                    self.rejection(context.manifest),
+                    Some(Rejection::Unproven(_))
+                ) && self.pass.purpose != Purpose::AwaitService
+                    && !self.exec.state.is_pending()
+                    && self.awaits_retry(context.manifest).is_none();
+                known.or_else(|| {
+                    is_unproven.then(|| Some(now + self.count_failure(self.current.content)?))?
+                })
             }
         };
         self.status.count_failure(self.pass.number);
@@ -196,7 +211,9 @@ impl Reconciler {
         let is_exit = fault.kind == FaultKind::Exit;
         if !first.candidate.has_current_settings() {
             if is_exit {
-                self.mark_bad(first, None, context.manifest);
+                let is_first = self.rejection(context.manifest).is_none();
+                let rejection = is_first.then(|| Rejection::Unproven(Suspects::new()));
+                self.mark_bad(first, rejection, context.manifest);
                 self.report_rollback(now, step, fault, last);
                 self.schedule.retry_at = self.delay_after_exit().map(|delay| now + delay);
                 return self.status.count_failure(self.pass.number);
@@ -240,7 +257,7 @@ impl Reconciler {
         self.retry_later_candidate(now);
         let may_follow = self.pass.base.as_ref().is_some_and(Accepted::has_instances)
             && self.may_follow(context.manifest);
-        if is_exit && may_follow && !self.pass.suspects.is_empty() {
+        if is_exit && may_follow && !self.pass.suspects.is_empty() && !last.is_rendered() {
             self.schedule
                 .repeat(now, "the restored file needs the current instances");
         }
@@ -256,7 +273,14 @@ impl Reconciler {
         let fails_too = self.pass.followed().is_some_and(|followed| {
             followed.ending.service_failure().is_some() || followed.content == first.content
         });
-        is_paced || self.pass.base.is_none() || !(self.pass.suspects.is_empty() || fails_too)
+        if self.pass.base.is_none() {
+            // No later render can replace the addresses of such a copy.
+            let is_rendered = matches!(last, Candidate::AcceptedFile(good) if good.number > 0);
+            let may_have_addresses =
+                self.resource().deleted || has_instances(&self.current.keys, &self.versions.scope);
+            return is_paced || !(is_rendered && may_have_addresses && self.may_be_held());
+        }
+        is_paced || !(self.pass.suspects.is_empty() || fails_too)
     }
 
     /// The service has rejected the accepted file too, or that file cannot be put back.
@@ -273,7 +297,11 @@ impl Reconciler {
         self.withdraw_suspicion(context.manifest);
         if matches!(last, Candidate::NoFile(_)) && second.step != Step::Restore {
             // The next pass puts the file back, and reports the result.
-            (self.history.first_file, self.failure) = (FirstFile::Needed, None);
+            if !self.pass.was_suspect {
+                self.history.first_file = FirstFile::Needed;
+            }
+            self.failure = None;
+            self.excuse_service(now);
             return self.repeat_pass(now, false);
         }
         let note = format!("; with the old content: {}", second.fault.message);
@@ -310,7 +338,8 @@ impl Reconciler {
         context: &mut Context<'_>,
     ) {
         self.withdraw_suspicion(context.manifest);
-        let is_excused = matches!(self.service, Service::Failing { .. });
+        let is_excused = matches!(self.service, Service::Failing { .. })
+            && context.manifest.has_rollback_target(&self.resource().dest);
         let note = if is_excused {
             ", also with the old content"
         } else {

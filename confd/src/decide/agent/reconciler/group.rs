@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::PassStep::{Check, Reload, Render, Replace, Search, Stage, Verify};
+use super::PassStep::{AwaitPeers, Check, Reload, Render, Replace, Search, Stage, Verify};
 use super::{Occasion, Reconciler, State};
 
 /// After 1 s a render no longer counts among the concurrent passes. It forks nothing, and others must not wait for it.
@@ -48,7 +48,7 @@ impl Reconciler {
                 Render { .. } => Activity::Working(*since + SLOW_AFTER),
                 Stage(_) | Replace { .. } => Activity::Working(Duration::MAX),
                 Reload(_) if self.group().is_some() => Activity::Sharing,
-                Check(_) | Search(..) | Reload(_) | Verify => Activity::Waiting,
+                AwaitPeers | Check(_) | Search(..) | Reload(_) | Verify => Activity::Waiting,
             },
         }
     }
@@ -63,7 +63,7 @@ impl Reconciler {
 
     /// Whether the running reload takes back rejected content.
     pub(in crate::decide::agent) fn is_reloading_restored(&self) -> bool {
-        matches!(self.trying(), Some((candidate, Reload(_))) if !candidate.is_rendered())
+        matches!(self.trying(), Some((candidate, Reload(_))) if !candidate.is_rendered() || self.pass.follows_exit())
     }
 
     /// Whether the service may be running on a file that the pass has given up.
@@ -77,7 +77,9 @@ impl Reconciler {
     pub(in crate::decide::agent) fn may_reload_from(&self) -> Option<Duration> {
         match self.trying() {
             None => self.due().filter(|_| !self.pass.is_isolated),
-            Some((_, Render { .. } | Stage(_) | Check(_) | Replace { .. })) => Some(Duration::ZERO),
+            Some((_, AwaitPeers | Render { .. } | Stage(_) | Check(_) | Replace { .. })) => {
+                Some(Duration::ZERO)
+            }
             // Its rejected file is still in place, and another member's rollback must not load that.
             Some((_, Search(_, Occasion::ReloadFailed(..)))) => Some(Duration::ZERO),
             Some((_, Search(..) | Reload(_) | Verify)) => None,

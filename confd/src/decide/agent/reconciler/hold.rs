@@ -11,10 +11,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use store_client::mirror::Snapshot;
 
-use super::{Accepted, Candidate, Context, Ending, Reconciler};
-use crate::decide::held_back::{Merged, Waiting, admit_instances, has_instances, settings};
+use super::{Candidate, Context, Ending, PassStep, Reconciler, State};
+use crate::decide::held_back::{Merged, Waiting, admit_instances, has_instances};
 use crate::decide::plan::Manifest;
 use crate::decide::reader::{Reader, includes};
+
+/// The longest that older inputs wait for the program's other files. One of those may hang in its reload.
+const PEERS_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Another resource of the same program, which is behind the current keys.
 #[derive(Debug, Clone)]
@@ -56,7 +59,13 @@ pub(super) struct Hold {
     pub(super) drained: BTreeSet<String>,
     is_logged: bool,
     /// The failing resources that the file in place has been compared with.
-    compared: Vec<Holder>,
+    failing: Vec<Holder>,
+    /// The resources that have failed, and are not known to work again.
+    awaited: BTreeSet<Arc<str>>,
+    /// The keys of the file in place.
+    pub(super) published: Option<Snapshot>,
+    /// Set while that file has instances which a failing resource does not admit: the last pass before this was found.
+    ahead_since: Option<u64>,
     /// The keys of the first pass whose view could have instances. They have the models if a holder's keys are from before confd
     /// watched that view. Kept only while there are holders.
     pub(super) first_keys: Option<Snapshot>,
@@ -170,7 +179,9 @@ impl Reconciler {
             || (self.status.stale.is_some() && !is_in_place());
         if is_failing && self.may_be_held() {
             // A rollback can go back further than the last success.
-            let good = known.iter().chain(self.base().map(|base| &base.keys));
+            let tried = self.trying().and_then(|(tried, _)| self.inputs_of(tried));
+            let good = known.iter().chain(self.history.keys());
+            let good = good.chain(tried.map(|inputs| &inputs.keys));
             let oldest = good.min_by_key(|keys| keys.revision());
             self.hold.before_failure = Some(oldest.unwrap_or(keys).clone());
         }
@@ -184,7 +195,7 @@ impl Reconciler {
             self.hold.before_failure.as_ref(),
             self.hold.checked.as_ref(),
         );
-        let good = failing.or_else(|| self.base().filter(|_| is_pending).map(|base| &base.keys));
+        let good = failing.or_else(|| self.history.keys().filter(|_| is_pending));
         Some(Lag {
             is_failing: failing.is_some(),
             revision: good?.revision(),
@@ -204,8 +215,11 @@ impl Reconciler {
         };
         let checked = self.hold.checked.as_ref();
         // One reload accepts or rejects both files, and each may refer to the new instances of the other.
-        let is_decided_together =
-            shares_reload && self.pass.is_queued && !self.resource().is_verified();
+        let is_decided_together = shares_reload
+            && self.pass.is_queued
+            && !self.resource().is_verified()
+            && self.versions.error().is_none()
+            && !self.is_rolling_back();
         if let Some(checked) = checked.filter(|_| is_decided_together) {
             return Some(holder(&checked.keys, false));
         }
@@ -213,17 +227,19 @@ impl Reconciler {
             return Some(holder(keys, true));
         }
         // Otherwise the service may still reject the file. But if both files wait for each other, one has to go first.
-        let base = self.base()?;
         let is_waiting = matches!(self.trying(), Some((Candidate::Held, _)));
         let has_only_instances = |checked: &&Checked| {
-            let compare = || self.has_new_inputs(base, &checked.keys);
+            let compare = || {
+                self.base()
+                    .is_none_or(|base| self.has_new_inputs(base, &checked.keys))
+            };
             !*checked.has_new_inputs.get_or_init(compare)
         };
         let checked = checked
             .filter(|_| shares_reload || is_waiting)
             .filter(has_only_instances);
         Some(holder(
-            checked.map_or(&base.keys, |checked| &checked.keys),
+            checked.map_or(self.history.keys()?, |checked| &checked.keys),
             false,
         ))
     }
@@ -246,7 +262,8 @@ impl Reconciler {
     }
 
     pub(super) fn note_first_keys(&mut self, keys: &Snapshot) {
-        if self.current.reads.is_none() && self.resource().expanded_from.is_none() {
+        let is_new = self.current.reads.is_none() && self.history.keys().is_none();
+        if is_new && self.resource().expanded_from.is_none() {
             self.hold.first_keys = Some(keys.clone());
         }
     }
@@ -272,20 +289,9 @@ impl Reconciler {
         keys
     }
 
-    /// The keys as far as this holder admits them. A template that lists a new setting may make a new site from it, so a
-    /// file with instances then keeps all its settings.
+    /// The keys as far as this holder admits them.
     fn admit(&self, holder: &Holder, keys: &Snapshot) -> Merged {
-        let (scope, reads) = (&self.versions.scope, self.current.reads.as_ref());
-        let lists_new_setting = |base: &&Accepted| {
-            let is_listed = |path| reads.is_some_and(|reads| reads.lists(path));
-            let is_new = |key| base.keys.get(key).is_none() && holder.keys.get(key).is_none();
-            base.version.version == self.versions.newest()
-                && settings(keys, scope)
-                    .any(|(key, _)| scope.path(key).is_some_and(is_listed) && is_new(key))
-                && base.has_instances()
-        };
-        let kept = self.base().filter(lists_new_setting).map(|base| &base.keys);
-        admit_instances(self.models(holder), keys, kept.unwrap_or(keys), scope)
+        admit_instances(self.models(holder), keys, &self.versions.scope)
     }
 
     fn waiting_in(&self, merged: &Merged) -> Waiting {
@@ -323,15 +329,14 @@ impl Reconciler {
         candidate: Candidate,
         holders: impl Iterator<Item = &'a Holder>,
     ) -> ControlFlow<Ending> {
-        if !candidate.has_current_settings() {
-            return Continue(());
-        }
-        // A held render has nothing more to leave out for its own holders.
+        // A held render has nothing more to leave out for its own holders. Older settings wait only for errors.
         let is_new = |holder: &&Holder| {
-            candidate == Candidate::Current || !self.hold.holders.contains(holder)
+            (candidate == Candidate::Current || !self.hold.holders.contains(holder))
+                && (candidate.has_current_settings() || holder.is_failing)
         };
-        let found = self.objecting(holders.filter(is_new), &self.current.keys);
+        let found = self.objecting(holders.filter(is_new), &self.pass.keys);
         if found.is_empty() {
+            self.hold.published = Some(self.pass.keys.clone());
             return Continue(());
         }
         if candidate == Candidate::Current {
@@ -366,6 +371,32 @@ impl Reconciler {
         self.hold_for(candidate, failing)
     }
 
+    /// Whether a failing one of these holders does not admit an instance of these keys.
+    pub(super) fn is_refused_by(&self, holders: &[Holder], keys: &Snapshot) -> bool {
+        let is_older =
+            |holder: &&Holder| holder.is_failing && holder.keys.revision() < keys.revision();
+        !self
+            .objecting(holders.iter().filter(is_older), keys)
+            .is_empty()
+    }
+
+    /// Whether the file has yet to drop an instance for a failing resource.
+    pub(in crate::decide::agent) fn is_ahead(&self) -> bool {
+        self.hold.ahead_since.is_some()
+    }
+
+    /// If the pass waits for the program's other files: when it stops waiting.
+    pub(in crate::decide::agent) fn awaits_peers_until(&self) -> Option<Duration> {
+        match self.state {
+            State::Trying {
+                step: PassStep::AwaitPeers,
+                since,
+                ..
+            } => Some(since + PEERS_WAIT_MAX),
+            _ => None,
+        }
+    }
+
     /// Schedules a pass if a holder has moved on, or a new failure finds this file ahead.
     pub(in crate::decide::agent) fn review_hold(
         &mut self,
@@ -380,35 +411,56 @@ impl Reconciler {
             .all(|known| holders.contains(known))
         {
             self.hold.release();
+            // Otherwise the rollback of suspect inputs would take that file along, and hold this one again.
+            self.pass.is_isolated |= self.rejection(manifest).is_some() && !self.is_busy();
             self.schedule.repeat(now, "another file has caught up");
         }
         // A file that was failing may still be rejected again.
-        let is_undecided = |known: &Holder| {
-            let mut holders = holders.iter();
-            holders.any(|holder| holder.name == known.name && !holder.is_failing)
-        };
-        if self.trying().is_some() || self.hold.compared.iter().any(is_undecided) {
+        let is_undecided =
+            |holder: &Holder| !holder.is_failing && self.hold.awaited.contains(&holder.name);
+        let is_undecided = holders.iter().any(is_undecided);
+        holders.retain(|holder| holder.is_failing);
+        if holders
+            .iter()
+            .any(|holder| !self.hold.failing.contains(holder))
+        {
+            self.hold.ahead_since = Some(self.pass.number);
+        }
+        self.hold.failing.clone_from(&holders);
+        self.hold
+            .awaited
+            .extend(holders.iter().map(|holder| holder.name.clone()));
+        self.review_lead(now, &holders);
+        if self.trying().is_some() || is_undecided {
             return;
         }
-        holders.retain(|holder| holder.is_failing);
         if holders.is_empty() {
             self.hold.first_keys = None;
         }
-        if holders == self.hold.compared {
-            return;
-        }
-        let is_repaired = |known: &Holder| holders.iter().all(|holder| holder.name != known.name);
-        if self.hold.compared.iter().any(is_repaired) {
+        let count = self.hold.awaited.len();
+        self.hold.awaited = holders.into_iter().map(|holder| holder.name).collect();
+        if self.hold.awaited.len() < count {
             self.retry_after_repair(now, manifest);
         }
-        // A file that fails only at its reload may do so after this one has published the instance.
-        if !self
-            .objecting(holders.iter(), &self.current.keys)
-            .is_empty()
-        {
+    }
+
+    /// A file that fails only at its reload may do so after this one has published the instance. One pass then drops it.
+    fn review_lead(&mut self, now: Duration, failing: &[Holder]) {
+        let is_replacing = matches!(self.trying(), Some((_, PassStep::Replace { .. })));
+        let Some(since) = self.hold.ahead_since.filter(|_| !is_replacing) else {
+            return;
+        };
+        let is_idle = self.trying().is_none();
+        let is_ahead = self.hold.published.as_ref().is_some_and(|keys| {
+            // Before the first render, the template may read any instance.
+            (self.current.reads.is_none() && !failing.is_empty())
+                || self.is_refused_by(failing, keys)
+        });
+        if !is_ahead || (is_idle && self.pass.number > since) {
+            self.hold.ahead_since = None;
+        } else if is_idle && !self.schedule.is_urgent() {
             self.schedule
                 .repeat(now, "new instances wait for another file");
         }
-        self.hold.compared = holders;
     }
 }

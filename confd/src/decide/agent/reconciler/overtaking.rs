@@ -53,7 +53,8 @@ impl Reconciler {
         let is_harmless = |(_, step): (_, &PassStep)| {
             matches!(
                 step,
-                PassStep::Render { edit: None, .. }
+                PassStep::AwaitPeers
+                    | PassStep::Render { edit: None, .. }
                     | PassStep::Check(_)
                     | PassStep::Search(_, Occasion::CheckFailed(_) | Occasion::Precaution)
             )
@@ -84,7 +85,7 @@ impl Reconciler {
     pub(super) fn abandon_step(&mut self) {
         if let State::Trying { step, .. } = std::mem::replace(&mut self.state, State::Idle) {
             self.hold.end_pass();
-            self.abandoned = Some(Abandoned {
+            self.abandoned = (!matches!(step, PassStep::AwaitPeers)).then_some(Abandoned {
                 pass: self.pass.number,
                 is_reload: matches!(step, PassStep::Reload(_)),
             });

@@ -21,10 +21,11 @@ impl Reconciler {
                 if matches!(ending, Ending::Accepted) {
                     context.manifest.mark_reloaded(&dest);
                 }
-                self.return_to(good.hash, context.manifest);
                 context.orders.must_save |= context.manifest.version() != version;
+                self.return_to(good, context);
             }
-            (Candidate::AcceptedFile(_), ..) | (_, None, _) => {}
+            (Candidate::AcceptedFile(good), ..) => self.return_to(good, context),
+            (_, None, _) => {}
             (candidate, Some(content), ending) => {
                 match ending {
                     Ending::Accepted => self.settle(candidate, content, context),
@@ -36,7 +37,7 @@ impl Reconciler {
             }
         }
         if matches!(last.ending, Ending::Accepted) {
-            (self.history.must_compare, self.history.unheard) = (false, None);
+            self.history.must_compare = false;
             if self.service.absent_since().is_none() || !self.options.once {
                 self.service = Service::Listening;
             }
@@ -46,9 +47,16 @@ impl Reconciler {
     /// The content is on disk, and the service, if any, runs on it.
     fn settle(&mut self, candidate: Candidate, content: ContentHash, context: &mut Context<'_>) {
         let manifest = &mut *context.manifest;
-        self.begin_trial(context.now, content, manifest);
+        // The content that was rolled back stays on trial.
+        let is_rollback = self.pass.follows_exit() || self.awaits_retry(manifest).is_some();
+        if candidate.has_current_settings() || !is_rollback {
+            self.begin_trial(context.now, content, manifest);
+        }
         (self.history.first_file, self.history.settled) = (FirstFile::No, Some(content));
         (self.exec.read_at_start, self.exec.is_starting) = (false, false);
+        if self.resource().deleted {
+            self.history.clear();
+        }
         let dest = &self.resource().dest;
         if self.resource().is_removed() {
             manifest.remove(dest);
@@ -88,31 +96,25 @@ impl Reconciler {
                 && !manifest.has_rollback_target(&resource.dest)
         };
         if is_target && !resource.is_removed() {
-            let mut targets = self
-                .record(manifest)
-                .into_iter()
-                .flat_map(|record| &record.good);
-            let is_new = targets.all(|good| good.hash != content);
-            // Only the newest of such files is kept, so that they cannot displace the proven one.
-            if let Some(earlier) = self.history.unheard {
-                manifest.remove_target(&resource.dest, earlier);
-            }
+            let targets = self.record(manifest).into_iter();
+            let mut targets = targets.flat_map(|record| &record.good);
+            let was_proven = targets.any(|good| good.hash == content && !good.is_unheard);
             self.confirm(candidate, content, manifest);
-            manifest.mark_unconfirmed(&resource.dest);
-            self.history.unheard = is_new.then_some(content);
+            manifest.mark_unheard(&resource.dest, was_proven);
             context.orders.copies.push((self.name.clone(), content));
-            self.history.first_file = FirstFile::No;
         }
     }
 
     /// Returns whether the manifest changed.
     fn confirm(&self, candidate: Candidate, content: ContentHash, manifest: &mut Manifest) -> bool {
-        let (dest, revision) = (&self.resource().dest, self.pass.revision);
-        if candidate.has_current_settings() {
+        let (dest, revision) = (&self.resource().dest, self.pass.keys.revision());
+        let is_new = if candidate.has_current_settings() {
             manifest.confirm(dest, content, revision)
         } else {
             manifest.confirm_followed(dest, content, revision)
-        }
+        };
+        manifest.set_basis(dest, self.basis(candidate, content));
+        is_new
     }
 
     /// Records which `for_each` resource owns the file. Returns whether the manifest changed.

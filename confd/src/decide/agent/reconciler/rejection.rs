@@ -15,11 +15,16 @@ use super::schedule::RETRY_MAX;
 use super::{Candidate, Context, Ending, PassStep, Reconciler};
 use crate::decide::agent::Step;
 use crate::decide::held_back::{merge, settings};
-use crate::decide::plan::{Manifest, Rejection, Suspects};
+use crate::decide::plan::{Manifest, Record, Rejection, Suspects};
 use crate::render::hash::ContentHash;
 
 /// 32 keep the manifest small. Beyond that, one more hash stands for the rest.
 const SUSPECTS_MAX: usize = 32;
+/// The suspect that all inputs have.
+const ANY_INPUT: u64 = 0;
+
+/// A version of the resource, and keys.
+pub(super) type Inputs<'a> = (ContentHash, &'a Snapshot);
 
 /// The last failure of the current inputs.
 #[derive(Debug)]
@@ -45,23 +50,26 @@ impl Reconciler {
             at <= now && (!self.schedule.is_change_due(now) || at + RETRY_MAX <= now)
         });
 
-        let has_instances = self.base().is_some_and(Accepted::has_instances);
         let is_offered_again = match self.rejection(context.manifest) {
-            Some(Rejection::Unproven(_)) => is_retry_due || is_resync || self.failure.is_none(),
+            Some(Rejection::Unproven(_)) => {
+                (is_retry_due || is_resync || self.failure.is_none())
+                    && !self.exec.state.is_pending()
+            }
             // The service may have failed by chance. A program that exits is not disturbed for that.
             Some(Rejection::Proven(_)) => {
-                is_requested || (is_resync && has_instances && !self.exec.state.is_enabled())
+                is_requested || (is_resync && !self.exec.state.is_enabled())
             }
             Some(Rejection::Manual) | None => false,
         };
         if is_offered_again && self.awaits_retry(context.manifest).is_none() {
-            context.manifest.clear_bad(&self.resource().dest);
+            context.manifest.offer_again(&self.resource().dest);
         }
-        let is_unchanged = has_instances
+        let is_unchanged = self.base().is_some_and(Accepted::has_instances)
             && self.may_follow(context.manifest)
             && self.failure.as_ref().is_some_and(|known| {
                 !known.suspects.is_empty()
-                    && known.suspects == self.suspects(self.base(), context.keys)
+                    && known.suspects
+                        == self.suspects(self.base(), (self.versions.newest(), context.keys))
             });
         if is_unchanged && !is_retry_due && !is_resync {
             self.current.keys = context.keys.clone();
@@ -79,33 +87,39 @@ impl Reconciler {
 
     /// Whether the service must not get this render of the current inputs.
     pub(super) fn is_rejected(&mut self, content: ContentHash, context: &Context<'_>) -> bool {
-        let (manifest, keys) = (&*context.manifest, &self.current.keys);
-        let Some(record) = self.record(manifest) else {
-            return false;
-        };
+        let (manifest, tried) = (&*context.manifest, self.tried());
+        let unrecorded = Record::default();
+        let record = self.record(manifest).unwrap_or(&unrecorded);
         let has_instances = || self.base().is_some_and(Accepted::has_instances);
         let is_known = match &record.rejection {
-            _ if record.bad == Some(content) => true,
-            Some(Rejection::Proven(suspects)) if record.bad.is_some() && !suspects.is_empty() => {
+            _ if record.bad == Some(content) => !self.has_exited_on_followed(content),
+            Some(Rejection::Proven(suspects)) if !suspects.is_empty() => {
                 has_instances()
                     && self.may_follow(manifest)
-                    && *suspects == self.suspects(self.base(), keys)
+                    && *suspects == self.suspects(self.base(), tried)
             }
             _ => false,
         };
         let was_suspect = match &record.rejection {
             _ if !self.may_be_held() || self.history.is_proposing => false,
-            _ if !self.resource().rollback => false,
+            _ if !self.resource().rollback || self.resource().deleted => false,
+            // The service has rejected these inputs in another file of the `for_each`, or before this name vanished.
+            _ if record.good.is_empty()
+                && (context.is_family_rejected || self.history.has_returned()) =>
+            {
+                true
+            }
             Some(Rejection::Proven(suspects) | Rejection::Unproven(suspects)) => {
-                self.has_any(suspects, keys)
+                self.has_any(suspects, tried)
             }
             Some(Rejection::Manual) => false,
             // muster 0.7 has recorded no suspects.
             None => record.bad.is_some() && record.applied != Some(content),
         };
         let is_away = self.service.is_away(self.pass.started) || self.exec.state.is_pending();
-        let must_wait =
-            was_suspect && is_away && record.good.iter().any(|good| good.hash != content);
+        let has_alternative =
+            record.applied.is_none() || record.good.iter().any(|good| good.hash != content);
+        let must_wait = was_suspect && is_away && has_alternative;
         self.pass.was_suspect = was_suspect;
         if !is_known && must_wait {
             self.pass.purpose = Purpose::AwaitService;
@@ -119,11 +133,15 @@ impl Reconciler {
         let base = match attempt.ending {
             Ending::Accepted | Ending::Pending | Ending::Held => return,
             Ending::Unheard(_) if !self.pass.was_suspect => return,
+            Ending::Unheard(_) => {
+                self.pass.purpose = Purpose::AwaitService;
+                self.base()
+            }
             _ if is_by_service => self.proven_base(attempt.content, context.manifest),
             _ => self.base(),
         };
         let base = base.cloned();
-        self.pass.suspects = self.suspects(base.as_ref(), &self.current.keys);
+        self.pass.suspects = self.suspects(base.as_ref(), self.tried());
         self.pass.base = base;
         // The next candidates take time, and neither a crash nor a reboot may bring these inputs back meanwhile.
         if is_by_service && !self.pass.was_suspect && self.may_be_held() {
@@ -149,7 +167,7 @@ impl Reconciler {
     /// Lets the next pass try the current inputs, even if the service has rejected them.
     pub(super) fn forget_failure(&mut self, manifest: &mut Manifest) {
         self.failure = None;
-        manifest.clear_bad(&self.resource().dest);
+        manifest.offer_again(&self.resource().dest);
     }
 
     /// Call this when another file of the program works again, because that file may have been the cause.
@@ -158,8 +176,8 @@ impl Reconciler {
             self.rejection(manifest),
             Some(Rejection::Proven(_) | Rejection::Unproven(_))
         );
-        let is_exit = self.status.has_exit() || self.awaits_retry(manifest).is_some();
-        if self.failure.is_some() && is_by_service && !is_exit {
+        // Under `--exec`, `trial.rs` paces the attempts, because each may end the service.
+        if self.failure.is_some() && is_by_service && !self.exec.state.is_enabled() {
             self.forget_failure(manifest);
             // A shared reload would make that file fail and recover again, without end.
             self.pass.is_isolated = true;
@@ -178,21 +196,34 @@ impl Reconciler {
             && (self.schedule.is_debouncing() || self.schedule.is_urgent())
     }
 
-    fn rejection<'a>(&self, manifest: &'a Manifest) -> Option<&'a Rejection> {
+    pub(in crate::decide::agent) fn has_proven_rejection(&self, manifest: &Manifest) -> bool {
+        matches!(self.rejection(manifest), Some(Rejection::Proven(_)))
+    }
+
+    pub(super) fn rejection<'a>(&self, manifest: &'a Manifest) -> Option<&'a Rejection> {
         self.record(manifest)?.rejection.as_ref()
     }
 
-    /// Without accepted inputs, the only suspect is the whole of the version and the settings.
-    pub(super) fn suspects(&self, base: Option<&Accepted>, keys: &Snapshot) -> Suspects {
-        if self.resource().reach.is_built_in() {
+    /// The current inputs as they were last rendered.
+    pub(super) fn tried(&self) -> Inputs<'_> {
+        let version = self.current.version.unwrap_or(self.versions.newest());
+        (version, &self.current.keys)
+    }
+
+    /// Without accepted inputs, the suspect is the whole of the version and the settings, and any part of them.
+    pub(super) fn suspects(
+        &self,
+        base: Option<&Accepted>,
+        (version, keys): Inputs<'_>,
+    ) -> Suspects {
+        if self.resource().reach.is_built_in() || self.resource().deleted {
             return Suspects::new();
         }
         let Some(base) = base else {
-            return [self.hash_settings(keys)].into();
+            return [self.hash_settings((version, keys)), ANY_INPUT].into();
         };
         let scope = &self.versions.scope;
-        let is_edited =
-            self.versions.newest() != base.version.version || self.blocking_edit().is_some();
+        let is_edited = version != base.version.version || self.blocking_edit().is_some();
         let merged = merge(&base.keys, keys, scope);
         let waiting = self.current.reads.as_ref();
         let waiting = waiting
@@ -201,7 +232,7 @@ impl Reconciler {
         let waiting = waiting.settings().chain(waiting.instances());
         let waiting = waiting.map(|key| hash_key(key, keys.get(key).map(|entry| &entry.value[..])));
         let mut hashes = is_edited
-            .then(|| self.hash_version())
+            .then(|| hash_version(version))
             .into_iter()
             .chain(waiting);
         let mut suspects: Suspects = hashes.by_ref().take(SUSPECTS_MAX).collect();
@@ -210,20 +241,17 @@ impl Reconciler {
     }
 
     /// Whether the current inputs still have one of these suspects.
-    fn has_any(&self, suspects: &Suspects, keys: &Snapshot) -> bool {
+    fn has_any(&self, suspects: &Suspects, inputs: Inputs<'_>) -> bool {
+        let (version, keys) = inputs;
         let all = keys.values().map(|(key, value)| hash_key(key, Some(value)));
         let mut present = all
-            .chain([self.hash_version(), self.hash_settings(keys)])
-            .chain(self.suspects(self.base(), keys));
+            .chain([hash_version(version), ANY_INPUT])
+            .chain(self.suspects(self.base(), inputs));
         present.any(|hash| suspects.contains(&hash))
     }
 
-    fn hash_version(&self) -> u64 {
-        fnv_1a(self.versions.newest().to_string().bytes())
-    }
-
     /// One hash of the version and the settings that it reads.
-    pub(super) fn hash_settings(&self, keys: &Snapshot) -> u64 {
+    pub(super) fn hash_settings(&self, (version, keys): Inputs<'_>) -> u64 {
         let scope = &self.versions.scope;
         let is_read = |path| {
             let reads = self.current.reads.as_ref();
@@ -232,7 +260,7 @@ impl Reconciler {
         settings(keys, scope)
             .filter(|(key, _)| scope.path(key).is_some_and(is_read))
             .map(|(key, value)| hash_key(key, Some(value)))
-            .fold(self.hash_version().rotate_left(1), u64::wrapping_add)
+            .fold(hash_version(version).rotate_left(1), u64::wrapping_add)
     }
 
     /// Whether the last failure may be due to a check that needs the new instances of another file.
@@ -242,6 +270,10 @@ impl Reconciler {
                 .base()
                 .is_some_and(|base| !self.has_new_inputs(base, &self.current.keys))
     }
+}
+
+fn hash_version(version: ContentHash) -> u64 {
+    fnv_1a(version.to_string().bytes())
 }
 
 fn hash_key(key: &[u8], value: Option<&[u8]>) -> u64 {

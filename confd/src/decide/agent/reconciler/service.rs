@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use super::candidates::Purpose;
+use super::accepted::FirstFile;
+use super::candidates::{Failure, Purpose};
 use super::{PassStep, Peers, Reconciler};
 use crate::decide::agent::exec::ExecState;
 use crate::decide::agent::{Fault, FaultKind, Step};
-use crate::decide::plan::{Manifest, Record};
+use crate::decide::plan::{Manifest, Record, Rejection};
 use crate::render::hash::ContentHash;
 
 /// A service that has rejected every candidate gets only the first for at least this long. Each attempt with the accepted file
@@ -70,7 +71,7 @@ pub(in crate::decide::agent) struct ExecLink {
     pub(super) read_at_start: bool,
     /// The service ran before this process and has not been reloaded since, so the manifest may be wrong about it.
     pub(super) is_adopted: bool,
-    /// The service has just started and may not respond yet, so only an exit causes a rollback.
+    /// The service has just started and may not respond yet, so a failed verification causes no rollback.
     pub(super) is_starting: bool,
 }
 
@@ -97,12 +98,12 @@ impl Reconciler {
     }
 
     /// Whether this failure of a reload or verification leads to the next candidate.
-    pub(super) fn may_roll_back(&self, fault: &Fault) -> bool {
+    pub(super) fn may_roll_back(&self, Failure { step, fault, .. }: &Failure) -> bool {
         let is_excused = match self.service {
             Service::Failing { until, settings } => {
-                self.pass.started < until && settings == self.hash_settings(&self.current.keys)
+                self.pass.started < until && settings == self.hash_settings(self.tried())
             }
-            _ => self.exec.is_starting,
+            _ => self.exec.is_starting && *step == Step::Verify,
         };
         self.resource().rollback && (fault.kind == FaultKind::Exit || !is_excused)
     }
@@ -112,7 +113,7 @@ impl Reconciler {
         let took = now.saturating_sub(self.pass.started);
         self.service = Service::Failing {
             until: now + EXCUSE_MIN.max(took * EXCUSE_FACTOR),
-            settings: self.hash_settings(&self.current.keys),
+            settings: self.hash_settings(self.tried()),
         };
     }
 
@@ -122,9 +123,13 @@ impl Reconciler {
     }
 
     /// Joins such a pass of another member of the group. If both files are invalid, only a shared rollback shows that.
-    pub(in crate::decide::agent) fn end_excuse(&mut self, now: Duration) {
+    pub(in crate::decide::agent) fn end_excuse(&mut self, now: Duration, is_shared: bool) {
         let is_idle = !self.is_busy();
         if let (Service::Failing { until, .. }, true) = (&mut self.service, is_idle) {
+            // A first file may be what keeps the others from being loaded.
+            if is_shared && self.history.first_file == FirstFile::Needed {
+                self.history.first_file = FirstFile::Created;
+            }
             // Zero marks a member that has joined, and that asks no others to join.
             *until = Duration::ZERO;
             self.schedule.retry_by(Some(now));
@@ -196,7 +201,10 @@ impl Reconciler {
         let is_untouched = self.trying().is_none_or(|(_, step)| {
             matches!(
                 step,
-                PassStep::Render { .. } | PassStep::Stage(_) | PassStep::Check(_)
+                PassStep::AwaitPeers
+                    | PassStep::Render { .. }
+                    | PassStep::Stage(_)
+                    | PassStep::Check(_)
             )
         });
         self.exec.read_at_start = self.exec.state.is_enabled() && is_untouched;
@@ -207,6 +215,10 @@ impl Reconciler {
         self.resume_trial(now, manifest);
         if self.pass.purpose == Purpose::AwaitService {
             self.schedule.repeat(now, "the service has appeared");
+        }
+        let is_unproven = matches!(self.rejection(manifest), Some(Rejection::Unproven(_)));
+        if is_unproven && self.awaits_retry(manifest).is_none() {
+            self.schedule.retry_slowly(now);
         }
         if self.running(manifest).is_some() {
             self.exec.read_at_start = false;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::candidates::{Attempt, Pass};
 use super::{Candidate, Ending, PassStep, Reconciler, State};
 use crate::decide::agent::report::{Counts, Phase, Relaying, Report, Routing, Step};
-use crate::decide::agent::{Absence, Fault, FaultKind};
+use crate::decide::agent::{Absence, Fault};
 use crate::decide::bundle;
 use crate::decide::culprits::{describe, wider_reason};
 use crate::decide::held_back::SERVICES_ROOT;
@@ -75,13 +75,9 @@ impl Status {
         Some(String::from_utf8_lossy(&self.rendered.as_ref()?.text))
     }
 
-    pub(super) fn has_exit(&self) -> bool {
-        matches!(&self.stale, Some((_, fault, _)) if fault.kind == FaultKind::Exit)
-    }
-
     pub(super) fn count_success(&mut self, now: Duration, pass: &Pass) {
         self.outcome = Some(Outcome::Succeeded);
-        self.last_success = Some((now, pass.revision));
+        self.last_success = Some((now, pass.keys.revision()));
         self.succeeded_pass = pass.number;
     }
 

@@ -167,7 +167,8 @@ impl Reconciler {
         let (manifest, dest) = (&mut *context.manifest, &self.resource().dest);
         let running = self.running(manifest);
         let unaccepted = self.applied(manifest).filter(|_| running.is_none());
-        manifest.begin_replace(dest, content, self.pass.revision);
+        manifest.begin_replace(dest, content, self.pass.keys.revision());
+        manifest.set_basis(dest, self.basis(candidate, content));
         let first = !manifest.has_rollback_target(dest);
         let owner_changed = self.record_owner(manifest);
         // Save first only if a crash could lose a reload or leave a file without an owner.
@@ -208,6 +209,7 @@ impl Reconciler {
         context: &mut Context<'_>,
     ) -> Flow {
         self.history.settled = None;
+        self.hold.published = self.keys_of_copy(candidate).cloned();
         let (name, pass) = self.id();
         let effect = if let Candidate::NoFile(_) = candidate {
             Effect::Withdraw { name, pass }
@@ -243,7 +245,8 @@ impl Reconciler {
     ) -> Flow {
         let (manifest, dest) = (&mut *context.manifest, self.resource().dest.clone());
         let Candidate::AcceptedFile(good) = candidate else {
-            manifest.withdraw(&dest, content);
+            manifest.withdraw(&dest);
+            self.history.withdraw();
             return self.reload(candidate, content, None, context);
         };
         if let Purpose::Rollback(bad) = self.pass.purpose {

@@ -13,7 +13,7 @@ use super::candidates::Attempt;
 use super::{Candidate, Context, Ending, PassStep, Peers, Reconciler};
 use crate::decide::agent::{Fault, FaultKind, Step};
 use crate::decide::child::TRIAL;
-use crate::decide::plan::{Generation, Manifest, Undoing, Unproven};
+use crate::decide::plan::{Generation, Manifest, Record, Undoing, Unproven};
 use crate::render::hash::ContentHash;
 
 /// The wait before the new content is applied again. It doubles each time, up to 32 s.
@@ -34,6 +34,8 @@ pub(super) struct Trial {
     proven: Option<ContentHash>,
     /// The service ran without the file before.
     is_created: bool,
+    /// The content has the accepted settings, so its second attempt does not concern the current ones.
+    is_followed: bool,
     /// How often the service has exited on both this and the old content.
     rounds: u32,
     /// The contents of the overlapping changes, each with the time for which the service had it.
@@ -68,8 +70,12 @@ impl Trial {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Retry {
     No,
-    Due { applied_at: Duration },
+    Due {
+        applied_at: Duration,
+    },
     Running,
+    /// The service has outlived it for a while, so any other change is a likelier cause of an exit.
+    Survived,
 }
 
 impl Reconciler {
@@ -79,10 +85,16 @@ impl Reconciler {
             return;
         }
         let previous = manifest.last_good(&self.resource().dest, content);
-        let is_overlapping = self.trial_since(now).is_some();
+        let is_overlapping = self.is_on_trial(now);
         let before = self.trial.take();
         let overlapping = before.as_ref().filter(|_| is_overlapping);
-        let proven = overlapping.and_then(|trial| trial.proven);
+        let (proven, is_created) = match overlapping.filter(|trial| trial.is_undoable()) {
+            Some(trial) => (trial.proven, trial.is_created),
+            None => (
+                previous.map(|good| good.hash),
+                self.history.first_file == FirstFile::Created && !self.exec.read_at_start,
+            ),
+        };
         let mut replaced = Vec::new();
         if let Some(trial) = overlapping {
             let lasted = now.saturating_sub(trial.since.unwrap_or(now));
@@ -90,11 +102,13 @@ impl Reconciler {
             replaced.extend(trial.replaced.iter().take(REPLACED_MAX - 1));
         }
         let repeated = before.filter(|trial| trial.content == content);
-        self.trial = self.resource().rollback.then_some(Trial {
+        let is_unproven = self.resource().rollback && proven != Some(content);
+        self.trial = is_unproven.then_some(Trial {
             content,
             since: Some(now),
-            proven: proven.or(previous.map(|good| good.hash)),
-            is_created: self.history.first_file == FirstFile::Created && !self.exec.read_at_start,
+            proven,
+            is_created,
+            is_followed: false,
             rounds: repeated.as_ref().map_or(0, |trial| trial.rounds),
             replaced,
             retry: repeated.map_or(Retry::No, |trial| trial.retry),
@@ -107,7 +121,7 @@ impl Reconciler {
         now: Duration,
         manifest: &mut Manifest,
     ) -> bool {
-        let running = self.trial_since(now).and(self.trial.as_ref());
+        let running = self.trial.as_ref().filter(|_| self.is_on_trial(now));
         let undoable = running.filter(|trial| trial.is_undoable());
         let unproven = undoable.map(|trial| Unproven {
             content: trial.content,
@@ -115,7 +129,7 @@ impl Reconciler {
             retry: matches!(trial.retry, Retry::Due { .. }),
         });
         let dest = &self.resource().dest;
-        let is_undoing = self.undoing().is_some_and(|mut undoing| {
+        let is_undoing = self.undoing(manifest).is_some_and(|mut undoing| {
             undoing.retry |=
                 unproven.is_some_and(|one| one.retry && one.content == undoing.content);
             manifest.set_undoing(dest, undoing)
@@ -124,14 +138,17 @@ impl Reconciler {
     }
 
     /// The running rollback, if an exit has caused it.
-    fn undoing(&self) -> Option<Undoing> {
+    fn undoing(&self, manifest: &Manifest) -> Option<Undoing> {
         let (first, failure) = self.pass.rejection().filter(|_| self.is_restoring())?;
         (failure.fault.kind == FaultKind::Exit).then_some(Undoing {
             content: first.content?,
             version: self.versions.active.version,
             target: match self.trying()? {
                 (Candidate::AcceptedFile(good), _) => Some(good.hash),
-                _ => None,
+                (candidate, _) => self.inputs_of(candidate).and_then(|inputs| {
+                    let mut targets = self.record(manifest)?.good.iter();
+                    Some(targets.rfind(|good| good.basis == Some(inputs.basis))?.hash)
+                }),
             },
             retry: failure.peers != Peers::Uninvolved && !self.pass.is_isolated,
         })
@@ -158,6 +175,7 @@ impl Reconciler {
             since: Some(now),
             proven: unproven.proven,
             is_created: unproven.proven.is_none(),
+            is_followed: false,
             rounds: 0,
             replaced: Vec::new(),
             retry: match unproven.retry {
@@ -173,6 +191,19 @@ impl Reconciler {
         since.filter(|since| now < *since + TRIAL)
     }
 
+    /// Whether the service has yet to outlive the last change. A trial does not end while the service keeps failing.
+    pub(super) fn is_on_trial(&self, now: Duration) -> bool {
+        let since = self.trial.as_ref().map(|trial| trial.since);
+        since.is_some_and(|since| since.is_none_or(|since| now < since + TRIAL))
+    }
+
+    /// Call this when the service runs again. Exits that have not concerned this file's trial end it.
+    pub(in crate::decide::agent) fn service_recovered(&mut self) {
+        self.trial.take_if(|trial| {
+            trial.since.is_none() && matches!(trial.retry, Retry::No | Retry::Survived)
+        });
+    }
+
     /// Whether the file is on trial, and its change can still be undone.
     pub(in crate::decide::agent) fn is_suspect(&self, now: Duration, manifest: &Manifest) -> bool {
         let is_applied = |trial: &Trial| {
@@ -181,9 +212,35 @@ impl Reconciler {
         self.trial_since(now).is_some() && self.trial.as_ref().is_some_and(is_applied)
     }
 
+    /// Whether the content on trial differs from the proven one by more than known instances.
+    pub(in crate::decide::agent) fn has_settings_on_trial(&self, manifest: &Manifest) -> bool {
+        let Some((trial, record)) = self.trial.as_ref().zip(self.record(manifest)) else {
+            return false;
+        };
+        if trial.retry == Retry::Survived {
+            return false;
+        }
+        let inputs = |content| self.history.find(record.basis_of(content));
+        let (Some(new), Some(proven)) = (inputs(trial.content), trial.proven.and_then(inputs))
+        else {
+            return true;
+        };
+        let tried = (new.version.version, &new.keys);
+        new.basis == trial.content && !self.suspects(Some(proven), tried).is_empty()
+    }
+
+    /// Whether the instances themselves wait for their second attempt.
+    pub(super) fn withholds_instances(&self, manifest: &Manifest) -> bool {
+        self.awaits_retry(manifest).is_some()
+            && self.trial.as_ref().is_some_and(|trial| trial.is_followed)
+    }
+
     /// Whether a pass is putting the old content back, and has not asked for a reload yet.
     pub(in crate::decide::agent) fn is_restoring(&self) -> bool {
-        matches!(self.trying(), Some((candidate, PassStep::Replace { .. })) if !candidate.is_rendered())
+        self.trying().is_some_and(|(candidate, step)| {
+            (!candidate.is_rendered() || self.pass.follows_exit())
+                && !matches!(step, PassStep::Reload(_) | PassStep::Verify)
+        })
     }
 
     /// Handles an exit during the trial, as a late rejection. Starts a pass that undoes the change, if that is possible.
@@ -199,12 +256,15 @@ impl Reconciler {
         let mut trial = self.trial.clone()?;
         let dest = self.resource().dest.clone();
         let good = if manifest.is_bad(&dest, trial.content) {
-            let Some(good) = self.proven_generation(&trial, manifest) else {
+            let good = self.proven_generation(&trial, manifest);
+            let may_remove =
+                trial.is_created && trial.proven.is_none() && self.applied(manifest).is_some();
+            if good.is_none() && !may_remove {
                 self.forget_failure(manifest);
                 self.retry_trial(now, fault);
                 return None;
-            };
-            Some(good)
+            }
+            good
         } else {
             let good = self.outlasting_generation(&trial, now.saturating_sub(since), manifest);
             let is_running = self.running(manifest) == Some(trial.content)
@@ -219,17 +279,23 @@ impl Reconciler {
             fault = fault.with_hint("several files had changed, so each is tried again by itself");
         }
         let content = trial.content;
+        let basis = manifest
+            .record(&dest)
+            .and_then(|record| record.basis_of(content));
+        trial.is_followed |= basis.is_some_and(|basis| basis != content);
+        let was_followed = trial.is_followed;
         trial.since = Some(now);
         self.trial = Some(trial);
         self.abandon_step();
         self.pass = self.pass.next(number, now);
         "the service exited".clone_into(&mut self.status.trigger);
         manifest.mark_unconfirmed(&dest);
-        let inputs = self.history.inputs_of(content);
-        let was_followed = inputs.is_some_and(|inputs| inputs.basis != content);
-        let base = good.and_then(|good| self.history.inputs_of(good.hash));
-        let keys = inputs.map_or(&self.current.keys, |inputs| &inputs.keys);
-        (self.pass.suspects, self.pass.base) = (self.suspects(base, keys), base.cloned());
+        let inputs = self.history.find(basis);
+        let base = good.and_then(|good| self.history.find(good.basis));
+        let tried = inputs.map_or(self.tried(), |inputs| {
+            (inputs.version.version, &inputs.keys)
+        });
+        (self.pass.suspects, self.pass.base) = (self.suspects(base, tried), base.cloned());
         self.pass.attempts.push(Attempt {
             candidate: if was_followed {
                 Candidate::Followed
@@ -240,8 +306,7 @@ impl Reconciler {
             ending: Ending::rejected(Step::Reload, fault, Peers::Uninvolved),
         });
         let candidate = good.map_or(Candidate::NoFile(content), Candidate::AcceptedFile);
-        let flow = self.begin(candidate, context);
-        self.proceed(candidate, flow, context);
+        self.try_candidate(candidate, context);
         Some(())
     }
 
@@ -269,22 +334,47 @@ impl Reconciler {
     pub(in crate::decide::agent) fn awaits_retry(&self, manifest: &Manifest) -> Option<Duration> {
         let trial = self.trial.as_ref()?;
         match trial.retry {
-            Retry::Due { applied_at } if manifest.is_bad(&self.resource().dest, trial.content) => {
+            Retry::Due { applied_at }
+                if self.record(manifest).is_some_and(Record::has_rejection) =>
+            {
                 Some(applied_at)
             }
             _ => None,
         }
     }
 
+    pub(in crate::decide::agent) fn is_in_second_attempt(&self) -> bool {
+        (self.trial.as_ref()).is_some_and(|trial| trial.retry == Retry::Running)
+    }
+
+    /// Makes a second attempt that has begun before this time count as a first one.
+    pub(in crate::decide::agent) fn void_second_attempt(&mut self, before: Duration) {
+        if let Some(trial) = &mut self.trial
+            && trial.retry == Retry::Running
+            && trial.since.is_some_and(|since| since < before)
+        {
+            trial.retry = Retry::No;
+        }
+    }
+
     pub(in crate::decide::agent) fn start_retry(&mut self, now: Duration, manifest: &mut Manifest) {
-        self.forget_failure(manifest);
+        if self.withholds_instances(manifest) {
+            manifest.clear_bad(&self.resource().dest);
+        } else {
+            self.forget_failure(manifest);
+        }
         if let Some(trial) = &mut self.trial {
             (trial.retry, trial.since) = (Retry::Running, None);
             self.schedule.retry_at = Some(now);
         }
     }
 
-    /// Ends the trial of a second attempt that the service has survived for `pause`. Otherwise returns when that will be.
+    /// Whether this content was rolled back when it had the accepted settings, so that only its instances were new.
+    pub(super) fn has_exited_on_followed(&self, content: ContentHash) -> bool {
+        (self.trial.as_ref()).is_some_and(|trial| trial.is_followed && trial.content == content)
+    }
+
+    /// Ends a second attempt that the service has survived for `pause`. Otherwise returns when that will be.
     pub(in crate::decide::agent) fn end_retry(
         &mut self,
         now: Duration,
@@ -299,7 +389,7 @@ impl Reconciler {
             .map(|since| since + pause)
             .filter(|end| *end > now);
         if end.is_none() {
-            (trial.retry, trial.since) = (Retry::No, None);
+            trial.retry = Retry::Survived;
         }
         end
     }
