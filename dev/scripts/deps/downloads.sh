@@ -28,8 +28,10 @@ readonly BUILDERS="$CACHE/builders" COMPOSE_SERIES_OLDER=2.40
 # The cluster of dev/scripts/kubernetes.sh. Debian has neither its control plane nor CoreDNS.
 readonly KUBERNETES_VERSION=1.34.3 COREDNS_VERSION=1.8.4
 readonly DEBIAN_KEYS=/usr/share/keyrings/debian-archive-keyring.gpg
-# The guard's tests run on the nginx of each of these releases, whichever one this machine has.
-readonly NGINX_DIR="$CACHE/nginx" NGINX_SUITES=(bookworm trixie)
+# The guard's tests run on the nginx of Debian 12 and 13, whichever one this machine has.
+readonly NGINX_DIR="$CACHE/nginx"
+# From 3.1 on, haproxy's master answers while its worker still loads. The restart tests also run on the testing release's version.
+readonly HAPROXY_DIR="$CACHE/haproxy-current"
 # systemd-resolved is only unpacked, because its package would take over this machine's resolver.
 readonly RESOLVED_DIR="$CACHE/resolved"
 # Client libraries in other languages, for tests. `tests/store/clients` pins them and their dependencies.
@@ -44,6 +46,7 @@ docker_installed() { [ -x "$DOCKER_DIR/dockerd" ]; }
 builders_installed() { [ -x "$BUILDERS/buildx/docker-buildx" ] && [ -x "$BUILDERS/compose/docker-compose" ]; }
 kubernetes_installed() { [ "$CACHE/kubernetes/bin/kubelet" -ef "$CACHE/kubernetes-$KUBERNETES_VERSION/bin/kubelet" ]; }
 nginxes_installed() { [ -d "$NGINX_DIR" ]; }
+haproxy_installed() { [ -x "$HAPROXY_DIR/haproxy" ]; }
 resolved_installed() { [ -x "$RESOLVED_DIR/lib/systemd/systemd-resolved" ]; }
 etcd_installed() { [ -x "$ETCD_DIR/etcd" ] && [ -x "$ETCD_DIR/etcdctl" ] && [ -x "$ETCD_DIR/etcdutl" ]; }
 
@@ -212,21 +215,31 @@ install_builders() {
     rm -rf "$new"
 }
 
-# Each nginx runs with the libraries and the loader of its own release.
-install_nginxes() {
-    local new=$NGINX_DIR.new suite packages loader
-    for suite in "${NGINX_SUITES[@]}"; do
-        packages=(nginx libc6 libcrypt1 libpcre2-8-0 zlib1g)
-        if [ "$suite" = bookworm ]; then packages+=(libssl3); else packages+=(libssl3t64 libzstd1); fi
-        fetch "nginx of Debian $suite" from_debian "$suite" "$new/packages" "${packages[@]}"
-        rm -rf "${new:?}/$suite"
-        install -D "$new/packages/root/usr/sbin/nginx" "$new/$suite/nginx"
-        find "$new/packages/root" -path '*/lib/*-linux-gnu/*' ! -path '*-linux-gnu/*/*' -name '*.so*' -exec cp -a -t "$new/$suite" {} +
-        loader=$(basename "$(patchelf --print-interpreter "$new/$suite/nginx")")
-        patchelf --set-interpreter "$NGINX_DIR/$suite/$loader" --force-rpath --set-rpath "$NGINX_DIR/$suite" "$new/$suite/nginx"
-    done
+# with_libraries SUITE PROGRAM NEW FOLDER LIBRARY…: unpacks a program of a Debian release into NEW. Once NEW is renamed to FOLDER,
+# the program runs with the libraries and the loader of its own release.
+with_libraries() {
+    local suite=$1 program=$2 new=$3 folder=$4 loader
+    rm -rf "$new"
+    fetch "$program of Debian $suite" from_debian "$suite" "$new/packages" "$program" libc6 libcrypt1 libpcre2-8-0 zlib1g "${@:5}"
+    install "$new/packages/root/usr/sbin/$program" "$new/"
+    find "$new/packages/root" -path '*/lib/*-linux-gnu/*' ! -path '*-linux-gnu/*/*' -name '*.so*' -exec cp -a -t "$new" {} +
     rm -rf "$new/packages"
-    mv "$new" "$NGINX_DIR"
+    loader=$(basename "$(patchelf --print-interpreter "$new/$program")")
+    patchelf --set-interpreter "$folder/$loader" --force-rpath --set-rpath "$folder" "$new/$program"
+}
+
+install_nginxes() {
+    with_libraries bookworm nginx "$NGINX_DIR.new/bookworm" "$NGINX_DIR/bookworm" libssl3
+    with_libraries trixie nginx "$NGINX_DIR.new/trixie" "$NGINX_DIR/trixie" libssl3t64 libzstd1
+    mv "$NGINX_DIR.new" "$NGINX_DIR"
+}
+
+install_haproxy() {
+    with_libraries $TESTING_SUITE haproxy "$HAPROXY_DIR.new" "$HAPROXY_DIR" \
+        libssl3t64 libzstd1 liblua5.4-0 libjemalloc2 libopentracing-c-wrapper0t64 libopentracing1 libstdc++6 libgcc-s1
+    rm -rf "$HAPROXY_DIR"
+    mv "$HAPROXY_DIR.new" "$HAPROXY_DIR"
+    fetch "a haproxy that runs here" "$HAPROXY_DIR/haproxy" -v
 }
 
 install_python_client() {

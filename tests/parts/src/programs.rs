@@ -57,6 +57,15 @@ pub fn nginx_of_debian(suite: &str) -> PathBuf {
     present(cache().join("nginx").join(suite).join("nginx"))
 }
 
+/// The haproxy of Debian's testing release, 3.2 or later, which `dev/scripts/deps.sh` unpacks with its libraries.
+///
+/// # Panics
+/// When it is not there.
+#[must_use]
+pub fn current_haproxy() -> PathBuf {
+    present(cache().join("haproxy-current/haproxy"))
+}
+
 /// systemd-resolved, which `dev/scripts/deps.sh` unpacks without installing it.
 ///
 /// # Panics
