@@ -22,6 +22,7 @@ mod restarts;
 mod reused;
 mod secrets;
 mod signals;
+mod unheard;
 mod values;
 mod verbs;
 mod waiting;

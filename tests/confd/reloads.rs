@@ -601,7 +601,10 @@ fn a_unit_is_reloaded_and_must_be_active_afterwards() {
     fixture.confdir.becomes("out", "one\n");
     agent.wait_line("reloaded", wait::LONG);
     let asked = || std::fs::read_to_string(folder.path().join("asked")).unwrap_or_default();
-    assert_eq!(asked(), "reload web.service\nis-active web.service\n");
+    assert_eq!(
+        asked(),
+        "is-active web.service\nreload web.service\nis-active web.service\n"
+    );
     std::fs::write(folder.path().join("broken"), "").expect("a file");
     fixture.put("/name", "two");
     // Mended any earlier, the unit would run on the old file, and the new one would be treated as the cause.

@@ -38,6 +38,9 @@ table! {
     haproxy_master: Haproxy, "reload: {driver: haproxy_master, socket: DIR/master}";
     haproxy_absent_fine: Haproxy, "reload: {driver: haproxy_master, socket: DIR/master, absent: fine}";
     haproxy_runtime: Haproxy, "reload: {driver: haproxy_runtime, socket: DIR/admin, master: DIR/master}";
+    current_haproxy_master: CurrentHaproxy, "reload: {driver: haproxy_master, socket: DIR/master}";
+    current_haproxy_absent_fine: CurrentHaproxy, "reload: {driver: haproxy_master, socket: DIR/master, absent: fine}";
+    current_haproxy_runtime: CurrentHaproxy, "reload: {driver: haproxy_runtime, socket: DIR/admin, master: DIR/master}";
 }
 
 /// `/reload` leads to a server of the test that signals nginx.
@@ -51,13 +54,15 @@ const HAPROXY_TEMPLATE: &str = "global\n maxconn 100\n stats socket DIR/admin le
     bind localhost:PORT\n balance roundrobin\n timeout connect 10s\n timeout client 1m\n timeout server 1m\n\
     {% for instance in services(name='web', state='up') %}\n server {{ instance.instance }} {{ instance.hostport }}\n{% endfor %}\n";
 /// A mock of systemctl, for a unit that counts as active once it has its PID file.
-const SYSTEMCTL: &str = "#!/bin/sh\ncase $1 in reload) kill -HUP \"$(cat DIR/pid)\";; *) kill -0 \"$(cat DIR/pid)\";; esac\n";
+const SYSTEMCTL: &str = "#!/bin/sh\ncase $1 in reload) kill -HUP \"$(cat DIR/pid)\";; *) kill -0 \"$(cat DIR/pid)\" || exit 3;; esac\n";
 
 #[derive(Clone, Copy, PartialEq)]
 enum Proxy {
     Nginx,
     NginxContainer,
     Haproxy,
+    /// 3.2 or later, whose master answers while its worker loads.
+    CurrentHaproxy,
 }
 
 enum Running {
@@ -110,7 +115,9 @@ impl Site {
 
     fn start(&self) -> Running {
         let line = self.fill(match self.proxy {
-            Proxy::Haproxy => "haproxy -W -db -S DIR/master -f DIR/rendered -f DIR/last",
+            Proxy::Haproxy | Proxy::CurrentHaproxy => {
+                "haproxy -W -db -S DIR/master -f DIR/rendered -f DIR/last"
+            }
             Proxy::Nginx => "nginx -e stderr -c DIR/nginx.conf -g daemon\toff;",
             Proxy::NginxContainer => {
                 "nginx -e stderr -c DIR/nginx.conf -g daemon\toff;user\tnginx;"
@@ -130,7 +137,11 @@ impl Site {
                 engine.start(&words.fold(spec, |spec, word| spec.arg(word))),
             );
         }
-        let mut command = Command::new(programs::system(words.next().expect("a program")));
+        let name = words.next().expect("a program");
+        let mut command = Command::new(match self.proxy {
+            Proxy::CurrentHaproxy => programs::current_haproxy(),
+            _ => programs::system(name),
+        });
         Running::Process(Process::spawn(
             "the proxy",
             command.args(words).process_group(0),
@@ -141,7 +152,7 @@ impl Site {
     fn start_slowly(&self, meanwhile: impl FnOnce()) -> Running {
         // haproxy waits for the end of a pipe's content. nginx only waits until a pipe is opened, so it needs two.
         let names: &[&str] = match self.proxy {
-            Proxy::Haproxy => &["last"],
+            Proxy::Haproxy | Proxy::CurrentHaproxy => &["last"],
             _ => &["1.pipe", "2.pipe"],
         };
         let pipes: Vec<PathBuf> = names.iter().map(|name| self.folder.join(name)).collect();
@@ -192,7 +203,7 @@ fn meet_every_state(proxy: Proxy, reload: &str) {
         std::fs::set_permissions(path, Permissions::from_mode(0o755)).expect("a mode");
     }
     let template = match proxy {
-        Proxy::Haproxy => HAPROXY_TEMPLATE,
+        Proxy::Haproxy | Proxy::CurrentHaproxy => HAPROXY_TEMPLATE,
         _ => NGINX_TEMPLATE,
     };
     let resource = format!("src: web.tera\ndest: DIR/rendered\nkeys: [/services/]\n{reload}\n");
@@ -227,7 +238,7 @@ fn meet_every_state(proxy: Proxy, reload: &str) {
         wait::until("confd to miss the proxy", wait::LONG, || {
             let lines = confd.lines().split_off(known).join("\n");
             // A command cannot tell a stopped proxy from a rejection, so confd first tries the old file.
-            let is_done = if reload.contains("reload_cmd") || reload.contains("systemd") {
+            let is_done = if reload.contains("reload_cmd") {
                 lines.matches("step=\"reload\"").count() >= 3
             } else {
                 assert!(!lines.contains("restored"), "{lines}");

@@ -1,5 +1,6 @@
 //! Executes the reload drivers that `decide/reload.rs` describes. A driver notifies the service and returns once the
-//! service has accepted or rejected the new file.
+//! service has accepted or rejected the new file. A service that is stopped, starting, paused or busy has done neither: its
+//! fault is `unheard`, and the reload stays due.
 
 mod containers;
 mod exec;
@@ -10,9 +11,12 @@ mod in_flight;
 mod includes;
 mod peers;
 mod process;
+mod systemd;
 
 use std::sync::Arc;
 use std::time::Duration;
+
+use rustix::process::Signal;
 
 pub(crate) use self::containers::container_warnings;
 pub(crate) use self::exec::Running;
@@ -41,23 +45,38 @@ pub(crate) async fn reload(
     }
 }
 
-/// Waits until the service that a reload has found absent runs. Returns its age if the reload would restart it.
+/// Waits until the service that a reload has found absent or paused runs. Returns its age if the reload would restart it.
 pub(crate) async fn await_service(driver: Driver) -> Option<Duration> {
+    let interval = match driver {
+        Driver::Systemd { .. } | Driver::Docker { .. } => MANAGER_POLL_INTERVAL,
+        _ => ABSENT_POLL_INTERVAL,
+    };
     loop {
-        tokio::time::sleep(ABSENT_POLL_INTERVAL).await;
+        tokio::time::sleep(interval).await;
         match &driver {
             Driver::Signal {
                 pid_file, signal, ..
-            } if !process::is_absent(pid_file) => {
-                signal_number(signal).filter(|signal| handlers::is_restart(*signal))?;
-                return process::age(process::read_pid(pid_file).ok()?);
+            } => {
+                let signal = signal_number(signal)?;
+                if process::is_responsive(pid_file, signal) {
+                    let age = process::age(process::read_pid(pid_file).ok()?);
+                    return age.filter(|_| handlers::is_restart(signal));
+                }
             }
-            Driver::Nginx(nginx) if !process::is_absent(&nginx.pid_file) => return None,
+            Driver::Nginx(nginx) if process::is_responsive(&nginx.pid_file, Signal::HUP) => {
+                return None;
+            }
             Driver::HaproxyMaster { socket, .. }
             | Driver::HaproxyRuntime {
                 master: Some(socket),
                 ..
             } if !haproxy::is_absent(socket).await => return None,
+            Driver::Systemd { unit, .. } if !systemd::is_absent(unit, BUSY_MAX).await => {
+                return None;
+            }
+            Driver::Docker { label, socket, .. } if !http::has_paused(label, socket).await => {
+                return None;
+            }
             _ => {}
         }
     }
@@ -75,7 +94,7 @@ async fn perform(
             signal,
             may_be_absent,
         } => process::signal_when_ready(pid_file, signal, *may_be_absent, limit).await,
-        Driver::Systemd { unit, action } => process::systemd(unit, action, resource).await,
+        Driver::Systemd { unit, action } => systemd::reload(unit, action, limit).await,
         Driver::Docker {
             label,
             action,
@@ -86,7 +105,7 @@ async fn perform(
         Driver::HaproxyMaster {
             socket,
             may_be_absent,
-        } => haproxy::reload_master(socket, *may_be_absent).await,
+        } => haproxy::reload_master(socket, *may_be_absent, limit).await,
         Driver::HaproxyRuntime { socket, master } => {
             let Err(reason) = haproxy::apply_at_runtime(resource, socket, running.as_deref()).await
             else {
@@ -94,7 +113,7 @@ async fn perform(
             };
             tracing::info!(resource = resource.name, "reload needed: {reason}");
             match (master, &resource.reload_cmd) {
-                (Some(master), _) => haproxy::reload_master(master, false).await,
+                (Some(master), _) => haproxy::reload_master(master, false, limit).await,
                 (None, Some(command)) => {
                     let command = command::expand(command, &resource.dest, &resource.dest);
                     Ok(command::run("reload_cmd", &command, limit).await?)
@@ -173,6 +192,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Poll interval for a service that does not run, which may last for days. For up to this long, the service runs on the file
 /// that it has read at its start.
 const ABSENT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The same where each poll runs `systemctl` or asks the engine.
+const MANAGER_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How long a reload waits for a service that is paused or busy. The file cannot change meanwhile, and a shorter wait would
+/// report a large proxy that is only loading.
+const BUSY_MAX: Duration = Duration::from_secs(10);
+
+const RESUME_HINT: &str = "confd reloads the service as soon as it continues";
+
+/// [`BUSY_MAX`] for a reload with this timeout. Two such waits end before the timeout, which counts as a rejection.
+fn busy_max(timeout: Duration) -> Duration {
+    BUSY_MAX.min(timeout / 3)
+}
 
 fn fault(message: impl Into<String>) -> Fault {
     Fault::new(message)

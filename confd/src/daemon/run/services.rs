@@ -201,6 +201,9 @@ pub(super) async fn reload_exec(exec: Link, limit: Duration) -> Outcome {
         return DONE;
     }
     let running = *exec.running.borrow();
+    if let Err(fault) = running.await_loaded(limit).await {
+        return (Err(fault), String::new());
+    }
     let Some(workers) = running.workers().await else {
         drop(turn);
         let (result, _) = notify_exec(exec.changes, limit).await;

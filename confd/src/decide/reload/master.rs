@@ -2,6 +2,9 @@
 //! Older versions close the connection, and the process list shows whether new workers run. Source: haproxy's
 //! management guide, "Master CLI".
 
+/// Only this line tells a busy master from a rejection (`cli_parse_reload` in haproxy's `src/mworker.c`).
+const BUSY: &str = "Another reload is still in progress";
+
 /// The result of a reload.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
@@ -9,6 +12,8 @@ pub enum Verdict {
     Accepted,
     /// The old workers keep running. Holds haproxy's error line, which may be empty.
     Rejected(String),
+    /// A worker still loads, at the start or for an earlier reload, and the master has dropped the command. From 3.1 on.
+    Busy,
     /// The result is not known yet; check the process list.
     Unknown,
 }
@@ -18,10 +23,16 @@ pub fn parse_verdict(response: &str) -> Verdict {
     let mut lines = response.lines().map(str::trim);
     match lines.find(|line| line.starts_with("Success=")) {
         Some("Success=1") => Verdict::Accepted,
+        Some(_) if lines.clone().any(|line| line.starts_with(BUSY)) => Verdict::Busy,
         Some(_) => {
             let is_error = |line: &&str| line.contains("[ALERT]") || line.contains("error");
             let first = lines.clone().find(is_error);
-            Verdict::Rejected(first.or_else(|| lines.next()).unwrap_or("").to_owned())
+            Verdict::Rejected(
+                first
+                    .or_else(|| lines.find(|line| *line != "--"))
+                    .unwrap_or("")
+                    .to_owned(),
+            )
         }
         None => Verdict::Unknown,
     }
@@ -97,6 +108,10 @@ mod tests {
         assert_eq!(
             parse_verdict("Success=0\n"),
             Verdict::Rejected(String::new())
+        );
+        assert_eq!(
+            parse_verdict("Success=0\n--\nAnother reload is still in progress.\n\n"),
+            Verdict::Busy
         );
         assert_eq!(parse_verdict(""), Verdict::Unknown);
     }

@@ -5,11 +5,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use agent::process::{Stat, all_pids};
-use rustix::process::Pid;
+use rustix::process::{Pid, Signal};
 use tokio::time::{Instant, sleep};
 
+use super::handlers::is_ignored;
 use super::process::{children, idle_ticks};
-use super::{POLL_INTERVAL, fault_with_hint};
+use super::{POLL_INTERVAL, busy_max, fault, fault_with_hint};
 use crate::decide::agent::Fault;
 use crate::decide::program::{Program, asks_for_master};
 use crate::decide::reload::nginx::{Child, took_over};
@@ -63,6 +64,22 @@ impl Running {
             );
         }
         signal
+    }
+
+    /// From 3.1 on, haproxy's master is idle while a worker loads, and ignores the signal for a reload.
+    pub(crate) async fn await_loaded(self, timeout: Duration) -> Result<(), Fault> {
+        let end = Instant::now() + busy_max(timeout);
+        while let Some(pid) = self.pid
+            && self.program() == Program::Haproxy
+            && is_ignored(pid, Signal::USR2)
+            && is_haproxy_master(pid)
+        {
+            if Instant::now() >= end {
+                return Err(fault("haproxy still loads an earlier file").unheard());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// `None` unless the workers will show the result of a reload. A master that is starting would lose the signal, so

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::time::Instant;
 
-use super::{POLL_INTERVAL, fault, fault_with_hint};
+use super::{POLL_INTERVAL, RESUME_HINT, busy_max, fault, fault_with_hint};
 use crate::decide::agent::Fault;
 use crate::decide::bundle;
 use crate::decide::reload::haproxy::{
@@ -104,19 +104,41 @@ pub(super) async fn is_absent(socket: &Path) -> bool {
 }
 
 /// A master that re-executes refuses connections for a moment, so only a failure of [`await_master`] shows an absence.
-async fn running_master(socket: &Path, may_be_absent: bool) -> Result<Processes, Fault> {
-    match await_master(socket).await {
+async fn running_master(
+    socket: &Path,
+    may_be_absent: bool,
+    timeout: Duration,
+) -> Result<Processes, Fault> {
+    // A stopped haproxy must get as far as being found absent.
+    let limit = busy_max(timeout).max(2 * CONNECT_TIMEOUT);
+    let Ok(found) = tokio::time::timeout(limit, await_master(socket)).await else {
+        return Err(busy());
+    };
+    match found {
         Err(fault) if is_absent(socket).await => Err(fault.absent(may_be_absent)),
         found => found.map_err(Fault::unheard),
     }
 }
 
-/// Reloads through the master and waits for its verdict or for new workers. The caller applies the timeout.
-pub(super) async fn reload_master(socket: &Path, may_be_absent: bool) -> Result<(), Fault> {
+fn busy() -> Fault {
+    fault_with_hint(
+        "haproxy is paused, or still loads an earlier file",
+        RESUME_HINT,
+    )
+    .absent(false)
+}
+
+/// Reloads through the master and waits for its verdict or for new workers. The caller applies `timeout`.
+pub(super) async fn reload_master(
+    socket: &Path,
+    may_be_absent: bool,
+    timeout: Duration,
+) -> Result<(), Fault> {
+    let busy_end = Instant::now() + busy_max(timeout);
     if may_be_absent && !socket.exists() {
         return Err(fault("haproxy is not running").absent(true));
     }
-    let before = running_master(socket, may_be_absent).await?;
+    let mut before = running_master(socket, may_be_absent, timeout).await?;
     let order = async || {
         let response = send_within(socket, "reload", Duration::MAX).await;
         Ok::<_, Fault>(parse_verdict(&response.map_err(Fault::unheard)?))
@@ -135,6 +157,12 @@ pub(super) async fn reload_master(socket: &Path, may_be_absent: bool) -> Result<
                     "run `haproxy -c -f FILE` to see the error",
                 ));
             }
+            Verdict::Busy if Instant::now() >= busy_end => return Err(busy()),
+            Verdict::Busy => {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                before = running_master(socket, may_be_absent, timeout).await?;
+                found = order().await?;
+            }
             Verdict::Unknown if idle_polls == IDLE_POLLS_MAX => {
                 (found, idle_polls) = (order().await?, 0);
             }
@@ -144,7 +172,7 @@ pub(super) async fn reload_master(socket: &Path, may_be_absent: bool) -> Result<
                 let response = match send_command(socket, "show proc").await {
                     Err(_) if is_absent(socket).await => {
                         // A haproxy that was stopped meanwhile has rejected nothing.
-                        running_master(socket, may_be_absent).await?;
+                        running_master(socket, may_be_absent, timeout).await?;
                         continue;
                     }
                     response => response.unwrap_or_default(),
@@ -313,7 +341,7 @@ mod tests {
         ] {
             let socket = home.path().join(name);
             let server = answering(&socket, answers);
-            let result = reload_master(&socket, false).await;
+            let result = reload_master(&socket, false, RESPONSE_TIMEOUT).await;
             server.join().unwrap();
             assert_eq!(
                 result.err().map(|fault| fault.message).as_deref(),
@@ -321,11 +349,27 @@ mod tests {
                 "{name}"
             );
         }
-        let missing = reload_master(&home.path().join("none"), false)
+        let missing = reload_master(&home.path().join("none"), false, RESPONSE_TIMEOUT)
             .await
             .unwrap_err();
         assert!(missing.is_unheard());
         assert!(missing.hint.unwrap().contains("haproxy is running"));
+    }
+
+    #[tokio::test]
+    async fn a_master_that_stays_busy_has_rejected_nothing() {
+        let home = tempfile::tempdir().unwrap();
+        let socket = home.path().join("master");
+        let busy = "Success=0\n--\nAnother reload is still in progress.\n";
+        let server = answering(
+            &socket,
+            vec![("show proc", "# workers\n1 worker 0\n"), ("reload", busy)],
+        );
+        let fault = reload_master(&socket, false, Duration::ZERO)
+            .await
+            .unwrap_err();
+        server.join().unwrap();
+        assert!(fault.is_unheard(), "{fault:?}");
     }
 
     #[tokio::test]
@@ -336,7 +380,11 @@ mod tests {
         answers.insert(1, ("reload", ""));
         answers.extend([("reload", ""), ("show proc", "# workers\n2 worker 0\n")]);
         let server = answering(&socket, answers);
-        let reloaded = tokio::time::timeout(RESPONSE_TIMEOUT, reload_master(&socket, false)).await;
+        let reloaded = tokio::time::timeout(
+            RESPONSE_TIMEOUT,
+            reload_master(&socket, false, RESPONSE_TIMEOUT),
+        )
+        .await;
         server.join().unwrap();
         assert_eq!(reloaded, Ok(Ok(())));
     }

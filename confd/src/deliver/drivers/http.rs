@@ -10,8 +10,8 @@ use hyper::{Method, Uri};
 use syntax::percent;
 use transport::dial::{Destination, Target};
 
-use super::handlers::await_handler;
-use super::{fault, fault_with_hint, signal_number};
+use super::handlers::{Handlers, await_handler};
+use super::{RESUME_HINT, fault, fault_with_hint, signal_number};
 use crate::decide::agent::{Fault, FaultKind};
 use crate::decide::reload::DockerAction;
 use crate::decide::resource::socket_file;
@@ -33,11 +33,16 @@ pub(super) async fn request(method: &str, url: &str) -> Result<String, Fault> {
     if response.is_success() {
         return Ok(String::from_utf8_lossy(&response.body).into_owned());
     }
-    Err(fault(format!(
+    let fault = fault(format!(
         "{method} {url}: status {}: {}",
         response.status,
         response.excerpt()
-    )))
+    ));
+    Err(match response.status {
+        // The service is starting, or is stopped behind a proxy.
+        502 | 503 => fault.unheard(),
+        _ => fault,
+    })
 }
 
 /// The status with which a URL answers, if it does.
@@ -80,7 +85,7 @@ fn unix_target(socket: &Path, authority: &str) -> Target {
 }
 
 /// Signals or restarts every running container with the label. Finding none is not an error: a container that starts
-/// later reads the new file anyway.
+/// later reads the new file anyway. A paused container resumes without a start, so the reload stays due for it.
 pub(super) async fn docker(
     label: &str,
     action: &DockerAction,
@@ -104,20 +109,28 @@ pub(super) async fn docker(
     let list = call("GET", list_path(label, true)).await?;
     let found: Vec<serde_json::Value> = serde_json::from_slice(&list.body)
         .map_err(|_| failed(format!("status {}: {}", list.status, list.excerpt())))?;
-    let mut has_running = false;
+    let (mut has_running, mut paused) = (false, None);
     for container in found {
         let id = container["Id"].as_str().unwrap_or_default();
         // The list lags behind a start, whose process may have read the old file already. An inspection waits for the start.
         let inspected = get_json(&client, format!("/containers/{id}/json")).await;
         let state = &inspected.unwrap_or_default()["State"];
-        if state["Status"].as_str().or(container["State"].as_str()) != Some("running") {
-            continue;
+        match state["Status"].as_str().or(container["State"].as_str()) {
+            Some("running") => has_running = true,
+            Some("paused") => {
+                let name = container["Names"][0].as_str().unwrap_or(id);
+                paused = Some(format!(
+                    "container {} is paused",
+                    name.trim_start_matches('/')
+                ));
+                continue;
+            }
+            _ => continue,
         }
-        has_running = true;
         let path = match action {
             DockerAction::Signal(signal) => {
                 if let (Some(number), Some(age)) = (signal_number(signal), age(state)) {
-                    await_handler(number, age, timeout, || signal_masks(&client, id)).await;
+                    await_handler(number, age, timeout, || processes(&client, id)).await;
                 }
                 format!("/containers/{id}/kill?signal=SIG{signal}")
             }
@@ -133,10 +146,24 @@ pub(super) async fn docker(
             )));
         }
     }
+    if let Some(message) = paused {
+        // Accepted, because each retry would reload the other containers again.
+        return Err(fault_with_hint(message, RESUME_HINT).absent(true));
+    }
     if !has_running {
         tracing::warn!("no running container has the label {label}");
     }
     Ok(())
+}
+
+/// Whether a container with the label is paused.
+pub(super) async fn has_paused(label: &str, socket: &Path) -> bool {
+    let client = Client::with_tls(unix_target(socket, "docker"), None);
+    let list = get_json(&client, list_path(label, true))
+        .await
+        .unwrap_or_default();
+    let mut containers = list.as_array().into_iter().flatten();
+    containers.any(|container| container["State"] == "paused")
 }
 
 async fn get_json(client: &Client, path: String) -> Option<serde_json::Value> {
@@ -155,13 +182,15 @@ fn age(state: &serde_json::Value) -> Option<Duration> {
     )
 }
 
-/// The caught and the blocked signals of all processes in a container.
-async fn signal_masks(client: &Client, id: &str) -> Option<Vec<String>> {
-    let arguments = percent::component("-o pid,caught,blocked");
-    let mut table = get_json(client, format!("/containers/{id}/top?ps_args={arguments}")).await?;
-    let rows: Vec<Vec<String>> = serde_json::from_value(table.get_mut("Processes")?.take()).ok()?;
-    let masks = rows.into_iter().flat_map(|row| row.into_iter().skip(1));
-    Some(masks.collect())
+/// The processes in a container; empty if the engine does not list them.
+async fn processes(client: &Client, id: &str) -> Vec<Handlers> {
+    let arguments = percent::component("-o pid,caught,blocked,comm");
+    let table = get_json(client, format!("/containers/{id}/top?ps_args={arguments}")).await;
+    let rows =
+        serde_json::from_value::<Vec<Vec<String>>>(table.unwrap_or_default()["Processes"].clone());
+    // Podman may give a whole line as one column.
+    let lines = rows.into_iter().flatten().map(|row| row.join(" "));
+    lines.filter_map(|line| Handlers::from_ps(&line)).collect()
 }
 
 /// The request for the containers with the label.
@@ -255,7 +284,14 @@ mod tests {
         let url = format!("http://{}/-/reload?x=1", listener.local_addr().unwrap());
         let server = std::thread::spawn(move || {
             let accept = || listener.accept().unwrap().0;
-            serving(accept, &[(204, ""), (500, "\nyaml: line 3\nmore\n")])
+            serving(
+                accept,
+                &[
+                    (204, ""),
+                    (500, "\nyaml: line 3\nmore\n"),
+                    (503, "starting"),
+                ],
+            )
         });
         request("POST", &url).await.unwrap();
         let error = request("POST", &url).await.unwrap_err();
@@ -263,6 +299,8 @@ mod tests {
             error.message,
             format!("POST {url}: status 500: yaml: line 3")
         );
+        assert!(!error.is_unheard());
+        assert!(request("POST", &url).await.unwrap_err().is_unheard());
         assert_eq!(server.join().unwrap()[0], "POST /-/reload?x=1 HTTP/1.1");
         assert!(
             request("POST", &url).await.is_err(),
@@ -316,11 +354,11 @@ mod tests {
                 (200, &young.to_string()),
                 (
                     200,
-                    r#"{"Processes": [["7", "0000000000010002", "0000000000000000"]]}"#,
+                    r#"{"Processes": [["7", "0000000000010002", "0000000000000000", "nginx"]]}"#,
                 ),
                 (
                     200,
-                    r#"{"Processes": [["7", "0000000000010003", "0000000000000000"]]}"#,
+                    r#"{"Processes": [["7", "0000000000010003", "0000000000000000", "nginx"]]}"#,
                 ),
                 (409, "it is not running"),
                 (200, r#"{"State": {"Status": "exited"}}"#),

@@ -1,4 +1,4 @@
-//! Reload drivers for local processes: a signal through a PID file, a systemd unit, and nginx with reload confirmation.
+//! Reload drivers for local processes: a signal through a PID file, and nginx with reload confirmation.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -8,14 +8,13 @@ use agent::process::{Stat, all_pids, listed_children};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::time::Instant;
 
-use super::handlers::{START_MAX, await_handler, masks_of};
-use super::{POLL_INTERVAL, fault, fault_with_hint};
+use super::handlers::{Handlers, START_MAX, await_handler, is_pending};
+use super::{POLL_INTERVAL, RESUME_HINT, busy_max, fault, fault_with_hint};
 use crate::decide::agent::Fault;
 use crate::decide::reload::NginxSettings;
 use crate::decide::reload::nginx::{Child, superseded, took_over};
 use crate::decide::resource::Resource;
 use crate::deliver::command;
-use crate::render::engine::shell_quote;
 
 /// How long nginx's master lets old workers accept connections alongside the new ones.
 const OVERLAP: Duration = Duration::from_millis(100);
@@ -48,25 +47,65 @@ pub(crate) fn signal_number(name: &str) -> Option<Signal> {
     })
 }
 
-/// Sends a signal to the process named in the PID file, once that process can handle it.
+/// Sends a signal to the process named in the PID file, once that process can handle it, and waits until it has taken it.
 pub(super) async fn signal_when_ready(
     pid_file: &Path,
     name: &str,
     may_be_absent: bool,
     timeout: Duration,
 ) -> Result<(), Fault> {
-    if let (Ok(pid), Some(number)) = (read_pid(pid_file), signal_number(name))
-        && let Some(age) = age(pid)
-    {
-        await_handler(number, age, timeout, || async move { masks_of(pid) }).await;
+    let number = signal_number(name).ok_or_else(|| fault(format!("unknown signal {name}")))?;
+    if let Ok(pid) = read_pid(pid_file) {
+        await_handler_of(pid, number, timeout).await;
     }
     let was_blank = is_blank(pid_file);
-    match signal(pid_file, name) {
+    match signal(pid_file, number) {
         Err(fault) if was_blank || is_absent(pid_file) => {
             Err(fault.absent(may_be_absent && (was_blank || is_blank(pid_file))))
         }
-        result => result.map(drop),
+        sent => await_taken(sent?, number, timeout, &mut Vec::new()).await,
     }
+}
+
+async fn await_handler_of(pid: Pid, signal: Signal, timeout: Duration) {
+    if let Some(age) = age(pid) {
+        let processes = || async move { Handlers::of(pid).into_iter().collect() };
+        await_handler(signal, age, timeout, processes).await;
+    }
+}
+
+/// Waits until a process has taken the signal. Children that it starts until then belong to an earlier reload, and replace
+/// `before`.
+async fn await_taken(
+    pid: Pid,
+    signal: Signal,
+    timeout: Duration,
+    before: &mut Vec<Child>,
+) -> Result<(), Fault> {
+    let (start, mut others) = (Instant::now(), BTreeSet::new());
+    while is_pending(pid, signal) {
+        if start.elapsed() >= busy_max(timeout) {
+            let message = format!(
+                "process {} is paused or busy, and has not taken the signal",
+                pid.as_raw_nonzero()
+            );
+            return Err(fault_with_hint(message, RESUME_HINT).absent(false));
+        }
+        let found = children(pid, &mut others).await;
+        if is_pending(pid, signal) {
+            *before = found;
+            tokio::time::sleep(
+                (start.elapsed() / BUSY_POLL_SHARE).clamp(FAST_POLL_INTERVAL, POLL_INTERVAL),
+            )
+            .await;
+        }
+    }
+    Ok(())
+}
+
+/// Whether the PID file names a process that runs, and that has taken the last such signal.
+pub(super) fn is_responsive(pid_file: &Path, signal: Signal) -> bool {
+    !is_absent(pid_file) && !read_pid(pid_file).is_ok_and(|pid| is_pending(pid, signal))
 }
 
 /// Whether the PID file names no running process. Invalid content does not count: it is an error of its own.
@@ -85,9 +124,8 @@ pub(super) fn age(pid: Pid) -> Option<Duration> {
 }
 
 /// Sends a signal to the process named in the PID file.
-fn signal(pid_file: &Path, signal: &str) -> Result<Pid, Fault> {
+fn signal(pid_file: &Path, signal: Signal) -> Result<Pid, Fault> {
     let pid = read_pid(pid_file).map_err(Fault::unheard)?;
-    let signal = signal_number(signal).ok_or_else(|| fault(format!("unknown signal {signal}")))?;
     kill_process(pid, signal).map_err(|error| {
         fault_with_hint(
             format!(
@@ -125,16 +163,6 @@ pub(super) fn read_pid(pid_file: &Path) -> Result<Pid, Fault> {
     })
 }
 
-/// Runs `systemctl`, which waits for the job, then checks that the unit is active.
-pub(super) async fn systemd(unit: &str, action: &str, resource: &Resource) -> Result<(), Fault> {
-    // Quoting fails only for NUL, which a unit name cannot contain.
-    let unit = shell_quote(unit).unwrap_or_default();
-    let limit = resource.reload_cmd_timeout;
-    command::run("systemctl", &format!("systemctl {action} {unit}"), limit).await?;
-    let probe = format!("systemctl is-active {unit}");
-    Ok(command::run("systemctl", &probe, limit).await?)
-}
-
 /// Runs `nginx -t`, sends SIGHUP and waits for new workers, which prove that the reload succeeded. The time in which the
 /// master works does not count against `proof_timeout`, so a slow reload is not taken for a rejection.
 pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Result<(), Fault> {
@@ -145,8 +173,7 @@ pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Resu
     }
     let mut master = running_master(settings).await?;
     let mut others = BTreeSet::new();
-    let mut before = first_workers(master, &mut others).await;
-    signal(&settings.pid_file, "HUP")?;
+    let mut before = signal_master(master, settings, resource, &mut others).await?;
     let started = Instant::now();
     let (mut idle_since, mut ticks) = (started, idle_ticks(master));
     loop {
@@ -162,8 +189,7 @@ pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Resu
             // nginx was restarted, possibly with the earlier file.
             master = new;
             others.clear();
-            before = first_workers(master, &mut others).await;
-            signal(&settings.pid_file, "HUP")?;
+            before = signal_master(master, settings, resource, &mut others).await?;
             continue;
         }
         if !settings.is_fast && is_absent(&settings.pid_file) {
@@ -204,6 +230,25 @@ pub(super) async fn nginx(settings: &NginxSettings, resource: &Resource) -> Resu
         ),
         "nginx rejects a reload silently; see its error log for the reason",
     ))
+}
+
+/// Sends SIGHUP, and returns the workers that this reload must replace.
+async fn signal_master(
+    master: Pid,
+    settings: &NginxSettings,
+    resource: &Resource,
+    others: &mut BTreeSet<u32>,
+) -> Result<Vec<Child>, Fault> {
+    let mut before = first_workers(master, others).await;
+    signal(&settings.pid_file, Signal::HUP)?;
+    await_taken(
+        master,
+        Signal::HUP,
+        resource.reload_cmd_timeout,
+        &mut before,
+    )
+    .await?;
+    Ok(before)
 }
 
 /// Lists the master's children. nginx writes its PID file before it starts its first workers. A signal in between would be
@@ -373,7 +418,7 @@ mod tests {
             if let Some(text) = text {
                 std::fs::write(&file, text).unwrap();
             }
-            signal(&file, "HUP").unwrap_err().message
+            signal(&file, Signal::HUP).unwrap_err().message
         };
         assert!(message(None).contains("No such file"));
         for text in ["", "x", "0", "-1", "1"] {
@@ -423,7 +468,7 @@ mod tests {
         let me = Pid::from_raw(i32::try_from(std::process::id()).unwrap()).unwrap();
         let known = children(me, &mut BTreeSet::new()).await;
         assert!(known.iter().any(|one| one.pid == child.id()), "{known:?}");
-        signal(&file, "TERM").unwrap();
+        signal(&file, Signal::TERM).unwrap();
         use std::os::unix::process::ExitStatusExt as _;
         assert_eq!(child.wait().unwrap().signal(), Some(15));
     }
