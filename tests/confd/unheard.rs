@@ -1,6 +1,8 @@
 //! A service that is loading, paused or about to hit its start limit has not heard a reload, and has rejected nothing.
 //! Another service gets the old address, and must not keep answering.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::time::Duration;
@@ -193,6 +195,38 @@ fn a_paused_container_gets_the_reload_when_it_continues() {
     site.fixture.await_status(r#""reload_due":true"#);
     container.docker(&["unpause"]);
     site.recovers(&confd, "after the pause");
+}
+
+/// The mock of `systemctl` refuses the sixth start within 10 s, as systemd does.
+#[test]
+fn a_rolling_update_stays_below_the_start_limit_of_a_unit() {
+    let systemctl = "#!/bin/sh\ncd DIR; date +%s >> starts; sixth=$(tac starts | sed -n 6p)\n\
+        [ $(($(date +%s) - ${sixth:-0})) -ge 10 ] || { echo start-limit-hit; exit 1; }\n\
+        if [ -s pid ]; then kill $(cat pid); while [ -s pid ]; do sleep 0.02; done; fi\n\
+        NGINX -e stderr -c DIR/out/proxy >/dev/null 2>&1\n";
+    let mut site = Site::new(NGINX, "reload_cmd: DIR/systemctl restart nginx");
+    let nginx = programs::system("nginx").display().to_string();
+    site.fixture
+        .confdir
+        .write("systemctl", &site.fill(&systemctl.replace("NGINX", &nginx)));
+    let program = site.fixture.confdir.path().join("systemctl");
+    std::fs::set_permissions(program, Permissions::from_mode(0o755)).expect("a mode");
+    let confd = site.start_confd(site.fixture.agent().command());
+    for _ in 0..10 {
+        site.web.replace(&site.fixture);
+        // The pace of the update.
+        std::thread::sleep(Duration::from_millis(300));
+    }
+    site.recovers(&confd, "after the update");
+    let stopped = Command::new("sh")
+        .args(["-c", &site.fill("kill $(cat DIR/pid)")])
+        .status();
+    assert!(stopped.expect("sh runs").success());
+    assert!(
+        !confd.lines().join("\n").contains("start-limit-hit"),
+        "{}",
+        confd.tail()
+    );
 }
 
 /// Like a Go program, the script catches the signal from its start, but exits on it until it is ready.

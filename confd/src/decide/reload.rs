@@ -114,6 +114,19 @@ impl Driver {
     }
 }
 
+/// The default of `min_reload_interval`. systemd leaves a unit stopped at its sixth start within 10 s (`StartLimitBurst`), and
+/// 3 s between restarts leave one start for a rollback.
+pub(crate) fn default_interval(driver: Option<&Driver>, command: Option<&str>) -> Duration {
+    let restarts = match driver {
+        Some(Driver::Systemd { action, .. }) => {
+            matches!(action.as_str(), "restart" | "try-restart")
+        }
+        Some(Driver::Signal { signal, .. }) => matches!(signal.as_str(), "INT" | "QUIT" | "TERM"),
+        _ => command.is_some_and(command::restarts_unit),
+    };
+    Duration::from_secs(if restarts { 3 } else { 0 })
+}
+
 /// Signals that a service may be sent, without `SIG`.
 pub const SIGNALS: &[&str] = &[
     "HUP", "INT", "QUIT", "TERM", "USR1", "USR2", "WINCH", "ALRM", "CONT",

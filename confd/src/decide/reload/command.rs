@@ -1,4 +1,4 @@
-//! Pure: Recognises a `reload_cmd` that only sends signals and waits.
+//! Pure: Recognises a `reload_cmd` that only sends signals and waits, and one that restarts a unit.
 //! This is no shell parser. Whatever it does not know counts as other work.
 
 /// Programs that change no data.
@@ -30,6 +30,18 @@ pub(crate) fn only_signals(command: &str) -> bool {
         && command
             .split([';', '&', '|', '(', ')', '`', '\n'])
             .all(is_harmless)
+}
+
+/// Whether the command restarts a unit through `systemctl` or `service`.
+pub(crate) fn restarts_unit(command: &str) -> bool {
+    command.split([';', '&', '|', '\n']).any(|part| {
+        let words = part
+            .split_whitespace()
+            .map(|word| word.trim_matches(['"', '\'', '(', ')']));
+        let mut rest = words
+            .skip_while(|word| !matches!(word.rsplit('/').next(), Some("systemctl" | "service")));
+        rest.any(|word| matches!(word, "restart" | "try-restart" | "condrestart" | "start"))
+    })
 }
 
 fn is_harmless(part: &str) -> bool {
@@ -66,6 +78,20 @@ mod tests {
             "pkill -HUP app\nuntil curl -sf localhost:8080/health >/dev/null 2>&1; do sleep 1; done",
         ] {
             assert!(only_signals(command), "{command}");
+        }
+    }
+
+    #[test]
+    fn restarts_of_units_are_recognised() {
+        for (command, expected) in [
+            ("systemctl restart shop", true),
+            ("sudo /usr/bin/systemctl --user try-restart shop", true),
+            ("sh -c 'service shop restart'", true),
+            ("systemctl stop shop && systemctl start shop", true),
+            ("systemctl reload nginx; echo restart", false),
+            ("docker restart shop", false),
+        ] {
+            assert_eq!(restarts_unit(command), expected, "{command}");
         }
     }
 

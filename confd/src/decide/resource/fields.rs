@@ -14,6 +14,7 @@ use super::{
 use crate::decide::defaults::{Defaults, KeyOrigin};
 use crate::decide::for_each;
 use crate::decide::format::Format;
+use crate::decide::reload::default_interval;
 use crate::decide::vars::{self, WrittenNumber};
 use crate::render::engine::EngineName;
 use crate::render::relayed::Way;
@@ -85,6 +86,8 @@ impl Fields<'_> {
                 .for_each(|key| *key = original::normalize_env_key(key));
         }
         let (vars, written_numbers) = self.vars()?;
+        let (reload_cmd, reload) = (self.command("reload_cmd")?, self.reload()?);
+        let interval = default_interval(reload.as_ref(), reload_cmd.as_deref());
         Ok(Resource {
             name: stem(self.file).to_owned(),
             engine: self.engine()?,
@@ -105,8 +108,8 @@ impl Fields<'_> {
             group: self.account("gid", "group")?,
             check_cmd: self.command("check_cmd")?,
             check_wrap: self.check_wrap()?,
-            reload_cmd: self.command("reload_cmd")?,
-            reload: self.reload()?,
+            reload_cmd,
+            reload,
             verify_cmd: self.command("verify_cmd")?,
             verify_url: self.url("verify_url")?,
             verify_hash: self.url("verify_hash")?,
@@ -117,7 +120,7 @@ impl Fields<'_> {
             quiet_min,
             quiet_max,
             splay: self.duration("splay")?.unwrap_or(defaults.splay),
-            min_reload_interval: self.duration("min_reload_interval")?.unwrap_or_default(),
+            min_reload_interval: self.duration("min_reload_interval")?.unwrap_or(interval),
             guard: self.guard()?,
             for_each,
             on_missing: self.on_missing()?,
