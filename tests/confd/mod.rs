@@ -21,6 +21,7 @@ mod reloads;
 mod restarts;
 mod reused;
 mod secrets;
+mod selection;
 mod signals;
 mod unheard;
 mod values;

@@ -17,7 +17,7 @@ use crate::cli::verb;
 use crate::daemon::run::{self, Agent};
 use crate::daemon::status::Status;
 use crate::daemon::systemd;
-use crate::decide::agent::{Phase, Step};
+use crate::decide::agent::{Fault, Phase, Step};
 use crate::decide::child::Settings;
 use crate::deliver::supervisor::{self, Inbox, SupervisorCommand};
 use crate::settings::built_in::supervise;
@@ -37,18 +37,7 @@ pub async fn run(
     config: Config,
     prepare: impl FnOnce(Config) -> Result<Config, Failure>,
 ) -> ExitCode {
-    for note in &config.notes {
-        tracing::warn!("{note}");
-    }
-    if config
-        .child
-        .as_ref()
-        .is_some_and(|child| has_second_command(&child.command))
-    {
-        tracing::warn!(
-            "--exec runs only its first command: write --exec \"sh -c 'FIRST && exec LAST'\""
-        );
-    }
+    warn_of_settings(&config);
     let config = match &config.request {
         Some(request) if request.verb == Verb::Dev => verb::preview(config),
         Some(request) => return verb::run(request, &config).await,
@@ -64,6 +53,10 @@ pub async fn run(
     let config = match prepare(config) {
         Ok(config) => config,
         Err(failure) => return failure.report(),
+    };
+    let selected = match selected_file(&config) {
+        Ok(selected) => selected,
+        Err(fault) => return report(fault),
     };
     let (onetime, timeout) = (config.onetime, config.startup_timeout);
     let connect_timeout = config.connect_timeout;
@@ -82,7 +75,7 @@ pub async fn run(
     let code = if onetime {
         tokio::select! {
             // Both arms only observe.
-            code = run_once(&agent, timeout, connect_timeout) => code,
+            code = run_once(&agent, timeout, connect_timeout) => require_file(&agent, selected, code),
             () = signals.shutdown.requested() => ExitCode::FAILURE,
         }
     } else {
@@ -110,6 +103,43 @@ pub async fn run(
         () = agent.stop() => code,
         // A second signal skips the graceful shutdown.
         () = signals.shutdown.requested() => ExitCode::from(FORCED),
+    }
+}
+
+fn warn_of_settings(config: &Config) {
+    for note in &config.notes {
+        tracing::warn!("{note}");
+    }
+    if config
+        .child
+        .as_ref()
+        .is_some_and(|child| has_second_command(&child.command))
+    {
+        tracing::warn!(
+            "--exec runs only its first command: write --exec \"sh -c 'FIRST && exec LAST'\""
+        );
+    }
+}
+
+/// Fails if `--resource` names no resource. Returns that name if it is one file of a set or a `for_each`.
+fn selected_file(config: &Config) -> Result<Option<String>, Fault> {
+    if config.only.is_none() {
+        return Ok(None);
+    }
+    let found = verb::compiled_resources(config)?;
+    Ok(found
+        .values()
+        .flatten()
+        .find_map(|compiled| compiled.resource.selected.clone()))
+}
+
+/// Only the keys tell whether a `for_each` has the selected file.
+fn require_file(agent: &Agent, selected: Option<String>, code: ExitCode) -> ExitCode {
+    match selected {
+        Some(name) if code == ExitCode::SUCCESS && agent.status().borrow().resources.is_empty() => {
+            report(verb::unknown_file(&name))
+        }
+        _ => code,
     }
 }
 
@@ -349,6 +379,10 @@ async fn run_once(agent: &Agent, timeout: Duration, connect_timeout: Duration) -
 fn fail(status: u8, error: &dyn std::error::Error, hint: Option<&str>) -> ExitCode {
     let failure = Failure::new(chain(error)).with_status(status);
     failure.maybe_hint(hint.map(str::to_owned)).report()
+}
+
+fn report(fault: Fault) -> ExitCode {
+    Failure::new(fault.message).maybe_hint(fault.hint).report()
 }
 
 struct Signals {

@@ -31,6 +31,7 @@ use crate::decide::output::render;
 use crate::decide::plan::Manifest;
 use crate::decide::process_check::ProcessCheck;
 use crate::decide::rehearsal;
+use crate::decide::resource::is_named;
 use crate::render::engine::Globals;
 use crate::render::tree::Scope;
 use crate::settings::confdir::{CompiledResource, CompiledResources};
@@ -116,7 +117,7 @@ fn print_note(text: &str) {
 }
 
 /// Loads the selected resources, including invalid ones with their errors.
-fn compiled_resources(config: &Config) -> Result<CompiledResources, Fault> {
+pub(super) fn compiled_resources(config: &Config) -> Result<CompiledResources, Fault> {
     let compiled_resources =
         run::load(config).map_err(|error| Fault::new(chain(&error)).maybe_hint(error.hint()))?;
     match &config.only {
@@ -128,14 +129,18 @@ fn compiled_resources(config: &Config) -> Result<CompiledResources, Fault> {
     }
 }
 
-/// Replaces each set with its files, named `set/file`.
+/// Replaces each set with its selected files, named `set/file`.
 fn flatten_sets(compiled_resources: CompiledResources) -> CompiledResources {
     let flattened = compiled_resources
         .into_iter()
         .flat_map(|(name, compiled)| match compiled {
             Ok(compiled) if !compiled.files.is_empty() => {
                 let named = |part: CompiledResource| (part.resource.name.clone(), Ok(part));
-                compiled.files.into_iter().map(named).collect()
+                let selected = compiled.resource.selected.as_ref();
+                let files = compiled.files.into_iter().map(named);
+                files
+                    .filter(|(name, _)| selected.is_none_or(|selected| is_named(name, selected)))
+                    .collect()
             }
             compiled => vec![(name, compiled)],
         });
@@ -194,11 +199,11 @@ pub(crate) async fn snapshot(
     let hint = source.status().borrow().hint.clone();
     let message = format!("no keys within {:?}: {problem}", config.startup_timeout);
     // A partial snapshot must at least contain the names of all `for_each` resources.
-    let is_named = |keys: &Snapshot| {
+    let has_names = |keys: &Snapshot| {
         let mut valid = compiled_resources.values().flatten();
         valid.all(|compiled| compiled.resource.for_each.is_none() || scope(compiled).is_read(keys))
     };
-    match part.filter(is_named) {
+    match part.filter(has_names) {
         Some(part) => {
             print_note(&message);
             Ok(part)
@@ -216,6 +221,29 @@ fn expand_for_each(
     let mut instances = Instances::default();
     instances.load(compiled_resources);
     instances.expand(Some(snapshot), manifest)
+}
+
+/// Like [`expand_for_each`], but fails if the command line names a file that its `for_each` lacks.
+fn expand_selected(
+    compiled_resources: CompiledResources,
+    snapshot: &Snapshot,
+    manifest: &Manifest,
+) -> Result<CompiledResources, Fault> {
+    let bases = compiled_resources.values().flatten();
+    let selected = bases
+        .filter_map(|compiled| compiled.resource.selected.clone())
+        .next();
+    let expanded = expand_for_each(compiled_resources, snapshot, manifest);
+    match selected {
+        Some(name) if expanded.is_empty() => Err(unknown_file(&name)),
+        _ => Ok(expanded),
+    }
+}
+
+/// The error for a name such as `sites/a`, if the `for_each` of `sites` has no `a`.
+pub(super) fn unknown_file(name: &str) -> Fault {
+    Fault::new(format!("there is no resource {name:?}"))
+        .with_hint("`for_each` has a file only for the names below its path")
 }
 
 fn scope(compiled: &CompiledResource) -> Scope {

@@ -8,7 +8,7 @@ use store_client::mirror::{KeyRange, Snapshot};
 
 use crate::decide::guard::Guard;
 use crate::decide::plan::{Manifest, Owner};
-use crate::decide::resource::{OnMissing, Resource};
+use crate::decide::resource::{OnMissing, Resource, is_named};
 use crate::render::hash::ContentHash;
 use crate::render::tree::{Reader, Scope};
 
@@ -81,12 +81,20 @@ pub fn names(base: &Resource, snapshot: &Snapshot) -> (BTreeSet<String>, Vec<Str
     (valid.into_iter().collect(), invalid)
 }
 
-/// Returns the items by resource name: one per current name, and one per leftover file.
+/// Returns the selected items by resource name: one per current name, and one per leftover file.
 pub fn desired_items(
     base: &Resource,
     snapshot: &Snapshot,
     manifest: &Manifest,
 ) -> BTreeMap<String, Item> {
+    let mut items = all_items(base, snapshot, manifest);
+    if let Some(selected) = &base.selected {
+        items.retain(|_, item| is_named(&format!("{}/{}", base.name, item.name), selected));
+    }
+    items
+}
+
+fn all_items(base: &Resource, snapshot: &Snapshot, manifest: &Manifest) -> BTreeMap<String, Item> {
     let mut wanted = BTreeMap::new();
     for name in names(base, snapshot).0 {
         let item = Item {

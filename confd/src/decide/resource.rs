@@ -108,6 +108,8 @@ pub struct Resource {
     pub on_missing: OnMissing,
     /// The `for_each` resource and the name that this resource was expanded from.
     pub expanded_from: Option<Owner>,
+    /// The name of one file of this set or `for_each`, if the command line selects only that file.
+    pub selected: Option<String>,
     /// The `for_each` name was deleted, so `on_missing` applies to the file.
     pub deleted: bool,
     /// Limits how many servers a group may lose at once.
@@ -401,6 +403,11 @@ pub(crate) fn without_extension(name: &str) -> &str {
         .iter()
         .find_map(|extension| name.strip_suffix(extension));
     short.unwrap_or(name)
+}
+
+/// Whether `given`, a name on the command line whose extension was stripped, stands for `name`.
+pub(crate) fn is_named(name: &str, given: &str) -> bool {
+    name == given || without_extension(name) == given
 }
 
 /// Parses a file with one resource, using `defaults` for omitted settings. Stops at the first error.

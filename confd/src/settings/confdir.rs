@@ -291,7 +291,8 @@ fn unparsed(error: resource::ResourceError, text: &str) -> Fault {
     }
 }
 
-/// Keeps only the resource named `only`, or else the resources from the file of that name.
+/// Keeps only the resource named `only`, or else the resources from the file of that name, or else the set or `for_each` that has
+/// a file of that name.
 pub(crate) fn retain_only(units: &mut CompiledResources, only: &str) {
     if units.contains_key(only) {
         return units.retain(|name, _| name == only);
@@ -302,7 +303,24 @@ pub(crate) fn retain_only(units: &mut CompiledResources, only: &str) {
         name.strip_prefix(only)
             .is_some_and(|rest| rest.starts_with('/'))
     };
-    units.retain(|name, _| is_match(name) || is_within(name));
+    let may_have_file = |name: &str, compiled: &mut Result<CompiledResource, Fault>| {
+        if !only
+            .strip_prefix(name)
+            .is_some_and(|rest| rest.starts_with('/'))
+        {
+            return false;
+        }
+        let Ok(compiled) = compiled else {
+            return true;
+        };
+        Arc::make_mut(&mut compiled.resource).selected = Some(only.to_owned());
+        let mut files = compiled.files.iter();
+        compiled.resource.for_each.is_some()
+            || files.any(|file| resource::is_named(&file.resource.name, only))
+    };
+    units.retain(|name, compiled| {
+        is_match(name) || is_within(name) || may_have_file(name, compiled)
+    });
 }
 
 /// Compiles a resource that muster generates instead of reading it from a file.

@@ -89,7 +89,7 @@ pub(super) async fn outcomes(config: &Config) -> Result<Vec<FileOutcome>, Fault>
         ));
         Default::default()
     });
-    let compiled_resources = super::expand_for_each(compiled_resources, &snapshot, &manifest);
+    let compiled_resources = super::expand_selected(compiled_resources, &snapshot, &manifest)?;
     let globals = run::globals(config);
     let found = compiled_resources.into_iter().map(|(name, compiled)| {
         let dest = compiled

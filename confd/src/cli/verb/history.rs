@@ -112,7 +112,16 @@ fn files(config: &Config, manifest: &Manifest) -> Result<CompiledResources, Faul
     }
     match compiled_resources.is_empty() && !is_resource {
         // Use the normal lookup, which reports an unknown name.
-        true => super::compiled_resources(config),
+        true => {
+            let found = super::compiled_resources(config)?;
+            let is_item = |compiled: &CompiledResource| {
+                compiled.resource.for_each.is_some() && compiled.resource.selected.is_some()
+            };
+            if found.values().flatten().any(is_item) {
+                return Err(super::unknown_file(only));
+            }
+            Ok(found)
+        }
         false => Ok(compiled_resources),
     }
 }

@@ -26,7 +26,7 @@ pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
     let compiled_resources = super::flatten_sets(compiled_resources);
     let snapshot = super::snapshot(config, &compiled_resources).await?;
     let compiled_resources =
-        super::expand_for_each(compiled_resources, &snapshot, &Manifest::default());
+        super::expand_selected(compiled_resources, &snapshot, &Manifest::default())?;
     let globals = run::globals(config);
     let status = match config.listen.filter(|_| explained) {
         Some(address) => drivers::fetch(&format!("http://{address}/status")).await,

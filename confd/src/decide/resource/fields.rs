@@ -125,6 +125,7 @@ impl Fields<'_> {
             for_each,
             on_missing: self.on_missing()?,
             expanded_from: None,
+            selected: None,
             deleted: false,
             missing_keys: self.missing_keys()?,
             output_format: self.output_format()?,
