@@ -12,6 +12,7 @@ mod images;
 mod init;
 mod limits;
 mod mistakes;
+mod originals;
 mod own_proxy;
 mod pace;
 mod processes;

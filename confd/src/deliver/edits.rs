@@ -1,9 +1,9 @@
-//! Notices that a person or another program has changed a rendered file, and keeps a copy before confd overwrites it.
+//! Notices that a person or another program has written or changed a destination, and keeps a copy before confd overwrites it.
 //!
 //! The copies lie in the state folder, where no `include` of a service finds them. Only confd's user can read them, because
 //! they may contain secrets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -15,8 +15,12 @@ use crate::deliver::state::StateFile;
 use crate::render::hash::ContentHash;
 use crate::render::relayed::Way;
 
-/// Beyond this number, the oldest copy is deleted. Edits by hand are rare, and each is logged.
+/// Beyond this number, the oldest copy of an edit is deleted. Edits by hand are rare, and each is logged.
 const COPIES_MAX: usize = 20;
+/// The extension of the copy of an edit.
+const EDITED: &str = "edited";
+/// The extension of the copy of a file that confd never wrote. Each destination has at most one, and it stays.
+const ORIGINAL: &str = "original";
 
 type Hashes = BTreeMap<PathBuf, ContentHash>;
 
@@ -28,6 +32,10 @@ pub(crate) struct Edits {
     written: Mutex<Hashes>,
     /// The content that the previous process confirmed.
     inherited: Hashes,
+    /// The destinations in the previous process's manifest.
+    recorded: BTreeSet<PathBuf>,
+    /// Has an empty file for each destination that is confd's. The manifest omits files without a service, and those of a set.
+    markers: Option<PathBuf>,
 }
 
 impl Edits {
@@ -43,10 +51,15 @@ impl Edits {
             folder: state_dir.map(|state_dir| state_dir.join("edited")),
             written: Mutex::default(),
             inherited: confirmed.collect(),
+            recorded: (manifest.records())
+                .filter(|(_, record)| record.reloaded.is_some() || record.generation > 0)
+                .map(|(dest, _)| dest.clone())
+                .collect(),
+            markers: state_dir.map(|state_dir| state_dir.join("written")),
         }
     }
 
-    /// Keeps the resource's edited files, then calls `write`, which replaces or removes them.
+    /// Keeps the resource's edited and foreign files, then calls `write`, which replaces or removes them.
     pub(crate) fn overwrite<T>(&self, resource: &Resource, write: impl FnOnce() -> T) -> T {
         if is_built_in(resource) {
             return write();
@@ -58,21 +71,32 @@ impl Edits {
                 .get(&part.dest)
                 .filter(|_| !resource.is_set());
             let expected = self.written().get(&part.dest).or(inherited).copied();
-            if let Some(expected) = expected
-                && let Some(content) = read(&part.dest)
-                && ContentHash::of(&content) != expected
-            {
-                let outcome = match self.keep(&part.dest, &content) {
-                    Ok(copy) => format!("the edited version is kept as {}", copy.display()),
-                    Err(error) => format!("the edited version cannot be kept: {error}"),
-                };
-                tracing::warn!(
-                    resource = %resource.name,
-                    hint = "make lasting changes in the template or the keys",
-                    "overwriting {}, which was edited after confd wrote it; {outcome}",
-                    part.dest.display(),
-                );
-            }
+            let is_foreign = || {
+                !self.recorded.contains(&resource.dest)
+                    && self
+                        .marker(&part.dest)
+                        .is_some_and(|marker| !marker.exists())
+            };
+            let Some(content) = read(&part.dest) else {
+                continue;
+            };
+            let (kind, reason) = match expected {
+                Some(hash) if hash != ContentHash::of(&content) => {
+                    (EDITED, "was edited after confd wrote it")
+                }
+                None if !content.is_empty() && is_foreign() => (ORIGINAL, "confd did not write"),
+                _ => continue,
+            };
+            let outcome = match self.keep(&part.dest, &content, kind) {
+                Ok(copy) => format!("the {kind} version is kept as {}", copy.display()),
+                Err(error) => format!("the {kind} version cannot be kept: {error}"),
+            };
+            tracing::warn!(
+                resource = %resource.name,
+                hint = "make lasting changes in the template or the keys",
+                "overwriting {}, which {reason}; {outcome}",
+                part.dest.display(),
+            );
         }
         let result = write();
         self.remember(resource);
@@ -82,10 +106,30 @@ impl Edits {
     /// Takes the current content of the resource's files as confd's own.
     pub(crate) fn remember(&self, resource: &Resource) {
         for part in resource.parts() {
-            match read(&part.dest).map(|content| ContentHash::of(&content)) {
+            let hash = read(&part.dest).map(|content| ContentHash::of(&content));
+            let before = match hash {
                 Some(hash) => self.written().insert(part.dest.clone(), hash),
                 None => self.written().remove(&part.dest),
             };
+            if before.is_none() || hash.is_none() {
+                // A missing marker costs one needless copy.
+                let _ = self.mark(&part.dest, hash.is_some());
+            }
+        }
+    }
+
+    fn marker(&self, dest: &Path) -> Option<PathBuf> {
+        let name = ContentHash::of(dest.as_os_str().as_encoded_bytes());
+        Some(self.markers.as_ref()?.join(name.to_string()))
+    }
+
+    fn mark(&self, dest: &Path, exists: bool) -> io::Result<()> {
+        match self.markers.as_ref().zip(self.marker(dest)) {
+            Some((folder, marker)) if exists => {
+                fs::create_dir_all(folder).and_then(|()| fs::write(marker, ""))
+            }
+            Some((_, marker)) => fs::remove_file(marker),
+            None => Ok(()),
         }
     }
 
@@ -93,7 +137,7 @@ impl Edits {
         self.written.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn keep(&self, dest: &Path, content: &[u8]) -> io::Result<PathBuf> {
+    fn keep(&self, dest: &Path, content: &[u8], kind: &str) -> io::Result<PathBuf> {
         let folder = self.folder.as_ref();
         let folder = folder.ok_or_else(|| io::Error::other("there is no state folder"))?;
         fs::DirBuilder::new()
@@ -103,11 +147,12 @@ impl Edits {
         let mut older: Vec<PathBuf> = fs::read_dir(folder)?
             .flatten()
             .map(|entry| entry.path())
+            .filter(|path| kind == EDITED && path.extension().is_some_and(|found| found == EDITED))
             .collect();
         older.sort();
         let time = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%S%.9fZ");
         let name = dest.file_name().unwrap_or_default().display();
-        let copy = folder.join(format!("{time}-{name}.edited"));
+        let copy = folder.join(format!("{time}-{name}.{kind}"));
         let mut options = fs::OpenOptions::new();
         options.write(true).create_new(true).mode(0o600);
         options.open(&copy)?.write_all(content)?;
@@ -175,6 +220,8 @@ mod tests {
             kept.push(fs::read_to_string(copy).unwrap().parse::<usize>().unwrap());
         }
         kept.sort_unstable();
+        // The file that confd found at first is no edit, and stays.
+        assert_eq!(kept.remove(0), 0);
         assert_eq!(kept, (3..=COPIES_MAX + 2).collect::<Vec<_>>());
     }
 }
