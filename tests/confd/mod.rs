@@ -11,6 +11,7 @@ mod held_back;
 mod images;
 mod init;
 mod limits;
+mod lookups;
 mod mistakes;
 mod originals;
 mod own_proxy;

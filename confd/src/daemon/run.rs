@@ -30,6 +30,7 @@ mod saved_keys;
 pub(crate) mod services;
 mod settings;
 pub(crate) mod staging;
+mod stale_lookups;
 mod start_check;
 mod supervised;
 mod template_time;
@@ -114,6 +115,8 @@ struct Runner {
     relay: RelayWatch,
     additions: Option<AdditionWatch>,
     old_workers: Option<catalog::agent::OldWorkers>,
+    /// When each resource whose DNS lookup has failed is rendered again.
+    stale_lookups: BTreeMap<String, Instant>,
     trial: Trial,
 }
 
@@ -167,6 +170,7 @@ impl Runner {
             additions: AdditionWatch::start(&config),
             inputs: None,
             old_workers: None,
+            stale_lookups: BTreeMap::new(),
             trial: Trial::new(seed(started_unix), orders),
             supervised: Supervised::new(exec.as_ref()),
             absent_services: AbsentServices::default(),
@@ -225,6 +229,7 @@ impl Runner {
         self.old_workers = built_in.map(|_| *old_workers.borrow());
         let halted = loop {
             let check_at = self.check_processes_when_due();
+            let lookup_at = self.repeat_stale_lookups();
             let trial_at = self.advance_trial(&mut effects);
             let start_at = self.start_service(&mut effects);
             self.perform(&mut effects);
@@ -240,7 +245,7 @@ impl Runner {
             let is_debouncing = self.jobs.running_steps() == 0 && self.machine.is_debouncing();
             idle::allow(deadline.filter(|_| is_debouncing).map(Instant::into_std));
             let deadline = [
-                publish_at, save_at, slow_at, start_at, trial_at, check_at, deadline,
+                publish_at, save_at, slow_at, start_at, trial_at, check_at, lookup_at, deadline,
             ]
             .into_iter()
             .flatten()
@@ -363,6 +368,7 @@ impl Runner {
     }
 
     fn step_finished(&mut self, mut result: StepResult, effects: &mut Vec<Effect>) {
+        self.note_stale_lookups(&result);
         self.jobs.redact(&mut result, self.machine.snapshot());
         self.jobs.log(&result);
         self.follow_service();

@@ -25,7 +25,7 @@ use jiff::ZonedDateTime;
 pub(crate) use self::filters::spellings_of;
 pub use self::gotmpl::GoTemplates;
 pub(crate) use self::gotmpl::with_ctmpl_hint;
-pub use self::host::{EmptyHost, Host, SrvRecord};
+pub use self::host::{EmptyHost, Host, Lookup, SrvRecord};
 pub use self::limits::Timer;
 pub use self::parts::built_in_part;
 pub(crate) use self::parts::source;

@@ -37,6 +37,8 @@ pub struct ReadSet {
     time: bool,
     /// Whether the template queried the host. The results can change without notification.
     host: bool,
+    /// Whether a DNS lookup has failed and its last answer was used, so that the render should be repeated soon.
+    pub has_stale_lookup: bool,
     /// Whether the table of a fleet's hosts was read.
     pub(crate) has_fleet: bool,
     /// Whether the template got a secret other than a key's value: decrypted, from the environment, or with a route.
@@ -233,6 +235,7 @@ impl ReadSet {
         }
         self.time |= other.time;
         self.host |= other.host;
+        self.has_stale_lookup |= other.has_stale_lookup;
         self.has_fleet |= other.has_fleet;
         self.has_secret |= other.has_secret;
         self.secret_files.extend(other.secret_files);

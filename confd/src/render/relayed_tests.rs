@@ -26,10 +26,6 @@ impl Host for Machine {
         false
     }
 
-    fn addresses(&self, _: &str) -> Vec<std::net::IpAddr> {
-        Vec::new()
-    }
-
     fn fleet_node(&self) -> Option<&str> {
         Some("here")
     }

@@ -200,6 +200,10 @@ impl Reader {
         self.reads.has_secret = true;
     }
 
+    pub(crate) fn record_stale_lookup(&mut self) {
+        self.reads.has_stale_lookup = true;
+    }
+
     /// Records that routes were built from the records that were last read below `root`.
     pub fn record_routes(&mut self, root: &str) {
         let routes = self.reads.routes.get_or_insert_default();

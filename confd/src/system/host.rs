@@ -3,18 +3,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use catalog::fleet::{CERTIFICATE_FILE, KEY_FILE};
 use catalog::reach::{Network, Place};
 use certs::Supply;
-use store_discovery::srv::{self, SrvEndpoint};
 
-use crate::render::engine::{Host, SrvRecord};
+use crate::render::engine::{Host, Lookup, SrvRecord};
 use crate::render::relayed::Unbound;
 use crate::system::keyring;
+use crate::system::lookups::Lookups;
 use crate::system::relay::Relay;
 
 /// The real host.
@@ -32,6 +32,7 @@ pub(crate) struct OsHost {
     pub(crate) relay: Option<Arc<Relay>>,
     /// Every name that the table of hosts has had, with the revision at which it was first missing.
     pub(crate) fleet_names: Mutex<BTreeMap<String, Option<i64>>>,
+    pub(crate) lookups: Lookups,
 }
 
 impl Host for OsHost {
@@ -55,25 +56,12 @@ impl Host for OsHost {
         !matches!(std::fs::metadata(Path::new(path)), Err(error) if error.kind() == ErrorKind::NotFound)
     }
 
-    fn addresses(&self, host: &str) -> Vec<IpAddr> {
-        // The resolver API requires a port.
-        match (host, 0).to_socket_addrs() {
-            Ok(found) => found.map(|address| address.ip()).collect(),
-            Err(_) => Vec::new(),
-        }
+    fn addresses(&self, host: &str) -> Lookup<IpAddr> {
+        self.lookups.addresses(host)
     }
 
-    fn services(&self, record: &str) -> Vec<SrvRecord> {
-        let record = record.to_owned();
-        // Use a separate thread and runtime: the caller may be on the agent's runtime and must not block on another of
-        // its tasks.
-        let lookup_thread = std::thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread()
-                .enable_all()
-                .build();
-            runtime.map_or_else(|_| Vec::new(), |runtime| runtime.block_on(lookup(&record)))
-        });
-        lookup_thread.join().unwrap_or_default()
+    fn services(&self, record: &str) -> Lookup<SrvRecord> {
+        self.lookups.services(record)
     }
 
     fn open(&self, sealed: &str) -> Result<String, String> {
@@ -132,21 +120,6 @@ impl Host for OsHost {
     }
 }
 
-/// Resolves SRV records with the system's name servers.
-async fn lookup(record: &str) -> Vec<SrvRecord> {
-    let found = srv::find_by_name(record, false, None)
-        .await
-        .unwrap_or_default();
-    let service = |one: SrvEndpoint| SrvRecord {
-        // Go returns fully qualified names, with a trailing dot.
-        target: format!("{}.", one.host),
-        port: one.port,
-        priority: one.priority,
-        weight: one.weight,
-    };
-    found.into_iter().map(service).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -160,14 +133,17 @@ mod tests {
         assert!(!machine.file_exists(&format!("{path}/no")));
         assert_eq!(
             machine.addresses("127.0.0.1"),
-            [IpAddr::from([127, 0, 0, 1])]
+            Lookup::Answered(vec![IpAddr::from([127, 0, 0, 1])])
         );
-        assert!(machine.addresses("no.such.host.invalid").is_empty());
+        assert_eq!(machine.addresses("no..name"), Lookup::Answered(Vec::new()));
         assert_eq!(
             machine.interface("lo").first(),
             Some(&IpAddr::from([127, 0, 0, 1]))
         );
         assert!(machine.interface("no such interface").is_empty());
-        assert!(machine.services("_x._tcp.no.such.host.invalid.").is_empty());
+        assert_eq!(
+            machine.services("_x._tcp.no.such.host.invalid."),
+            Lookup::Answered(Vec::new())
+        );
     }
 }

@@ -2,7 +2,6 @@
 //! of the store's client shows that a mirror arrives at these snapshots.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 use bytes::Bytes;
 use catalog::reach::{Network, Place};
@@ -50,10 +49,6 @@ struct Machine {
 impl Host for Machine {
     fn file_exists(&self, _: &str) -> bool {
         false
-    }
-
-    fn addresses(&self, _: &str) -> Vec<IpAddr> {
-        Vec::new()
     }
 
     fn place(&self) -> Place {

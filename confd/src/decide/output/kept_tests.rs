@@ -1,7 +1,6 @@
 //! Renders with the results of earlier renders. Every key keeps revision 1, as if a restored store repeated it.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 
 use catalog::certificate::SERVED_PREFIX;
 use catalog::fleet::HOSTS_PREFIX;
@@ -47,10 +46,6 @@ struct Machine {
 impl Host for Machine {
     fn file_exists(&self, _: &str) -> bool {
         false
-    }
-
-    fn addresses(&self, _: &str) -> Vec<IpAddr> {
-        Vec::new()
     }
 
     fn certificates(&self) -> Option<&Supply> {

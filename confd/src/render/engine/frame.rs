@@ -5,7 +5,7 @@
 
 use std::cell::RefCell;
 
-use super::{Globals, Host};
+use super::{Globals, Host, Lookup};
 use crate::render::redact::is_secret_variable;
 use crate::render::tree::{ReadLog, Reader};
 use crate::routing::PortCertificates;
@@ -38,6 +38,21 @@ impl Frame {
             self.reader.record_secret();
         }
         Some(value)
+    }
+
+    /// Runs a DNS lookup of the host. A failure is no empty answer, which would remove servers from the file.
+    pub(super) fn look_up<T>(
+        &mut self,
+        lookup: impl FnOnce(&dyn Host) -> Lookup<T>,
+    ) -> Result<Vec<T>, String> {
+        match lookup(self.host()) {
+            Lookup::Answered(found) => Ok(found),
+            Lookup::Stale(found) => {
+                self.reader.record_stale_lookup();
+                Ok(found)
+            }
+            Lookup::Failed(message) => Err(message),
+        }
     }
 }
 

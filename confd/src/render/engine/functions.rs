@@ -326,18 +326,22 @@ fn file_exists(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     with_frame(|frame| Ok(Value::from(frame.host().file_exists(path))))
 }
 
-/// The addresses of a host as sorted strings; empty if the lookup fails.
+/// The addresses of a host as sorted strings.
 fn lookup_ip(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("lookup_ip", &kwargs, &["host"])?;
     let host: &str = kwargs.must_get("host")?;
-    let found = with_frame(|frame| Ok(frame.host().addresses(host)))?;
+    let found = with_frame(|frame| {
+        frame
+            .look_up(|system| system.addresses(host))
+            .map_err(Error::message)
+    })?;
     let mut texts: Vec<String> = found.iter().map(ToString::to_string).collect();
     texts.sort();
     texts.dedup();
     Ok(Value::from(texts))
 }
 
-/// SRV records (RFC 2782), sorted by target, port, priority and weight; empty if the lookup fails.
+/// SRV records (RFC 2782), sorted by target, port, priority and weight.
 fn lookup_srv(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("lookup_srv", &kwargs, &["service", "proto", "name"])?;
     let service: &str = kwargs.get("service")?.unwrap_or_default();
@@ -345,7 +349,8 @@ fn lookup_srv(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     let name: &str = kwargs.must_get("name")?;
     let found = with_frame(|frame| {
         let record = srv_name(service, proto, name);
-        Ok(sorted_services(frame.host().services(&record)))
+        let found = frame.look_up(|system| system.services(&record));
+        found.map(sorted_services).map_err(Error::message)
     })?;
     let value = |one: SrvRecord| {
         map_of([

@@ -3,7 +3,7 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use store_client::mirror::{ChangeKind, KeyState, Snapshot};
 
-use super::super::{EngineName, Host, SrvRecord, for_file};
+use super::super::{EngineName, Host, Lookup, SrvRecord, for_file};
 use super::*;
 use crate::render::tree::Scope;
 
@@ -16,24 +16,21 @@ impl Host for Known {
         path == "/there"
     }
 
-    fn addresses(&self, host: &str) -> Vec<IpAddr> {
-        match host {
-            "db" => vec!["::1".parse().unwrap(), "10.0.0.1".parse().unwrap()],
-            _ => Vec::new(),
-        }
+    fn addresses(&self, host: &str) -> Lookup<IpAddr> {
+        Lookup::Answered(self.interface(if host == "db" { "eth0" } else { "" }))
     }
 
-    fn services(&self, record: &str) -> Vec<SrvRecord> {
+    fn services(&self, record: &str) -> Lookup<SrvRecord> {
         let service = |target: &str, port| SrvRecord {
             target: format!("{target}."),
             port,
             priority: 1,
             weight: 5,
         };
-        match record {
+        Lookup::Answered(match record {
             "_web._tcp.shop" | "shop" => vec![service("b", 80), service("a", 9), service("a", 80)],
             _ => Vec::new(),
-        }
+        })
     }
 
     fn open(&self, sealed: &str) -> Result<String, String> {
@@ -44,7 +41,10 @@ impl Host for Known {
     }
 
     fn interface(&self, name: &str) -> Vec<IpAddr> {
-        self.addresses(if name == "eth0" { "db" } else { "" })
+        match name {
+            "eth0" => vec!["::1".parse().unwrap(), "10.0.0.1".parse().unwrap()],
+            _ => Vec::new(),
+        }
     }
 }
 

@@ -14,12 +14,14 @@ pub trait Host: Send + Sync + std::fmt::Debug {
     /// Returns false only if the path certainly does not exist.
     fn file_exists(&self, path: &str) -> bool;
 
-    /// Resolves a host name; empty if the lookup fails.
-    fn addresses(&self, host: &str) -> Vec<IpAddr>;
+    /// Resolves a host name.
+    fn addresses(&self, _host: &str) -> Lookup<IpAddr> {
+        Lookup::Answered(Vec::new())
+    }
 
-    /// Resolves SRV records (RFC 2782); empty if the lookup fails.
-    fn services(&self, _record: &str) -> Vec<SrvRecord> {
-        Vec::new()
+    /// Resolves SRV records (RFC 2782).
+    fn services(&self, _record: &str) -> Lookup<SrvRecord> {
+        Lookup::Answered(Vec::new())
     }
 
     /// Decrypts a sealed value with the host's keyring.
@@ -84,6 +86,17 @@ pub trait Host: Send + Sync + std::fmt::Debug {
     }
 }
 
+/// The result of a DNS lookup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Lookup<T> {
+    /// Empty if the name does not exist.
+    Answered(Vec<T>),
+    /// The lookup has failed, and this is the name's last answer.
+    Stale(Vec<T>),
+    /// The lookup has failed with this message, and the name has had no answer.
+    Failed(String),
+}
+
 /// An SRV record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SrvRecord {
@@ -125,9 +138,5 @@ pub struct EmptyHost;
 impl Host for EmptyHost {
     fn file_exists(&self, _: &str) -> bool {
         false
-    }
-
-    fn addresses(&self, _: &str) -> Vec<IpAddr> {
-        Vec::new()
     }
 }

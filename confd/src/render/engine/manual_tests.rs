@@ -15,8 +15,8 @@ use store_client::mirror::{KeyState, Snapshot};
 use tera::{Kwargs, State};
 
 use super::{
-    CompileOptions, EngineName, Globals, Host, Sources, SrvRecord, filters, for_file, functions,
-    names,
+    CompileOptions, EngineName, Globals, Host, Lookup, Sources, SrvRecord, filters, for_file,
+    functions, names,
 };
 use crate::render::hash::HASH_PLACEHOLDER;
 use crate::render::tree::{Reader, Scope};
@@ -54,9 +54,9 @@ impl Host for SampleHost {
         false
     }
 
-    fn addresses(&self, host: &str) -> Vec<IpAddr> {
+    fn addresses(&self, host: &str) -> Lookup<IpAddr> {
         assert_eq!(host, "db.test");
-        self.interface("eth0")
+        Lookup::Answered(self.interface("eth0"))
     }
 
     fn interface(&self, name: &str) -> Vec<IpAddr> {
@@ -64,14 +64,14 @@ impl Host for SampleHost {
         vec!["10.0.0.9".parse().unwrap(), "fd00::9".parse().unwrap()]
     }
 
-    fn services(&self, record: &str) -> Vec<SrvRecord> {
+    fn services(&self, record: &str) -> Lookup<SrvRecord> {
         assert_eq!(record, "_pg._tcp.test");
-        vec![SrvRecord {
+        Lookup::Answered(vec![SrvRecord {
             target: "db.test.".to_owned(),
             port: 5432,
             priority: 10,
             weight: 100,
-        }]
+        }])
     }
 
     fn open(&self, _: &str) -> Result<String, String> {

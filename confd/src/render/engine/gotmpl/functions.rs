@@ -365,8 +365,8 @@ fn base64_decode(args: &Arguments<'_>) -> Result {
 /// Looks up SRV records and returns them as Go's `[]*net.SRV`.
 fn services(args: &Arguments<'_>) -> Result {
     let record = srv_name(&args.text(0)?, &args.text(1)?, &args.text(2)?);
-    let found = with_frame(|frame| sorted_services(frame.host().services(&record)))
-        .ok_or_else(no_frame_error)?;
+    let found = with_frame(|frame| frame.look_up(|system| system.services(&record)));
+    let found = sorted_services(found.ok_or_else(no_frame_error)?.map_err(Failure::new)?);
     let number = |number: u16| Value::Sized(Width::Uint16, number.into());
     let value = |one: SrvRecord| {
         let fields = [
@@ -381,10 +381,11 @@ fn services(args: &Arguments<'_>) -> Result {
     Ok(Value::List(List::new(&Type::Pointer(&SRV), found)))
 }
 
-/// The addresses of a host as sorted strings; empty if the lookup fails.
+/// The addresses of a host as sorted strings.
 fn lookup(args: &Arguments<'_>, keep: fn(&String) -> bool) -> Result {
     let host = &args.text(0)?;
-    let found = with_frame(|frame| frame.host().addresses(host)).ok_or_else(no_frame_error)?;
+    let found = with_frame(|frame| frame.look_up(|system| system.addresses(host)));
+    let found = found.ok_or_else(no_frame_error)?.map_err(Failure::new)?;
     let mut found: Vec<String> = found.iter().map(ToString::to_string).filter(keep).collect();
     found.sort();
     found.dedup();
