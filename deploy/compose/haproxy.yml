@@ -1,9 +1,15 @@
 # haproxy with a confd sidecar, in front of the registered services. The comments in nginx.yml also apply here.
 #
-#   docker-compose -f docker-compose.yml -f web.yml -f haproxy.yml up -d
+#   docker-compose -f docker-compose.yml -f web.yml -f haproxy.yml up -d --build
 services:
   haproxy-confd:
-    image: ${MUSTER_IMAGE:-muster:latest}
+    image: ${MUSTER_HAPROXY_IMAGE:-muster-haproxy}
+    build:
+      context: .
+      dockerfile: haproxy.Dockerfile
+      args:
+        muster_image: ${MUSTER_IMAGE:-muster:latest}
+        haproxy_image: ${HAPROXY_IMAGE:-haproxy:lts}
     command:
       - confd
       - --confdir=/etc/confd

@@ -5,7 +5,8 @@
 #   docker-compose -f docker-compose.yml -f web.yml -f nginx.yml up -d
 services:
   nginx-confd:
-    image: ${MUSTER_IMAGE:-muster:latest}
+    # It has an nginx, which checks each file. Build it on the image that the service nginx runs.
+    image: ${MUSTER_NGINX_IMAGE:-muster:nginx}
     command:
       - confd
       - --confdir=/etc/confd

@@ -13,10 +13,12 @@ data:
     keys: [/services/]
     vars:
       listen: 0.0.0.0:8080
+    # A stopped nginx rejects nothing, so only this check keeps a file on which it can start.
+    check_cmd: nginx -t -q -e stderr -c {{src}}
     # New workers prove that nginx has accepted the file. Otherwise confd restores the previous one, on which nginx can restart.
     reload:
       driver: nginx
-      # confd's container has no nginx that could check the file first.
+      # check_cmd has run `nginx -t` already.
       command: ""
       pid_file: /config/nginx.pid
       # The first configuration is written before nginx starts.
@@ -102,8 +104,11 @@ spec:
       initContainers:
         # nginx starts once this container has written the first configuration.
         - name: first-render
-          image: muster:latest
+          # It has an nginx, which checks each file. Build it on the image that the container nginx runs.
+          image: muster:nginx
           imagePullPolicy: IfNotPresent
+          # After a node's crash, this container runs again, and finds the PID file of an nginx that has gone.
+          command: [sh, -c, 'rm -f /config/nginx.pid && exec muster "$@"', sh]
           args: [confd, --onetime, --confdir=/etc/confd, --state-dir=/config/state]
           env: &store
             - {name: MUSTER_ENDPOINTS, value: "http://muster-store:2379"}
@@ -123,8 +128,9 @@ spec:
             - {name: confd, mountPath: /etc/confd}
             - {name: login, mountPath: /etc/login}
             - {name: config, mountPath: /config}
+            - {name: tmp, mountPath: /tmp}
         - name: confd
-          image: muster:latest
+          image: muster:nginx
           imagePullPolicy: IfNotPresent
           restartPolicy: Always
           args: [confd, --confdir=/etc/confd, --state-dir=/config/state, "--listen=0.0.0.0:9102"]

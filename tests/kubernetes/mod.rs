@@ -107,18 +107,18 @@ impl Site {
         self.namespace.refresh_volumes();
     }
 
-    /// Makes the template invalid, first for confd and then for nginx, and calls `act` while each error is reported.
+    /// Makes the template invalid, first for confd and then for nginx's check, and calls `act` while each error is reported.
     fn with_invalid_templates(&self, act: impl Fn(&str)) {
         let config_map = self.namespace.get("configmap/front-confd");
         let valid = config_map["data"]["nginx.conf.tera"].as_str().unwrap();
-        for (line, container, error) in [
-            ("{{ no_such_function() }}", "confd", "no_such_function"),
-            ("no_such_directive;", "nginx", "unknown directive"),
+        for (line, error) in [
+            ("{{ no_such_function() }}", "no_such_function"),
+            ("no_such_directive;", "unknown directive"),
         ] {
             self.without_failures(&format!("the template gets `{line}`"), || {
                 self.set_template(&format!("{valid}{line}\n"));
                 for pod in self.namespace.pods("front") {
-                    self.namespace.wait_for_log(&pod, container, error);
+                    self.namespace.wait_for_log(&pod, "confd", error);
                 }
             });
             act(line);

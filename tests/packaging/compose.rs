@@ -342,3 +342,58 @@ fn the_socket_proxy_allows_only_read_requests() {
         assert!(error.contains("403"), "{refused:?}: {error}");
     }
 }
+
+#[test]
+fn a_typo_in_the_template_does_not_keep_a_stopped_proxy_from_starting() {
+    let (fronts, templates) = ([port::free(), port::free()], tempfile::tempdir().unwrap());
+    let folder = templates.path().display().to_string();
+    let mut copy = Command::new("cp");
+    output_of(
+        copy.arg("-r")
+            .args(["nginx", "haproxy"].map(|name| shipped(&format!("../templates/{name}"))))
+            .arg(&folder),
+    );
+    let mounts = |proxy: &str| {
+        format!("{proxy}-confd: {{volumes: ['{folder}/{proxy}:/etc/confd/templates:ro']}}")
+    };
+    let own = templates.path().join("own.yml");
+    std::fs::write(
+        &own,
+        format!("services: {{{}, {}}}", mounts("nginx"), mounts("haproxy")),
+    )
+    .unwrap();
+    let own: &'static str = own.display().to_string().leak();
+    let project = Project::new(&[
+        "docker-compose.yml",
+        "web.yml",
+        "nginx.yml",
+        "haproxy.yml",
+        own,
+    ])
+    .with("HTTP_PORT", &fronts[0].to_string())
+    .with("HAPROXY_PORT", &fronts[1].to_string());
+    project.compose(&["up", "-d"]);
+    let web = project.containers("web");
+    for (front, proxy, file) in [
+        (fronts[0], "nginx", "nginx.conf.tera"),
+        (fronts[1], "haproxy", "haproxy.cfg.tera"),
+    ] {
+        let front = SocketAddr::from(([127, 0, 0, 1], front));
+        answers(&project, front, &web);
+        let id = &project.containers(proxy)[0];
+        project.engine.run(&["stop", id]).unwrap();
+        let template = templates.path().join(proxy).join(file);
+        std::fs::write(
+            &template,
+            (std::fs::read_to_string(&template).unwrap())
+                .replace("{% block end %}", "{% block end %}mistake;\n"),
+        )
+        .unwrap();
+        wait::until("confd to find the typo", TIMEOUT, || {
+            let log = project.compose(&["logs", &format!("{proxy}-confd")]);
+            log.contains("check_cmd failed").then_some(()).ok_or(log)
+        });
+        project.engine.run(&["start", id]).unwrap();
+        answers(&project, front, &web);
+    }
+}

@@ -113,6 +113,7 @@ impl Site {
         output_of(script.env("DOCKER_HOST", docker.address()));
         images::of_program(&docker, "nginx", "nginx:stable");
         images::of_program(&docker, "haproxy", "haproxy:lts");
+        images::of_muster_on(&docker, "nginx:stable", "muster:nginx");
         docker.build_web_image().unwrap();
         let main = source("deploy/compose/docker-compose.yml");
         let main = main.replace("- --internal\n", &format!("- --internal\n      {flags}\n"));
@@ -229,13 +230,7 @@ impl Site {
     fn start_migrated_proxy(&mut self) {
         const PORT: u16 = 8082;
         let (docker, folder) = (self.engine.engine(), self.host.folder());
-        let mut script = Command::new(shipped("../dev/scripts/image.sh"));
-        script.args(["--binary", MUSTER, "--tag", "muster:nginx", "--base"]);
-        output_of(
-            script
-                .arg(&System::import(&docker).tag)
-                .env("DOCKER_HOST", docker.address()),
-        );
+        images::of_muster_on(&docker, &System::import(&docker).tag, "muster:nginx");
         let page = |part| block("../migrate/from-confd.md", part);
         let files = page("web.ctmpl");
         let upstream =

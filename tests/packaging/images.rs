@@ -9,13 +9,15 @@ use end_to_end::docker::Engine;
 use end_to_end::lock::Lock;
 use end_to_end::programs;
 
-use crate::packaging::{MUSTER, shipped};
+use crate::packaging::{MUSTER, output_of, shipped};
 
 /// Names of images that are made here; the tag begins with the pid of the run that made them.
-const NAMES: [&str; 4] = [
+const NAMES: [&str; 6] = [
     "muster-test",
     "muster-test-nginx",
     "muster-test-haproxy",
+    "muster-test-with-nginx",
+    "muster-test-with-haproxy",
     "muster-test-prometheus",
 ];
 
@@ -27,6 +29,9 @@ pub(crate) struct Images {
     pub(crate) muster: String,
     pub(crate) nginx: String,
     pub(crate) haproxy: String,
+    /// The sidecars, which have muster beside that proxy.
+    pub(crate) with_nginx: String,
+    pub(crate) with_haproxy: String,
     /// The demo's web server.
     pub(crate) web: String,
 }
@@ -37,11 +42,12 @@ impl Images {
         let _turn = Lock::take("packaging-images");
         let engine = Engine::of_machine();
         // cargo-nextest starts a process for each test.
-        let [muster, nginx, haproxy, _] = tags(match std::env::var_os("NEXTEST") {
-            Some(_) => std::os::unix::process::parent_id(),
-            None => std::process::id(),
-        });
-        if engine.run(&["image", "inspect", &haproxy]).is_err() {
+        let [muster, nginx, haproxy, with_nginx, with_haproxy, _] =
+            tags(match std::env::var_os("NEXTEST") {
+                Some(_) => std::os::unix::process::parent_id(),
+                None => std::process::id(),
+            });
+        if engine.run(&["image", "inspect", &with_haproxy]).is_err() {
             sweep(&engine);
             match std::env::var(READY) {
                 Ok(ready) => drop(engine.run(&["tag", &ready, &muster]).unwrap()),
@@ -49,11 +55,20 @@ impl Images {
             }
             of_program(&engine, "nginx", &nginx);
             of_program(&engine, "haproxy", &haproxy);
+            of_muster_on(&engine, &nginx, &with_nginx);
+            let folder = shipped("compose").display().to_string();
+            let words = format!(
+                "build --quiet --no-cache --tag {with_haproxy} --build-arg muster_image={muster} \
+                 --build-arg haproxy_image={haproxy} --file {folder}/haproxy.Dockerfile {folder}"
+            );
+            engine.run(&words.split(' ').collect::<Vec<_>>()).unwrap();
         }
         Self {
             muster,
             nginx,
             haproxy,
+            with_nginx,
+            with_haproxy,
             web: engine.build_web_image().unwrap(),
         }
     }
@@ -95,6 +110,13 @@ fn of_muster(tag: &str) {
     assert!(output.status.success(), "dev/scripts/image.sh: {stderr}");
 }
 
+/// The variant of that image on a base with nginx.
+pub(crate) fn of_muster_on(engine: &Engine, base: &str, tag: &str) {
+    let mut script = Command::new(shipped("../dev/scripts/image.sh"));
+    script.args(["--binary", MUSTER, "--tag", tag, "--base", base]);
+    output_of(script.env("DOCKER_HOST", engine.address()));
+}
+
 /// Removes the leftovers of runs whose process has exited.
 fn sweep(engine: &Engine) {
     for name in NAMES {
@@ -108,18 +130,28 @@ fn sweep(engine: &Engine) {
     }
 }
 
-/// An image with one program of this machine, and the libraries it is linked to.
+/// An image with one program of this machine and the libraries it is linked to. Like an official image, it can be the base of a sidecar.
 pub(crate) fn of_program(engine: &Engine, name: &str, tag: &str) {
     let program = programs::system(name);
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path().join("root");
-    for made in ["etc", "tmp", "run"] {
+    for made in ["etc/ssl/certs", "tmp", "run"] {
         std::fs::create_dir_all(root.join(made)).unwrap();
     }
     std::fs::write(root.join("etc/passwd"), "nobody:x:65534:65534::/:/none\n").unwrap();
     std::fs::write(root.join("etc/group"), "nogroup:x:65534:\n").unwrap();
+    std::fs::write(
+        root.join("etc/ssl/certs/ca-certificates.crt"),
+        "No CA is needed.\n",
+    )
+    .unwrap();
     let dockerfile = folder.path().join("Dockerfile");
     std::fs::write(dockerfile, "FROM scratch\nCOPY root/ /\n").unwrap();
-    let programs = [(&*program, &*format!("usr/sbin/{name}"))];
+    let programs = [
+        (&*program, &*format!("usr/sbin/{name}")),
+        (&*programs::busybox(), "bin/sh"),
+        // It brings the libraries of a Rust program.
+        (&*programs::demo_web(), "demo-web"),
+    ];
     engine.build(folder.path(), &programs, tag, &[]).unwrap();
 }

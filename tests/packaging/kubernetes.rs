@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 
 use end_to_end::agents::Agent;
 use end_to_end::confdir::Confdir;
-use end_to_end::process::Process;
+use end_to_end::process::{Process, Signal};
 use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, programs, wait};
 use serde_json::Value;
@@ -117,15 +117,45 @@ fn the_sidecar_leaves_no_file_on_which_nginx_cannot_restart() {
     let good = wait::until("the first file", TIMEOUT, || {
         confdir.rendered("nginx.conf").ok_or_else(String::new)
     });
-    let mut command = Command::new(programs::system("nginx"));
-    command.args(["-e", "stderr", "-g", "daemon off;", "-c"]);
-    let mut nginx = Process::spawn("nginx", command.arg(confdir.output("nginx.conf")));
-    wait::until("nginx", TIMEOUT, || http::get(address, "/"));
+    // nginx does not run, and rejects nothing.
     confdir.write(
         "templates/nginx.conf.tera",
         &format!("{template}mistake;\n"),
     );
-    nginx.wait_line("unknown directive", TIMEOUT);
-    confdir.becomes("nginx.conf", &good);
+    confd.process().wait_line("unknown directive", TIMEOUT);
+    assert_eq!(confdir.rendered("nginx.conf"), Some(good));
+    let mut command = Command::new(programs::system("nginx"));
+    command.args(["-e", "stderr", "-g", "daemon off;", "-c"]);
+    let mut nginx = Process::spawn("nginx", command.arg(confdir.output("nginx.conf")));
+    wait::until("nginx", TIMEOUT, || http::get(address, "/"));
     confd.stop();
+
+    // The node crashes, and the init container runs again.
+    nginx.signal(Signal::TERM);
+    nginx.wait_exit(TIMEOUT);
+    confdir.write("out/nginx.pid", &nginx.pid().to_string());
+    confdir.write(
+        "templates/nginx.conf.tera",
+        &format!("{template}# changed\n"),
+    );
+    let first = &kind(&sidecar, "Deployment")["spec"]["template"]["spec"]["initContainers"][0];
+    let script = first["command"][2].as_str().unwrap();
+    let script = script
+        .replace("muster", MUSTER)
+        .replace(" /config/", &format!(" {}/", folder.display()));
+    let once = Agent::confd(MUSTER, confdir.path(), &store.endpoint())
+        .with(&["--onetime"])
+        .command();
+    let output = Command::new("sh")
+        .args(["-c", &script, "sh"])
+        .args(once.get_args())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert!(
+        confdir
+            .rendered("nginx.conf")
+            .unwrap()
+            .contains("# changed")
+    );
 }

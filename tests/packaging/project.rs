@@ -58,6 +58,8 @@ impl Project {
             .with("MUSTER_IMAGE", &images.muster)
             .with("NGINX_IMAGE", &images.nginx)
             .with("HAPROXY_IMAGE", &images.haproxy)
+            .with("MUSTER_NGINX_IMAGE", &images.with_nginx)
+            .with("MUSTER_HAPROXY_IMAGE", &images.with_haproxy)
             .with("WEB_IMAGE", &images.web)
     }
 

@@ -226,7 +226,7 @@ fn the_files_of_a_release_name_the_images_that_the_workflow_publishes() {
     let image = format!("ghcr.io/ann/muster:v{}", env!("CARGO_PKG_VERSION"));
     assert!(images.lines().all(|line| line.contains(&image)), "{images}");
     let with_nginx = format!("${{MUSTER_NGINX_IMAGE:-{image}-nginx}}");
-    assert_eq!(images.matches(&with_nginx).count(), 2, "{images}");
+    assert_eq!(images.matches(&with_nginx).count(), 3, "{images}");
 }
 
 /// The compiled `build.rs`.

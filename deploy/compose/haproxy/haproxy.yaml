@@ -14,6 +14,8 @@ vars:
   timeout: 24h
   hard_stop_after: 60s
   stats_socket: ""
+# A stopped haproxy rejects nothing, so only this check keeps a file on which it can start.
+check_cmd: haproxy -c -f {{src}}
 reload:
   driver: haproxy_master
   socket: /run/muster/master.sock

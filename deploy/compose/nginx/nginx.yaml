@@ -17,10 +17,12 @@ vars:
   error_log: stderr
   access_log: "off"
   temp_dir: /run/muster
+# A stopped nginx rejects nothing, so only this check keeps a file on which it can start.
+check_cmd: nginx -t -q -e stderr -c {{src}}
 # New workers prove that nginx has accepted the file. Otherwise confd restores the previous one and reports the failure.
 reload:
   driver: nginx
-  # confd's container has no nginx that could check the file first.
+  # check_cmd has run `nginx -t` already.
   command: ""
   pid_file: /run/muster/nginx.pid
   # The first configuration is written before nginx starts.
