@@ -101,4 +101,9 @@ pub trait Source: Send {
 
     /// The connection state and the current error.
     fn status(&self) -> watch::Receiver<FeedStatus>;
+
+    /// Like [`Source::status`], without the backends that resources name.
+    fn default_status(&self) -> watch::Receiver<FeedStatus> {
+        self.status()
+    }
 }

@@ -22,6 +22,7 @@ mod rejected;
 mod reloads;
 mod restarts;
 mod reused;
+mod saved_keys;
 mod secrets;
 mod selection;
 mod signals;

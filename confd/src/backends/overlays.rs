@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
@@ -106,6 +106,8 @@ impl Backend for Overlays {
                 KeyRange::prefix(unread.as_bytes()),
             ]
         });
+        let default = parts.get(DEFAULT_BACKEND);
+        let default_status = default.map_or_else(|| status.clone(), |part| part.source.status());
         let follower = Follower {
             statuses: parts.values().map(|part| part.source.status()).collect(),
             parts,
@@ -114,7 +116,29 @@ impl Backend for Overlays {
             event_tx,
             status_tx,
         };
-        task_source(events, status, tokio::spawn(follower.run()))
+        Box::new(Combined {
+            all: task_source(events, status, tokio::spawn(follower.run())),
+            default_status,
+        })
+    }
+}
+
+struct Combined {
+    all: Box<dyn Source>,
+    default_status: watch::Receiver<FeedStatus>,
+}
+
+impl Source for Combined {
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Event>> {
+        self.all.poll_next(context)
+    }
+
+    fn status(&self) -> watch::Receiver<FeedStatus> {
+        self.all.status()
+    }
+
+    fn default_status(&self) -> watch::Receiver<FeedStatus> {
+        self.default_status.clone()
     }
 }
 

@@ -232,6 +232,11 @@ impl Follower {
     fn publish_status(&self, status: &FeedStatus) -> bool {
         let is_refused = status.reason == Some(Reason::Refused);
         let mut status = status.clone();
+        if !is_refused {
+            let denied = self.ranges.iter().zip(&self.denied);
+            let denied = denied.filter(|(_, is_denied)| **is_denied);
+            status.denied = denied.map(|(range, _)| range.clone()).collect();
+        }
         let mut ranges_with_denial = self.denied.iter().zip(&self.ranges);
         if status.error.is_none()
             && let Some((_, range)) =

@@ -29,9 +29,9 @@ use crate::decide::agent::{Fault, Output};
 use crate::decide::for_each;
 use crate::decide::output::render;
 use crate::decide::plan::Manifest;
-use crate::decide::process_check::ProcessCheck;
 use crate::decide::rehearsal;
 use crate::decide::resource::is_named;
+use crate::decide::saved_keys::with_ended_down;
 use crate::render::engine::Globals;
 use crate::render::tree::Scope;
 use crate::settings::confdir::{CompiledResource, CompiledResources};
@@ -189,9 +189,8 @@ pub(crate) async fn snapshot(
     let problem = match tokio::time::timeout(config.startup_timeout, complete).await {
         Ok(Some(snapshot)) => {
             // The agent makes the same check before it renders.
-            let mut processes = ProcessCheck::new(agent::process::boot_id(), &snapshot);
-            processes.check(&snapshot, place::is_present);
-            return Ok(processes.keys(&snapshot).unwrap_or(snapshot));
+            let boot = agent::process::boot_id();
+            return Ok(with_ended_down(boot, snapshot, place::is_present));
         }
         Ok(None) => "the backend has stopped".to_owned(),
         Err(_) => source.status().borrow().error.clone().unwrap_or_default(),

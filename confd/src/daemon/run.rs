@@ -20,7 +20,6 @@ pub mod instances;
 mod jobs;
 mod listeners;
 pub(crate) mod preview;
-mod process_check;
 mod publish;
 pub(crate) mod redact_output;
 mod render_timer;
@@ -59,7 +58,6 @@ pub(crate) use self::host::{globals, time_limit, unix_time};
 use self::instances::Instances;
 use self::jobs::{Jobs, StepResult};
 use self::listeners::RelayWatch;
-use self::process_check::Processes;
 use self::requests::Requests;
 use self::saved_inputs::InputsSaver;
 use self::saved_keys::Saved;
@@ -103,10 +101,7 @@ struct Runner {
     problems: Vec<String>,
     /// The reason why changed settings were not applied.
     settings_problem: Option<String>,
-    /// The saved keys of the built-in service.
-    saved: Option<Saved>,
-    /// `None` without custom templates, and until the store has been read.
-    processes: Option<Processes>,
+    saved: Saved,
     /// `None` without a state folder, and in a single run.
     inputs: Option<InputsSaver>,
     supervised: Supervised,
@@ -165,8 +160,7 @@ impl Runner {
         let certificates = CertificateWatch::start(&config);
         let relay = RelayWatch::start(&config);
         Self {
-            saved: exec.as_ref().and_then(|_| Saved::open(&config)),
-            processes: None,
+            saved: Saved::open(&config),
             additions: AdditionWatch::start(&config),
             inputs: None,
             old_workers: None,
@@ -228,7 +222,6 @@ impl Runner {
         });
         self.old_workers = built_in.map(|_| *old_workers.borrow());
         let halted = loop {
-            let check_at = self.check_processes_when_due();
             let lookup_at = self.repeat_stale_lookups();
             let trial_at = self.advance_trial(&mut effects);
             let start_at = self.start_service(&mut effects);
@@ -245,14 +238,14 @@ impl Runner {
             let is_debouncing = self.jobs.running_steps() == 0 && self.machine.is_debouncing();
             idle::allow(deadline.filter(|_| is_debouncing).map(Instant::into_std));
             let deadline = [
-                publish_at, save_at, slow_at, start_at, trial_at, check_at, lookup_at, deadline,
+                publish_at, save_at, slow_at, start_at, trial_at, lookup_at, deadline,
             ]
             .into_iter()
             .flatten()
             .min();
             tokio::select! {
                 // The source keeps an event until it is polled.
-                event = next_event(&mut self.source) => self.stored(event, &mut effects),
+                event = next_event(&mut self.source) => self.received(event, &mut effects),
                 // News stay in their channel, and results in their tasks.
                 fact = self.trial.next() => self.trial_learned(fact, &mut effects),
                 // A result stays in the channel until received.
@@ -270,7 +263,7 @@ impl Runner {
                     self.step(Input::Tick, &mut effects);
                 }
                 // Only observes.
-                () = saved_keys::changed(&mut self.saved) => self.saved_changed(&mut effects),
+                () = self.saved.changed() => self.stored(None, &mut effects),
                 // A change stays pending until received.
                 () = self.certificates.changed() => {
                     self.machine.certificates_changed(self.now());
@@ -302,7 +295,7 @@ impl Runner {
                     let _ = incoming.reply.send(self.start_rollback(&incoming.request, &mut effects));
                 }
                 // The newest value is read by `publish`.
-                Ok(()) = self.source_status.changed() => self.source_changed(&mut effects),
+                Ok(()) = self.source_status.changed() => {}
                 // A request stays in the channel until received; `None` means that the handle was dropped.
                 order = control.recv() => match order {
                     Some(Request::Reload) => {
@@ -326,10 +319,8 @@ impl Runner {
     fn perform(&mut self, effects: &mut Vec<Effect>) {
         self.hold_restart();
         for effect in effects.drain(..) {
-            match &effect {
-                Effect::Render { name, snapshot, .. } => self.save_keys(name, snapshot),
-                Effect::AwaitService { driver } => self.absent_services.watch(driver.clone()),
-                _ => {}
+            if let Effect::AwaitService { driver } = &effect {
+                self.absent_services.watch(driver.clone());
             }
             self.jobs.perform(effect);
         }
@@ -349,22 +340,20 @@ impl Runner {
         self.machine.step(self.now(), input, effects);
     }
 
-    fn event(&mut self, event: Option<Event>, effects: &mut Vec<Effect>) {
-        match event {
-            Some(event) => {
-                self.publish_now = false;
-                if let Some(saved) = &mut self.saved {
-                    saved.note(event.changes());
-                }
-                self.update_stand_in(Some(event.snapshot()));
-                self.follow_processes(&event);
-                self.machine
-                    .observe(self.now(), Input::Store(event), effects);
-                self.expand_or_start(effects);
-            }
+    fn received(&mut self, event: Option<Event>, effects: &mut Vec<Effect>) {
+        if event.is_some() {
+            self.stored(event, effects);
+        } else {
             // The source has ended; polling it again would spin.
-            None => self.source = None,
+            self.source = None;
         }
+    }
+
+    fn event(&mut self, event: Event, effects: &mut Vec<Effect>) {
+        self.publish_now = false;
+        self.machine
+            .observe(self.now(), Input::Store(event), effects);
+        self.expand_or_start(effects);
     }
 
     fn step_finished(&mut self, mut result: StepResult, effects: &mut Vec<Effect>) {
@@ -419,8 +408,12 @@ impl Runner {
             .chain(self.machine.accepted_resources())
             .flat_map(|resource| resource.scope().ranges());
         let optional = layers::optional_ranges(&self.config, self.jobs.compiled_resources());
-        let ranges = ranges.chain(self.instances.ranges()).chain(optional);
-        let ranges = KeyRange::normalise(ranges.collect());
+        let wanted: Vec<_> = ranges
+            .chain(self.instances.ranges())
+            .chain(optional)
+            .collect();
+        let ranges = KeyRange::normalise(wanted.clone());
+        let mut feed = None;
         let inputs: BTreeMap<_, _> = compiled_resources
             .into_iter()
             .map(|(name, compiled)| (name, compiled.map(|compiled| (&compiled).into())))
@@ -453,10 +446,12 @@ impl Runner {
                 source_seed,
             );
             self.source_status = source.status();
+            feed = Some(source.default_status());
             self.source = Some(source);
             self.ranges = ranges;
             self.machine.expect_listing();
         }
+        self.want_ranges(wanted, feed);
         self.step(Input::Resources(inputs), effects);
     }
 }

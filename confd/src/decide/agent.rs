@@ -161,8 +161,6 @@ pub struct Machine {
     /// True once the resources were loaded.
     loaded: bool,
     snapshot: Option<Snapshot>,
-    /// The keys that are rendered instead of `snapshot`; see `decide/process_check.rs`.
-    checked: Option<Snapshot>,
     /// The snapshot lacks newly requested key ranges, so new and edited resources wait for the next one.
     is_partial: bool,
     manifest: Manifest,
@@ -187,7 +185,6 @@ impl Machine {
             dormant: SavedInputs::default(),
             loaded: false,
             snapshot: None,
-            checked: None,
             is_partial: false,
             manifest,
             passes: 0,
@@ -254,10 +251,7 @@ impl Machine {
 
     /// Brings the indexes up to date.
     fn refresh(&mut self) {
-        let (keys, manifest) = (
-            self.checked.as_ref().or(self.snapshot.as_ref()),
-            &self.manifest,
-        );
+        let (keys, manifest) = (self.snapshot.as_ref(), &self.manifest);
         self.reconcilers.refresh(manifest, |reconciler| {
             if let Some(keys) = keys {
                 reconciler.note_failure(keys, manifest);
@@ -319,7 +313,7 @@ impl Machine {
 
     /// When [`Input::Tick`] is due, if at all.
     pub fn next_deadline(&self) -> Option<Duration> {
-        if !self.has_keys() || self.is_aborted() {
+        if self.snapshot.is_none() || self.is_aborted() {
             return None;
         }
         if !self.reconcilers.is_fresh() {
@@ -497,8 +491,7 @@ impl Machine {
         orders: &mut Orders,
         act: impl FnOnce(&mut Reconciler, &mut Context<'_>) -> T,
     ) -> Option<T> {
-        let keys = self.exec.stand_in_for(name).or(self.checked.as_ref());
-        let keys = keys.or(self.snapshot.as_ref()).cloned().unwrap_or_default();
+        let keys = self.snapshot.clone().unwrap_or_default();
         let family = self.reconcilers.get(name)?.family();
         let is_family_rejected = self.reconcilers.index.rejected.contains_key(family);
         let reconciler = self.reconcilers.get_mut(name)?;
@@ -557,7 +550,7 @@ impl Machine {
 
     /// Starts a pass that is due, if there is a place for it. Returns whether it did.
     fn start_pass(&mut self, now: Duration, effects: &mut Vec<Effect>) -> bool {
-        if !self.has_keys() {
+        if self.snapshot.is_none() {
             return false;
         }
         self.scheduled_at = now;
@@ -582,9 +575,7 @@ impl Machine {
 
     fn next_pass(&self, now: Duration) -> Option<String> {
         let may_start = |name: &str| {
-            let lacks_keys = self.is_partial
-                && self.reconcilers[name].may_need_new_keys()
-                && self.exec.stand_in_for(name).is_none();
+            let lacks_keys = self.is_partial && self.reconcilers[name].may_need_new_keys();
             !lacks_keys && !self.paused.contains(name) && !self.must_wait(name)
         };
         let next = self.reconcilers.index.next_due(now, may_start);

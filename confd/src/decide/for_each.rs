@@ -68,13 +68,23 @@ pub fn ranges(base: &Resource) -> Vec<KeyRange> {
     Scope::in_space(&base.space(), prefix(base), &keys).ranges()
 }
 
+/// The folder that holds the names, and its scope.
+fn folder(base: &Resource) -> Option<(String, Scope)> {
+    let path = format!("{}/", base.for_each.as_ref()?.trim_end_matches('/'));
+    let scope = Scope::in_space(&base.space(), prefix(base), std::slice::from_ref(&path));
+    Some((path, scope))
+}
+
+/// Whether the snapshot has all names, and the keys that their files share.
+pub fn is_read(base: &Resource, snapshot: &Snapshot) -> bool {
+    base.scope().is_read(snapshot) && folder(base).is_none_or(|(_, scope)| scope.is_read(snapshot))
+}
+
 /// Lists the names; returns the valid ones and the invalid ones.
 pub fn names(base: &Resource, snapshot: &Snapshot) -> (BTreeSet<String>, Vec<String>) {
-    let Some(path) = &base.for_each else {
+    let Some((path, scope)) = folder(base) else {
         return (BTreeSet::new(), Vec::new());
     };
-    let path = format!("{}/", path.trim_end_matches('/'));
-    let scope = Scope::in_space(&base.space(), prefix(base), std::slice::from_ref(&path));
     let found = Reader::new(snapshot.clone(), scope).ls(&path);
     let (valid, invalid): (Vec<_>, Vec<_>) =
         found.into_iter().partition(|name| is_valid_name(name));

@@ -1,4 +1,4 @@
-//! Pure: The containers of this host that the built-in proxy serves while the store takes no writes. Their records come
+//! Pure: The containers of this host that the resources get while the store takes no writes. Their records come
 //! straight from the registrator of the same process. `saved_keys.rs` lays them over the last keys of the store.
 //!
 //! | the container | is served |
@@ -6,7 +6,9 @@
 //! | was restarted | on the routes of its last record, with their options |
 //! | is new | if its service owned all its routes. It joins them as their newest instance, so they keep each kind of protection |
 //!
-//! No route changes its owner, and no new route appears, because other front ends would not agree.
+//! No route changes its owner, and no new route appears, because other front ends would not agree. A custom template may
+//! also publish a service, a port, a tag or an attribute, whose protection may be a key that cannot be read. Beside
+//! such a template, a new container must therefore publish the same as a known one (`followed.rs`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,6 +19,9 @@ use catalog::record::{Record, State};
 use catalog::route::lock;
 use catalog::table::{Claim, Table};
 use store_client::mirror::{KeyState, Snapshot};
+
+use crate::decide::followed::admits;
+use crate::render::tree::split_space;
 
 /// The records that this host's registrator would write.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,19 +34,41 @@ pub struct OwnContainers {
 
 impl OwnContainers {
     /// The entries to add to `keys`, or to replace there.
-    pub fn corrections(&self, keys: &Snapshot) -> Vec<(Bytes, KeyState)> {
+    pub fn corrections(
+        &self,
+        keys: &Snapshot,
+        has_custom_templates: bool,
+    ) -> Vec<(Bytes, KeyState)> {
+        // A resource may name the store among its backends. Each key space has a key of its own name.
+        let named = keys.prefix(b"(").map(|(key, _)| split_space(key));
+        let named = named.filter(|(_, rest)| rest.is_empty());
+        let named = named.filter_map(|(space, _)| str::from_utf8(space).ok());
+        (named.chain([""]))
+            .flat_map(|space| self.corrections_in(space, keys, has_custom_templates))
+            .collect()
+    }
+
+    fn corrections_in(
+        &self,
+        space: &str,
+        keys: &Snapshot,
+        needs_model: bool,
+    ) -> Vec<(Bytes, KeyState)> {
         let (mut found, mut owned) = (Vec::new(), None);
         let newest = keys.revision() + 1;
         for own in self.records.iter().flat_map(|json| Record::from_json(json)) {
             let Some(entry) = self.layout.entries(&own).into_iter().flatten().next() else {
                 continue;
             };
-            let last = keys.get(entry.key.as_bytes());
+            let key = format!("{space}{}", entry.key);
+            let last = keys.get(key.as_bytes());
             let record = match last.map(|last| Record::from_json(&last.value)) {
                 Some(last) => last.ok().and_then(|last| restarted(own, last)),
                 None => {
-                    let owned = owned.get_or_insert_with(|| self.owned_routes(keys));
-                    has_only_owned_routes(&own, owned).then_some(own)
+                    let owned = owned.get_or_insert_with(|| self.owned_routes(space, keys));
+                    let service = &key[..key.len() - own.instance.len()];
+                    let is_known = !needs_model || has_model(&own, service, keys);
+                    (is_known && has_only_owned_routes(&own, owned)).then_some(own)
                 }
             };
             found.extend(record.map(|record| {
@@ -50,15 +77,16 @@ impl OwnContainers {
                     create_revision: last.map_or(newest, |last| last.create_revision),
                     mod_revision: newest,
                 };
-                (Bytes::from(entry.key), state)
+                (Bytes::from(key), state)
             }));
         }
         found
     }
 
     /// The name of each route's lock, with the service that serves or holds the route.
-    fn owned_routes(&self, keys: &Snapshot) -> BTreeSet<(String, String)> {
-        let (root, prefix) = (self.layout.root(), self.layout.lock_prefix());
+    fn owned_routes(&self, space: &str, keys: &Snapshot) -> BTreeSet<(String, String)> {
+        let root = format!("{space}{}", self.layout.root());
+        let prefix = format!("{space}{}", self.layout.lock_prefix());
         let records = keys.prefix(root.as_bytes()).filter_map(|(_, entry)| {
             Some((entry.create_revision, Record::from_json(&entry.value).ok()?))
         });
@@ -98,8 +126,30 @@ fn restarted(own: Record, last: Record) -> Option<Record> {
         },
         weight: last.weight,
         routes: last.routes,
+        tags: last.tags,
+        meta: last.meta,
         ..own
     })
+}
+
+/// Whether `record` publishes the same as a record below the prefix `service`, which may be of a container that has ended.
+/// A service without records is known only by the routes that it holds.
+fn has_model(record: &Record, service: &str, keys: &Snapshot) -> bool {
+    let known = keys.prefix(service.as_bytes());
+    let models: Vec<_> = known
+        .flat_map(|(_, entry)| Record::from_json(&entry.value))
+        .map(|model| {
+            Some(Record {
+                state: State::Up,
+                ..model
+            })
+        })
+        .collect();
+    if models.is_empty() {
+        let has_route = record.routes.iter().any(|route| route.owned_by.is_none());
+        return has_route && record.tags.is_empty() && record.meta.is_empty();
+    }
+    admits(&models, Some(record))
 }
 
 /// A route is closed while its policy cannot be read, and would close the route for the other instances too.
@@ -159,7 +209,7 @@ mod tests {
             records: vec![record(own).to_json().into_bytes().into()],
         };
         let all = keys.iter().map(|(key, state)| (key.clone(), state.clone()));
-        let keys = Snapshot::from_entries(1, all.chain(own.corrections(&keys)).collect());
+        let keys = Snapshot::from_entries(1, all.chain(own.corrections(&keys, false)).collect());
         let records = keys.prefix(b"/services/");
         let records =
             records.map(|(_, one)| (one.create_revision, Record::from_json(&one.value).unwrap()));
@@ -204,6 +254,70 @@ mod tests {
             (other, "web b 3 up free.test", "b.test: 9"),
         ] {
             assert_eq!(served(&[last], own), expected, "{last}; {own}");
+        }
+    }
+
+    /// Whether `own` is added beside a custom template, in the default key space and in a named one. `fields` are set in `own`.
+    fn is_added(last: &str, own: &str, fields: &serde_json::Value) -> [bool; 2] {
+        let state = |value: String| KeyState {
+            value: value.into(),
+            create_revision: 1,
+            mod_revision: 1,
+        };
+        let (last, spaces) = (record(last), ["", "(store,file)"]);
+        let mut keys = Snapshot::default();
+        keys.insert(spaces[1].into(), state(String::new()));
+        for space in spaces {
+            let key = format!("{space}/services/{}/{}", last.name, last.instance);
+            keys.insert(key.into(), state(last.to_json()));
+            let lock = format!("{space}/muster/routes/services/held.test/");
+            keys.insert(lock.into(), state(r#"{"service":"held"}"#.to_owned()));
+        }
+        let mut value: serde_json::Value = serde_json::from_str(&record(own).to_json()).unwrap();
+        for (name, field) in fields.as_object().unwrap() {
+            value[name] = field.clone();
+        }
+        let own = OwnContainers {
+            layout: Layout::new(Kind::Native, "/services"),
+            records: vec![value.to_string().into_bytes().into()],
+        };
+        let added = own.corrections(&keys, true);
+        spaces.map(|space| {
+            added
+                .iter()
+                .any(|(key, _)| split_space(key).0 == space.as_bytes())
+        })
+    }
+
+    #[test]
+    fn beside_a_custom_template_a_new_container_publishes_nothing_new() {
+        let (plain, tagged) = (json!({}), json!({"tags": ["public"]}));
+        let (ended, guarded) = ("web a 2 down", "web a 2 up a.test+");
+        for (last, own, fields, expected) in [
+            (ended, "web a 3 up", &plain, true),
+            (ended, "web b 3 up", &plain, true),
+            (ended, "admin b 3 up", &plain, false),
+            (ended, "we b 3 up", &plain, false),
+            (ended, "web b 3 up", &tagged, false),
+            (
+                ended,
+                "web b 3 up",
+                &json!({"meta": {"host": "a.test"}}),
+                false,
+            ),
+            (ended, "web b 3 up", &json!({"port_name": "9090"}), false),
+            (guarded, "web b 3 up a.test+", &plain, true),
+            (guarded, "web b 3 up a.test", &plain, false),
+            (guarded, "web b 3 up", &plain, false),
+            (ended, "held b 3 up held.test", &plain, true),
+            (ended, "held b 3 up held.test", &tagged, false),
+            (ended, "held b 3 up", &plain, false),
+        ] {
+            assert_eq!(
+                is_added(last, own, fields),
+                [expected; 2],
+                "{last}; {own}; {fields}"
+            );
         }
     }
 }

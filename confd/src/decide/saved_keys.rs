@@ -1,12 +1,12 @@
-//! Pure: The saved keys of the built-in proxy, and the keys that it is rendered from after a start.
+//! Pure: The saved keys, and the corrections that any keys need for this host's containers.
 //!
-//! | the store | the proxy gets |
+//! | the store | the resources get |
 //! |---|---|
 //! | has not been read | the saved keys |
 //! | has been read | its keys; until this process's registrator has caught up, also this host's saved containers |
 //!
 //! `catalog::unconfirmed` decides which of this host's containers are marked as down, and `own_containers.rs` which
-//! are added. The file holds the keys as the proxy got them, so it tells the next start what an adopted proxy serves.
+//! are added. The file holds the keys as the resources got them, so it tells the next start what their programs serve.
 //!
 //! A saved configuration would not do: it would ignore new flags and certificates, and keep addresses that a reboot has
 //! freed.
@@ -18,9 +18,10 @@ use bytes::Bytes;
 use catalog::record::{Record, eq_ignoring_time};
 use catalog::unconfirmed::{Boots, Unconfirmed, marked_down};
 use serde::{Deserialize, Serialize};
-use store_client::mirror::{KeyState, Snapshot};
+use store_client::mirror::{KeyRange, KeyState, Snapshot};
 
 use crate::decide::own_containers::OwnContainers;
+use crate::render::tree::{UNREAD, split_space};
 
 /// Engines choose published ports from the kernel's `ip_local_port_range`, which starts here by default.
 const CHOSEN_PORT_MIN: u16 = 32_768;
@@ -40,34 +41,41 @@ pub struct Origin {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SavedKeys<'a> {
     pub origin: Origin,
-    revision: i64,
-    keys: BTreeMap<Cow<'a, str>, SavedKey<'a>>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-struct SavedKey<'a> {
-    value: Cow<'a, str>,
-    created: i64,
-    modified: i64,
+    /// The start and the end of each range that was read completely. Version 0.7 saved only the proxy's, without this list.
+    ranges: Option<Vec<(Text<'a>, Option<Text<'a>>)>>,
+    #[serde(flatten)]
+    keys: Keys<'a>,
 }
 
 impl<'a> SavedKeys<'a> {
-    /// Borrows the wanted keys. Records and locks are text, so other values are left out.
-    pub fn new(origin: Origin, snapshot: &'a Snapshot, is_wanted: impl Fn(&[u8]) -> bool) -> Self {
-        let wanted = snapshot.iter().filter(|(key, _)| is_wanted(key));
-        let keys = wanted.filter_map(|(key, state)| {
-            let saved = SavedKey {
-                value: str::from_utf8(&state.value).ok()?.into(),
-                created: state.create_revision,
-                modified: state.mod_revision,
-            };
-            Some((str::from_utf8(key).ok()?.into(), saved))
-        });
+    /// Borrows the keys that the default backend has in `ranges`, which are normalised. The other backends may hold
+    /// Vault's values.
+    pub fn new(origin: Origin, ranges: &'a [KeyRange], snapshot: &'a Snapshot) -> Self {
+        let is_default = |key: &[u8]| split_space(key).0.is_empty();
+        let is_wanted = |key: &[u8]| {
+            let after = ranges.partition_point(|range| range.start <= key);
+            let is_covered = ranges[..after]
+                .last()
+                .is_some_and(|range| range.contains(key));
+            (is_covered && is_default(key)) || key.starts_with(UNREAD.as_bytes())
+        };
+        let ranges = ranges.iter().filter(|range| is_default(&range.start));
+        let ranges =
+            ranges.map(|range| (Text::new(&range.start), range.end.as_deref().map(Text::new)));
         Self {
             origin,
-            revision: snapshot.revision(),
-            keys: keys.collect(),
+            ranges: Some(ranges.collect()),
+            keys: Keys::new(snapshot, is_wanted),
         }
+    }
+
+    pub fn ranges(&self) -> Option<Vec<KeyRange>> {
+        let ranges = self.ranges.clone()?.into_iter();
+        let ranges = ranges.map(|(start, end)| KeyRange {
+            start: start.into_bytes(),
+            end: end.map(Text::into_bytes),
+        });
+        Some(ranges.collect())
     }
 }
 
@@ -145,36 +153,38 @@ pub struct StandIn {
     pub local: Unconfirmed,
     /// What the registrator of this process sees. It counts only beside `saved`.
     pub own: Option<OwnContainers>,
+    /// Whether any resource is not the built-in proxy's.
+    pub has_custom_templates: bool,
 }
 
 impl StandIn {
-    /// `is_adopted` says that the proxy of the last run still serves the saved keys.
-    pub fn new(saved: Option<SavedKeys<'_>>, mut local: Unconfirmed, is_adopted: bool) -> Self {
+    /// `is_serving` says that the programs of the last run still serve the saved keys.
+    pub fn new(saved: Option<SavedKeys<'_>>, mut local: Unconfirmed, is_serving: bool) -> Self {
         let saved = saved.map(|saved| {
-            let entries = saved.keys.into_iter().map(|(key, saved)| {
-                let mut value = saved.value.into_owned().into_bytes();
-                local.restore(key.as_bytes(), &value, is_adopted);
+            let mut keys = saved.keys.into_snapshot();
+            for (key, state) in keys.clone().iter() {
+                local.restore(key, &state.value, is_serving);
                 // The power cut may have hit other hosts too, and their processes are not visible.
                 if local.has_rebooted()
-                    && let Ok(record) = Record::from_json(&value)
+                    && let Ok(record) = Record::from_json(&state.value)
                     && may_be_reassigned(&record)
                 {
-                    value = marked_down(record);
+                    let value = marked_down(record).into();
+                    keys.insert(key.clone(), KeyState { value, ..*state });
                 }
-                let state = KeyState {
-                    value: value.into(),
-                    create_revision: saved.created,
-                    mod_revision: saved.modified,
-                };
-                (Bytes::from(key.into_owned()), state)
-            });
-            Snapshot::from_entries(saved.revision, entries.collect())
+            }
+            keys
         });
         Self {
             saved,
             local,
             own: None,
+            has_custom_templates: false,
         }
+    }
+
+    pub fn saved(&self) -> Option<&Snapshot> {
+        self.saved.as_ref()
     }
 
     pub fn has_saved_keys(&self) -> bool {
@@ -184,6 +194,11 @@ impl StandIn {
     /// Keeps the last keys before an outage of the store, in which this host's lease may expire.
     pub fn save(&mut self, live: &Snapshot) {
         self.saved = Some(live.clone());
+    }
+
+    /// Drops the saved keys, because the source refuses confd.
+    pub fn forget(&mut self) {
+        self.saved = None;
     }
 
     /// Drops the saved keys, because the store's are complete from now on.
@@ -205,9 +220,8 @@ impl StandIn {
         });
     }
 
-    /// The keys to serve instead of the store's, which are `live` if they have been read; `None` if those need no correction.
-    pub fn keys(&self, live: Option<&Snapshot>) -> Option<Snapshot> {
-        let base = live.or(self.saved.as_ref())?;
+    /// The keys to serve instead of `base`, the store's or the saved ones; `None` if those need no correction.
+    pub fn corrected(&self, base: &Snapshot) -> Option<Snapshot> {
         let corrections = self.local.records().filter_map(|(key, value)| {
             let found = base.get(key);
             if found.is_some_and(|found| found.value[..] == value[..]) {
@@ -223,11 +237,22 @@ impl StandIn {
         let checked = corrected(base, corrections);
         let keys = checked.as_ref().unwrap_or(base);
         let own = self.own.as_ref().filter(|_| self.saved.is_some());
-        let with_own = own.and_then(|own| corrected(keys, own.corrections(keys)));
-        with_own
-            .or(checked)
-            .or_else(|| live.is_none().then(|| base.clone()))
+        let own = own.map(|own| own.corrections(keys, self.has_custom_templates));
+        own.and_then(|own| corrected(keys, own)).or(checked)
     }
+}
+
+/// `keys`, in which a record is down if its process has ended. `is_running` returns `None` for a process that is not
+/// visible, which counts as running.
+pub fn with_ended_down(
+    boot: &str,
+    keys: Snapshot,
+    is_running: impl Fn(&str) -> Option<bool>,
+) -> Snapshot {
+    let mut stand_in = StandIn::new(None, Unconfirmed::new(String::new(), boot, None), true);
+    stand_in.local.track(keys.values());
+    stand_in.local.check(is_running);
+    stand_in.corrected(&keys).unwrap_or(keys)
 }
 
 /// `None` if there is nothing to correct.
@@ -235,9 +260,11 @@ fn corrected(base: &Snapshot, corrections: Vec<(Bytes, KeyState)>) -> Option<Sna
     if corrections.is_empty() {
         return None;
     }
-    let entries = base.iter().map(|(key, state)| (key.clone(), state.clone()));
-    let entries = entries.chain(corrections).collect();
-    Some(Snapshot::from_entries(base.revision(), entries))
+    let mut keys = base.clone();
+    for (key, state) in corrections {
+        keys.insert(key, state);
+    }
+    Some(keys)
 }
 
 /// Whether the record may hold a container's own address, or a published port that the engine chose.
@@ -248,6 +275,7 @@ fn may_be_reassigned(record: &Record) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use catalog::record::State;
     use serde_json::json;
 
     use super::*;
@@ -282,17 +310,81 @@ mod tests {
         let mut origin = Origin::default();
         origin.boots.boot.push_str("first");
         let local = Unconfirmed::new("here".to_owned(), boot, Some(&origin.boots));
-        let text = serde_json::to_string(&SavedKeys::new(origin, &snapshot(&RECORDS), |_| true));
+        let all = [KeyRange::prefix(b"")];
+        let text = serde_json::to_string(&SavedKeys::new(origin, &all, &snapshot(&RECORDS)));
         StandIn::new(serde_json::from_str(&text.unwrap()).ok(), local, is_adopted)
     }
 
     /// The states that are served; no process is visible.
     fn states(stand_in: &mut StandIn, live: Option<&Snapshot>) -> Option<String> {
         stand_in.local.check(|_| None);
-        let keys = stand_in.keys(live)?;
+        let keys = match live {
+            Some(live) => stand_in.corrected(live)?,
+            None => (stand_in.corrected(stand_in.saved()?)).or(stand_in.saved().cloned())?,
+        };
         let records = keys.iter().map(|(_, one)| Record::from_json(&one.value));
         let words = records.map(|record| record.map(|one| format!("{}:{}", one.name, one.state)));
         Some(words.map(Result::unwrap).collect::<Vec<_>>().join(" "))
+    }
+
+    #[test]
+    fn only_a_record_whose_process_is_seen_to_have_ended_goes_down() {
+        let is_running =
+            |process: &str| (!process.ends_with("hidden")).then_some(process.ends_with("runs"));
+        for (process, expected) in [
+            ("now/ended", State::Down),
+            ("now/hidden", State::Up),
+            ("now/runs", State::Up),
+            ("other/ended", State::Up),
+        ] {
+            let mut keys = snapshot(&RECORDS[..1]);
+            let mut state = keys.get(b"bridge").unwrap().clone();
+            let mut record = Record::from_json(&state.value).unwrap();
+            record.container.as_mut().unwrap().process = Some(process.to_owned());
+            state.value = record.to_json().into();
+            keys.insert("bridge".into(), state);
+            let keys = with_ended_down("now", keys, is_running);
+            let record = Record::from_json(&keys.get(b"bridge").unwrap().value).unwrap();
+            assert_eq!(record.state, expected, "{process}");
+        }
+    }
+
+    /// What is written today, and what version 0.7 wrote.
+    const FILES: [&str; 2] = [
+        r#"{"origin":{"boot":"","earlier_boot":"","node":"","prefix":""},"ranges":[["/a","/a0"]],"revision":7,"keys":{"/a/binary":{"value":[255,0],"created":2,"modified":3},"/a/text":{"value":"x","created":2,"modified":3}}}"#,
+        r#"{"origin":{"boot":"","earlier_boot":"","node":"","prefix":""},"revision":7,"keys":{"/a/text":{"value":"x","created":2,"modified":3}}}"#,
+    ];
+
+    #[test]
+    fn the_file_has_the_default_backends_readable_ranges_and_older_files_open() {
+        let entries = [
+            ("(vault)/a/secret", &b"x"[..]),
+            ("/a/binary", b"\xff\0"),
+            ("/a/text", b"x"),
+            ("/denied/key", b"x"),
+        ];
+        let entries = entries.map(|(key, value)| {
+            let state = KeyState {
+                value: Bytes::from(value),
+                create_revision: 2,
+                mod_revision: 3,
+            };
+            (Bytes::from(key), state)
+        });
+        let keys = Snapshot::from_entries(7, entries.to_vec());
+        let ranges = [KeyRange::tree("(vault)/a"), KeyRange::tree("/a")];
+        let text = serde_json::to_string(&SavedKeys::new(Origin::default(), &ranges, &keys));
+        assert_eq!(text.unwrap(), FILES[0]);
+        let expected = [
+            (Some(ranges[1..].to_vec()), &entries[1..3]),
+            (None, &entries[2..3]),
+        ];
+        for (text, (ranges, entries)) in FILES.into_iter().zip(expected) {
+            let saved: SavedKeys<'_> = serde_json::from_str(text).unwrap();
+            assert_eq!(saved.ranges(), ranges);
+            let entries = entries.iter().map(|(key, state)| (key, state));
+            assert!(saved.keys.into_snapshot().iter().eq(entries));
+        }
     }
 
     #[test]

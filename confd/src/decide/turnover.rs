@@ -49,7 +49,7 @@ impl Turnover {
         self.services
             .retain(|_, (own, left)| own.due().is_some() || now < *left + RESTLESS_TIME);
         if leaves {
-            self.depart(now);
+            self.departures.record_change(now);
             if self.services.len() < SERVICES_MAX || self.services.contains_key(&name) {
                 self.services
                     .entry(name)
@@ -60,10 +60,6 @@ impl Turnover {
         }
         let own = self.services.get_mut(&name);
         own.map(|(own, _)| own.record_change(now)).is_some()
-    }
-
-    pub(crate) fn depart(&mut self, now: Duration) {
-        self.departures.record_change(now);
     }
 
     pub(crate) fn due(&self) -> Option<Duration> {

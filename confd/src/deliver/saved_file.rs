@@ -14,8 +14,10 @@ const REST_FACTOR: u32 = 4;
 /// A crash loses the changes of this long at most, besides the running write.
 const REST_MAX: Duration = Duration::from_millis(500);
 
-/// Gives the content of the file.
-type Version = Box<dyn FnOnce() -> serde_json::Result<Vec<u8>> + Send>;
+enum Version {
+    Content(Box<dyn FnOnce() -> serde_json::Result<Vec<u8>> + Send>),
+    Deleted,
+}
 
 /// Dropping it waits for the last write.
 pub(crate) struct SavedFile {
@@ -29,7 +31,7 @@ impl SavedFile {
     pub(crate) fn open(path: PathBuf) -> Option<Self> {
         // Capacity 1: one signal is enough to have the newest version written.
         let (sender, signals) = mpsc::sync_channel(1);
-        let newest: Arc<Mutex<Option<Version>>> = Arc::default();
+        let newest = Arc::new(Mutex::new(None));
         let (shared, written_path) = (newest.clone(), path.clone());
         let work = move || {
             let take = |()| shared.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -59,7 +61,15 @@ impl SavedFile {
         &self,
         encode: impl FnOnce() -> serde_json::Result<Vec<u8>> + Send + 'static,
     ) {
-        *self.newest.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::new(encode));
+        self.send(Version::Content(Box::new(encode)));
+    }
+
+    pub(crate) fn delete(&self) {
+        self.send(Version::Deleted);
+    }
+
+    fn send(&self, version: Version) {
+        *self.newest.lock().unwrap_or_else(PoisonError::into_inner) = Some(version);
         if let Some((sender, _)) = &self.thread {
             // Fails if a signal is pending.
             let _ = sender.try_send(());
@@ -80,20 +90,22 @@ impl Drop for SavedFile {
 
 fn write_all(path: &Path, versions: impl Iterator<Item = Version>) {
     let mut has_failed = false;
-    for encode in versions {
+    for version in versions {
         let started = Instant::now();
-        let written = encode()
-            .map_err(io::Error::from)
-            .and_then(|json| agent::private_file::replace(path, &json, SystemTime::now()));
-        if let (Err(error), false) = (&written, has_failed) {
-            tracing::warn!(path = %path.display(), %error, "cannot save the keys for the next start");
+        if let Version::Content(encode) = version {
+            let written = encode()
+                .map_err(io::Error::from)
+                .and_then(|json| agent::private_file::replace(path, &json, SystemTime::now()));
+            if let (Err(error), false) = (&written, has_failed) {
+                tracing::warn!(path = %path.display(), %error, "cannot save the keys for the next start");
+            }
+            has_failed = written.is_err();
+            if !has_failed {
+                std::thread::park_timeout((started.elapsed() * REST_FACTOR).min(REST_MAX));
+                continue;
+            }
         }
-        has_failed = written.is_err();
-        if has_failed {
-            // An outdated copy could undo a protection. If this fails too, the folder takes no change.
-            let _ = std::fs::remove_file(path);
-        } else {
-            std::thread::park_timeout((started.elapsed() * REST_FACTOR).min(REST_MAX));
-        }
+        // An outdated copy could undo a protection. If this fails too, the folder takes no change.
+        let _ = std::fs::remove_file(path);
     }
 }

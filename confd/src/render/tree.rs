@@ -16,7 +16,7 @@ use store_client::mirror::{KeyState, Snapshot};
 use syntax::depth::{TooDeep, is_too_deep};
 
 pub(crate) use self::optional::optional_path;
-pub use self::scope::{Scope, UNLISTED, UNREAD, unread_marker};
+pub use self::scope::{Scope, UNLISTED, UNREAD, split_space, unread_marker};
 use self::scope::{below, clean, overlap};
 use crate::render::engine::Host;
 use crate::render::glob::{Glob, GlobError};

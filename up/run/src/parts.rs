@@ -238,7 +238,6 @@ impl Parts {
         &self,
         settings: &Settings,
     ) -> Option<watch::Receiver<Option<OwnContainers>>> {
-        settings.front.as_ref()?;
         let mut layouts = settings.registrator.as_ref()?.rules.layouts.iter();
         let layout = layouts
             .find(|one| one.kind() == layout::Kind::Native)?

@@ -79,7 +79,7 @@ impl Instances {
             .iter()
             .map(|(name, base)| {
                 // Keep the previous names until the backend has been read.
-                let wanted = match base.resource.scope().is_read(snapshot) {
+                let wanted = match for_each::is_read(&base.resource, snapshot) {
                     true => for_each::desired_items(&base.resource, snapshot, manifest),
                     false => self.wanted.get(name).cloned().unwrap_or_default(),
                 };

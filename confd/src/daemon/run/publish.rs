@@ -9,6 +9,7 @@ use super::Runner;
 use crate::daemon::status::{self, Status};
 use crate::decide::agent::{Fault, FaultKind, Phase, Report};
 use crate::decide::child::Failure;
+use crate::decide::for_each;
 use crate::decide::resource::Resource;
 
 /// Minimum interval between such updates once the agent is ready. 50 ms looks immediate, and at a thousand changes per
@@ -50,7 +51,7 @@ impl Runner {
     fn unexpanded(&self) -> impl Iterator<Item = &Resource> {
         let snapshot = self.machine.snapshot();
         let is_read =
-            move |base: &Resource| snapshot.is_some_and(|keys| base.scope().is_read(keys));
+            move |base: &Resource| snapshot.is_some_and(|keys| for_each::is_read(base, keys));
         self.instances.bases().filter(move |base| !is_read(base))
     }
 
@@ -85,11 +86,11 @@ impl Runner {
             has_file && !self.machine.start_withholds_readiness(&one.name)
         };
         let status = Status {
-            ready: self.machine.revision().is_some() && resources.iter().all(is_ready),
+            ready: self.saved.revision().is_some() && resources.iter().all(is_ready),
             source: status::Source::new(
                 self.config.backend.name(),
                 feed,
-                self.machine.revision().unwrap_or_default(),
+                self.saved.revision().unwrap_or_default(),
             ),
             resources,
             problems: self

@@ -1,12 +1,14 @@
 //! Saves the accepted inputs of the rendered files in the state folder, and gives them back to the machine at the next start.
 //! `decide/saved_inputs.rs` has the format.
 //!
-//! Only files that can follow instances need their inputs, and the other files of their program. Vault's values are never saved.
+//! Only files that can follow instances need their inputs, and the other files of their program. Vault's values are never saved,
+//! and the inputs of a file are deleted while its source refuses confd.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use store_client::mirror::KeyRange;
 use tokio::time::Instant;
 
 use super::instances::expand_item;
@@ -30,6 +32,8 @@ pub(super) struct InputsSaver {
     file: SavedFile,
     /// The machine's version at the last save.
     version: u64,
+    /// The ranges that were refused then.
+    refused: Vec<KeyRange>,
     was_empty: bool,
     not_before: Instant,
 }
@@ -76,6 +80,7 @@ impl Runner {
         self.inputs = Some(InputsSaver {
             file,
             version: self.machine.inputs_version(),
+            refused: Vec::new(),
             was_empty: false,
             not_before: Instant::now(),
         });
@@ -84,7 +89,8 @@ impl Runner {
     /// Returns when to call this again, if nothing happens before.
     pub(super) fn save_inputs_when_due(&mut self) -> Option<Instant> {
         let saver = self.inputs.as_ref()?;
-        if saver.version == self.machine.inputs_version() {
+        if saver.version == self.machine.inputs_version() && saver.refused == self.refused_ranges()
+        {
             return None;
         }
         if Instant::now() < saver.not_before {
@@ -96,14 +102,15 @@ impl Runner {
 
     pub(super) fn save_inputs(&mut self) {
         let (version, started) = (self.machine.inputs_version(), Instant::now());
+        let refused = self.refused_ranges();
         let Some(saver) = self
             .inputs
             .as_mut()
-            .filter(|saver| saver.version != version)
+            .filter(|saver| saver.version != version || saver.refused != refused)
         else {
             return;
         };
-        let inputs = needed(self.machine.saved_inputs(), &self.config);
+        let inputs = needed(self.machine.saved_inputs(), &self.config, &refused);
         let is_empty = inputs.files.is_empty();
         if !(is_empty && saver.was_empty) {
             let manifest = Arc::new(self.machine.manifest().clone());
@@ -111,7 +118,7 @@ impl Runner {
             let encode = move || serde_json::to_vec(&InputsFile::new(&inputs.only_read_keys()));
             saver.file.save(encode);
         }
-        (saver.version, saver.was_empty) = (version, is_empty);
+        (saver.version, saver.refused, saver.was_empty) = (version, refused, is_empty);
         saver.not_before = started + PAUSE_MIN.max(started.elapsed() * PAUSE_FACTOR);
     }
 }
@@ -134,13 +141,16 @@ fn is_still_wanted(name: &str, saved: &CompiledResource, loaded: &CompiledResour
     }
 }
 
-fn needed(mut inputs: SavedInputs, config: &Config) -> SavedInputs {
+fn needed(mut inputs: SavedInputs, config: &Config, refused: &[KeyRange]) -> SavedInputs {
     inputs.files.retain(|_, file| {
         let mut versions = file
             .accepted
             .iter()
             .map(|accepted| &accepted.version.resource);
-        !versions.any(|resource| layers::reads_vault(config, resource))
+        !versions.any(|resource| {
+            layers::reads_vault(config, resource)
+                || refused.iter().any(|range| resource.scope().overlaps(range))
+        })
     });
     // One file stands for all of its `for_each`.
     let mut families: BTreeMap<String, (Reader, bool)> = BTreeMap::new();

@@ -1,25 +1,23 @@
-//! Saves the keys that the built-in proxy is rendered from, and uses them at the next start until the store and the
-//! registrator have caught up. `decide/saved_keys.rs` chooses the keys. No other resource sees them.
+//! Stands between the source and the agent, for all resources alike. It looks at the processes of this host's containers,
+//! and under `muster up` follows those containers without the store. There, and beside the built-in proxy, it also saves
+//! the keys, and uses them at the next start until the store and the registrator have caught up.
+//! `decide/saved_keys.rs` chooses the keys, and `decide/served_keys.rs` makes events of them.
 
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
-use std::thread::JoinHandle;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use agent::process::boot_id;
-use bytes::Bytes;
 use catalog::unconfirmed::{CHECK_INTERVAL, LEASE_WAIT, Unconfirmed};
-use store_client::mirror::{Change, Snapshot};
+use store_client::mirror::{Event, FeedStatus, KeyRange, Reason, Snapshot};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::host::hostname;
 use super::{Runner, sleep_until};
-use crate::decide::agent::{Effect, Input};
+use crate::decide::agent::Effect;
 use crate::decide::own_containers::OwnContainers;
 use crate::decide::saved_keys::{Origin, SavedKeys, StandIn};
-use crate::render::tree::Scope;
+use crate::decide::served_keys::ServedKeys;
+use crate::deliver::saved_file::SavedFile;
 use crate::settings::config::Config;
 
 /// File name in the state directory.
@@ -33,13 +31,14 @@ const WATCH_WAIT: Duration = Duration::from_millis(200);
 const RETURN_WAIT: Duration = Duration::from_secs(5);
 /// The proxy also reads muster's own keys, such as the locks of routes.
 const OWN_PREFIX: &[u8] = b"/muster/";
+/// The keys of the backends that resources name begin with this.
+const NAMED_SPACES: &[u8] = b"(";
 
 pub(super) struct Saved {
-    /// The name of the resource.
-    name: &'static str,
     /// confd's `--prefix`.
     prefix: String,
     stand_in: StandIn,
+    served: ServedKeys,
     phase: Phase,
     /// When the processes of unconfirmed records are checked next.
     checks_at: Instant,
@@ -47,11 +46,22 @@ pub(super) struct Saved {
     registered: Option<watch::Receiver<Option<String>>>,
     /// See [`Config::own_containers`].
     own: Option<watch::Receiver<Option<OwnContainers>>>,
-    /// The last result of [`Self::keys`].
-    served: Option<Snapshot>,
-    /// The keys that `stand_in` has yet to track; `None` stands for all.
-    untracked: Option<Vec<Bytes>>,
-    writer: Writer,
+    /// Whether the store's records are doubted at the start, until the registrator has confirmed them.
+    awaits_registrator: bool,
+    /// The status of the default backend.
+    feed: watch::Receiver<FeedStatus>,
+    /// The source has refused confd, and has sent no keys since.
+    is_refused: bool,
+    /// The resources have changed without a listing, so other ranges may be unread.
+    is_outdated: bool,
+    /// The revision of the source's last event.
+    revision: Option<i64>,
+    /// `None` if no keys are saved.
+    file: Option<SavedFile>,
+    /// What the file says beside its keys.
+    written: Option<(Origin, Vec<KeyRange>)>,
+    /// The file names no ranges, so it has those of the built-in proxy.
+    has_proxy_ranges: bool,
 }
 
 /// The progress of the start, or of a return to the store.
@@ -69,75 +79,120 @@ enum Phase {
 }
 
 impl Saved {
-    /// Reads the file of the last run. Returns `None` without a built-in service or a state directory.
-    pub(super) fn open(config: &Config) -> Option<Self> {
-        let built_in = config.built_in.as_ref()?;
-        let path = config.state_dir.as_ref()?.join(NAME);
+    /// Reads the file of the last run.
+    pub(super) fn open(config: &Config) -> Self {
+        let built_in = config.built_in.as_ref();
+        let is_host = (config.is_of_up || built_in.is_some()) && !config.onetime && !config.noop;
+        let folder = config.state_dir.as_ref().filter(|_| is_host);
+        let mut file = folder.and_then(|folder| SavedFile::open(folder.join(NAME)));
+        if let Some(file) = file.take_if(|_| config.backend.name() == "vault") {
+            file.delete();
+        }
         let prefix = config.defaults.prefix.clone();
-        let found = read(&path).filter(|found| found.origin.prefix == prefix);
+        let found = file.as_ref().and_then(SavedFile::read::<SavedKeys<'_>>);
+        let found = found.filter(|found| found.origin.prefix == prefix);
         let origin = found.as_ref().map(|found| &found.origin);
         let registered = config.registered.clone();
         let current = registered.as_ref().and_then(|node| node.borrow().clone());
-        let is_current = current.is_some();
+        let is_current = current.is_some() || !is_host;
         // The registrator learns its node's name from the engine, which may be away.
         let saved_node = origin.filter(|_| registered.is_some());
         let node = current.or_else(|| Some(saved_node?.node.clone()));
+        // Any other confd may not know this host's name in records, so only the boot id and the bridge tell the host.
+        let node = node.or_else(|| is_host.then(|| hostname(config)));
         let boots = origin.map(|origin| &origin.boots);
-        let local = Unconfirmed::new(node.unwrap_or_else(|| hostname(config)), boot_id(), boots);
-        let mut stand_in =
-            StandIn::new(found.filter(|_| !is_current), local, built_in.is_adopted());
+        let local = Unconfirmed::new(node.unwrap_or_default(), boot_id(), boots);
+        // The programs of custom templates outlive confd, like a proxy that it adopts.
+        let has_rebooted = local.has_rebooted();
+        let is_serving = built_in.map_or(!has_rebooted, |proxy| proxy.is_adopted());
+        let found = found.filter(|_| !is_current);
+        let ranges = found.as_ref().map(SavedKeys::ranges);
+        let has_proxy_ranges = matches!(ranges, Some(None));
+        let mut served = ServedKeys::default();
+        served.cover(ranges.flatten().unwrap_or_default());
+        let mut stand_in = StandIn::new(found, local, is_serving);
         let phase = if is_current {
             stand_in.settle();
             Phase::Settled
         } else {
             Phase::Waiting(Instant::now() + STORE_WAIT)
         };
-        Some(Self {
-            name: built_in.name(),
+        Self {
             prefix,
             stand_in,
+            served,
             phase,
             checks_at: Instant::now(),
+            awaits_registrator: registered.is_some() && (built_in.is_some() || has_rebooted),
             registered,
             own: config.own_containers.clone(),
-            served: None,
-            untracked: None,
-            writer: Writer::start(path)?,
-        })
-    }
-
-    pub(super) fn note(&mut self, changes: &[Change]) {
-        if let Some(keys) = &mut self.untracked {
-            keys.extend(changes.iter().map(|change| change.key.clone()));
+            feed: watch::channel(FeedStatus::default()).1,
+            is_refused: false,
+            is_outdated: false,
+            revision: None,
+            file,
+            written: None,
+            has_proxy_ranges,
         }
     }
 
-    /// The keys to render instead of `live`, if any.
-    fn keys(&mut self, live: Option<&Snapshot>, is_connected: bool) -> Option<Snapshot> {
-        if live.is_none() {
-            self.untracked = None;
+    /// The revision of the source's last event; `None` before the first.
+    pub(super) fn revision(&self) -> Option<i64> {
+        self.revision
+    }
+
+    /// Takes in what the source has sent, if anything, and returns what the agent must see.
+    fn next(&mut self, event: Option<Event>) -> Option<Event> {
+        let feed = self.feed.borrow_and_update().clone();
+        let is_connected = feed.endpoint.is_some();
+        if let Some(event) = &event {
+            self.revision = Some(event.snapshot().revision());
+            self.served.receive(event.snapshot());
+            self.is_refused &= !(is_connected && self.served.is_listed());
         }
-        match (live, self.phase) {
-            (Some(live), _) => self.follow(live, is_connected),
-            (None, Phase::Alone) => {}
-            (None, _) => return None,
+        self.is_refused |= feed.reason == Some(Reason::Refused) && feed.denied.is_empty();
+        let live = self.served.live();
+        if let Some(live) = &live {
+            self.follow(live, is_connected, event.as_ref());
+        } else if let Some(named) = self.served.named() {
+            self.stand_in.follow(named, true);
+            self.stand_in.local.track(named.values());
         }
         // Later, a change of keys does not wait for a look at every process.
-        if self.phase != Phase::Settled || self.checks_at <= Instant::now() {
+        let is_listing = matches!(event, Some(Event::Listed { .. }));
+        if self.phase != Phase::Settled || is_listing || self.checks_at <= Instant::now() {
             self.check();
         }
         if let Some(own) = self.own.as_mut().filter(|_| self.stand_in.has_saved_keys()) {
             self.stand_in.own.clone_from(&own.borrow_and_update());
         }
-        self.stand_in.keys(live)
+        let saved = self.stand_in.saved().filter(|_| self.phase == Phase::Alone);
+        let known = live.or_else(|| Some(self.served.with_named(saved?)));
+        let is_known = known.is_some();
+        let is_outdated = std::mem::take(&mut self.is_outdated);
+        if let Some(file) = self.file.as_ref().filter(|_| self.is_refused) {
+            self.written = None;
+            file.delete();
+        }
+        let base = known.or_else(|| self.served.named().cloned())?;
+        let corrected = self.stand_in.corrected(&base);
+        let is_corrected = corrected.is_some();
+        let keys = corrected.unwrap_or(base);
+        let event = self.served.serve(keys.clone(), is_corrected, event);
+        if is_known && !self.is_refused {
+            let has_changed = event.iter().any(|event| !event.changes().is_empty());
+            self.save(keys, &feed.denied, has_changed);
+        }
+        // The agent renders new resources only after an event.
+        event.or_else(|| self.served.repeat().filter(|_| is_outdated))
     }
 
-    fn follow(&mut self, live: &Snapshot, is_connected: bool) {
+    fn follow(&mut self, live: &Snapshot, is_connected: bool, event: Option<&Event>) {
         let has_contact = is_connected && self.has_engine();
         let (now, registered) = (Instant::now(), self.registered.as_ref());
         let local = &mut self.stand_in.local;
         if matches!(self.phase, Phase::Waiting(_) | Phase::Alone) {
-            local.list(live.values(), registered.is_some());
+            local.list(live.values(), self.awaits_registrator);
             self.phase = Phase::Listed(None);
         }
         match has_contact {
@@ -167,12 +222,28 @@ impl Saved {
         }
         self.stand_in.follow(live, registered.is_some());
         let local = &mut self.stand_in.local;
-        match self.untracked.replace(Vec::new()) {
-            Some(keys) => {
-                let keys = keys.iter();
-                local.track(keys.filter_map(|key| Some((&key[..], &live.get(key)?.value[..]))));
-            }
-            None => local.track(live.values()),
+        if let Some(Event::Advanced { changes, .. }) = event {
+            let keys = changes.iter().map(|change| &change.key[..]);
+            local.track(keys.filter_map(|key| Some((key, &live.get(key)?.value[..]))));
+        } else {
+            local.track(live.values());
+        }
+    }
+
+    /// Saves the keys, without the ranges that the source has `denied`.
+    fn save(&mut self, keys: Snapshot, denied: &[KeyRange], has_changed: bool) {
+        let Some(file) = &self.file else { return };
+        let origin = Origin {
+            boots: self.stand_in.local.boots().clone(),
+            node: self.stand_in.local.node.clone(),
+            prefix: self.prefix.clone(),
+        };
+        let mut ranges = self.served.covered().to_vec();
+        ranges.retain(|range| !denied.contains(range));
+        let header = (origin, ranges);
+        if has_changed || self.written.as_ref() != Some(&header) {
+            self.written = Some(header.clone());
+            file.save(move || serde_json::to_vec(&SavedKeys::new(header.0, &header.1, &keys)));
         }
     }
 
@@ -188,9 +259,11 @@ impl Saved {
         !self.stand_in.local.check(place::is_present).is_empty()
     }
 
-    /// Waits until [`Self::keys`] may have another result. Cancel safe.
-    async fn changed(&mut self) {
+    /// Waits until [`Self::next`] may have news without an event. Cancel safe.
+    pub(super) async fn changed(&mut self) {
         let end = match self.phase {
+            Phase::Alone if self.is_outdated => return,
+            Phase::CutOff(_) if self.is_outdated && self.feed.borrow().error.is_some() => return,
             Phase::Waiting(end) => Some(end),
             Phase::Listed(end) => end,
             Phase::Alone | Phase::Settled | Phase::CutOff(_) => None,
@@ -208,12 +281,12 @@ impl Saved {
             tokio::select! {
                 // All arms only observe.
                 Some(()) = own => return,
+                Ok(()) = self.feed.changed() => return,
                 () = sleep_until(end) => break,
                 () = sleep_until(checks_at) => if self.check() { return },
                 Some(node) = registered => {
                     if let Some(node) = node {
                         self.stand_in.local.node = node;
-                        self.untracked = None;
                     }
                     return;
                 }
@@ -225,147 +298,57 @@ impl Saved {
             return;
         }
         self.phase = Phase::Alone;
-        if self.stand_in.has_saved_keys() {
-            tracing::warn!("the store has not been read yet: the proxy serves its saved routes");
+        if self.is_refused {
+            self.stand_in.forget();
+        } else if self.stand_in.has_saved_keys() {
+            tracing::warn!("the store has not been read yet: rendering from the saved keys");
         }
-    }
-}
-
-/// Like [`Saved::changed`]; never completes for `None`.
-pub(super) async fn changed(saved: &mut Option<Saved>) {
-    match saved {
-        Some(saved) => saved.changed().await,
-        None => std::future::pending().await,
     }
 }
 
 impl Runner {
-    fn built_in_scope(&self) -> Option<Scope> {
-        let name = self.saved.as_ref()?.name;
-        let mut resources = self.jobs.compiled_resources();
-        let found = resources.find(|compiled| compiled.resource.name == name)?;
-        Some(found.resource.scope())
+    /// The ranges that a source refuses to let confd read. Their keys must leave the state folder.
+    pub(super) fn refused_ranges(&self) -> Vec<KeyRange> {
+        if self.saved.is_refused {
+            return vec![KeyRange::prefix(b"")];
+        }
+        let mut ranges = self.saved.feed.borrow().denied.clone();
+        // The status does not say which of the backends that resources name has refused.
+        if self.source_status.borrow().reason == Some(Reason::Refused) {
+            ranges.push(KeyRange::prefix(NAMED_SPACES));
+        }
+        ranges
     }
 
-    /// Gives the machine the keys that stand in for `live`, the store's newest keys. Call this before the machine sees those.
-    pub(super) fn update_stand_in(&mut self, live: Option<&Snapshot>) {
-        let scope = self.built_in_scope();
-        let is_connected = self.source_status.borrow().endpoint.is_some();
-        let now = self.now();
-        let Some(saved) = &mut self.saved else { return };
-        let read = live.filter(|live| scope.is_some_and(|scope| scope.is_read(live)));
-        let keys = saved.keys(read, is_connected);
-        let before = std::mem::replace(&mut saved.served, keys.clone());
-        if before.is_some() || keys.is_some() {
-            self.machine.set_stand_in(now, keys, live);
+    /// Takes an event of the source, or with `None` the news of [`Saved::changed`].
+    pub(super) fn stored(&mut self, event: Option<Event>, effects: &mut Vec<Effect>) {
+        if let Some(event) = self.saved.next(event) {
+            let event = self.trial.participant.filter(event);
+            self.event(event, effects);
         }
     }
 
-    /// Reacts to a lost or regained store.
-    pub(super) fn source_changed(&mut self, effects: &mut Vec<Effect>) {
-        let is_connected = self.source_status.borrow().endpoint.is_some();
-        if let Some(saved) = &self.saved
-            && saved.stand_in.local.is_cut_off() == (is_connected && saved.has_engine())
-        {
-            let live = self.machine.snapshot().cloned();
-            self.update_stand_in(live.as_ref());
-            self.step(Input::Tick, effects);
+    /// Follows a change of the resources, which need these ranges. `feed` is the status of a new source's default backend.
+    pub(super) fn want_ranges(
+        &mut self,
+        ranges: Vec<KeyRange>,
+        feed: Option<watch::Receiver<FeedStatus>>,
+    ) {
+        let (built_in, custom): (Vec<_>, Vec<_>) = (self.jobs.compiled_resources())
+            .map(|compiled| &*compiled.resource)
+            .chain(self.instances.bases())
+            .partition(|resource| resource.reach.is_built_in());
+        let saved = &mut self.saved;
+        saved.stand_in.has_custom_templates = !custom.is_empty();
+        if std::mem::take(&mut saved.has_proxy_ranges) {
+            let own = KeyRange::prefix(OWN_PREFIX);
+            let ranges = built_in.iter().flat_map(|proxy| proxy.scope().ranges());
+            saved.served.cover(ranges.chain([own]).collect());
         }
-    }
-
-    pub(super) fn saved_changed(&mut self, effects: &mut Vec<Effect>) {
-        let live = self.machine.snapshot().cloned();
-        self.update_stand_in(live.as_ref());
-        if let (Some(live), Some(saved)) = (&live, &self.saved) {
-            // The node's name may have changed.
-            self.save_keys(saved.name, saved.served.as_ref().unwrap_or(live));
+        saved.served.want(ranges, feed.is_some());
+        if let Some(feed) = feed {
+            saved.feed = feed;
         }
-        self.step(Input::Tick, effects);
+        saved.is_outdated = !saved.served.is_listed();
     }
-
-    /// Saves the keys that resource `name` is rendered from, if it is the built-in one.
-    pub(super) fn save_keys(&self, name: &str, keys: &Snapshot) {
-        if let Some(saved) = &self.saved
-            && saved.name == name
-            && let Some(scope) = self.built_in_scope().filter(|scope| scope.is_read(keys))
-        {
-            let origin = Origin {
-                boots: saved.stand_in.local.boots().clone(),
-                node: saved.stand_in.local.node.clone(),
-                prefix: saved.prefix.clone(),
-            };
-            saved.writer.send((origin, scope, keys.clone()));
-        }
-    }
-}
-
-fn read(path: &Path) -> Option<SavedKeys<'static>> {
-    let found = std::fs::read(path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?));
-    if let Err(error) = &found
-        && error.kind() != io::ErrorKind::NotFound
-    {
-        tracing::warn!(path = %path.display(), %error, "ignoring the proxy's saved routes");
-    }
-    found.ok()
-}
-
-type Version = (Origin, Scope, Snapshot);
-
-/// A thread that writes the newest version, so that no pass waits for the disk. Dropping it waits for the last write.
-struct Writer {
-    newest: Arc<Mutex<Option<Version>>>,
-    thread: Option<(mpsc::SyncSender<()>, JoinHandle<()>)>,
-}
-
-impl Writer {
-    fn start(path: PathBuf) -> Option<Self> {
-        // Capacity 1: one signal is enough to have the newest version written.
-        let (sender, signals) = mpsc::sync_channel(1);
-        let newest = Arc::new(Mutex::new(None::<Version>));
-        let shared = newest.clone();
-        let work = move || {
-            let mut has_failed = false;
-            let take = |()| shared.lock().unwrap_or_else(PoisonError::into_inner).take();
-            for (origin, scope, keys) in signals.iter().filter_map(take) {
-                let is_wanted =
-                    |key: &[u8]| scope.path(key).is_some() || key.starts_with(OWN_PREFIX);
-                let written = write(&path, &SavedKeys::new(origin, &keys, is_wanted));
-                if let (Err(error), false) = (&written, has_failed) {
-                    tracing::warn!(path = %path.display(), %error, "cannot save the proxy's routes for a start without the store");
-                }
-                has_failed = written.is_err();
-                if has_failed {
-                    // An outdated copy could undo a protection. If this fails too, the folder takes no change.
-                    let _ = std::fs::remove_file(&path);
-                }
-            }
-        };
-        let thread = std::thread::Builder::new().name("saved keys".to_owned());
-        Some(Self {
-            newest,
-            thread: Some((sender, thread.spawn(work).ok()?)),
-        })
-    }
-
-    fn send(&self, version: Version) {
-        *self.newest.lock().unwrap_or_else(PoisonError::into_inner) = Some(version);
-        if let Some((sender, _)) = &self.thread {
-            // Fails if a signal is pending.
-            let _ = sender.try_send(());
-        }
-    }
-}
-
-impl Drop for Writer {
-    fn drop(&mut self) {
-        if let Some((sender, thread)) = self.thread.take() {
-            drop(sender);
-            // Fails only if the thread has panicked.
-            let _ = thread.join();
-        }
-    }
-}
-
-fn write(path: &Path, keys: &SavedKeys<'_>) -> io::Result<()> {
-    agent::private_file::replace(path, &serde_json::to_vec(keys)?, SystemTime::now())
 }

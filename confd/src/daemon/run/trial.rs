@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use catalog::change::{Reader, Reply, Step};
 use futures::future::{BoxFuture, OptionFuture};
-use store_client::mirror::{Event, KeyRange};
+use store_client::mirror::KeyRange;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -99,12 +99,6 @@ impl Runner {
         Arc::make_mut(&mut self.trial.reader).reads = reads.collect();
     }
 
-    /// Takes an event of the source.
-    pub(super) fn stored(&mut self, event: Option<Event>, effects: &mut Vec<Effect>) {
-        let event = event.map(|event| self.trial.participant.filter(event));
-        self.event(event, effects);
-    }
-
     pub(super) fn trial_learned(&mut self, fact: Fact, effects: &mut Vec<Effect>) {
         let (now, trial) = (self.now(), &mut self.trial);
         match fact {
@@ -141,7 +135,7 @@ impl Runner {
                 Action::Check(overlay) => {
                     self.trial.check = Some(Box::pin(self.plan_check(&overlay).run()));
                 }
-                Action::Show(event) => self.event(Some(event), effects),
+                Action::Show(event) => self.event(event, effects),
             }
         }
         self.jobs.is_trying = self.trial.participant.is_applying();

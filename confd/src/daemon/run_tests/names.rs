@@ -244,7 +244,7 @@ impl Driven {
 
     fn list(&mut self, keys: &Keys, revision: i64) {
         let listing = event(true, &Keys::new(), keys, revision);
-        self.runner.event(Some(listing), &mut self.effects);
+        self.runner.event(listing, &mut self.effects);
     }
 
     /// Runs until no step is left. Returns the text or the error of each render.

@@ -40,14 +40,6 @@ impl Machine {
         }
     }
 
-    /// Renders from these keys; with `None`, from the store's again. `ended` are the records that have just gone down.
-    pub fn set_checked(&mut self, now: Duration, keys: Option<Snapshot>, ended: &[Change]) {
-        self.checked = keys;
-        for reconciler in self.reconcilers.values_mut() {
-            reconciler.on_key_changed(now, ended);
-        }
-    }
-
     /// Call this when the operator's additions to a resource have changed.
     pub(crate) fn additions_changed(&mut self, now: Duration, name: &str) {
         if let Some(reconciler) = self.reconcilers.get_mut(name) {
@@ -89,10 +81,10 @@ impl Machine {
     }
 
     pub(super) fn on_store_event(&mut self, now: Duration, snapshot: Snapshot, changes: &[Change]) {
-        for (name, reconciler) in self.reconcilers.iter_mut() {
+        for reconciler in self.reconcilers.values_mut() {
             reconciler.on_key_changed(now, changes);
-            reconciler.check_keys(self.exec.stand_in_for(name).or(Some(&snapshot)));
-            reconciler.follow_keys(now, self.checked.as_ref().unwrap_or(&snapshot));
+            reconciler.check_keys(Some(&snapshot));
+            reconciler.follow_keys(now, &snapshot);
         }
         // The first listing reports every key.
         if self.snapshot.is_some() && !self.is_partial {

@@ -7,8 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use store_client::mirror::Snapshot;
-
 use super::reconciler::{Orders, Peers, Reconciler};
 use super::{Effect, Fault, Machine, Phase, Report, Step};
 use crate::decide::child::{Failure, RECOVERY_MARGIN, STABLE_AFTER, TRIAL};
@@ -40,8 +38,6 @@ pub(super) struct Exec {
     state: ExecState,
     /// The only resource that the service reads; `None` means all.
     only: Option<String>,
-    /// The keys that `only` is rendered from instead of the store's; see `decide/saved_keys.rs`.
-    stand_in: Option<Snapshot>,
     failure: Option<Failure>,
     exits: Exits,
     /// The service is started as soon as the old files are back, because their reloads have to wait.
@@ -98,11 +94,6 @@ impl Exec {
         report
     }
 
-    pub(super) fn stand_in_for(&self, name: &str) -> Option<&Snapshot> {
-        let keys = self.stand_in.as_ref();
-        keys.filter(|_| self.only.as_deref() == Some(name))
-    }
-
     pub(super) fn state_for(&self, name: &str) -> ExecState {
         match &self.only {
             Some(only) if only != name => ExecState::Disabled,
@@ -124,26 +115,6 @@ impl Machine {
         self.set_exec_state(ExecState::Started);
     }
 
-    /// Renders the service's only resource from these keys; with `None`, from the store's again. `live` are the store's
-    /// newest keys, which the machine may not have seen yet.
-    pub fn set_stand_in(&mut self, now: Duration, keys: Option<Snapshot>, live: Option<&Snapshot>) {
-        let only = self.exec.only.as_ref();
-        if let Some(reconciler) = only.and_then(|only| self.reconcilers.get_mut(only)) {
-            reconciler.check_keys(keys.as_ref().or(live));
-            let before = self.exec.stand_in.as_ref().or(self.snapshot.as_ref());
-            let is_same = |(before, keys): (&Snapshot, &Snapshot)| before.iter().eq(keys.iter());
-            if !before.zip(keys.as_ref().or(live)).is_some_and(is_same) {
-                reconciler.keys_replaced(now);
-            }
-        }
-        self.exec.stand_in = keys;
-    }
-
-    /// Whether any resource has keys to be rendered from.
-    pub(super) fn has_keys(&self) -> bool {
-        self.snapshot.is_some() || self.exec.stand_in.is_some()
-    }
-
     /// Whether the `--exec` service has yet to be started.
     pub fn awaits_service(&self) -> bool {
         self.exec.state == ExecState::WaitingForFiles
@@ -154,7 +125,7 @@ impl Machine {
         let all = &self.reconcilers;
         let is_due = self.awaits_service()
             && self.loaded
-            && self.has_keys()
+            && self.snapshot.is_some()
             && match &self.exec.only {
                 Some(only) => all.get(only).is_some_and(Reconciler::is_in_place),
                 None => self.unknown_count() == 0 && all.values().all(Reconciler::is_in_place),

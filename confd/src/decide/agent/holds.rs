@@ -87,7 +87,7 @@ impl Machine {
     /// Releases the resources whose holders have moved on, and holds those that a new failure finds ahead.
     pub(super) fn review_holds(&mut self, now: Duration) {
         self.refresh();
-        let Some(keys) = self.checked.as_ref().or(self.snapshot.as_ref()) else {
+        let Some(keys) = &self.snapshot else {
             return;
         };
         let index = &mut self.reconcilers.index;

@@ -63,11 +63,11 @@ impl Machine {
         self.dormant.failing.clear();
         let review = &mut self.reconcilers.index.review;
         review.has_new_failure |= !was_broken.is_empty() || !self.broken.is_empty();
-        for (name, reconciler) in self.reconcilers.iter_mut() {
+        for reconciler in self.reconcilers.values_mut() {
             let base = self.broken.get(&**reconciler.family());
             reconciler.set_base_fault(base.map(|broken| broken.fault.clone()));
             reconciler.review_load(now);
-            reconciler.check_keys(self.exec.stand_in_for(name).or(self.snapshot.as_ref()));
+            reconciler.check_keys(self.snapshot.as_ref());
         }
     }
 

@@ -53,7 +53,7 @@ impl Machine {
                     Values::Stored => one.expect_baseline(),
                 }
                 self.manifest.clear_bad(&one.resource().dest);
-                one.keys_replaced(now);
+                one.schedule.debounce(now);
             }
         }
         self.passes

@@ -88,7 +88,7 @@ impl Machine {
     }
 
     pub(super) fn run_start_checks(&mut self, now: Duration, effects: &mut Vec<Effect>) {
-        if !self.exec.is_up() || self.service_failure().is_some() || !self.has_keys() {
+        if !self.exec.is_up() || self.service_failure().is_some() || self.snapshot.is_none() {
             return;
         }
         let (all, manifest) = (&self.reconcilers, &self.manifest);

@@ -13,7 +13,7 @@ use store_client::mirror::KeyState;
 
 use super::kept_tests::{compiled, record, snapshot};
 use super::*;
-use crate::decide::process_check::ProcessCheck;
+use crate::decide::saved_keys::with_ended_down;
 use crate::render::engine::Host;
 use crate::render::kept::Kept;
 
@@ -184,9 +184,9 @@ impl World {
 
     /// The keys in which the records of ended processes are down.
     fn checked(&self) -> Option<Snapshot> {
-        let mut check = ProcessCheck::new("now", &self.live);
-        check.check(&self.live, |process| Some(!self.ended.contains(process)));
-        check.keys(&self.live)
+        let is_running = |process: &str| Some(!self.ended.contains(process));
+        let keys = with_ended_down("now", self.live.clone(), is_running);
+        (!keys.is_clone_of(&self.live)).then_some(keys)
     }
 }
 

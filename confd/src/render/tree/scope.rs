@@ -11,6 +11,13 @@ pub fn unread_marker(key_prefix: &str) -> String {
     format!("{UNREAD}{key_prefix}")
 }
 
+/// Splits a key of a snapshot into its key space, which is empty for the default one, and the rest.
+pub fn split_space(key: &[u8]) -> (&[u8], &[u8]) {
+    let is_named = key.starts_with(b"(") && !key.starts_with(UNREAD.as_bytes());
+    let end = key.iter().position(|byte| is_named && *byte == b')');
+    key.split_at(end.map_or(0, |end| end + 1))
+}
+
 /// Value of an [`unread_marker`] marker: the path itself is known to hold no key, but the keys below it could not be listed.
 pub const UNLISTED: &str = "unlisted";
 
@@ -89,10 +96,14 @@ impl Scope {
             && KeyRange::normalise(both) == KeyRange::normalise(self.ranges())
     }
 
+    /// Whether the view may have keys in this range of the store.
+    pub(crate) fn overlaps(&self, wanted: &KeyRange) -> bool {
+        self.ranges.iter().any(|range| overlap(range, wanted))
+    }
+
     /// Whether the view may have keys below this path.
     pub(crate) fn reaches_below(&self, path: &str) -> bool {
-        let wanted = KeyRange::prefix(format!("{}{path}/", self.prefix).as_bytes());
-        self.ranges.iter().any(|range| overlap(range, &wanted))
+        self.overlaps(&KeyRange::prefix(format!("{}{path}/", self.prefix).as_bytes()))
     }
 
     /// Whether the backends have been read completely, so that a key missing from the snapshot does not exist.

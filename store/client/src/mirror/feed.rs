@@ -51,6 +51,8 @@ pub struct FeedStatus {
     pub hint: Option<String>,
     /// The machine-readable error category.
     pub reason: Option<Reason>,
+    /// Set by a reader that goes on without the ranges that the store denies.
+    pub denied: Vec<KeyRange>,
     /// The revision up to which the mirror is complete; 0 before the first listing. A change of only this field does
     /// not notify status subscribers, because the event carries it.
     pub revision: i64,

@@ -123,6 +123,41 @@ impl Snapshot {
             .take_while(move |(key, _)| key.starts_with(prefix))
     }
 
+    /// The keys whose entries differ between the two snapshots, in key order. Skips the pages that both share, so the cost
+    /// follows the changes if one snapshot was derived from the other.
+    pub fn differing_keys<'a>(&'a self, other: &'a Self) -> Vec<&'a Bytes> {
+        let last_key = |page: &'a Arc<Page>| page.last().map(|(key, _)| key);
+        let (mut left, mut right) = (self.pages.iter().peekable(), other.pages.iter().peekable());
+        let (mut own, mut others) = (Vec::<&Arc<Page>>::new(), Vec::<&Arc<Page>>::new());
+        loop {
+            match (left.peek().copied(), right.peek().copied()) {
+                (None, None) => break,
+                (Some(mine), Some(theirs)) if Arc::ptr_eq(mine, theirs) => {
+                    left.next();
+                    right.next();
+                }
+                (Some(mine), Some(theirs)) if last_key(mine) <= last_key(theirs) => {
+                    own.extend(left.next());
+                }
+                (Some(_), None) => own.extend(left.next()),
+                (_, Some(_)) => others.extend(right.next()),
+            }
+        }
+        let mut others = others.into_iter().flat_map(|page| page.iter()).peekable();
+        let mut keys = Vec::new();
+        for (key, state) in own.into_iter().flat_map(|page| page.iter()) {
+            while let Some((only_other, _)) = others.next_if(|(other, _)| other < key) {
+                keys.push(only_other);
+            }
+            let same_key = others.next_if(|(other, _)| other == key);
+            if same_key.is_none_or(|(_, other)| other != state) {
+                keys.push(key);
+            }
+        }
+        keys.extend(others.map(|(key, _)| key));
+        keys
+    }
+
     pub(super) fn set_revision(&mut self, revision: i64) {
         self.revision = revision;
     }

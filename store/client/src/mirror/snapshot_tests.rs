@@ -30,6 +30,24 @@ fn check(snapshot: &Snapshot, model: &BTreeMap<Bytes, KeyState>) {
 
 proptest! {
     #[test]
+    fn the_differing_keys_are_those_of_a_full_comparison(
+        begin in proptest::collection::vec(0u16..900, 0..900),
+        steps in proptest::collection::vec((0u16..900, proptest::option::of(0u32..2)), 0..40),
+    ) {
+        let before = Snapshot::from_entries(1, begin.iter().map(|number| (key(*number), entry(0))).collect());
+        let mut after = before.clone();
+        for (number, tag) in steps {
+            match tag {
+                Some(tag) => after.insert(key(number), entry(tag)),
+                None => after.remove(&key(number)),
+            };
+        }
+        let expected: Vec<Bytes> = (0..900).map(key).filter(|key| before.get(key) != after.get(key)).collect();
+        prop_assert!(before.differing_keys(&after).into_iter().eq(&expected));
+        prop_assert!(after.differing_keys(&before).into_iter().eq(&expected));
+    }
+
+    #[test]
     fn behaves_like_a_btreemap_and_never_changes_a_clone(
         begin in proptest::collection::vec(0u16..400, 0..300),
         steps in proptest::collection::vec((0u16..400, proptest::bool::weighted(0.55)), 0..600),

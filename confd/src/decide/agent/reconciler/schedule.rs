@@ -141,7 +141,7 @@ impl Schedule {
     }
 
     /// Starts or extends the quiet period.
-    pub(super) fn debounce(&mut self, now: Duration) {
+    pub(in crate::decide::agent) fn debounce(&mut self, now: Duration) {
         self.quiet.record_change(now);
     }
 

@@ -187,15 +187,6 @@ impl Reconciler {
         self.exec.file_ready || self.status.last_success.is_some()
     }
 
-    /// Schedules a pass, because any key may have changed.
-    pub(in crate::decide::agent) fn keys_replaced(&mut self, now: Duration) {
-        match &mut self.schedule.turnover {
-            // The usual cause is a container whose process has ended.
-            Some(turnover) => turnover.depart(now),
-            None => self.schedule.debounce(now),
-        }
-    }
-
     pub(in crate::decide::agent) fn service_starting(&mut self) {
         // Later in a pass, the service may read either the old or the new file.
         let is_untouched = self.trying().is_none_or(|(_, step)| {
