@@ -14,6 +14,7 @@ pub mod guard;
 mod held_back;
 pub mod listing;
 mod numbers;
+pub(crate) mod old_addresses;
 pub mod output;
 pub mod own_containers;
 pub mod plan;

@@ -177,6 +177,7 @@ fn for_verb(confd: Command, verb: Verb) -> Command {
         Verb::Schema => ("[confd]", ["", ""], "> resource.schema.json"),
         Verb::History => ("[RESOURCE]", ["confdir", "state-dir json"], "nginx"),
         Verb::Rollback => ("RESOURCE", ["confdir", "state-dir to"], "nginx --to 3"),
+        Verb::ClearAddresses => ("", ["state-dir", ""], "--state-dir /var/lib/muster/confd"),
     };
     let value = verb.to_possible_value().unwrap_or_default();
     let call = format!("muster confd {}", value.get_name());
@@ -189,6 +190,6 @@ true => flag,
             false => flag.hide(true),
         })
         .about(value.get_help().cloned().unwrap_or_default())
-        .override_usage(format!("{call} [OPTIONS] {operand}"))
+        .override_usage(format!("{call} [OPTIONS] {operand}").trim_end().to_owned())
         .after_help(format!("Example:\n  {call} {example}\n\nThe agent's other flags are accepted too: muster confd --help"))
 }

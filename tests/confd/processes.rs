@@ -81,6 +81,32 @@ fn an_instance_goes_when_its_process_ends_also_without_the_store() {
 }
 
 #[test]
+fn the_records_of_this_machine_s_last_boot_are_down() {
+    let (fixture, _process) = two_instances();
+    let enter = r#"mount --bind "$0/boot" /proc/sys/kernel/random/boot_id; mount --bind "$0/machine" /etc/machine-id; exec "$@""#;
+    let this_boot = agent::process::boot_id();
+    for (machine, boot, ports) in [
+        ("a", this_boot, "1;2;"),
+        ("a", "second", ""),
+        ("a", "second", ""),
+        // The state folder has moved to another machine.
+        ("b", this_boot, "1;2;"),
+        ("c", "third", "1;2;"),
+    ] {
+        fixture.confdir.write("machine", machine);
+        fixture.confdir.write("boot", boot);
+        let once = fixture.agent().with(&["--onetime"]).command();
+        let mut confd = programs::as_root("unshare");
+        confd
+            .args(["--mount", "sh", "-ec", enter])
+            .arg(fixture.confdir.path());
+        let output = confd.arg(MUSTER).args(once.get_args()).output();
+        assert!(output.expect("confd runs").status.success());
+        lists(&fixture, ports);
+    }
+}
+
+#[test]
 fn a_hidden_process_counts_as_running() {
     let (fixture, _process) = two_instances();
     // As with systemd's `ProtectProc=invisible`.

@@ -86,7 +86,11 @@ fn the_saved_inputs_have_only_keys_that_confd_may_still_read() {
             .output_with_input(&words.collect::<Vec<_>>(), "");
         assert_eq!(status, 0, "{line}: {errors}");
     };
-    let grant = |path: &str| run(&format!("role grant-permission reader read {path} --prefix"));
+    let grant = |path: &str| {
+        run(&format!(
+            "role grant-permission reader read {path} --prefix"
+        ));
+    };
     let revoke = |path: &str| run(&format!("role revoke-permission reader {path} --prefix"));
     fixture.put("/services/web/1", "instance");
     for name in ["a", "b"] {
@@ -118,7 +122,7 @@ fn the_saved_inputs_have_only_keys_that_confd_may_still_read() {
     };
     let paths = ["/services/", "/a/", "/b/"];
     paths.into_iter().for_each(grant);
-    let login = ["--username", "reader", "--password", "secret"];
+    let login = ["--username", "reader:secret"];
     let mut agent = fixture.agent().with(&login).started();
     await_saved([true, true]);
     // An open watch outlasts its permission, so confd is restarted.

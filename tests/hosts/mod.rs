@@ -14,6 +14,7 @@ pub(crate) mod page;
 pub(crate) mod projects;
 mod public_address;
 mod readme;
+mod reboots;
 mod reused;
 mod sidecars;
 mod socket;

@@ -14,7 +14,7 @@ use super::{await_instances, await_status, hosts_in};
 const RETRIES: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// Ends the clients' loops, also after a failed assertion.
-struct EndOnDrop<'a>(&'a AtomicBool);
+pub(super) struct EndOnDrop<'a>(pub(super) &'a AtomicBool);
 
 impl Drop for EndOnDrop<'_> {
     fn drop(&mut self) {

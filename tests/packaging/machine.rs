@@ -78,6 +78,15 @@ impl Machine {
         machine
     }
 
+    /// Cuts the power, and boots again.
+    pub(crate) fn reboot(&self) {
+        self.system
+            .engine
+            .run(&["restart", "--time=0", &self.id])
+            .unwrap();
+        self.until("systemctl is-system-running | grep -e running -e degraded");
+    }
+
     /// Fails if dpkg asks a question, such as about a changed settings file.
     pub(crate) fn install(&self, package: &Path) {
         self.copy(package, "/muster.deb");

@@ -10,12 +10,13 @@ use end_to_end::programs;
 
 use crate::packaging::{MUSTER, output_of, shipped};
 
-const UNITS: [&str; 9] = [
+const UNITS: [&str; 10] = [
     "muster.service",
     "muster-backup.service",
     "muster-backup.timer",
     "muster-watch.service",
     "muster-watch.timer",
+    "muster-boot.service",
     "muster-confd.service",
     "muster-dns.service",
     "muster-registrator.service",

@@ -187,3 +187,46 @@ fn the_readme_runs_muster_beside_the_sites_of_an_existing_nginx() {
     assert!(page.contains(container.short_id()), "{page}");
     assert_eq!(machine.shell("curl -fsS http://127.0.0.1/"), "site");
 }
+
+/// Each mock of Docker and nginx copies the file that it finds at its start.
+#[test]
+fn a_boot_clears_the_old_addresses_first_and_starts_docker_even_if_that_fails() {
+    let machine = Machine::with_package();
+    let name = format!("boot{}", std::process::id());
+    let container = start_service(&name);
+    let template = format!(
+        "{{% for instance in services(name='{name}') %}}{{{{ instance.hostport }}}}{{% endfor %}}"
+    );
+    machine.write("/etc/confd/templates/web.tera", &template);
+    machine.write(
+        "/etc/confd/conf.d/web.yaml",
+        "{src: web.tera, dest: /etc/web.conf, keys: [/services/], mode: '0640'}",
+    );
+    for unit in ["docker", "nginx"] {
+        let text = format!(
+            "[Service]\nType=oneshot\nExecStart=/bin/cp -p /etc/web.conf /run/{unit}.found\n"
+        );
+        machine.write(&format!("/etc/systemd/system/{unit}.service"), &text);
+    }
+    machine.shell("systemctl add-wants test.target docker nginx muster; systemctl start muster");
+    let address = container.address();
+    let is_current = format!(
+        "grep -F {address}: /etc/web.conf && grep -F {address} /var/lib/muster/confd/addresses.json"
+    );
+    machine.until(&is_current);
+
+    machine.reboot();
+    machine.shell("for file in /run/docker.found /run/nginx.found; do grep ^239.0.0. $file; done");
+    assert_eq!(machine.shell("stat --format=%a /run/nginx.found"), "640");
+    machine.until(&is_current);
+    let started = machine.property("muster-boot", "InvocationID");
+    machine.shell("systemctl restart muster");
+    assert_eq!(machine.property("muster-boot", "InvocationID"), started);
+
+    machine.shell("systemctl stop muster; echo damaged >/var/lib/muster/confd/addresses.json");
+    machine.reboot();
+    machine.shell(
+        "systemctl is-failed muster-boot; test -e /run/docker.found; systemctl is-active muster",
+    );
+    machine.until(&is_current);
+}

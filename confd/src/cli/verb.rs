@@ -1,8 +1,9 @@
 //! confd's subcommands, such as `diff`, `render`, `lint` and `history`, and their shared helpers.
-//! Only `rollback` changes a destination file.
+//! Only `rollback` and `clear-addresses` change a destination file.
 
 pub mod additions;
 mod cases;
+mod clearing;
 mod columns;
 mod diff;
 mod doctor;
@@ -81,6 +82,7 @@ pub(crate) async fn run(request: &Request, config: &Config) -> ExitCode {
         Verb::Dev => Ok(0),
         Verb::History => history::run(config, request.json),
         Verb::Rollback => history::roll_back(config, request.to).await,
+        Verb::ClearAddresses => clearing::run(config),
     };
     result.map_or_else(
         |fault| {

@@ -6,6 +6,8 @@
 
 mod absent_services;
 pub(crate) mod additions;
+pub(crate) mod addresses;
+mod boots;
 mod certificates;
 mod config_watcher;
 pub(crate) mod copies;
@@ -48,6 +50,7 @@ use tokio::time::Instant;
 
 use self::absent_services::AbsentServices;
 use self::additions::AdditionWatch;
+use self::addresses::Addresses;
 use self::certificates::CertificateWatch;
 use self::config_watcher::ConfigWatcher;
 pub use self::error::StartError;
@@ -106,6 +109,7 @@ struct Runner {
     inputs: Option<InputsSaver>,
     supervised: Supervised,
     absent_services: AbsentServices,
+    addresses: Option<Addresses>,
     certificates: CertificateWatch,
     relay: RelayWatch,
     additions: Option<AdditionWatch>,
@@ -159,6 +163,7 @@ impl Runner {
         }
         let certificates = CertificateWatch::start(&config);
         let relay = RelayWatch::start(&config);
+        let state_dir = state.directory().filter(|_| !config.noop);
         Self {
             saved: Saved::open(&config),
             additions: AdditionWatch::start(&config),
@@ -168,6 +173,7 @@ impl Runner {
             trial: Trial::new(seed(started_unix), orders),
             supervised: Supervised::new(exec.as_ref()),
             absent_services: AbsentServices::default(),
+            addresses: state_dir.and_then(|folder| Addresses::open(&config, folder)),
             machine,
             jobs: Jobs::new(
                 Arc::new(disk::OsDisk),
@@ -360,6 +366,7 @@ impl Runner {
         self.note_stale_lookups(&result);
         self.jobs.redact(&mut result, self.machine.snapshot());
         self.jobs.log(&result);
+        self.save_addresses(&result);
         self.follow_service();
         let done = Input::Done {
             name: result.name.clone(),
@@ -375,6 +382,9 @@ impl Runner {
 
     fn loaded(&mut self, compiled_resources: CompiledResources, effects: &mut Vec<Effect>) {
         self.instances.log_new_problems(&compiled_resources);
+        if let Some(addresses) = &mut self.addresses {
+            addresses.retain(&compiled_resources);
+        }
         self.instances.load(compiled_resources);
         self.expand(effects);
     }

@@ -375,6 +375,17 @@ impl Manifest {
         true
     }
 
+    /// Replaces the accepted content with the same content without its addresses. Its reload is due.
+    pub(crate) fn accept_cleared(&mut self, dest: &Path, content: ContentHash) {
+        if let Some(record) = self.records.get_mut(dest)
+            && let Some(newest) = record.good.last_mut()
+        {
+            newest.hash = content;
+            (record.applied, record.reloaded) = (Some(content), None);
+            self.version += 1;
+        }
+    }
+
     /// The content that the service was last confirmed to run on.
     pub fn newest_target(&self, dest: &Path) -> Option<ContentHash> {
         Some(self.record(dest)?.good.last()?.hash)

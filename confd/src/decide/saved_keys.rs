@@ -20,11 +20,9 @@ use catalog::unconfirmed::{Boots, Unconfirmed, marked_down};
 use serde::{Deserialize, Serialize};
 use store_client::mirror::{KeyRange, KeyState, Snapshot};
 
+use crate::decide::old_addresses::CHOSEN_PORT_MIN;
 use crate::decide::own_containers::OwnContainers;
 use crate::render::tree::{UNREAD, split_space};
-
-/// Engines choose published ports from the kernel's `ip_local_port_range`, which starts here by default.
-const CHOSEN_PORT_MIN: u16 = 32_768;
 
 /// Where and when keys were saved.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

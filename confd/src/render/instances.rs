@@ -60,6 +60,18 @@ impl Instances {
         self.0.values().flat_map(|folder| folder.iter())
     }
 
+    /// The instances that `old` lacks, or has in another form. A shared folder costs nothing.
+    pub(crate) fn changed_since<'a>(
+        &'a self,
+        old: &'a Self,
+    ) -> impl Iterator<Item = (&'a String, &'a Instance)> {
+        let folders = self.0.iter();
+        let changed = folders
+            .filter(|(name, folder)| old.0.get(*name).is_none_or(|old| !Arc::ptr_eq(old, folder)));
+        let instances = changed.flat_map(|(_, folder)| folder.iter());
+        instances.filter(|(key, instance)| old.get(key) != Some(*instance))
+    }
+
     pub(crate) fn values(&self) -> impl Iterator<Item = &Instance> {
         self.iter().map(|(_, instance)| instance)
     }

@@ -151,7 +151,10 @@ impl Unconfirmed {
         self.tracks_all = true;
         for (key, value) in keys {
             // Saves parsing the records of other hosts at every change.
-            let is_local = |text: &str| text.contains(&self.boots.boot);
+            let Boots { boot, earlier_boot } = &self.boots;
+            let is_local = |text: &str| {
+                text.contains(boot) || (!earlier_boot.is_empty() && text.contains(earlier_boot))
+            };
             if !self.records.contains_key(key) && str::from_utf8(value).is_ok_and(is_local) {
                 self.insert(key, value, false);
             }

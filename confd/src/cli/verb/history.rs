@@ -153,7 +153,7 @@ fn short_hash(hash: ContentHash) -> String {
     hash.to_string().chars().take(HASH_CHARS).collect()
 }
 
-fn open(config: &Config) -> Result<(StateFile, Manifest, Generations), Fault> {
+pub(super) fn open(config: &Config) -> Result<(StateFile, Manifest, Generations), Fault> {
     let failed = |error: std::io::Error| {
         Fault::new(format!("open the state directory: {}", chain(&error)))
             .with_hint("set the directory with --state-dir")

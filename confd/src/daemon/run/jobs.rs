@@ -382,7 +382,7 @@ impl Jobs {
     }
 
     /// The version that the running pass uses.
-    fn resource(&self, name: &str) -> Option<Arc<Resource>> {
+    pub(super) fn resource(&self, name: &str) -> Option<Arc<Resource>> {
         Some(match self.jobs.get(name) {
             Some(job) if job.secret_files.is_empty() => job.compiled.resource.clone(),
             Some(job) => Arc::new(marked(&job.compiled.resource, &job.secret_files)),

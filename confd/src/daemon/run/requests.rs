@@ -37,6 +37,11 @@ pub(super) struct Requests {
     path: Option<PathBuf>,
 }
 
+/// Whether an agent runs with this state directory.
+pub(crate) fn is_listening(state: &Path) -> bool {
+    std::os::unix::net::UnixStream::connect(socket_path(state)).is_ok()
+}
+
 fn socket_path(state: &Path) -> PathBuf {
     state.join("agent.sock")
 }

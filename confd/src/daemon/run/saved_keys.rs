@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::host::hostname;
-use super::{Runner, sleep_until};
+use super::{Runner, boots, sleep_until};
 use crate::decide::agent::Effect;
 use crate::decide::own_containers::OwnContainers;
 use crate::decide::saved_keys::{Origin, SavedKeys, StandIn};
@@ -100,8 +100,11 @@ impl Saved {
         let node = current.or_else(|| Some(saved_node?.node.clone()));
         // Any other confd may not know this host's name in records, so only the boot id and the bridge tell the host.
         let node = node.or_else(|| is_host.then(|| hostname(config)));
-        let boots = origin.map(|origin| &origin.boots);
-        let local = Unconfirmed::new(node.unwrap_or_default(), boot_id(), boots);
+        let boots = match &file {
+            Some(_) => origin.map(|origin| origin.boots.clone()),
+            None => boots::remember(config),
+        };
+        let local = Unconfirmed::new(node.unwrap_or_default(), boot_id(), boots.as_ref());
         // The programs of custom templates outlive confd, like a proxy that it adopts.
         let has_rebooted = local.has_rebooted();
         let is_serving = built_in.map_or(!has_rebooted, |proxy| proxy.is_adopted());

@@ -31,6 +31,9 @@ pub enum Verb {
     Dev,
     /// Restore an earlier generation and keep it until the keys, template or resource change
     Rollback,
+    /// Overwrite the addresses of containers in the rendered files with unreachable ones; run it at boot, before the
+    /// engine and the services that read those files
+    ClearAddresses,
 }
 
 /// A command with its flags.
