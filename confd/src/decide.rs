@@ -17,6 +17,7 @@ mod numbers;
 pub(crate) mod old_addresses;
 pub mod output;
 pub mod own_containers;
+mod path_map;
 pub mod plan;
 pub(crate) mod program;
 pub(crate) mod quiet;

@@ -91,8 +91,8 @@ struct Runner {
     jobs: Jobs,
     instances: Instances,
     status_tx: watch::Sender<Status>,
-    /// When the status was last published.
-    published_at: Instant,
+    /// When the status may be published again, unless it is published eagerly.
+    publish_at: Instant,
     /// The last input was not a key change, so the status is published without delay.
     publish_now: bool,
     started: Instant,
@@ -189,7 +189,7 @@ impl Runner {
             instances: Instances::default(),
             config,
             status_tx,
-            published_at: Instant::now(),
+            publish_at: Instant::now(),
             publish_now: true,
             started: Instant::now(),
             started_unix,
@@ -357,9 +357,11 @@ impl Runner {
 
     fn event(&mut self, event: Event, effects: &mut Vec<Effect>) {
         self.publish_now = false;
+        let (before, manifest) = (self.machine.snapshot(), self.machine.manifest());
+        let is_outdated = (self.instances).is_outdated_by(before, event.snapshot(), manifest);
         self.machine
             .observe(self.now(), Input::Store(event), effects);
-        self.expand_or_start(effects);
+        self.expand_or_start(is_outdated, effects);
     }
 
     fn step_finished(&mut self, mut result: StepResult, effects: &mut Vec<Effect>) {
@@ -376,8 +378,11 @@ impl Runner {
         self.machine.observe(self.now(), done, effects);
         self.follow_pass(&result.name);
         self.follow_additions(&result.name);
-        // The step may have removed a leftover `for_each` file.
-        self.expand_or_start(effects);
+        let (snapshot, manifest) = (self.machine.snapshot(), self.machine.manifest());
+        let is_idle = self.jobs.running_steps() == 0;
+        let is_outdated =
+            (self.instances).is_outdated_after(&result.name, is_idle, snapshot, manifest);
+        self.expand_or_start(is_outdated, effects);
     }
 
     fn loaded(&mut self, compiled_resources: CompiledResources, effects: &mut Vec<Effect>) {
@@ -391,9 +396,8 @@ impl Runner {
 
     /// Follows an input that may change the `for_each` names. Passes start only after the new expansion, which may drop
     /// or replace their resource.
-    fn expand_or_start(&mut self, effects: &mut Vec<Effect>) {
-        let (snapshot, manifest) = (self.machine.snapshot(), self.machine.manifest());
-        if self.instances.is_outdated(snapshot, manifest) {
+    fn expand_or_start(&mut self, is_outdated: bool, effects: &mut Vec<Effect>) {
+        if is_outdated {
             self.expand(effects);
         } else {
             self.machine.start_due(self.now(), effects);

@@ -521,21 +521,14 @@ impl Machine {
         for effect in orders.effects {
             effects.extend(self.enqueue_if_shared(now, effect));
         }
-        if !orders.copies.is_empty() {
-            let retained: Arc<BTreeSet<_>> = Arc::new(self.manifest.rollback_targets().collect());
-            effects.extend(
-                orders
-                    .copies
-                    .iter()
-                    .map(|(name, content)| Effect::SaveCopy {
-                        name: name.clone(),
-                        content: *content,
-                        retained: retained.clone(),
-                    }),
-            );
-        }
         if orders.must_save || !orders.copies.is_empty() {
             let manifest = Arc::new(self.manifest.clone());
+            let copies = orders.copies.into_iter();
+            effects.extend(copies.map(|(name, content)| Effect::SaveCopy {
+                name,
+                content,
+                manifest: manifest.clone(),
+            }));
             effects.push(Effect::Save { manifest });
         }
     }

@@ -398,8 +398,9 @@ impl Script {
                 Effect::SaveCopy {
                     name,
                     content,
-                    retained,
+                    manifest,
                 } => {
+                    let retained: BTreeSet<_> = manifest.rollback_targets().collect();
                     writeln!(out, "keep {name} {content:?} of {}", retained.len()).unwrap();
                 }
                 Effect::Compare { name, text, .. } => {
@@ -685,8 +686,9 @@ impl World {
                 (name, pass, Done::Restored(restored))
             }
             Effect::SaveCopy {
-                content, retained, ..
+                content, manifest, ..
             } => {
+                let retained: BTreeSet<_> = manifest.rollback_targets().collect();
                 if let Some(text) = self
                     .disk
                     .clone()

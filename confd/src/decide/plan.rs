@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
+use crate::decide::path_map::PathMap;
 use crate::render::hash::ContentHash;
 
 /// The persistent state of one destination.
@@ -180,10 +181,19 @@ pub struct Manifest {
     #[serde(default)]
     version: u64,
     #[serde(default)]
-    records: BTreeMap<PathBuf, Record>,
+    records: PathMap<Record>,
     /// Failure counts. Separate from `records`, because a failed attempt must not create a record.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    trials: BTreeMap<PathBuf, Failures>,
+    #[serde(default, skip_serializing_if = "PathMap::is_empty")]
+    trials: PathMap<Failures>,
+}
+
+/// The difference between two versions of a manifest.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Update {
+    from: u64,
+    version: u64,
+    records: BTreeMap<PathBuf, Option<Record>>,
+    trials: BTreeMap<PathBuf, Option<Failures>>,
 }
 
 impl Manifest {
@@ -195,6 +205,29 @@ impl Manifest {
 
     pub fn to_json(&self) -> String {
         serde_json::to_string_pretty(self).unwrap_or_default()
+    }
+
+    /// Costs little if `earlier` is a clone of an earlier version.
+    pub fn update_since(&self, earlier: &Self) -> Update {
+        Update {
+            from: earlier.version,
+            version: self.version,
+            records: self.records.changes_since(&earlier.records),
+            trials: self.trials.changes_since(&earlier.trials),
+        }
+    }
+
+    /// Ignores an update that was made for another version.
+    pub fn apply(&mut self, update: Update) {
+        if update.from == self.version {
+            self.version = update.version;
+            self.records.apply(update.records);
+            self.trials.apply(update.trials);
+        }
+    }
+
+    pub fn record_count(&self) -> usize {
+        self.records.len()
     }
 
     pub fn version(&self) -> u64 {
@@ -211,7 +244,7 @@ impl Manifest {
 
     /// Records the file's owner. Returns whether the manifest changed.
     pub fn set_owner(&mut self, dest: &Path, owner: &Owner) -> bool {
-        let record = self.records.entry(dest.to_owned()).or_default();
+        let record = self.records.or_default(dest);
         if record.owner.as_ref() == Some(owner) {
             return false;
         }
@@ -286,9 +319,9 @@ impl Manifest {
             return false;
         }
         match failures.failed {
-            0 => self.trials.remove(dest),
-            _ => self.trials.insert(dest.to_owned(), failures),
-        };
+            0 => _ = self.trials.remove(dest),
+            _ => *self.trials.or_default(dest) = failures,
+        }
         self.version += 1;
         true
     }
@@ -327,7 +360,7 @@ impl Manifest {
     /// Records that the file is about to be replaced.
     pub fn begin_replace(&mut self, dest: &Path, desired: ContentHash, revision: i64) {
         self.version += 1;
-        let record = self.records.entry(dest.to_owned()).or_default();
+        let record = self.records.or_default(dest);
         record.applied = Some(desired);
         record.reloaded = None;
         record.revision = revision;
@@ -337,7 +370,7 @@ impl Manifest {
 
     /// Records the file from before the first replacement as generation 0, assuming that the service ran on it.
     pub fn record_original(&mut self, dest: &Path, content: ContentHash) {
-        let record = self.records.entry(dest.to_owned()).or_default();
+        let record = self.records.or_default(dest);
         if record.good.is_empty() {
             self.version += 1;
             record.good.push(Generation::new(0, content, 0));
@@ -352,7 +385,7 @@ impl Manifest {
 
     /// Records that the service, if there is one, runs on this content. Returns whether the manifest changed.
     pub fn confirm(&mut self, dest: &Path, content: ContentHash, revision: i64) -> bool {
-        let record = self.records.entry(dest.to_owned()).or_default();
+        let record = self.records.or_default(dest);
         let settled = (Some(content), Some(content), None);
         if (record.applied, record.reloaded, record.bad) == settled {
             return false;
@@ -398,7 +431,7 @@ impl Manifest {
             .get_mut(dest)
             .and_then(|record| record.bad.take());
         let is_new = self.confirm(dest, content, revision);
-        self.records.entry(dest.to_owned()).or_default().bad = bad.filter(|bad| *bad != content);
+        self.records.or_default(dest).bad = bad.filter(|bad| *bad != content);
         is_new
     }
 

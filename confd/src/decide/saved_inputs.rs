@@ -88,14 +88,24 @@ impl<'a> InputsFile<'a> {
     pub fn new(inputs: &'a SavedInputs) -> Self {
         let mut definitions: Vec<&Arc<Definition>> = Vec::new();
         let mut snapshots: Vec<&Snapshot> = Vec::new();
-        let mut index_of_keys = |keys| index_of(&mut snapshots, keys, Snapshot::is_clone_of);
+        let mut index_of_keys = |keys| index_of(&mut snapshots, keys);
         let mut render = |accepted: &'a Accepted| {
             let resource = &accepted.version.resource;
-            let owner = resource.expanded_from.as_ref();
+            let (owner, definition) = (
+                resource.expanded_from.as_ref(),
+                resource.definition.as_ref()?,
+            );
+            // Only the last ones can be the same, because the files are sorted by the names of their resources.
+            let mut known = (definitions.iter().enumerate().rev())
+                .take_while(|(_, known)| known.name == definition.name);
+            let found = known
+                .find(|(_, known)| **known == definition)
+                .map(|(index, _)| index);
             Some(SavedRender {
                 basis: accepted.basis,
-                resource: index_of(&mut definitions, resource.definition.as_ref()?, |a, b| {
-                    Arc::ptr_eq(a, b) || a == b
+                resource: found.unwrap_or_else(|| {
+                    definitions.push(definition);
+                    definitions.len() - 1
                 }),
                 keys: index_of_keys(&accepted.keys),
                 each: owner.map(|owner| (Cow::from(&owner.name), Cow::from(&resource.dest))),
@@ -240,9 +250,9 @@ impl<'a> SavedSnapshot<'a> {
     }
 }
 
-/// Adds the item unless it is there. The last one is the most likely, because the files of a `for_each` follow each other.
-fn index_of<'a, T>(items: &mut Vec<&'a T>, item: &'a T, is_same: impl Fn(&T, &T) -> bool) -> usize {
-    let found = items.iter().rposition(|known| is_same(known, item));
+/// Adds the snapshot unless it is there. The last one is the most likely, because the files of a `for_each` follow each other.
+fn index_of<'a>(items: &mut Vec<&'a Snapshot>, item: &'a Snapshot) -> usize {
+    let found = items.iter().rposition(|known| known.is_clone_of(item));
     found.unwrap_or_else(|| {
         items.push(item);
         items.len() - 1

@@ -1,8 +1,10 @@
-//! Persists the record of applied files across restarts, in one small JSON file.
+//! Persists the record of applied files across restarts, in one JSON file. While that file is large, changes are appended
+//! to a journal beside it, so that a change of one file does not write the records of all.
 //!
-//! The file is renamed into place without fsync, since it only has to survive a crash of this process. After a host
-//! crash the services restart and load the current files, so the record no longer matters.
+//! Neither is synced, since they only have to survive a crash of this process. After a host crash the services restart
+//! and load the current files, so the record no longer matters.
 
+use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -12,30 +14,38 @@ use crate::decide::plan::Manifest;
 
 /// File name in the state directory.
 pub(crate) const NAME: &str = "state.json";
+/// One update of the manifest per line. A clean stop leaves no journal.
+const JOURNAL_NAME: &str = "state.journal";
+/// A file up to this size is always written whole, which takes about as long as an append.
+const SMALL_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Debug)]
 pub(crate) struct StateFile {
     path: Option<PathBuf>,
-    /// The version written last. Locked while writing, so that an older version cannot overwrite a newer one.
-    written: Mutex<u64>,
+    /// Locked while writing, so that an older version cannot overwrite a newer one.
+    written: Mutex<Written>,
+}
+
+#[derive(Debug, Default)]
+struct Written {
+    manifest: Manifest,
+    /// How much more the journal may take before the file is written again. That keeps it below the file's size.
+    journal_room_bytes: usize,
 }
 
 impl StateFile {
     /// Loads the state, creating the directory if needed. With `None` nothing is persisted.
     pub(crate) fn open(directory: Option<PathBuf>) -> io::Result<(Self, Manifest)> {
-        let in_memory = Self {
-            path: None,
-            written: Mutex::new(0),
-        };
-        let Some(directory) = directory else {
-            return Ok((in_memory, Manifest::default()));
-        };
-        std::fs::create_dir_all(&directory)?;
-        let manifest = Self::read(Some(&directory))?;
-        let path = directory.join(NAME);
+        if let Some(directory) = &directory {
+            std::fs::create_dir_all(directory)?;
+        }
+        let manifest = Self::read(directory.as_deref())?;
         let file = Self {
-            path: Some(path),
-            written: Mutex::new(manifest.version()),
+            path: directory.map(|directory| directory.join(NAME)),
+            written: Mutex::new(Written {
+                manifest: manifest.clone(),
+                journal_room_bytes: 0,
+            }),
         };
         Ok((file, manifest))
     }
@@ -45,11 +55,21 @@ impl StateFile {
         let Some(directory) = directory else {
             return Ok(Manifest::default());
         };
-        match std::fs::read_to_string(directory.join(NAME)) {
-            Ok(text) => Ok(Manifest::from_json(&text)),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Manifest::default()),
-            Err(error) => Err(error),
+        // The journal is read first: if a running confd replaces the file meanwhile, the file includes it.
+        let journal = std::fs::read(directory.join(JOURNAL_NAME)).unwrap_or_default();
+        let mut manifest = match std::fs::read_to_string(directory.join(NAME)) {
+            Ok(text) => Manifest::from_json(&text),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Manifest::default(),
+            Err(error) => return Err(error),
+        };
+        // A crash may have cut the last line.
+        for update in serde_json::Deserializer::from_slice(&journal)
+            .into_iter()
+            .map_while(Result::ok)
+        {
+            manifest.apply(update);
         }
+        Ok(manifest)
     }
 
     pub(crate) fn directory(&self) -> Option<&Path> {
@@ -62,17 +82,55 @@ impl StateFile {
             return Ok(());
         };
         let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
-        if manifest.version() <= *written {
+        if manifest.version() <= written.manifest.version() {
             return Ok(());
         }
-        let staged = path.with_extension("json.new");
-        // Its digests would let other users guess a weak password in a rendered file.
-        let mut file = std::fs::File::create(&staged)?;
-        file.set_permissions(std::fs::Permissions::from_mode(0o600))?;
-        file.write_all(manifest.to_json().as_ref())?;
-        std::fs::rename(&staged, path)?;
-        *written = manifest.version();
+        // After an error, the journal may end with a part of a line, so nothing more is appended.
+        let room = std::mem::take(&mut written.journal_room_bytes);
+        let mut line = Vec::new();
+        if room > 0 {
+            line = serde_json::to_vec(&manifest.update_since(&written.manifest))?;
+            line.push(b'\n');
+        }
+        written.journal_room_bytes = if line.len() < room {
+            let journal = path.with_file_name(JOURNAL_NAME);
+            open_private(&journal, OpenOptions::new().append(true))?.write_all(&line)?;
+            room - line.len()
+        } else {
+            write_whole(path, manifest)?.saturating_sub(SMALL_BYTES_MAX)
+        };
+        written.manifest = manifest.clone();
         Ok(())
+    }
+
+    /// Moves the journal into the file, which is all that version 0.7 reads.
+    pub(crate) fn compact(&self) -> io::Result<()> {
+        let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_journal = |path: &&PathBuf| path.with_file_name(JOURNAL_NAME).exists();
+        if let Some(path) = self.path.as_ref().filter(has_journal) {
+            written.journal_room_bytes = 0;
+            write_whole(path, &written.manifest)?;
+        }
+        Ok(())
+    }
+}
+
+/// The manifest's digests would let other users guess a weak password in a rendered file.
+fn open_private(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
+    let file = options.create(true).open(path)?;
+    file.set_permissions(Permissions::from_mode(0o600))?;
+    Ok(file)
+}
+
+/// Replaces the file and its journal, and returns the file's size.
+fn write_whole(path: &Path, manifest: &Manifest) -> io::Result<usize> {
+    let (staged, json) = (path.with_extension("json.new"), manifest.to_json());
+    open_private(&staged, OpenOptions::new().write(true).truncate(true))?
+        .write_all(json.as_ref())?;
+    std::fs::rename(&staged, path)?;
+    match std::fs::remove_file(path.with_file_name(JOURNAL_NAME)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(json.len()),
     }
 }
 
@@ -94,6 +152,53 @@ mod tests {
         let saved = std::fs::metadata(directory.join(NAME)).unwrap();
         assert_eq!(saved.permissions().mode() & 0o777, 0o600);
         assert_eq!(StateFile::open(Some(directory)).unwrap().1, manifest);
+    }
+
+    #[test]
+    fn a_change_of_all_files_rewrites_the_state_a_few_times_and_a_crash_loses_none() {
+        let home = tempfile::tempdir().unwrap();
+        let (file, mut manifest) = StateFile::open(Some(home.path().to_owned())).unwrap();
+        let (journal, mut rewrites) = (home.path().join(JOURNAL_NAME), 0);
+        let dest = |number: i64| PathBuf::from(format!("/sites/{number}"));
+        for number in 0..500 {
+            manifest.begin_replace(&dest(number), ContentHash::of(b"1"), 1);
+        }
+        for number in 0..500 {
+            match number % 10 {
+                0 => manifest.remove(&dest(number)),
+                _ => manifest.begin_replace(&dest(number), ContentHash::of(b"2"), 2),
+            }
+            file.save(&manifest).unwrap();
+            rewrites += usize::from(!journal.exists());
+        }
+        assert!(rewrites <= 3, "{rewrites}");
+        let mode = journal.metadata().unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+        let mut options = OpenOptions::new();
+        let mut torn = options.append(true).open(&journal).unwrap();
+        torn.write_all(br#"{"from":"#).unwrap();
+        assert_eq!(StateFile::read(Some(home.path())).unwrap(), manifest);
+
+        file.compact().unwrap();
+        assert!(!journal.exists());
+        assert_eq!(StateFile::read(Some(home.path())).unwrap(), manifest);
+    }
+
+    #[test]
+    fn a_journal_continues_only_the_version_that_it_was_written_for() {
+        let home = tempfile::tempdir().unwrap();
+        let record = r#"{"applied":null,"reloaded":null,"revision":5,"generation":1}"#;
+        let journal = format!(
+            r#"{{"from":3,"version":4,"records":{{"/a":{record},"/b":null}},"trials":{{}}}}"#
+        );
+        std::fs::write(home.path().join(JOURNAL_NAME), journal).unwrap();
+        for (version, expected) in [(3, "/a"), (4, "/b")] {
+            let state = format!(r#"{{"version":{version},"records":{{"/b":{record}}}}}"#);
+            std::fs::write(home.path().join(NAME), state).unwrap();
+            let manifest = StateFile::read(Some(home.path())).unwrap();
+            let dests: Vec<_> = manifest.records().map(|(dest, _)| dest).collect();
+            assert_eq!(dests, [Path::new(expected)]);
+        }
     }
 
     #[test]

@@ -44,7 +44,7 @@ impl Runner {
         self.publish();
         // Waits for the last write.
         self.inputs = None;
-        self.jobs.writer.clone().flush().await;
+        self.jobs.flush().await;
     }
 }
 

@@ -9,7 +9,11 @@ use crate::decide::for_each::{self, Item};
 use crate::decide::plan::Manifest;
 use crate::decide::resource::Resource;
 use crate::render::hash::ContentHash;
+use crate::render::tree::is_shown;
 use crate::settings::confdir::{self, CompiledResource, CompiledResources};
+
+/// With fewer than 16 names, the expansion is compared after each step.
+const ITEMS_PER_UNSEEN_STEP: usize = 16;
 
 /// The loaded resources and their latest expansion.
 #[derive(Debug, Clone, Default)]
@@ -20,6 +24,10 @@ pub struct Instances {
     wanted: BTreeMap<String, BTreeMap<String, Item>>,
     /// The invalid names that were already logged, by resource.
     invalid: BTreeMap<String, Vec<String>>,
+    /// Whether `wanted` has a file whose name is gone.
+    has_leftovers: bool,
+    /// The steps that may have removed such a file since the expansion was last compared.
+    unseen_steps: usize,
 }
 
 impl Instances {
@@ -88,6 +96,50 @@ impl Instances {
             .collect()
     }
 
+    /// Whether the keys `after` outdate the expansion of those `before`. Only a key that appears or vanishes can do that.
+    pub(crate) fn is_outdated_by(
+        &self,
+        before: Option<&Snapshot>,
+        after: &Snapshot,
+        manifest: &Manifest,
+    ) -> bool {
+        let has_other_keys = |before: &Snapshot| {
+            let mut differing = before.differing_keys(after).into_iter();
+            differing.any(|key| {
+                before.get(key).is_some_and(is_shown) != after.get(key).is_some_and(is_shown)
+            })
+        };
+        !self.bases.is_empty()
+            && before.is_none_or(has_other_keys)
+            && self.is_outdated(Some(after), manifest)
+    }
+
+    /// Whether a step of the resource `name` has outdated the expansion, by creating or removing a leftover file. Looking
+    /// costs as much as all names, so many steps share one look, at the latest when confd `is_idle`.
+    pub(crate) fn is_outdated_after(
+        &mut self,
+        name: &str,
+        is_idle: bool,
+        snapshot: Option<&Snapshot>,
+        manifest: &Manifest,
+    ) -> bool {
+        let is_item = self.wanted.values().any(|items| items.contains_key(name));
+        let has_vanished = !is_item && !self.loaded.contains_key(name);
+        // Any step counts, because the result of a shared reload has the name of only one file.
+        self.unseen_steps += usize::from(self.has_leftovers);
+        let items: usize = self.wanted.values().map(BTreeMap::len).sum();
+        let batch = if is_idle {
+            0
+        } else {
+            items / ITEMS_PER_UNSEEN_STEP
+        };
+        if !has_vanished && self.unseen_steps <= batch {
+            return false;
+        }
+        self.unseen_steps = 0;
+        self.is_outdated(snapshot, manifest)
+    }
+
     /// Whether the expansion is out of date.
     pub fn is_outdated(&self, snapshot: Option<&Snapshot>, manifest: &Manifest) -> bool {
         !self.bases.is_empty() && self.current_items(snapshot, manifest) != self.wanted
@@ -100,6 +152,8 @@ impl Instances {
         manifest: &Manifest,
     ) -> CompiledResources {
         self.wanted = self.current_items(snapshot, manifest);
+        let mut items = self.wanted.values().flat_map(BTreeMap::values);
+        self.has_leftovers = items.any(|item| item.deleted);
         let mut compiled_resources: CompiledResources = self
             .loaded
             .iter()

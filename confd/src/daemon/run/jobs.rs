@@ -336,8 +336,8 @@ impl Jobs {
             Effect::SaveCopy {
                 name,
                 content,
-                retained,
-            } => self.save_copy(name, content, retained),
+                manifest,
+            } => self.save_copy(name, content, manifest),
             Effect::Discard { name } => self.discard(&name),
             // `absent_services.rs` performs it.
             Effect::AwaitService { .. } => {}
@@ -349,6 +349,14 @@ impl Jobs {
                 self.writer.write(Subject::State(state::NAME), save);
             }
         }
+    }
+
+    /// Waits for all writes, and leaves the state in one file.
+    pub(super) async fn flush(&self) {
+        let storage = self.storage.clone();
+        let compact = move || storage.compact_state();
+        self.writer.write(Subject::State("journal"), compact);
+        self.writer.clone().flush().await;
     }
 
     /// Redacts secrets in a step's result.
@@ -369,15 +377,12 @@ impl Jobs {
 
     /// The warnings about the services of the current resources.
     pub(super) fn reload_warnings(&self) -> impl Iterator<Item = String> {
-        let is_used = |group: &String| {
-            self.versions
-                .all()
-                .any(|one| one.resource.group().as_ref() == Some(group))
-        };
-        let used = self
-            .reload_warnings
-            .iter()
-            .filter(move |(group, _)| is_used(group));
+        let has_any = (self.reload_warnings.values()).any(|warnings| !warnings.is_empty());
+        let all = self.versions.all().take_while(|_| has_any);
+        let groups: BTreeSet<_> = all
+            .filter_map(|compiled| compiled.resource.group())
+            .collect();
+        let used = (self.reload_warnings.iter()).filter(move |(group, _)| groups.contains(*group));
         used.flat_map(|(_, warnings)| warnings.iter().cloned())
     }
 

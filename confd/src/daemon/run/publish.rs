@@ -16,6 +16,12 @@ use crate::decide::resource::Resource;
 /// second it skips 49 of 50 updates, each of which costs more than handling the change.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(50);
 
+/// An update visits every resource. With many, the interval is this many times as long as the last update took, which keeps their
+/// share of the time constant.
+const PUBLISH_INTERVAL_FACTOR: u32 = 20;
+/// `muster deploy` and `muster config` wait for the status.
+const PUBLISH_INTERVAL_MAX: Duration = Duration::from_secs(3);
+
 /// An update visits every resource and a pass has several steps. With a thousand resources, updates after
 /// every step took most of the time from a change to its file.
 const EAGER_RESOURCES_MAX: usize = 100;
@@ -27,8 +33,7 @@ impl Runner {
             let status = self.status_tx.borrow();
             (status.resources.len(), status.ready)
         };
-        // One interval per thousand resources keeps the share of the updates constant.
-        let due = self.published_at + PUBLISH_INTERVAL * (resources / 1_000).max(1) as u32;
+        let due = self.publish_at;
         let is_eager = resources <= EAGER_RESOURCES_MAX && (publish_now || !is_ready);
         if is_eager || self.finished().is_some() || due <= Instant::now() {
             self.publish();
@@ -56,7 +61,7 @@ impl Runner {
     }
 
     pub(super) fn publish(&mut self) {
-        self.published_at = Instant::now();
+        let started = Instant::now();
         let feed = self.source_status.borrow_and_update().clone();
         let waiting = |base: &Resource| status::Resource {
             name: base.name.clone(),
@@ -69,6 +74,12 @@ impl Runner {
             .map(|(name, report)| self.resource(name, report))
             .chain(self.unexpanded().map(waiting))
             .collect();
+        let interval = if resources.len() > EAGER_RESOURCES_MAX {
+            started.elapsed() * PUBLISH_INTERVAL_FACTOR
+        } else {
+            PUBLISH_INTERVAL
+        };
+        self.publish_at = Instant::now() + interval.clamp(PUBLISH_INTERVAL, PUBLISH_INTERVAL_MAX);
         if let Some(built_in) = &self.config.built_in
             && let Some(own) = resources.iter().find(|one| one.name == built_in.name())
             && let Some(roster) = own

@@ -25,8 +25,11 @@ use crate::settings::layers;
 const NAME: &str = "inputs.json";
 /// The pause between two saves. If confd is killed within it, the next start lacks the inputs of the files that have changed.
 const PAUSE_MIN: Duration = Duration::from_millis(250);
-/// With many files, the pause is this many times as long as the agent took to collect their inputs.
-const PAUSE_FACTOR: u32 = 20;
+/// With many files, the pause is this many times as long as the agent took to collect their inputs. Encoding them takes up to ten
+/// times as long.
+const PAUSE_FACTOR: u32 = 50;
+/// One stall of the agent must not leave the saved inputs outdated for long.
+const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 pub(super) struct InputsSaver {
     file: SavedFile,
@@ -119,7 +122,7 @@ impl Runner {
             saver.file.save(encode);
         }
         (saver.version, saver.refused, saver.was_empty) = (version, refused, is_empty);
-        saver.not_before = started + PAUSE_MIN.max(started.elapsed() * PAUSE_FACTOR);
+        saver.not_before = started + (started.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
     }
 }
 

@@ -1,7 +1,6 @@
 //! Pure: The orders of the agent's state machine.
 //! `daemon/run/jobs.rs` performs them.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use store_client::mirror::Snapshot;
@@ -84,8 +83,8 @@ pub enum Effect {
         name: String,
         /// The file's expected hash. A copy that does not match it is never restored.
         content: ContentHash,
-        /// All rollback targets; other copies may be deleted.
-        retained: Arc<BTreeSet<ContentHash>>,
+        /// Copies that are none of its rollback targets may be deleted.
+        manifest: Arc<Manifest>,
     },
     /// Compare the text with the file and show the difference; change nothing.
     Compare {

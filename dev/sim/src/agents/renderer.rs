@@ -329,11 +329,11 @@ impl Renderer {
     fn order(&mut self, context: &mut Context<'_>, effect: Effect) {
         match effect {
             Effect::Save { manifest } => self.save(Some(&manifest)),
-            Effect::SaveCopy { name, retained, .. } => {
+            Effect::SaveCopy { name, manifest, .. } => {
                 if let Some(content) = self.disk.content(&resources::dest(&name)) {
                     self.generations.insert(ContentHash::of(&content), content);
                 }
-                self.retain(&retained);
+                self.retain(&manifest.rollback_targets().collect());
             }
             Effect::Discard { name } => {
                 let job = self

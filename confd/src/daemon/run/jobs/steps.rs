@@ -1,7 +1,6 @@
 //! One method per effect of the machine.
 //! Each looks up the data of the pass and starts the work inline, on the blocking pool or as a task.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -447,17 +446,12 @@ impl Jobs {
             || self.storage.edits.overwrite(&resource, restore).is_ok()
     }
 
-    pub(super) fn save_copy(
-        &self,
-        name: String,
-        content: ContentHash,
-        kept: Arc<BTreeSet<ContentHash>>,
-    ) {
+    pub(super) fn save_copy(&self, name: String, content: ContentHash, manifest: Arc<Manifest>) {
         if let Some(resource) = self.resource(&name)
             && self.keeps_copies(&resource)
         {
             let storage = self.storage.clone();
-            let save = move || storage.save_copy(&resource, content, &kept);
+            let save = move || storage.save_copy(&resource, content, &manifest);
             self.writer.write(Subject::Resource(name), save);
         }
     }

@@ -2,6 +2,7 @@
 //! Saving may wait for the disk, so the agent's thread leaves it to a step or to `writer.rs`.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use agent::chain;
@@ -15,6 +16,9 @@ use crate::deliver::generations::Generations;
 use crate::deliver::state::StateFile;
 use crate::render::hash::ContentHash;
 
+/// With fewer than 16 files, each new copy deletes the unused ones.
+const FILES_PER_UNUSED_COPY: usize = 8;
+
 pub(super) struct Storage {
     pub(super) disk: Arc<dyn Disk>,
     state: Arc<StateFile>,
@@ -22,6 +26,8 @@ pub(super) struct Storage {
     pub(super) edits: Edits,
     /// The copies of original files that no list of rollback targets has named yet. An older list must not delete them.
     originals: Mutex<BTreeSet<ContentHash>>,
+    /// The copies that were saved since the unused ones were last deleted.
+    unswept_copies: AtomicUsize,
     /// The error of the last attempt to save the manifest.
     save_error: Mutex<Option<String>>,
 }
@@ -38,6 +44,7 @@ impl Storage {
             state,
             generations,
             originals: Mutex::default(),
+            unswept_copies: AtomicUsize::new(0),
             save_error: Mutex::default(),
         }
     }
@@ -56,16 +63,24 @@ impl Storage {
     }
 
     /// Saves the applied content, and deletes the copies that are no rollback targets.
-    pub(super) fn save_copy(
-        &self,
-        resource: &Resource,
-        content: ContentHash,
-        targets: &BTreeSet<ContentHash>,
-    ) {
+    pub(super) fn save_copy(&self, resource: &Resource, content: ContentHash, manifest: &Manifest) {
         copies::save(&*self.disk, &self.generations, resource, content);
+        // A sweep reads the whole folder, so a large folder may hold some unused copies.
+        let unswept = self.unswept_copies.fetch_add(1, Ordering::Relaxed) + 1;
+        if unswept < manifest.record_count() / FILES_PER_UNUSED_COPY {
+            return;
+        }
+        self.unswept_copies.store(0, Ordering::Relaxed);
+        let targets: BTreeSet<_> = manifest.rollback_targets().collect();
         let mut originals = lock(&self.originals);
         originals.retain(|hash| !targets.contains(hash));
-        self.generations.retain(&(targets | &originals));
+        self.generations.retain(&(&targets | &originals));
+    }
+
+    /// Call this after the last save.
+    pub(super) fn compact_state(&self) {
+        // If this fails, the next start reads the journal.
+        let _ = self.state.compact();
     }
 
     /// Saves the manifest. A failure is logged once and shown in the status, but does not stop the pass.
