@@ -12,6 +12,7 @@ mod images;
 mod init;
 mod limits;
 mod lookups;
+mod many_files;
 mod mistakes;
 mod originals;
 mod own_proxy;
