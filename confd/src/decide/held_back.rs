@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use catalog::record::{Record, State};
 use catalog::route::lock;
-use store_client::mirror::{ChangeKind, KeyState, Snapshot};
+use store_client::mirror::{ChangeKind, KeyRange, KeyState, Snapshot};
 
 use crate::decide::followed::admits;
 use crate::render::reads::ReadSet;
@@ -98,19 +98,62 @@ impl Registries {
     fn find(keys: &[&Snapshot], scope: &Scope) -> Self {
         let defaults = [SERVICES_ROOT.to_owned(), scope.key(SERVICES_ROOT)];
         let mut found = Self(defaults.map(|root| (root + "/").into_bytes()).into());
-        for (key, value) in keys.iter().flat_map(|keys| keys.values()) {
-            if scope.path(key).is_some() && found.service(key).is_none() && is_record(key, value) {
-                let prefix = key.rsplitn(3, |byte| *byte == b'/').nth(2);
-                found.0.extend(prefix.map(|prefix| [prefix, b"/"].concat()));
+        for keys in keys {
+            for root in scope.roots() {
+                let mut from = Some(Bytes::from(root.clone()));
+                while let Some(start) = from.take() {
+                    let rest = keys.iter_from(&start);
+                    let rest = rest.take_while(|(key, _)| key.starts_with(root.as_bytes()));
+                    from = found.scan(rest, scope);
+                }
             }
         }
         found
     }
 
+    /// Adds the prefixes of these records. Stops at the first key below a known prefix, and returns the end of that prefix,
+    /// so that the cost does not grow with the instances.
+    fn scan<'a>(
+        &mut self,
+        entries: impl Iterator<Item = (&'a Bytes, &'a KeyState)>,
+        scope: &Scope,
+    ) -> Option<Bytes> {
+        for (key, entry) in entries {
+            if let Some(prefix) = self.0.iter().find(|prefix| key.starts_with(prefix)) {
+                return KeyRange::prefix(prefix).end;
+            }
+            if is_record(key, &entry.value) && scope.path(key).is_some() {
+                let prefix = key.rsplitn(3, |byte| *byte == b'/').nth(2);
+                self.0.extend(prefix.map(|prefix| [prefix, b"/"].concat()));
+            }
+        }
+        None
+    }
+
     /// Whether the view has a key below one of these prefixes.
-    pub(crate) fn has_instance(&self, keys: &Snapshot, scope: &Scope) -> bool {
-        let mut keys = keys.values();
-        keys.any(|(key, _)| self.service(key).is_some() && scope.path(key).is_some())
+    fn has_instance(&self, keys: &Snapshot, scope: &Scope) -> bool {
+        let has_any = |start: &[u8]| {
+            let mut below = keys.prefix(start);
+            below.any(|(key, _)| self.service(key).is_some() && scope.path(key).is_some())
+        };
+        scope.roots().map(String::into_bytes).any(|root| {
+            // Of two nested prefixes, the longer one has the keys below both.
+            self.0.iter().any(|prefix| {
+                (root.starts_with(prefix) && has_any(&root))
+                    || (prefix.starts_with(&root) && has_any(prefix))
+            })
+        })
+    }
+
+    /// Whether a render of these keys has read an instance.
+    pub(crate) fn is_any_read(&self, keys: &Snapshot, scope: &Scope, reads: &ReadSet) -> bool {
+        let is_read = |path: &str| reads.matches(path, ChangeKind::Created);
+        reads.of_keys().entries().any(|read| {
+            let start = scope.key(&read.literal_prefix());
+            let mut below = keys.prefix(start.as_bytes());
+            below
+                .any(|(key, _)| self.service(key).is_some() && scope.path(key).is_some_and(is_read))
+        })
     }
 
     /// If the key is an instance: the folder of its service, with a slash at the end.
@@ -170,10 +213,7 @@ fn combine(
     let mut drained = BTreeSet::new();
     let mut models: BTreeMap<&[u8], Vec<_>> = BTreeMap::new();
     let record = |entry: &KeyState| Record::from_json(&entry.value).ok();
-    let deleted = accepted
-        .iter()
-        .filter(|(key, _)| current.get(key).is_none());
-    for (key, _) in current.iter().chain(deleted) {
+    for key in accepted.differing_keys(current) {
         let (before, now) = (accepted.get(key), current.get(key));
         let is_unchanged =
             |old: Option<&KeyState>| old.map(|entry| &entry.value) == now.map(|entry| &entry.value);

@@ -89,6 +89,11 @@ impl Scope {
         format!("{}{path}", self.prefix)
     }
 
+    /// The texts with which the view's keys begin in the store.
+    pub(crate) fn roots(&self) -> impl Iterator<Item = String> {
+        self.keys.iter().map(|path| self.key(path))
+    }
+
     /// Whether this view has all keys of `other`, at the same paths.
     pub(crate) fn covers(&self, other: &Self) -> bool {
         let both = self.ranges.iter().chain(&other.ranges).cloned().collect();
@@ -103,7 +108,9 @@ impl Scope {
 
     /// Whether the view may have keys below this path.
     pub(crate) fn reaches_below(&self, path: &str) -> bool {
-        self.overlaps(&KeyRange::prefix(format!("{}{path}/", self.prefix).as_bytes()))
+        self.overlaps(&KeyRange::prefix(
+            format!("{}{path}/", self.prefix).as_bytes(),
+        ))
     }
 
     /// Whether the backends have been read completely, so that a key missing from the snapshot does not exist.

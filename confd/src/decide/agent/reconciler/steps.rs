@@ -94,10 +94,7 @@ impl Reconciler {
             return Break(Ending::Skipped);
         };
         let (scope, registries, reads) = (&followed.scope, &followed.registries, output.reads);
-        let is_read = |path| reads.matches(path, ChangeKind::Created);
-        followed.lists_instances = base.keys.values().any(|(key, _)| {
-            registries.service(key).is_some() && scope.path(key).is_some_and(is_read)
-        });
+        followed.lists_instances = registries.is_any_read(&base.keys, scope, &reads);
         followed.waiting = Waiting::new(&followed.held_back, registries, scope, &reads);
         let instances = reads.instances.clone();
         followed.reads = reads;
