@@ -62,6 +62,13 @@ impl Secrets {
         Self { values }
     }
 
+    /// Adds the secrets of `other`.
+    #[must_use]
+    pub fn with_known(mut self, other: &Self) -> Self {
+        self.values.extend_from_slice(&other.values);
+        self.with_values([])
+    }
+
     /// Redacts the secret values and the values of settings with secret names.
     pub fn redact(&self, text: &str) -> String {
         hide_credentials(text)

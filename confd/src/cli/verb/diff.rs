@@ -8,7 +8,7 @@ use store_client::mirror::Snapshot;
 
 use super::{EXIT_PENDING, FAILED};
 use crate::daemon::run;
-use crate::daemon::run::preview::{colourize, has_colours, secrets};
+use crate::daemon::run::preview::{SecretsFinder, colourize, has_colours};
 use crate::decide::agent::Fault;
 use crate::decide::secrecy::marked;
 use crate::deliver::disk::OsDisk;
@@ -91,12 +91,14 @@ pub(super) async fn outcomes(config: &Config) -> Result<Vec<FileOutcome>, Fault>
     });
     let compiled_resources = super::expand_selected(compiled_resources, &snapshot, &manifest)?;
     let globals = run::globals(config);
+    let mut finder = SecretsFinder::default();
     let found = compiled_resources.into_iter().map(|(name, compiled)| {
         let dest = compiled
             .as_ref()
             .ok()
             .map(|compiled| compiled.resource.dest.clone());
-        let outcome = compiled.and_then(|compiled| compare(&compiled, &snapshot, &globals));
+        let outcome =
+            compiled.and_then(|compiled| compare(&compiled, &snapshot, &globals, &mut finder));
         let fault = |Fault {
                          message,
                          hint,
@@ -116,6 +118,7 @@ fn compare(
     compiled: &CompiledResource,
     snapshot: &Snapshot,
     globals: &Globals,
+    finder: &mut SecretsFinder,
 ) -> Result<Outcome, Fault> {
     let mut resource = compiled.resource.clone();
     let text = match resource.deleted {
@@ -139,9 +142,8 @@ fn compare(
             }
         };
     }
-    let hidden = secrets(compiled, snapshot);
     Ok(difference.map_or(Outcome::Same, |text| Outcome::Changes {
-        difference: hidden.redact_diff(&text),
+        difference: finder.secrets(compiled, snapshot).redact_diff(&text),
     }))
 }
 

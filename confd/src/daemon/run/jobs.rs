@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 
 use self::storage::Storage;
 use super::listeners::Delivery;
+use super::preview::SecretsFinder;
 use super::redact_output::redact;
 use super::render_timer::{GRACE_MIN, PassTimer};
 use super::services::Outcome;
@@ -106,6 +107,7 @@ pub(super) struct Jobs {
     /// The warnings of each driver's last reload, by reload group.
     reload_warnings: BTreeMap<String, Vec<String>>,
     includes: Arc<Includes>,
+    secrets: SecretsFinder,
     /// The pass numbers of the running checks in which the `--exec` service just has to answer.
     answer_checks: BTreeSet<u64>,
     /// The pass numbers of the running restores that follow no rejection.
@@ -148,6 +150,7 @@ impl Jobs {
             notes: BTreeMap::new(),
             reload_warnings: BTreeMap::new(),
             includes: Arc::default(),
+            secrets: SecretsFinder::default(),
             answer_checks: BTreeSet::new(),
             planned_restores: BTreeSet::new(),
             ready: VecDeque::new(),
@@ -360,18 +363,16 @@ impl Jobs {
     }
 
     /// Redacts secrets in a step's result.
-    pub(super) fn redact(&self, finished: &mut StepResult, keys: Option<&Snapshot>) {
+    pub(super) fn redact(&mut self, finished: &mut StepResult, keys: Option<&Snapshot>) {
+        let (done, output) = (&mut finished.done, &mut finished.output);
         if let Some(compiled) = self.versions.newest(&finished.name) {
-            redact(&mut finished.done, &mut finished.output, compiled, keys);
+            redact(done, output, compiled, keys, &mut self.secrets);
         }
         let job = self.jobs.get(&finished.name);
         if let Some((compiled, keys)) = job.and_then(|job| job.accepted.as_ref()) {
-            redact(
-                &mut finished.done,
-                &mut finished.output,
-                compiled,
-                Some(keys),
-            );
+            // Each file has accepted keys of its own.
+            let finder = &mut SecretsFinder::default();
+            redact(done, output, compiled, Some(keys), finder);
         }
     }
 

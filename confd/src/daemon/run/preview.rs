@@ -10,6 +10,7 @@ use crate::decide::bundle::split;
 use crate::deliver::disk::Disk;
 use crate::deliver::files;
 use crate::render::redact::{Secrets, is_instance, is_secret_variable, name_of};
+use crate::render::tree::Scope;
 use crate::settings::confdir::CompiledResource;
 use crate::system::keyring;
 
@@ -36,31 +37,61 @@ pub(super) fn print_diff(
 
 /// The secrets among the keys and variables that a resource may see.
 pub(crate) fn secrets(compiled: &CompiledResource, snapshot: &Snapshot) -> Secrets {
-    let (resource, scope) = (&compiled.resource, compiled.resource.scope());
+    SecretsFinder::default().secrets(compiled, snapshot)
+}
+
+/// Finds the secrets of many resources. Those with the same view share one look at its keys.
+#[derive(Default)]
+pub(crate) struct SecretsFinder {
+    /// The last keys, their view, whether they are Vault's, and their secrets.
+    last: Option<(Snapshot, Scope, bool, Secrets)>,
+}
+
+impl SecretsFinder {
+    /// Like [`secrets`].
+    pub(crate) fn secrets(&mut self, compiled: &CompiledResource, snapshot: &Snapshot) -> Secrets {
+        let (resource, scope) = (&compiled.resource, compiled.resource.scope());
+        let is_vault = resource.other_backends.as_deref() == Some("vault");
+        self.last.take_if(|(keys, view, was_vault, _)| {
+            !keys.is_clone_of(snapshot) || *view != scope || *was_vault != is_vault
+        });
+        let (.., of_keys) = self.last.get_or_insert_with(|| {
+            let found = secrets_of_keys(&resource.prefix, &scope, snapshot, is_vault);
+            (snapshot.clone(), scope, is_vault, found)
+        });
+        let vars = serde_json::Value::Object(resource.vars.clone()).to_string();
+        Secrets::from_pairs([("", vars.as_str())].into_iter())
+            .with_known(of_keys)
+            .with_values(keyring::secrets())
+    }
+}
+
+/// The secrets of a view, and those of the environment.
+fn secrets_of_keys(prefix: &str, scope: &Scope, snapshot: &Snapshot, is_vault: bool) -> Secrets {
+    let roots: Vec<String> = scope.roots().collect();
     let keys = || {
-        snapshot.iter().filter_map(|(key, entry)| {
+        let entries = roots
+            .iter()
+            .flat_map(|root| snapshot.prefix(root.as_bytes()));
+        entries.filter_map(|(key, entry)| {
             let (path, value) = (scope.path(key)?, std::str::from_utf8(&entry.value).ok()?);
             // Only a route's options make a record secret, and examining thousands of records would delay the agent.
             let has_options = || value.contains("auth\"") || value.contains("headers\"");
-            (!is_instance(value) || has_options())
-                .then(|| (name_of(&resource.prefix, path, value), value))
+            (!is_instance(value) || has_options()).then(|| (name_of(prefix, path, value), value))
         })
     };
     let environment: Vec<(String, String)> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .filter(|(name, value)| is_secret_variable(name, value))
         .collect();
-    let vars = serde_json::Value::Object(resource.vars.clone()).to_string();
     let others = environment
         .iter()
         .map(|(name, value)| (name.clone(), value.as_str()));
-    let pairs = keys().chain(others).chain([(String::new(), vars.as_str())]);
-    // Values from Vault and decrypted values are secret regardless of their key.
-    let is_vault = resource.other_backends.as_deref() == Some("vault");
+    // Values from Vault are secret regardless of their key.
     let of_vault = keys()
         .filter(|_| is_vault)
         .map(|(_, value)| value.to_owned());
-    Secrets::from_pairs(pairs).with_values(of_vault.chain(keyring::secrets()))
+    Secrets::from_pairs(keys().chain(others)).with_values(of_vault)
 }
 
 /// Writes a diff in one call, so that diffs of several resources do not interleave.

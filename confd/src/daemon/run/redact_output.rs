@@ -3,8 +3,9 @@
 
 use store_client::mirror::Snapshot;
 
-use super::preview::secrets;
+use super::preview::{SecretsFinder, secrets};
 use crate::decide::agent::{Done, Fault, Output};
+use crate::render::redact::Secrets;
 use crate::settings::confdir::CompiledResource;
 
 /// The fault of a step, if it has one.
@@ -31,16 +32,21 @@ pub(super) fn redact(
     output: &mut String,
     compiled: &CompiledResource,
     keys: Option<&Snapshot>,
+    finder: &mut SecretsFinder,
 ) {
     let Some(fault) = fault(done) else { return };
     let Some(keys) = keys else { return };
-    redact_fault(fault, compiled, keys);
-    *output = secrets(compiled, keys).redact_values(output);
+    let secrets = finder.secrets(compiled, keys);
+    hide(fault, &secrets);
+    *output = secrets.redact_values(output);
 }
 
 /// Redacts the resource's current secrets in an error.
 pub(crate) fn redact_fault(fault: &mut Fault, compiled: &CompiledResource, keys: &Snapshot) {
-    let secrets = secrets(compiled, keys);
+    hide(fault, &secrets(compiled, keys));
+}
+
+fn hide(fault: &mut Fault, secrets: &Secrets) {
     fault.message = secrets.redact_values(&fault.message);
     fault.hint = fault
         .hint

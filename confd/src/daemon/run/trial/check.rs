@@ -10,7 +10,7 @@ use catalog::hash::fnv_1a;
 use store_client::mirror::Snapshot;
 
 use super::service::Service;
-use crate::daemon::run::preview::secrets;
+use crate::daemon::run::preview::SecretsFinder;
 use crate::daemon::run::redact_output::redact_fault;
 use crate::daemon::run::staging::{self, blocking};
 use crate::daemon::run::{services, time_limit};
@@ -87,12 +87,13 @@ impl Check {
             reply.error.get_or_insert(line(&error));
             Service::default()
         });
+        let mut finder = SecretsFinder::default();
         for one in changed
             .iter()
             .map(|one| &one.compiled)
             .filter(|one| one.resource.is_verified() && !one.resource.deleted && self.runs_commands)
         {
-            service.verify(one.resource.clone(), secrets(one, &self.proposed));
+            service.verify(one.resource.clone(), finder.secrets(one, &self.proposed));
         }
         let kinds = BTreeSet::from_iter(
             resources
