@@ -10,7 +10,7 @@ use crate::decide::resource::Resource;
 const NGINX: &str = "nginx";
 const HAPROXY: &str = "haproxy";
 
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Reader {
     /// See [`Resource::group`].
     pub(crate) reload: Option<String>,

@@ -11,6 +11,7 @@
 //!
 //! The files of one `for_each` do not hold each other back.
 
+use std::collections::BTreeSet;
 use std::mem;
 use std::time::Duration;
 
@@ -49,10 +50,24 @@ impl Machine {
         });
         let behind = self.reconcilers.index.behind.iter().rev();
         let behind = behind.take_while(|((lag, _), _)| lag.is_failing || !only_failing);
-        let behind = behind.filter(|((_, family), _)| family != asker.family());
-        let peers = behind.filter_map(|(_, names)| self.reconcilers.get(names.first()?));
-        let peers = peers
-            .filter(|peer| peer.reader().is_same(reader, has_exec) && !peer.check_needs(asker));
+        let behind = behind.flat_map(|((_, alike), names)| {
+            let others = names.iter().filter(|other| *other != name);
+            others.take(alike.holders_max()).map(String::as_str)
+        });
+        // A holder stays one when others of its kind take its place in the index.
+        let known = asker.known_holders().filter(|known| {
+            let lag = self.reconcilers.get(*known).and_then(Reconciler::lag);
+            lag.is_some_and(|lag| lag.is_failing || !only_failing)
+        });
+        let names: BTreeSet<&str> = behind.chain(known).collect();
+        let peers = names
+            .into_iter()
+            .filter_map(|name| self.reconcilers.get(name));
+        let peers = peers.filter(|peer| {
+            peer.family() != asker.family()
+                && peer.reader().is_same(reader, has_exec)
+                && !peer.check_needs(asker)
+        });
         let group = asker.group();
         let loaded =
             peers.filter_map(|peer| peer.as_holder(group.is_some() && peer.group() == group));

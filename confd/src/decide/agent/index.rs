@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use super::reconciler::{Activity, Lag, Reconciler};
 use crate::decide::plan::Manifest;
+use crate::decide::reader::Reader;
 
 /// Most passes that render or write at a time. Waiting for a command takes none of these places.
 pub(super) const PASSES_MAX: usize = 8;
@@ -18,11 +19,32 @@ pub(super) const PASSES_MAX: usize = 8;
 const FAMILY_PASSES_MAX: usize = 16;
 /// The same for all resources together.
 const ALL_PASSES_MAX: usize = 8 * FAMILY_PASSES_MAX;
+/// Of many separate resources that are behind in the same way, this many become holders. They have the same keys, so more would
+/// only lengthen the status, and each would be compared with each.
+const ALIKE_HOLDERS_MAX: usize = 3;
 
 /// A resource, or all files of a `for_each`.
 type Family = Arc<str>;
 type Group = Arc<str>;
 type Queue = BTreeSet<(Duration, String)>;
+
+/// The resources that hold others back in the same way, if their [`Lag`] is equal.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Alike {
+    Family(Family),
+    /// Separate resources of one program.
+    Program(Reader),
+}
+
+impl Alike {
+    /// How many of them are looked at, apart from the resource that asks.
+    pub(super) fn holders_max(&self) -> usize {
+        match self {
+            Self::Family(_) => 1,
+            Self::Program(_) => ALIKE_HOLDERS_MAX,
+        }
+    }
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Reconcilers {
@@ -46,7 +68,7 @@ struct Entry {
     is_ahead: bool,
     is_rejected: bool,
     awaits_peers_until: Option<Duration>,
-    lag: Option<Lag>,
+    behind: Option<(Lag, Alike)>,
     inputs_version: u64,
 }
 
@@ -74,7 +96,7 @@ pub(super) struct Index {
     pub(super) awaiting_peers: Queue,
     pub(super) rejected: BTreeMap<Family, BTreeSet<String>>,
     /// The failing ones come last.
-    pub(super) behind: BTreeMap<(Lag, Family), BTreeSet<String>>,
+    pub(super) behind: BTreeMap<(Lag, Alike), BTreeSet<String>>,
     /// What `holds.rs` has yet to look at.
     pub(super) review: Review,
     /// Increases when a file has new inputs to save.
@@ -84,9 +106,9 @@ pub(super) struct Index {
 #[derive(Debug, Default)]
 pub(super) struct Review {
     pub(super) names: BTreeSet<String>,
-    /// A key of [`Index::behind`] has come or gone.
+    /// A holder has come or gone.
     pub(super) has_new_lag: bool,
-    /// It was that of a failing resource.
+    /// It was a failing resource.
     pub(super) has_new_failure: bool,
 }
 
@@ -177,13 +199,15 @@ impl Entry {
             is_ahead: reconciler.is_ahead(),
             is_rejected: reconciler.has_proven_rejection(manifest),
             awaits_peers_until: reconciler.awaits_peers_until(),
-            lag: reconciler.lag(),
+            behind: reconciler.lag().map(|lag| {
+                if reconciler.is_like_its_program(lag) {
+                    (lag, Alike::Program(reconciler.reader().clone()))
+                } else {
+                    (lag, Alike::Family(reconciler.family().clone()))
+                }
+            }),
             inputs_version: reconciler.inputs_version(),
         }
-    }
-
-    fn behind_key(&self) -> Option<(Lag, Family)> {
-        Some((self.lag?, self.family.clone()))
     }
 }
 
@@ -193,26 +217,32 @@ impl Index {
             entry.map(|entry| {
                 (
                     entry.inputs_version,
-                    entry.lag.is_some_and(|lag| lag.is_failing),
+                    (entry.behind.as_ref()).is_some_and(|(lag, _)| lag.is_failing),
                 )
             })
         };
         self.inputs_version += u64::from(saved(old) != saved(new));
-        let keys = [old, new].map(|entry| entry.and_then(Entry::behind_key));
-        let exists = |index: &Self| {
-            keys.each_ref().map(|key| {
-                key.as_ref()
-                    .is_some_and(|key| index.behind.contains_key(key))
+        let keys = [old, new].map(|entry| entry?.behind.as_ref());
+        // A resource is no holder of its own, so one more counts for a program.
+        let holders = |index: &Self| {
+            keys.map(|key| {
+                let count = index.behind.get(key?)?.len();
+                Some(match key?.1 {
+                    Alike::Family(_) => 1,
+                    Alike::Program(_) => count.min(ALIKE_HOLDERS_MAX + 1),
+                })
             })
         };
-        let existed = exists(self);
+        let before = holders(self);
         old.into_iter()
             .for_each(|entry| self.set(name, entry, false));
         new.into_iter()
             .for_each(|entry| self.set(name, entry, true));
-        if exists(self) != existed {
-            self.review.has_new_lag = true;
-            self.review.has_new_failure |= keys.iter().flatten().any(|(lag, _)| lag.is_failing);
+        for (key, (before, after)) in keys.into_iter().zip(before.into_iter().zip(holders(self))) {
+            if let Some((lag, _)) = key.filter(|_| before != after) {
+                self.review.has_new_lag = true;
+                self.review.has_new_failure |= lag.is_failing;
+            }
         }
         self.review.names.insert(name.to_owned());
     }
@@ -251,8 +281,8 @@ impl Index {
         if let Some(until) = entry.awaits_peers_until {
             set(&mut self.awaiting_peers, (until, own()), is_in);
         }
-        if let Some(key) = entry.behind_key() {
-            set_in(&mut self.behind, &key, own(), is_in);
+        if let Some(key) = &entry.behind {
+            set_in(&mut self.behind, key, own(), is_in);
         }
         let is_busy = entry.activity != Activity::Idle;
         for (names, applies) in [

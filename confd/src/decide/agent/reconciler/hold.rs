@@ -199,11 +199,33 @@ impl Reconciler {
         Some(Lag {
             is_failing: failing.is_some(),
             revision: good?.revision(),
-            checked: checked.map(|checked| checked.keys.revision()),
-            is_held: matches!(self.trying(), Some((Candidate::Held, _))),
+            checked: (checked.filter(|_| failing.is_none() || self.pass.is_queued))
+                .map(|checked| checked.keys.revision()),
+            is_held: failing.is_none() && matches!(self.trying(), Some((Candidate::Held, _))),
             is_queued: self.pass.is_queued,
             fails_on_instances: self.status.fails_on_instances,
         })
+    }
+
+    /// Whether each separate resource of its program with this lag gives a holder with the same keys.
+    pub(in crate::decide::agent) fn is_like_its_program(&self, lag: Lag) -> bool {
+        let is_decided_together = self.is_decided_by_shared_reload() && !lag.is_held;
+        self.resource().expanded_from.is_none()
+            && !lag.fails_on_instances
+            && (lag.checked.is_none() || is_decided_together)
+    }
+
+    /// The names of the holders that this resource remembers.
+    pub(in crate::decide::agent) fn known_holders(&self) -> impl Iterator<Item = &str> {
+        let holders = self.hold.holders.iter().map(|holder| &holder.name);
+        holders.chain(&self.hold.awaited).map(|name| &**name)
+    }
+
+    fn is_decided_by_shared_reload(&self) -> bool {
+        self.pass.is_queued
+            && !self.resource().is_verified()
+            && self.versions.error().is_none()
+            && !self.is_rolling_back()
     }
 
     /// Call this only if it has a [`Lag`]. `shares_reload` says that one reload loads its file and that of the asker.
@@ -215,11 +237,7 @@ impl Reconciler {
         };
         let checked = self.hold.checked.as_ref();
         // One reload accepts or rejects both files, and each may refer to the new instances of the other.
-        let is_decided_together = shares_reload
-            && self.pass.is_queued
-            && !self.resource().is_verified()
-            && self.versions.error().is_none()
-            && !self.is_rolling_back();
+        let is_decided_together = shares_reload && self.is_decided_by_shared_reload();
         if let Some(checked) = checked.filter(|_| is_decided_together) {
             return Some(holder(&checked.keys, false));
         }
