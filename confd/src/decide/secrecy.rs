@@ -58,11 +58,10 @@ fn has_secret_key(resource: &Resource, snapshot: &Snapshot, reads: &ReadSet) -> 
         snapshot
             .prefix(start.as_bytes())
             .take(limit)
+            .filter(|(_, entry)| !str::from_utf8(&entry.value).is_ok_and(is_instance))
             .any(|(key, entry)| {
                 let value = String::from_utf8_lossy(&entry.value);
-                let path = scope
-                    .path(key)
-                    .filter(|path| read.covers(path) && !is_instance(&value));
+                let path = scope.path(key).filter(|path| read.covers(path));
                 path.is_some_and(|path| has_secret(&format!("{}{path}", resource.prefix), &value))
             })
     })

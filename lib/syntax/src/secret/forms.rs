@@ -19,9 +19,17 @@ const TOKEN_BYTES_MIN: usize = 8;
 /// The positions of passwords in URLs and connection strings, private keys, password hashes and bearer tokens, in order.
 #[must_use]
 pub fn credentials(text: &str) -> Vec<Range<usize>> {
-    let mut found = url_passwords(text);
-    found.extend(connection_passwords(text));
-    found.extend(private_keys(text));
+    // Every render is searched. `contains` is many times faster than the searches that return positions.
+    let mut found = Vec::new();
+    if text.contains("://") {
+        found.extend(url_passwords(text));
+    }
+    if may_have_connection_password(text) {
+        found.extend(connection_passwords(text));
+    }
+    if text.contains("-----BEGIN ") {
+        found.extend(private_keys(text));
+    }
     for (at, _) in text.match_indices('$').chain(text.match_indices('{')) {
         if HASH_PREFIXES
             .iter()
@@ -30,8 +38,10 @@ pub fn credentials(text: &str) -> Vec<Range<usize>> {
             found.extend(word_at(text, at, "./$+={}", RANDOM_BYTES_MIN));
         }
     }
-    for (at, scheme) in text.match_indices("Bearer ") {
-        found.extend(word_at(text, at + scheme.len(), "-._~+/=", TOKEN_BYTES_MIN));
+    if text.contains("Bearer ") {
+        for (at, scheme) in text.match_indices("Bearer ") {
+            found.extend(word_at(text, at + scheme.len(), "-._~+/=", TOKEN_BYTES_MIN));
+        }
     }
     merged(found)
 }
@@ -82,7 +92,12 @@ fn url_passwords(text: &str) -> Vec<Range<usize>> {
     found
 }
 
-/// The same for `host=h password=PASSWORD`, `Server=h;Pwd=PASSWORD;` and `user:PASSWORD@tcp(host)`.
+/// A quick test for [`connection_passwords`]: both `password` and `pwd` end in `d`.
+fn may_have_connection_password(text: &str) -> bool {
+    ["d=", "D=", "@tcp("].iter().any(|sign| text.contains(sign))
+}
+
+/// Like [`url_passwords`], for `host=h password=PASSWORD`, `Server=h;Pwd=PASSWORD;` and `user:PASSWORD@tcp(host)`.
 fn connection_passwords(text: &str) -> Vec<Range<usize>> {
     let is_border = |char: char| char.is_whitespace() || ";\"'".contains(char);
     let (mut found, mut start, mut follows_option) = (Vec::new(), 0, false);
