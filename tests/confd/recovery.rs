@@ -254,6 +254,61 @@ fn a_restart_during_an_error_changes_nothing() {
 }
 
 #[test]
+fn a_damaged_state_is_reported_once_and_costs_no_file() {
+    let mut site = Site::start(DRIVER);
+    site.confd.stop();
+    let state = site.saved_inputs().with_file_name("state.json");
+    std::fs::write(state, b"{\"version\":\xff").expect("a file");
+    site.confd.start();
+    site.fixture.await_status(CURRENT);
+    site.follows("after the start");
+    let lines = site.confd.process().lines();
+    let reports = lines.iter().filter(|line| line.contains("damaged state"));
+    assert_eq!(reports.count(), 1, "{lines:?}");
+}
+
+#[test]
+fn a_file_with_a_verified_hash_is_deleted_with_its_name() {
+    let (fixture, port) = (Fixture::new(muster()), port::free());
+    let folder = tempfile::tempdir().expect("a folder");
+    let main = Nginx::WITH_UPSTREAM
+        .replace("include upstream.conf;", "include *.site;")
+        .replace(
+            "; location / { proxy_pass http://web; }",
+            " default_server; return 404;",
+        );
+    let _nginx = Nginx::start(folder.path(), &main, port);
+    let resource = format!(
+        "src: site\ndest: DIR/{{{{name}}}}.site\nfor_each: /services\nkeys: [/services/]\n{DRIVER}\n\
+         verify_hash: http://127.0.0.1:{port}/\n"
+    );
+    let resource = resource
+        .replace("NGINX", &Nginx::call(folder.path()))
+        .replace("DIR", &folder.path().to_string_lossy());
+    fixture.confdir.write("conf.d/sites.yaml", &resource);
+    let site = format!(
+        "server {{ listen 127.0.0.1:{port}; server_name 127.0.0.1; return 200 {{{{ config_hash() }}}}; }}\n"
+    );
+    fixture.confdir.write("templates/site", &site);
+    let web = Instance::start(&fixture, "web");
+    let _confd = fixture.agent().started();
+    fixture.await_status("sites/web");
+    fixture.await_status(CURRENT);
+
+    let key = format!("/services/web/{}", web.name());
+    assert_eq!(fixture.client.run(&["del", &key]), "1\n");
+    wait::until("the resource to end", wait::LONG, || {
+        let status = fixture
+            .client
+            .run(&["get", "--prefix", "/muster/status/confd/"]);
+        (!status.is_empty() && !status.contains("sites/web"))
+            .then_some(())
+            .ok_or(status)
+    });
+    assert!(!folder.path().join("web.site").exists());
+}
+
+#[test]
 fn the_only_container_of_a_site_of_for_each_may_restart_together_with_confd() {
     const SITE: &str = "# {{ getv(key='/proxy/timeout') | must_int }}\nserver { listen 127.0.0.1:PORT; \
         server_name {% if vars.each == 'web' %}127.0.0.1{% else %}{{ vars.each }}{% endif %}; \

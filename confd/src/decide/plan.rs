@@ -197,8 +197,7 @@ pub struct Update {
 }
 
 impl Manifest {
-    /// Parses a manifest; invalid input gives an empty one. That can lose a reload only after a host crash, when the
-    /// service has restarted and read the current file anyway.
+    /// Parses a manifest; invalid input gives an empty one.
     pub fn from_json(text: &str) -> Self {
         serde_json::from_str(text).unwrap_or_default()
     }

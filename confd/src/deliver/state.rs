@@ -1,8 +1,8 @@
 //! Persists the record of applied files across restarts, in one JSON file. While that file is large, changes are appended
 //! to a journal beside it, so that a change of one file does not write the records of all.
 //!
-//! Neither is synced, since they only have to survive a crash of this process. After a host crash the services restart
-//! and load the current files, so the record no longer matters.
+//! Neither is synced, because that would delay every change. A power cut loses the records of the last seconds, as it may
+//! lose the rendered files themselves.
 
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
@@ -57,8 +57,12 @@ impl StateFile {
         };
         // The journal is read first: if a running confd replaces the file meanwhile, the file includes it.
         let journal = std::fs::read(directory.join(JOURNAL_NAME)).unwrap_or_default();
-        let mut manifest = match std::fs::read_to_string(directory.join(NAME)) {
-            Ok(text) => Manifest::from_json(&text),
+        let path = directory.join(NAME);
+        let mut manifest = match std::fs::read(&path) {
+            Ok(json) => serde_json::from_slice(&json).unwrap_or_else(|error| {
+                tracing::warn!(path = %path.display(), %error, "ignoring the damaged state: the files in place count as accepted");
+                Manifest::default()
+            }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Manifest::default(),
             Err(error) => return Err(error),
         };
