@@ -31,6 +31,18 @@ impl Fixture {
         });
     }
 
+    /// Its reload stays due if the service does not run yet.
+    #[track_caller]
+    pub(super) fn await_first_file(&self) {
+        wait::until("the first file", wait::LONG, || {
+            let status = self.status();
+            let is_written = status.contains(r#""state":"current""#)
+                || (status.contains(r#""state":"waiting""#)
+                    && status.contains(r#""reload_due":true"#));
+            is_written.then_some(()).ok_or(status)
+        });
+    }
+
     pub(super) fn muster_command(&self, words: &str) -> Command {
         let mut command = Command::new(MUSTER);
         command
@@ -67,7 +79,7 @@ fn start(template: &str, more: &str) -> (Fixture, Agent, Agent) {
     });
     fixture.confdir.add("app", "/services/", template, more);
     let confd = fixture.agent().started();
-    fixture.await_status(r#""state":"current""#);
+    fixture.await_first_file();
     (fixture, registrator, confd)
 }
 

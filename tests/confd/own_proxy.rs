@@ -153,7 +153,7 @@ impl Site {
                 self.engine
                     .start(&words.chain(parts.next()).fold(spec, Spec::arg)),
             );
-            self.fixture.await_status(r#""state":"current""#);
+            self.fixture.await_first_file();
         }
         containers
     }

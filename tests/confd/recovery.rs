@@ -394,7 +394,8 @@ fn the_error_of_a_second_edit_during_one_reload_stays_in_the_status() {
     let reload = "cd DIR; NGINX -s reload; echo >> reloads; while [ -e hold ]; do sleep 0.05; done";
     let mut site = Site::start(&format!("reload_cmd: {reload:?}"));
     std::fs::write(site.path("hold"), "").expect("a file");
-    site.follows("before the edits");
+    site.fixture.put("/proxy/timeout", "30");
+    await_text(&site.path("reloads"), |reloads| reloads.len() >= 2);
     site.write("templates/web", &format!("{TEMPLATE}# first edit\n"));
     // This resource shows that confd has loaded the first edit.
     site.fixture.confdir.add("marker", "/proxy/", "text", "");
@@ -439,7 +440,8 @@ fn a_file_whose_reload_is_due_is_waiting_and_confd_stays_ready() {
         200
     );
 
-    site.web.is_listed(&site.path("upstream.conf"));
+    let only = format!("{{ server 127.0.0.1:{}; server [::1]", site.web.port);
+    await_text(&site.path("upstream.conf"), |text| text.contains(&only));
     site.start_nginx();
     site.web.answers(site.port, "after the start", true);
     site.fixture.await_status(CURRENT);

@@ -132,7 +132,7 @@ fn the_compose_sidecars_report_a_file_that_their_proxy_rejects() {
         fixture
             .confdir
             .write("conf.d/proxy.yaml", &resource.replace(good, bad));
-        shows("/status", "rolled-back");
+        shows("/status", "check_cmd failed");
         shows("/readyz", "not ready");
         agent.stop();
     }
@@ -151,9 +151,8 @@ fn lint_knows_that_the_shipped_proxies_read_the_services() {
             .arg(confdir.path())
             .output();
         let text = String::from_utf8(output.expect("muster runs").stdout).expect("text");
-        // The only doubt is that confd's container cannot check the file.
         assert!(
-            text.ends_with("1 resource: 0 errors, 1 warning\n"),
+            text.ends_with("1 resource: 0 errors, 0 warnings\n"),
             "{text}"
         );
     }

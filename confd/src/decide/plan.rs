@@ -289,9 +289,11 @@ impl Manifest {
                 continue;
             };
             (record.bad, record.bad_by) = (Some(undoing.content), Some(undoing.version));
-            record
-                .rejection
-                .get_or_insert(Rejection::Unproven(Suspects::new()));
+            let suspects = match record.rejection.take() {
+                Some(Rejection::Proven(suspects) | Rejection::Unproven(suspects)) => suspects,
+                Some(Rejection::Manual) | None => Suspects::new(),
+            };
+            record.rejection = Some(Rejection::Proven(suspects));
             record.good.retain(|good| good.hash != undoing.content);
             record
                 .good

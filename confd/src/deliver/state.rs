@@ -39,7 +39,9 @@ impl StateFile {
         if let Some(directory) = &directory {
             std::fs::create_dir_all(directory)?;
         }
-        let manifest = Self::read(directory.as_deref())?;
+        let manifest = Self::load(directory.as_deref(), |path, error| {
+            tracing::warn!(path = %path.display(), %error, "ignoring the damaged state: the files in place count as accepted");
+        })?;
         let file = Self {
             path: directory.map(|directory| directory.join(NAME)),
             written: Mutex::new(Written {
@@ -52,6 +54,13 @@ impl StateFile {
 
     /// Loads the state without creating anything.
     pub(crate) fn read(directory: Option<&Path>) -> io::Result<Manifest> {
+        Self::load(directory, |_, _| {})
+    }
+
+    fn load(
+        directory: Option<&Path>,
+        on_damage: impl Fn(&Path, serde_json::Error),
+    ) -> io::Result<Manifest> {
         let Some(directory) = directory else {
             return Ok(Manifest::default());
         };
@@ -60,7 +69,7 @@ impl StateFile {
         let path = directory.join(NAME);
         let mut manifest = match std::fs::read(&path) {
             Ok(json) => serde_json::from_slice(&json).unwrap_or_else(|error| {
-                tracing::warn!(path = %path.display(), %error, "ignoring the damaged state: the files in place count as accepted");
+                on_damage(&path, error);
                 Manifest::default()
             }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Manifest::default(),

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use super::accepted::{Accepted, FirstFile};
 use super::candidates::{Attempt, Failure, Purpose};
-use super::rejection::KnownFailure;
 use super::schedule::RETRY_MAX;
 use super::{Candidate, Context, Ending, Outcome, Peers, Reconciler, Service, Trial};
 use crate::decide::agent::{Absence, Fault, FaultKind, Step};
@@ -106,13 +105,21 @@ impl Reconciler {
         let now = context.now;
         let current = self.pass.current().cloned();
         let known = self.failure.as_ref().and_then(|known| known.retry_at);
+        let failure = self
+            .failure
+            .as_ref()
+            .filter(|_| self.current.content.is_none());
+        let was_cancelled = failure.is_some_and(|known| known.was_cancelled);
         let retry_at = match current.as_ref().map(|current| &current.ending) {
             Some(Ending::Inconclusive) if self.pass.purpose != Purpose::Retry => {
-                if !self.pass.has_searched {
+                if self.pass.followed().is_some() {
+                    self.note_known_failure(Some(now), true);
+                } else if !self.pass.has_searched {
                     self.schedule.debounce(now);
                 }
                 return;
             }
+            Some(Ending::Skipped) if was_cancelled => return,
             Some(Ending::Skipped) if self.status.is_kept => {
                 self.status.count_success(now, &self.pass);
                 (self.status.stale, self.failure) = (None, None);
@@ -139,10 +146,8 @@ impl Reconciler {
             }
             _ => {
                 self.note_earlier_rollback(now, context.manifest);
-                let is_unproven = matches!(
-                    self.rejection(context.manifest),
-                    Some(Rejection::Unproven(_))
-                ) && self.pass.purpose != Purpose::AwaitService
+                let is_unproven = self.is_unproven(context.manifest)
+                    && self.pass.purpose != Purpose::AwaitService
                     && !self.exec.state.is_pending()
                     && self.awaits_retry(context.manifest).is_none();
                 known.or_else(|| {
@@ -152,10 +157,7 @@ impl Reconciler {
         };
         self.status.count_failure(self.pass.number);
         self.schedule.plan_resync(now, &self.options);
-        self.failure = Some(KnownFailure {
-            suspects: self.pass.suspects.clone(),
-            retry_at,
-        });
+        self.note_known_failure(retry_at, false);
     }
 
     fn has_failed_render(&self) -> bool {
@@ -238,15 +240,12 @@ impl Reconciler {
         };
         let suspects = self.pass.suspects.clone();
         let rejection = if is_proven {
-            Rejection::Proven(suspects.clone())
+            Rejection::Proven(suspects)
         } else {
-            Rejection::Unproven(suspects.clone())
+            Rejection::Unproven(suspects)
         };
         self.mark_bad(first, Some(rejection), context.manifest);
-        self.failure = Some(KnownFailure {
-            suspects,
-            retry_at: delay.map(|delay| now + delay),
-        });
+        self.note_known_failure(delay.map(|delay| now + delay), false);
         let hint = is_proven.then_some(
             "the new content is not retried until the keys, the template or the resource change",
         );
@@ -280,7 +279,10 @@ impl Reconciler {
                 self.resource().deleted || has_instances(&self.current.keys, &self.versions.scope);
             return is_paced || !(is_rendered && may_have_addresses && self.may_be_held());
         }
-        is_paced || !(self.pass.suspects.is_empty() || fails_too)
+        // New instances alone are retried, unless each attempt may end the service.
+        let is_new = |base| self.has_new_inputs(base, &self.current.keys);
+        let has_settings = is_exit || self.pass.base.as_ref().is_some_and(is_new);
+        is_paced || (has_settings && !self.pass.suspects.is_empty() && !fails_too)
     }
 
     /// The service has rejected the accepted file too, or that file cannot be put back.

@@ -30,6 +30,10 @@ pub(super) type Inputs<'a> = (ContentHash, &'a Snapshot);
 #[derive(Debug)]
 pub(super) struct KnownFailure {
     pub(super) suspects: Suspects,
+    /// See [`Reconciler::hash_settings`].
+    pub(super) settings: u64,
+    /// The render was only too slow for a change, so it must get the time to finish.
+    pub(super) was_cancelled: bool,
     /// When they are tried again although they are unchanged; `None` means at a resync.
     pub(super) retry_at: Option<Duration>,
 }
@@ -47,11 +51,11 @@ impl Reconciler {
         let retry_at = self.failure.as_ref().and_then(|known| known.retry_at);
         // A change of instances goes first, but cannot postpone the retry for ever.
         let is_retry_due = retry_at.is_some_and(|at| {
-            at <= now && (!self.schedule.is_change_due(now) || at + RETRY_MAX <= now)
+            at <= now && (!self.schedule.is_debouncing() || at + RETRY_MAX <= now)
         });
 
         let is_offered_again = match self.rejection(context.manifest) {
-            Some(Rejection::Unproven(_)) => {
+            _ if self.is_unproven(context.manifest) => {
                 (is_retry_due || is_resync || self.failure.is_none())
                     && !self.exec.state.is_pending()
             }
@@ -59,23 +63,23 @@ impl Reconciler {
             Some(Rejection::Proven(_)) => {
                 is_requested || (is_resync && !self.exec.state.is_enabled())
             }
-            Some(Rejection::Manual) | None => false,
+            _ => false,
         };
         if is_offered_again && self.awaits_retry(context.manifest).is_none() {
             context.manifest.offer_again(&self.resource().dest);
         }
-        let is_unchanged = self.base().is_some_and(Accepted::has_instances)
-            && self.may_follow(context.manifest)
-            && self.failure.as_ref().is_some_and(|known| {
-                !known.suspects.is_empty()
-                    && known.suspects
-                        == self.suspects(self.base(), (self.versions.newest(), context.keys))
-            });
+        let is_unchanged = self.has_failed_settings(context);
         if is_unchanged && !is_retry_due && !is_resync {
             self.current.keys = context.keys.clone();
             return true;
         }
-        if is_unchanged && !is_requested {
+        if is_unchanged
+            && !is_requested
+            && self
+                .failure
+                .as_ref()
+                .is_some_and(|known| !known.was_cancelled)
+        {
             self.pass.purpose = Purpose::Retry;
         }
         if is_retry_due && let Some(known) = &mut self.failure {
@@ -83,6 +87,40 @@ impl Reconciler {
             known.retry_at = Some(now + RETRY_MAX);
         }
         false
+    }
+
+    /// Whether the version and the settings are those that have failed, and the accepted ones can take the instances. If other
+    /// instances wait now, the failure is checked again afterwards.
+    fn has_failed_settings(&mut self, context: &Context<'_>) -> bool {
+        let inputs = (self.versions.newest(), context.keys);
+        let is_same = |known: &KnownFailure| {
+            !known.suspects.is_empty() && known.settings == self.hash_settings(inputs)
+        };
+        if !self.failure.as_ref().is_some_and(is_same)
+            || !self.base().is_some_and(Accepted::has_instances)
+            || !self.may_follow(context.manifest)
+        {
+            return false;
+        }
+        let suspects = self.suspects(self.base(), inputs);
+        if let Some(known) = self
+            .failure
+            .as_mut()
+            .filter(|known| known.suspects != suspects)
+        {
+            known.retry_at = Some(known.retry_at.map_or(context.now, |at| at.min(context.now)));
+        }
+        !suspects.is_empty()
+    }
+
+    /// Remembers that the current inputs of this pass have not got into place.
+    pub(super) fn note_known_failure(&mut self, retry_at: Option<Duration>, was_cancelled: bool) {
+        self.failure = Some(KnownFailure {
+            suspects: self.pass.suspects.clone(),
+            settings: self.hash_settings(self.tried()),
+            was_cancelled,
+            retry_at,
+        });
     }
 
     /// Whether the service must not get this render of the current inputs.
@@ -198,6 +236,18 @@ impl Reconciler {
 
     pub(in crate::decide::agent) fn has_proven_rejection(&self, manifest: &Manifest) -> bool {
         matches!(self.rejection(manifest), Some(Rejection::Proven(_)))
+    }
+
+    /// Whether the rejected content is retried. A rollback that a restart has interrupted has no suspects, so its file is
+    /// retried if the copy may have dead addresses.
+    pub(super) fn is_unproven(&self, manifest: &Manifest) -> bool {
+        match self.rejection(manifest) {
+            Some(Rejection::Unproven(_)) => true,
+            Some(Rejection::Proven(suspects)) => {
+                suspects.is_empty() && self.history.has_instances()
+            }
+            Some(Rejection::Manual) | None => false,
+        }
     }
 
     pub(super) fn rejection<'a>(&self, manifest: &'a Manifest) -> Option<&'a Rejection> {

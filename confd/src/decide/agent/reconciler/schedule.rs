@@ -168,10 +168,6 @@ impl Schedule {
         self.retry_at = self.retry_at.into_iter().chain(time).min();
     }
 
-    pub(super) fn is_change_due(&self, now: Duration) -> bool {
-        self.quiet_end().is_some_and(|end| end <= now)
-    }
-
     pub(super) fn is_resync_requested(&self) -> bool {
         self.is_resync_requested
     }

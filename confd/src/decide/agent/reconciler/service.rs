@@ -8,7 +8,7 @@ use super::candidates::{Failure, Purpose};
 use super::{PassStep, Peers, Reconciler};
 use crate::decide::agent::exec::ExecState;
 use crate::decide::agent::{Fault, FaultKind, Step};
-use crate::decide::plan::{Manifest, Record, Rejection};
+use crate::decide::plan::{Manifest, Record};
 use crate::render::hash::ContentHash;
 
 /// A service that has rejected every candidate gets only the first for at least this long. Each attempt with the accepted file
@@ -207,8 +207,7 @@ impl Reconciler {
         if self.pass.purpose == Purpose::AwaitService {
             self.schedule.repeat(now, "the service has appeared");
         }
-        let is_unproven = matches!(self.rejection(manifest), Some(Rejection::Unproven(_)));
-        if is_unproven && self.awaits_retry(manifest).is_none() {
+        if self.is_unproven(manifest) && self.awaits_retry(manifest).is_none() {
             self.schedule.retry_slowly(now);
         }
         if self.running(manifest).is_some() {
