@@ -401,7 +401,7 @@ fn the_error_of_a_second_edit_during_one_reload_stays_in_the_status() {
     site.fixture.confdir.add("marker", "/proxy/", "text", "");
     site.fixture.confdir.becomes("marker", "text");
     site.write("templates/web", "{% endfr %}");
-    site.confd.process().wait_line("endfr", wait::LONG);
+    site.confd.process().wait_line("unknown tag", wait::LONG);
     std::fs::remove_file(site.path("hold")).expect("a file");
 
     site.fixture.await_status(FOLLOWING);

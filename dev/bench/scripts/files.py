@@ -16,6 +16,7 @@ import statistics
 import subprocess
 import tempfile
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 TEMPLATE = """# {{ vars.each }}
@@ -28,8 +29,12 @@ TIMEOUT_SECONDS = 3600
 # The store takes 128 operations in one transaction.
 BATCH = 100
 
+Process = subprocess.Popen[bytes]
+# The CPU time in milliseconds, and the number of reloads.
+Cost = tuple[float, int]
 
-def record(name, port):
+
+def record(name: str, port: int) -> str:
     address = {"address": "10.0.0.1", "family": "ipv4"}
     return json.dumps({
         "version": 1, "id": name, "instance": name, "name": name, "node": "other", "address": "10.0.0.1",
@@ -37,12 +42,12 @@ def record(name, port):
         "state": "up", "tags": [], "meta": {}, "updated_at": "2026-01-01T00:00:00.000Z"})
 
 
-def free_url():
+def free_url() -> str:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         return f"http://127.0.0.1:{listener.getsockname()[1]}"
 
 
-def cpu_ms(process):
+def cpu_ms(process: Process) -> float:
     """The time of all its threads, without its commands. The number is that of clock_getcpuclockid(3)."""
     return time.clock_gettime((~process.pid << 3) | 2) * 1000
 
@@ -50,10 +55,10 @@ def cpu_ms(process):
 class Site:
     """A store with `count` services, and a folder of resources for them."""
 
-    def __init__(self, options, folder, shape, count):
+    def __init__(self, options: argparse.Namespace, folder: Path, shape: str, count: int) -> None:
         self.options, self.folder, self.names = options, folder, [f"s{at}" for at in range(count)]
-        self.endpoint, self.processes = free_url(), []
-        self.log = open(folder / "log", "w")
+        self.endpoint = free_url()
+        self.processes: list[Process] = []
         reload = f"echo >> {folder}/reloads" + (" # {{dest}}" if options.own_reloads else "")
         common = f"src: site.tera\nkeys: [/services/, /app/]\nreload_cmd: '{reload}'\n"
         # confd watches its folder, so the log and the state lie outside.
@@ -66,12 +71,13 @@ class Site:
             for name in self.names:
                 (folder / f"confd/conf.d/{name}.yaml").write_text(f"{common}vars: {{each: {name}}}\ndest: {folder}/out/{name}\n")
 
-    def spawn(self, *words):
-        process = subprocess.Popen([self.options.program, *words], stdout=self.log, stderr=self.log)
+    def spawn(self, *words: str | Path) -> Process:
+        with (self.folder / "log").open("a") as log:
+            process = subprocess.Popen([self.options.program, *words], stdout=log, stderr=log)
         self.processes.append(process)
         return process
 
-    def start_store(self):
+    def start_store(self) -> None:
         peer = free_url()
         self.spawn("store", "--data-dir", self.folder / "store", "--listen-client-urls", self.endpoint,
                    "--advertise-client-urls", self.endpoint, "--listen-peer-urls", peer)
@@ -79,30 +85,29 @@ class Site:
         for start in range(0, len(self.names), BATCH):
             self.put({f"/services/{name}/{name}": record(name, 80) for name in self.names[start:start + BATCH]})
 
-    def close(self):
+    def close(self) -> None:
         for process in reversed(self.processes):
             process.kill()
             process.wait()
-        self.log.close()
 
-    def put(self, values):
+    def put(self, values: dict[str, str]) -> None:
         lines = "".join(f"put {key} {json.dumps(value)}\n" for key, value in values.items())
         command = [self.options.program, "ctl", "--endpoints", self.endpoint, "--dial-timeout=30s", "--command-timeout=30s", "txn"]
         subprocess.run(command, input=f"\n{lines}\n\n", text=True, check=True, stdout=subprocess.DEVNULL)
 
-    def confd(self, mode):
+    def confd(self, mode: str) -> Process:
         return self.spawn("confd", mode, "--endpoints", self.endpoint, "--confdir", self.folder / "confd",
                           "--state-dir", self.folder / "state")
 
-    def reloads(self):
+    def reloads(self) -> int:
         path = self.folder / "reloads"
         return len(path.read_text()) if path.exists() else 0
 
-    def have(self, names, text):
+    def have(self, names: list[str], text: str) -> bool:
         paths = (self.folder / "out" / name for name in names)
         return all(path.exists() and text in path.read_text() for path in paths)
 
-    def run_once(self, mode, expected_status, workers):
+    def run_once(self, mode: str, expected_status: int, workers: int) -> Cost:
         before, reloads = resource.getrusage(resource.RUSAGE_CHILDREN), self.reloads()
         status = self.confd(mode).wait(TIMEOUT_SECONDS)
         after = resource.getrusage(resource.RUSAGE_CHILDREN)
@@ -111,7 +116,7 @@ class Site:
         seconds = after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
         return seconds * 1000, self.reloads() - reloads
 
-    def settle(self, confd, values, names, text):
+    def settle(self, confd: Process, values: dict[str, str], names: list[str], text: str) -> Cost:
         """Puts the values, and waits until the named files have the text and confd is at rest."""
         start, reloads = cpu_ms(confd) if values else 0, self.reloads()
         if values:
@@ -124,7 +129,7 @@ class Site:
                 return last - start, self.reloads() - reloads
         raise SystemExit(f"the files did not get {text!r}:\n{(self.folder / 'log').read_text()[-2000:]}")
 
-    def measure(self):
+    def measure(self) -> Iterator[tuple[str, Cost]]:
         """Yields each case with its CPU time and its reloads."""
         first, key = self.names[:1], "/services/s0/s0"
         yield "`--onetime`, first run", self.run_once("--onetime", 0, 1)
@@ -147,7 +152,7 @@ class Site:
         yield "the key is fixed", self.settle(confd, {"/app/workers": "4"}, self.names, "workers 4;")
 
 
-def run(options, shape, count):
+def run(options: argparse.Namespace, shape: str, count: int) -> dict[str, Cost]:
     folder = Path(tempfile.mkdtemp())
     site = Site(options, folder, shape, count)
     try:
@@ -158,7 +163,7 @@ def run(options, shape, count):
         shutil.rmtree(folder)
 
 
-def main():
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("program", type=os.path.abspath)
     parser.add_argument("--files", type=int, nargs=2, default=[200, 2000], metavar=("SMALL", "LARGE"))

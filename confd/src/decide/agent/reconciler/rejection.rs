@@ -142,7 +142,7 @@ impl Reconciler {
             _ if !self.may_be_held() || self.history.is_proposing => false,
             _ if !self.resource().rollback || self.resource().deleted => false,
             // The service has rejected these inputs in another file of the `for_each`, or before this name vanished.
-            _ if record.good.is_empty()
+            _ if record.proven().is_none()
                 && (context.is_family_rejected || self.history.has_returned()) =>
             {
                 true

@@ -13,7 +13,7 @@ use super::candidates::Attempt;
 use super::{Candidate, Context, Ending, PassStep, Peers, Reconciler};
 use crate::decide::agent::{Fault, FaultKind, Step};
 use crate::decide::child::TRIAL;
-use crate::decide::plan::{Generation, Manifest, Record, Undoing, Unproven};
+use crate::decide::plan::{Generation, Manifest, Record, Rejection, Undoing, Unproven};
 use crate::render::hash::ContentHash;
 
 /// The wait before the new content is applied again. It doubles each time, up to 32 s.
@@ -92,7 +92,7 @@ impl Reconciler {
             Some(trial) => (trial.proven, trial.is_created),
             None => (
                 previous.map(|good| good.hash),
-                self.history.first_file == FirstFile::Created && !self.exec.read_at_start,
+                self.history.first_file != FirstFile::No && !self.exec.read_at_start,
             ),
         };
         let mut replaced = Vec::new();
@@ -296,6 +296,12 @@ impl Reconciler {
             (inputs.version.version, &inputs.keys)
         });
         (self.pass.suspects, self.pass.base) = (self.suspects(base, tried), base.cloned());
+        // The service may have rejected later inputs already.
+        if let Some(Rejection::Proven(later) | Rejection::Unproven(later)) =
+            self.rejection(manifest)
+        {
+            self.pass.suspects.extend(later);
+        }
         self.pass.attempts.push(Attempt {
             candidate: if was_followed {
                 Candidate::Followed
