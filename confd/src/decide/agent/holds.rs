@@ -6,7 +6,7 @@
 //! that a holder's last good keys do not admit (`decide/followed.rs`), the pass goes on without that instance
 //! (`reconciler/hold.rs`). It is repeated with all instances when the holder has moved on.
 //!
-//! A file that goes back to older inputs first waits until the others have dropped the instances that those inputs do not
+//! A file that is rolled back to older inputs first waits until the others have dropped the instances that those inputs do not
 //! admit. So the files on disk fit each other at any moment, also for a service that starts just then.
 //!
 //! The files of one `for_each` do not hold each other back.
