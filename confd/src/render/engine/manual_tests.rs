@@ -194,6 +194,20 @@ fn render(example: &Example) -> String {
 }
 
 #[test]
+fn the_included_server_line_is_valid_for_nginx_with_any_weight() {
+    for (weight, expected) in [(0, "server a:1 down;\n"), (5, "server a:1 weight=5;\n")] {
+        let instance = json!({"hostport": "a:1", "weight": weight});
+        let example = Example {
+            name: String::new(),
+            engine: EngineName::Tera,
+            template: format!("{{% set instance = {instance} %}}{{% include \"server.tera\" %}}"),
+            output: expected.to_owned(),
+        };
+        assert_eq!(render(&example), example.output);
+    }
+}
+
+#[test]
 fn every_example_gives_its_output() {
     let (recipes, guide) = (block_examples(RECIPES), block_examples(GUIDE));
     let templates = RECIPES.matches("```jinja\n").count() + RECIPES.matches("```gotmpl").count();
