@@ -43,10 +43,10 @@ fn remove(engine: &FakeEngine, number: usize) {
     engine.emit_action("destroy", &id(number));
 }
 
-/// A container of `docker compose run`. It has an instance only if it has a port.
+/// A container that runs for a short time. Only one without a port is a job of `docker compose run`, which has no instance.
 fn job(number: usize, has_port: bool) -> Value {
     let labels = json!({"com.docker.compose.project": "shop", "com.docker.compose.service": "task",
-        "com.docker.compose.oneoff": "True"});
+        "com.docker.compose.oneoff": if has_port { "False" } else { "True" }});
     let mut job = container(number, &format!("shop-task-run-{number}"), labels);
     if !has_port {
         job["Config"]["ExposedPorts"] = json!({});
@@ -74,6 +74,7 @@ fn a_job_without_an_instance_is_not_in_the_published_status() {
     let host = host_on(&engine, &["--without=confd", "--ip=192.0.2.1"]);
     // Its service has a route and publishes its port, but the job publishes none.
     let mut job = job(1, true);
+    job["Config"]["Labels"]["com.docker.compose.oneoff"] = "True".into();
     job["Config"]["Labels"]["muster.route"] = "shop.test".into();
     start(&engine, 1, job);
     let mut web = container(2, "web", json!({}));

@@ -1,6 +1,7 @@
 //! The registrator on a real Docker engine: after any fault of containers or of the agent itself, the store converges to the
 //! running containers. Each test runs against our store and against a real etcd. Its verbs are in `registrator/verbs.rs`.
 
+mod choices;
 mod engine;
 mod verbs;
 

@@ -78,7 +78,7 @@ pub fn warnings(
     surroundings: Surroundings<'_>,
 ) -> Vec<Warning> {
     // A static service has no image, and its file leaves nothing to guess.
-    if container.run != Run::Running || container.image.is_empty() {
+    if container.run != Run::Running || container.image.is_empty() || container.is_one_off() {
         return Vec::new();
     }
     let evaluation = with_passed_checks(container, rules, evaluation);

@@ -216,6 +216,13 @@ impl Container {
         matches_name((&self.id, &self.name), name)
     }
 
+    /// Whether `docker compose run` has created it. Such a container has its service's labels, but runs another command.
+    #[must_use]
+    pub fn is_one_off(&self) -> bool {
+        let label = self.labels.get("com.docker.compose.oneoff");
+        label.is_some_and(|value| value == "True")
+    }
+
     /// Whether it is the infra container of a Podman pod, which publishes the ports of the pod and answers on none: made
     /// from the image `localhost/podman-pause` (Podman 4.0), or from no image at all (5.5), and named after the pod's id.
     #[must_use]

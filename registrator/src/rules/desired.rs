@@ -194,7 +194,6 @@ pub fn evaluate_with_routes(
         unpublished::add(&mut evaluation, inside, container, rules);
     }
     evaluation.unrouted = unrouted::reason(container, rules, &evaluation);
-    unrouted::excuse_job(container, &mut evaluation);
     evaluation
 }
 

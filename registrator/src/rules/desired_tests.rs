@@ -107,6 +107,26 @@ fn decide(container: &Container, rules: &Rules) -> String {
 }
 
 #[test]
+fn a_one_off_container_is_skipped_and_its_labels_are_no_error() {
+    let rules = Rules {
+        internal: true,
+        ..Rules::new("h1", vec![Layout::new(Kind::Native, "s")])
+    };
+    for (value, is_registered) in [("True", false), ("False", true)] {
+        let mut container = base();
+        container.exposed.insert(port("80/tcp"));
+        let labels = [
+            ("com.docker.compose.oneoff", value),
+            ("muster.route", "a.test"),
+        ];
+        container.labels = labels.map(|(key, value)| (key.into(), value.into())).into();
+        let found = evaluate(&container, &rules, State::Up, "now");
+        assert_eq!(!found.wanted.is_empty(), is_registered);
+        assert_eq!(found.unrouted, None);
+    }
+}
+
+#[test]
 fn a_route_without_a_registered_port_names_why_the_port_is_skipped() {
     let mut container = base();
     container.exposed.insert(port("80/tcp"));

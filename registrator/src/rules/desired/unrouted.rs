@@ -16,7 +16,7 @@ pub(super) fn reason(
     evaluation: &Evaluation,
 ) -> Option<String> {
     let is_read = rules.layouts.iter().any(|one| one.kind() == Kind::Native);
-    if !is_read || container.run != Run::Running {
+    if !is_read || container.run != Run::Running || container.is_one_off() {
         return None;
     }
     if evaluation.unrouted.is_some() {
@@ -40,20 +40,6 @@ pub(super) fn reason(
     let subject = TemplateContext::new(container, &rules.node);
     let is_excluded = exclusion_reason(&rules.admission, &scheme, &subject).is_some();
     (!is_excluded && !container.is_pod_infra() && !reason.is_empty()).then_some(reason)
-}
-
-/// A job of `docker compose run` inherits its service's labels, but not its published ports. So it is no problem that the job
-/// has no instance, and reporting one would rewrite the agent's status twice for each run.
-pub(super) fn excuse_job(container: &Container, evaluation: &mut Evaluation) {
-    let one_off = container.labels.get("com.docker.compose.oneoff");
-    let mut outcomes = evaluation.verdicts.iter().map(|port| &port.outcome);
-    if one_off.is_some_and(|value| value == "True")
-        && evaluation.withheld.is_empty()
-        && !outcomes.any(|outcome| matches!(outcome, Outcome::Registered(_)))
-    {
-        evaluation.unrouted = None;
-        evaluation.warnings.clear();
-    }
 }
 
 pub(crate) fn has_route(evaluation: &Evaluation) -> bool {
