@@ -171,7 +171,7 @@ fn a_reservation_takes_nothing_from_a_copy_without_the_label_or_with_links() {
 }
 
 #[test]
-fn a_registrator_that_can_store_nothing_registers_its_copy_and_warns() {
+fn a_registrator_that_can_store_no_holder_gives_no_copy_connections() {
     let net = Net::new(1);
     let [mut host] = hosts_in(&net);
     let mut engine = engine_with_label(&mut host);
@@ -192,23 +192,35 @@ fn a_registrator_that_can_store_nothing_registers_its_copy_and_warns() {
     ] {
         host.run(&format!("muster ctl {line}"));
     }
-    for (flags, value, reason) in [
+    engine.labels = serde_json::json!({});
+    engine.run("blog");
+    for (node, flags, reason) in [
+        ("a", "--user agent:word", "permission denied"),
         (
-            "--node a --user agent:word",
-            r#""state":"up""#,
-            "permission denied",
-        ),
-        (
-            "--node b --user root:word --layout registrator",
-            "b:shop-1",
+            "b",
+            "--user root:word --layout registrator",
             "native layout",
         ),
     ] {
-        let mut agent = host.spawn(&format!("muster registrator --internal {flags}"));
-        let records = "muster ctl --user root:word get --prefix /services/shop/";
-        await_text(&host, records, value);
+        let mut agent = host.spawn(&format!(
+            "muster registrator --internal --node {node} {flags}"
+        ));
         let warning = agent.wait_line("cannot store the holder", wait::LONG);
         assert!(warning.contains(reason), "{warning}");
+        let get = "muster ctl --user root:word get --prefix";
+        await_text(&host, &format!("{get} /services/blog/{node}"), "blog-2");
+        if node == "b" {
+            await_text(
+                &host,
+                "muster agents --user root:word b",
+                "gets no connections",
+            );
+        }
+        let records = host.run(&format!("{get} /services/shop/"));
+        assert!(
+            !records.contains(r#""state":"up""#) && !records.contains("b:shop-1"),
+            "{records}"
+        );
     }
 }
 

@@ -19,15 +19,18 @@ impl From<&Holderless> for Finding {
             word(&place)
         );
         let reason = line(&one.failure.to_string());
+        let unstored = if one.serves {
+            "is not protected from a second copy"
+        } else {
+            "gets no connections"
+        };
         let (effect, hint) = match (&one.failure, &one.reserved_for, one.serves) {
             (ClaimFailure::Unsupported, ..) => (
-                format!("is not protected from a second copy: {reason}"),
+                format!("{unstored}: {reason}"),
                 "remove the label muster.single, or register with that layout too".to_owned(),
             ),
             (ClaimFailure::Denied, None, _) => (
-                format!(
-                    "is not protected from a second copy, because its holder cannot be stored: {reason}"
-                ),
+                format!("{unstored}, because its holder cannot be stored: {reason}"),
                 "let the registrator's user read and write there".to_owned(),
             ),
             (_, Some(_), true) => (

@@ -330,7 +330,6 @@ pub(crate) fn rules(config: &Config, node: &str) -> Rules {
     rules.context.definitions.lacks_policies = config.registry == config::Registry::Etcd;
     rules.place = place::here(node);
     rules.networks = place::networks();
-    rules.chooses_holders = super::single::records_root(config).is_some();
     rules.unpublished.clone_from(&config.unpublished.borrow());
     let in_fleet = *config.fleet_address.borrow();
     rules.host.detected = host::addresses(config.interface.as_deref(), &rules.preference, in_fleet);

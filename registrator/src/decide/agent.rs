@@ -266,7 +266,7 @@ impl Agent {
                     self.evaluate_all(now, effects);
                 }
             }
-            Input::ClaimFailures(found) => self.claims_failed(now, found, effects),
+            Input::ClaimFailures(found) => self.claims_failed(found, effects),
             Input::Policies(policies) => self.policies_changed(now, policies, effects),
             Input::Owners(owners) => self.owners_changed(now, owners, effects),
             Input::Leased {

@@ -91,10 +91,6 @@ pub struct Rules {
     pub owners: Owners,
     /// Manual overrides.
     pub overrides: Overrides,
-    /// Whether the registry and layouts allow a holder to be chosen.
-    pub chooses_holders: bool,
-    /// The single services for which this user may store neither a holder nor a reservation.
-    pub denied_claims: BTreeSet<String>,
     /// The single services that served before they had a holder, each with its place.
     pub serving_copies: BTreeSet<(String, Holder)>,
     /// Where the agent runs.
@@ -129,8 +125,6 @@ impl Rules {
             context: Context::default(),
             owners: Owners::new(),
             overrides: Overrides::default(),
-            chooses_holders: true,
-            denied_claims: BTreeSet::new(),
             serving_copies: BTreeSet::new(),
             place: Place::default(),
             networks: Vec::new(),

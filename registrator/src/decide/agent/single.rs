@@ -53,7 +53,6 @@ impl Agent {
 
     pub(super) fn claims_failed(
         &mut self,
-        now: Now,
         failures: BTreeMap<String, ClaimFailure>,
         effects: &mut Vec<Effect>,
     ) {
@@ -61,12 +60,6 @@ impl Agent {
             if self.claim_failures.get(service) != Some(reason) {
                 let text = format!("cannot store the holder of this single service: {reason}");
                 note(effects, Level::Warn, service, text);
-            }
-            if *reason == ClaimFailure::Denied
-                && !self.rules.overrides.has_place(&self.rules.node, service)
-                && self.rules.denied_claims.insert(service.clone())
-            {
-                self.evaluate_singles(now, effects);
             }
         }
         self.claim_failures = failures;
@@ -77,7 +70,6 @@ impl Agent {
         let (node, overrides) = (&self.rules.node, &self.rules.overrides);
         (self.claim_failures).retain(|service, _| !overrides.holders.contains_key(service));
         (self.rules.serving_copies).retain(|(service, _)| !overrides.has_place(node, service));
-        (self.rules.denied_claims).retain(|service| !overrides.has_place(node, service));
     }
 
     /// Decides again for the single services.

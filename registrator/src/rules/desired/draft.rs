@@ -247,7 +247,6 @@ impl Draft<'_> {
     ) -> Option<SkipReason> {
         let Some(holder) = self.rules.overrides.holders.get(&record.name) else {
             if scheme::single(&self.container.labels) == Some(true)
-                && !self.rules.ignores_single(&record.name)
                 && record.state == State::Up
                 && (self.container.is_further_replica()
                     || !(self.rules).serves_without_holder(&record.name, &Holder::of(record)))

@@ -8,20 +8,14 @@ use super::Rules;
 use crate::rules::check::is_key_of;
 
 impl Rules {
-    /// Where no choice can be stored, every copy serves. A choice that was kept only in memory would give the
-    /// service to another copy after a restart.
-    pub(super) fn ignores_single(&self, service: &str) -> bool {
-        !self.chooses_holders || self.denied_claims.contains(service)
-    }
-
-    /// Whether the labelled copy in `place` may get connections.
+    /// Whether the labelled copy in `place` may get connections. Where no choice can be stored, no new copy does: a choice that
+    /// was kept only in memory would give the service to another copy after a restart.
     #[must_use]
     pub fn serves_without_holder(&self, service: &str, place: &Holder) -> bool {
-        self.ignores_single(service)
-            || match self.overrides.reservation(&self.node, service) {
-                Some(reserved) => reserved == place,
-                None => (self.serving_copies).contains(&(service.to_owned(), place.clone())),
-            }
+        match self.overrides.reservation(&self.node, service) {
+            Some(reserved) => reserved == place,
+            None => (self.serving_copies).contains(&(service.to_owned(), place.clone())),
+        }
     }
 
     /// Lets a copy of a single service without a holder go on serving if the `stored` keys have it as up. `--forget-holder`
