@@ -3,6 +3,7 @@
 use end_to_end::agents::Agent;
 use end_to_end::fake_engine::{self, FakeEngine};
 use end_to_end::store::{Store, StoreKind};
+use end_to_end::wait;
 use serde_json::{Value, json};
 
 use super::MUSTER;
@@ -59,4 +60,28 @@ fn a_container_of_compose_run_is_not_registered() {
     fixture.prints(status, 0, &[r#""instances":1"#, r#""pending":0"#]);
     fixture.prints("services web", 0, &["172.17.0.3"]);
     fixture.has_records(1);
+}
+
+#[test]
+fn a_network_that_the_engine_lacks_is_an_error_where_it_would_decide() {
+    let fixture = Fixture::new();
+    let networks = ["back", "front"].map(|name| json!({"Name": name, "Driver": "bridge"}));
+    fixture.engine.report_networks(json!(networks));
+    let mut on_both = container(2, json!({}));
+    on_both["NetworkSettings"]["Networks"]["back"] = json!({"IPAddress": "172.18.0.2"});
+    fixture.engine.put(on_both);
+    fixture.engine.put(container(3, json!({})));
+
+    let mut agent = fixture.agent().with(&["--network", "fornt"]).started();
+    let error = "--network names fornt, but the engine has no such network; did you mean front?";
+    agent.process().wait_line(error, wait::LONG);
+    fixture.prints("services web", 0, &["172.17.0.3"]);
+    fixture.has_records(1);
+    agent.stop();
+
+    let _agent = fixture
+        .agent()
+        .with(&["--network", "elsewhere,front"])
+        .started();
+    fixture.prints("services web", 0, &["172.17.0.2", "172.17.0.3"]);
 }

@@ -9,6 +9,7 @@ mod errors;
 mod history;
 mod inspect;
 mod isolation;
+mod networks;
 mod project;
 pub(crate) mod query;
 mod removal;
@@ -31,10 +32,10 @@ use tokio::time::{sleep, timeout};
 
 use self::client::Client;
 use self::dialer::{Dialer, PING_TIMEOUT};
-use self::wire::{EventMessage, Image, Info, Inspection, ListEntry, ListedNetwork};
+use self::wire::{EventMessage, Image, Info, Inspection, ListEntry};
 use crate::decide::agent::{Input, Inspected, Summary, Token};
 use crate::rules::container::{Container, NetworkMode};
-use crate::rules::desired::Rules;
+use crate::rules::desired::{Preference, Rules};
 use crate::rules::go_tags::{self, GoTags};
 use crate::rules::services::Services;
 use crate::settings::config::Config;
@@ -88,6 +89,7 @@ pub(crate) struct Engine {
     client: Arc<Mutex<Option<Client>>>,
     /// The file with static services, and the rules that validate them.
     services: Option<Arc<(PathBuf, Rules)>>,
+    preference: Arc<Preference>,
     /// The Go template for the tags of every container.
     go_tags: Option<Arc<GoTags>>,
     /// The static services from the last successful read. Locked only to copy or replace them.
@@ -125,6 +127,7 @@ impl Engine {
                     },
                 ))
             }),
+            preference: Arc::new(config.rules.preference.clone()),
             go_tags: config.go_tags.clone().map(Arc::new),
             static_services: Arc::default(),
             inputs,
@@ -405,22 +408,6 @@ impl Engine {
             self.read_drivers(&mut container).await?;
         }
         Ok(Some(container))
-    }
-
-    /// Adds the drivers of a container's networks. They stay unknown if the engine or a socket proxy refuses.
-    pub(crate) async fn read_drivers(&self, container: &mut Container) -> Result<(), String> {
-        let response = self.call(async |client| match client.get("/networks").await {
-            Err(bollard::errors::Error::DockerResponseServerError { .. }) => Ok(Vec::new()),
-            body => Ok(serde_json::from_slice::<Vec<ListedNetwork>>(&body?).unwrap_or_default()),
-        });
-        let all = response.await.map_err(|failure| failure.reason)?;
-        for network in &mut container.networks {
-            let listed = all
-                .iter()
-                .find(|one| one.name.as_ref() == Some(&network.name));
-            network.driver = listed.and_then(|one| inspect::driver(one, network));
-        }
-        Ok(())
     }
 
     /// Lists the containers in a task and sends the result to the agent.

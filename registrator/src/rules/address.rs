@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use syntax::spelling::nearest;
 
 use crate::rules::container::{Binding, Container, ISOLATED_BRIDGE, Network, NetworkMode, Port};
 use crate::rules::scheme::Source;
@@ -42,6 +43,26 @@ pub enum Families {
 }
 
 impl Preference {
+    /// The error for a container whose network would be a guess, because `--network` names none of its networks, and one that
+    /// the engine lacks. `known` lists the engine's networks, and is empty if the engine does not tell.
+    pub(crate) fn unknown_network(&self, container: &Container, known: &[&str]) -> Option<String> {
+        let own: Vec<&str> = (container.networks.iter())
+            .map(|network| network.name.as_str())
+            .collect();
+        let mut names = self.networks.iter().map(String::as_str);
+        if own.len() < 2 || known.is_empty() || names.clone().any(|name| own.contains(&name)) {
+            return None;
+        }
+        let name = names.find(|name| !known.contains(name))?;
+        let hint = match nearest(name, known.iter().copied()) {
+            Some(near) => format!("did you mean {near}?"),
+            None => format!("the container is on {}", own.join(", ")),
+        };
+        Some(format!(
+            "--network names {name}, but the engine has no such network; {hint}"
+        ))
+    }
+
     /// `addresses` without those of unwanted families, best first.
     fn ranked(&self, addresses: impl IntoIterator<Item = IpAddr>) -> Vec<IpAddr> {
         let mut ranked: Vec<IpAddr> = addresses

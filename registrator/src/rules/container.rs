@@ -239,6 +239,7 @@ impl Container {
         let mut own = self.clone();
         own.network_mode = owner.network_mode.clone();
         own.networks.clone_from(&owner.networks);
+        (own.setup.unknown_network).clone_from(&owner.setup.unknown_network);
         own.listening.clone_from(&owner.listening);
         own.process.clone_from(&owner.process);
         own.published.clone_from(&owner.published);

@@ -514,6 +514,9 @@ fn endpoints_of(
     let source = configured
         .filter(|configured| !matches!(configured, Source::HostAt(_)) || *default == Source::Host)
         .unwrap_or(default);
+    if let (Source::Container, Some(reason)) = (source, &container.setup.unknown_network) {
+        return Err(SkipReason::Invalid(reason.clone()));
+    }
     let mut found = endpoints(container, port, source, &rules.host, &rules.preference)?;
     let label = rules.admission.address_label.as_ref();
     if let Some(text) = label.and_then(|label| container.labels.get(label)) {

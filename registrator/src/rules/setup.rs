@@ -1,5 +1,5 @@
 //! [pure] What a container's command and mounts say about it: its grant, the service that it links to, and whether it keeps data.
-//! No record depends on this. The agent's status reports it, for `muster explain`.
+//! The agent's status reports it, for `muster explain`. It also has what only further calls to the engine tell.
 
 use catalog::grant::service::Service;
 use catalog::grant::{FOLDER, MOUNT, check_name};
@@ -34,6 +34,8 @@ pub struct Setup {
     /// The services of its Compose project that have a container, running or not, in lower case. Only read if its routes may
     /// have forward auth.
     pub project_services: Vec<String>,
+    /// See [`super::address::Preference::unknown_network`].
+    pub unknown_network: Option<String>,
 }
 
 /// A restart policy.
@@ -103,6 +105,7 @@ impl Setup {
             health_failure: None,
             bound_ports: Vec::new(),
             project_services: Vec::new(),
+            unknown_network: None,
             link,
         }
     }

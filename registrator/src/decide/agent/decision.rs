@@ -183,7 +183,9 @@ impl Agent {
                         .withhold(gate.state, reason.to_owned().into())
                         .into(),
                     (_, None) => {
-                        waits = evaluation.waits_for_listener();
+                        // No event tells of a new listener, or of a new network.
+                        waits = evaluation.waits_for_listener()
+                            || inspected.setup.unknown_network.is_some();
                         CompactEvaluation::from(evaluation)
                     }
                 };
