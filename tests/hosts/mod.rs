@@ -15,6 +15,7 @@ pub(crate) mod projects;
 mod public_address;
 mod readme;
 mod reboots;
+mod remote_engine;
 mod reused;
 mod sidecars;
 mod socket;

@@ -447,7 +447,8 @@ impl EventLoop {
 
     fn host_addresses(&self) -> Input {
         let (interface, in_fleet) = (self.interface.as_deref(), *self.fleet_address.borrow());
-        Input::HostAddresses(host::addresses(interface, &self.preference, in_fleet))
+        let own = || host::addresses(interface, &self.preference, in_fleet);
+        Input::HostAddresses(self.engine.remote_addresses().unwrap_or_else(own))
     }
 
     fn step(&mut self, input: Input, effects: &mut Vec<Effect>) {

@@ -9,6 +9,7 @@ mod errors;
 mod history;
 mod inspect;
 mod isolation;
+mod location;
 mod networks;
 mod project;
 pub(crate) mod query;
@@ -17,6 +18,7 @@ mod socket;
 mod transport;
 mod wire;
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -84,6 +86,10 @@ pub(crate) struct Engine {
     host: Arc<str>,
     /// Whether the engine runs on this host, or else readers on its host recognise its records by their node.
     is_local: bool,
+    /// Whether `--ip` names the address of its host.
+    has_configured_address: bool,
+    /// See [`Engine::remote_addresses`]. Locked only to copy or replace them.
+    remote: Arc<Mutex<Option<Vec<IpAddr>>>>,
     dialer: Arc<Dialer>,
     /// The client, while there is one. Locked only to copy it.
     client: Arc<Mutex<Option<Client>>>,
@@ -114,6 +120,8 @@ impl Engine {
         Self {
             host: config.docker_host.as_str().into(),
             is_local: config.docker_host.starts_with("unix:") || config.node.is_none(),
+            has_configured_address: !config.rules.host.configured.is_empty(),
+            remote: Arc::default(),
             dialer: Arc::new(Dialer::new(config)),
             client: Arc::new(Mutex::new(None)),
             services: config.services.clone().map(|path| {
@@ -461,7 +469,9 @@ impl Engine {
     }
 
     async fn connect(&self) -> Result<Client, String> {
-        self.dialer.connect().await
+        let client = self.dialer.connect().await?;
+        self.locate().await?;
+        Ok(client)
     }
 
     /// Reads until the stream ends; returns why. `last_nanos` follows the newest event.

@@ -42,10 +42,11 @@ impl Inspector {
         let node = config.node.clone().or(name).ok_or(
             "GET /info did not return the host's name: if a socket proxy forbids that path, allow it; or set --node",
         )?;
-        Ok(Self {
-            engine,
-            rules: rules(config, &node),
-        })
+        let mut rules = rules(config, &node);
+        if let Some(addresses) = engine.remote_addresses() {
+            rules.host.detected = addresses;
+        }
+        Ok(Self { engine, rules })
     }
 
     /// Finds a container by name or id on the first engine that has it.
