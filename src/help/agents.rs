@@ -56,7 +56,7 @@ const REGISTRATOR: &[Group] = &[
     (
         "What to register",
         "docker-host opt-in services",
-        "docker-* explicit filter gate* deregister allow-scripts service-checks",
+        "docker-* explicit filter gate* deregister allow-scripts",
     ),
     (
         "Addresses",

@@ -249,7 +249,7 @@ impl Site {
             std::fs::create_dir_all(folder.join(name).parent().unwrap()).unwrap();
             std::fs::write(folder.join(name), text).unwrap();
         }
-        let project = page("--service-checks")
+        let project = page("image: muster:nginx")
             .replace(
                 "[./templates",
                 "[./nginx.conf:/etc/nginx/nginx.conf, ./templates",

@@ -174,7 +174,6 @@ fn setting(key: &str) -> String {
         | "opt-in"
         | "require-traefik-enable"
         | "allow-scripts"
-        | "service-checks"
         | "route-fall-through"
         | "publish-status" => {
             return format!("{{\"{key}\":true}}");

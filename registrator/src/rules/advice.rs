@@ -24,7 +24,7 @@ use crate::rules::desired::{
 };
 use crate::rules::labels::{Labels, PortLabels};
 use crate::rules::scheme::{self, Scheme};
-use crate::rules::service_check::{self, Ignored};
+use crate::rules::service_check;
 
 /// An engine whose container addresses the host cannot reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -198,17 +198,11 @@ impl Subject<'_> {
 }
 
 fn unrun_check(subject: &Subject<'_>) -> Option<String> {
-    let text = match service_check::ignored(subject.container, subject.rules, subject.evaluation)? {
-        Ignored::NeedsFlag => {
-            "nothing runs its SERVICE_CHECK_* check, so it stays registered when it fails; start the registrator with \
-             --service-checks"
-        }
-        Ignored::NeedsConsul => {
-            "only Consul can run its SERVICE_CHECK_* check, so it stays registered when it fails; --service-checks runs \
-             plain HTTP and TCP checks only, so use a muster.check.* label or a HEALTHCHECK"
-        }
-    };
-    Some(text.to_owned())
+    service_check::needs_consul(subject.container, subject.rules, subject.evaluation).then(|| {
+        "only Consul can run its SERVICE_CHECK_* check, so it stays registered when it fails; muster runs plain HTTP and TCP \
+         checks only, so use a muster.check.* label or a HEALTHCHECK"
+            .to_owned()
+    })
 }
 
 /// Names the variables that look secret, and never their values. Most layouts store no variables, and so need no warning.

@@ -71,7 +71,6 @@ impl Case {
             "--ip" => rules.host.configured = vec![value.parse().unwrap()],
             "--network" => rules.preference.networks = vec![value.to_owned()],
             "--opt-in" => rules.admission.opt_in = true,
-            "--service-checks" => rules.service_checks = true,
             "--proxy" => (rules.has_proxy, rules.internal) = (true, true),
             "consul" => rules.layouts = vec![Layout::new(Kind::Consul, "s")],
             "rootless" => self.isolation = Some(Isolation::Rootless),
@@ -137,8 +136,7 @@ fn each_mistake_gets_one_warning_with_the_setting_that_decides() {
         --internal exposes:80,9090 -l:muster.name=web                    | ports 80 and 9090 are all instances of the service web
         --internal exposes:80,9090 -e:SERVICE_NAME=web                   | registers web-80 and web-9090 and no service web
         --proxy exposes:22,3000 -l:traefik.http.routers.a.rule=Host(`a.test`) | lowest port, 22, and not to 3000
-        --internal -e:SERVICE_CHECK_HTTP=/ping                           | start the registrator with --service-checks
-        --internal --service-checks -e:SERVICE_CHECK_TTL=30s             | only Consul can run
+        --internal -e:SERVICE_CHECK_TTL=30s                              | only Consul can run
         rootless --internal                                              | is rootless
         rootless --proxy -p:8081:80 -l:muster.route=a.test               | --ip 127.0.0.1 and without --internal
         rootless --proxy networks: -l:muster.route=a.test                | -p 127.0.0.1:8081:80
@@ -198,7 +196,7 @@ fn a_correct_set_up_gets_no_warning() {
         "--internal -p:8080:80 -l:muster.port=8080 listens:0.0.0.0:8080",
         "--internal -l:muster.address=10.9.9.9:80 listens:",
         "--internal is-muster exposes:2379,2380 networks:a,b listens: -e:MUSTER_NAME=h1",
-        "--internal --service-checks -e:SERVICE_CHECK_HTTP=/ping",
+        "--internal -e:SERVICE_CHECK_HTTP=/ping",
         "--internal consul -e:SERVICE_CHECK_HTTP=/ping",
         "--internal -e:SERVICE_CHECK_HTTP=/ping -l:muster.check.http=/ping",
         "rootless --ip:127.0.0.1 -p:8081:80 -l:muster.name=web",

@@ -44,6 +44,15 @@ impl Check {
     }
 }
 
+/// The check that another proxy's labels give to a port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProxyCheck {
+    /// In the form of the `check.*` labels.
+    pub labels: BTreeMap<String, String>,
+    /// Replaces [`Check::host`].
+    pub host: Option<String>,
+}
+
 /// Chooses [`Check::host`] among an instance's routes. Prefers a route without a redirect, then one without a wildcard.
 #[must_use]
 pub fn host_of(routes: &[Route]) -> Option<String> {

@@ -81,8 +81,6 @@ pub struct Rules {
     pub keep_failed_ms: Option<u64>,
     /// Whether checks may run scripts on the host.
     pub scripts: bool,
-    /// Whether the agent runs the HTTP and TCP checks of `SERVICE_CHECK_*`.
-    pub service_checks: bool,
     /// The routes that containers may claim; `None` allows all.
     pub routes: Option<AllowedRoutes>,
     /// What the route labels of a container refer to.
@@ -120,7 +118,6 @@ impl Rules {
             service_prefix: None,
             keep_failed_ms: None,
             scripts: false,
-            service_checks: false,
             routes: None,
             context: Context::default(),
             owners: Owners::new(),
@@ -319,6 +316,7 @@ fn evaluate_ports(
     let registered: Vec<_> = registered.collect();
     let routes = claims.assign(&registered, rules.routes.as_ref());
     let mut routes = kept.unwrap_or(routes);
+    let proxy_checks = claims.checks(&registered);
     let has_protection = claims.has_protection() || scheme.closing_label.is_some();
     for own in routes.values_mut() {
         own.retain(|route| {
@@ -343,6 +341,7 @@ fn evaluate_ports(
         conditions,
         policy: rules.gate.policy_of(container),
         routes: Vec::new(),
+        proxy_check: None,
         is_protected_without_route: has_protection && routes.values().all(Vec::is_empty),
     };
     for candidate in eligible {
@@ -350,6 +349,7 @@ fn evaluate_ports(
             has_several_ports: has_several_ports
                 || (claimed.contains(&candidate.port) && !is_only_port),
             routes: routes.remove(&candidate.port).unwrap_or_default(),
+            proxy_check: proxy_checks.get(&candidate.port),
             ..draft
         };
         for endpoint in &candidate.endpoints {

@@ -30,6 +30,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use catalog::record::Proto;
 use catalog::route::{Auth, Options, Route, RouteError, covers};
 
+use crate::rules::check::ProxyCheck;
 use crate::rules::container::{Container, NetworkMode, Port};
 use crate::rules::scheme::spelling::without_value;
 pub use entry_points::EntryPoints;
@@ -69,6 +70,8 @@ pub struct Claims {
     /// The ports of a container that has no other: those in the labels of unnamed proxies, and those at which it is asked as a
     /// login service.
     fallback_ports: BTreeSet<u16>,
+    /// The health checks in the labels of a proxy whose routes are served.
+    checks: Vec<(PortSelector, ProxyCheck)>,
     /// Ports that are not registered, with their names and the reasons.
     skipped_ports: Vec<(Option<String>, Port, String)>,
     /// Applies to every route that has no authentication of its own.
@@ -249,6 +252,14 @@ impl Claims {
         let published = self.claims.iter().filter(|claim| self.is_published(claim));
         let mut routes = published.map(|claim| &claim.route);
         routes.find(|route| route.matches(&request.host, &request.path))
+    }
+
+    /// The health check of each registered port that has one.
+    pub(crate) fn checks(&self, registered: &[RegisteredPort<'_>]) -> BTreeMap<Port, ProxyCheck> {
+        let checks = self.checks.iter();
+        checks
+            .filter_map(|(port, check)| Some((port.select(registered).ok()?, check.clone())))
+            .collect()
     }
 
     /// Notes a port that is not registered, so that a route for it can name the reason.

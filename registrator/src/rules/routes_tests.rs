@@ -557,7 +557,7 @@ fn every_unused_setting_of_another_proxy_is_reported_by_name() {
     for (base, settings) in [
         (
             &traefik[..],
-            "traefik.http.services.a.loadbalancer.strategy traefik.http.services.a.loadBalancer.healthCheck.path
+            "traefik.http.services.a.loadbalancer.strategy traefik.http.services.a.loadBalancer.healthCheck.headers.a
              traefik.http.services.a.loadbalancer.passhostheader traefik.constraint-label
              traefik.port
              traefik.tcp.services.a.loadbalancer.server.port

@@ -1,5 +1,5 @@
-//! [pure] The `SERVICE_CHECK_*` settings, which gliderlabs registrator leaves to Consul. With `--service-checks`, their
-//! HTTP and TCP checks become checks of the agent, so they work with any registry.
+//! [pure] The `SERVICE_CHECK_*` settings, which gliderlabs registrator leaves to Consul. With any other registry, their
+//! HTTP and TCP checks become checks of the agent.
 
 use std::collections::BTreeMap;
 
@@ -20,41 +20,31 @@ const TYPES: [&str; 8] = [
 /// keep a service that does not listen yet from being reported as failing. It gets no traffic meanwhile.
 const DEFAULTS: [(&str, &str); 3] = [("timeout", "10s"), ("fall", "1"), ("grace", "30s")];
 
-/// Why nobody runs the check that `SERVICE_CHECK_*` defines.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ignored {
-    /// `--service-checks` would run it.
-    NeedsFlag,
-    /// Only Consul runs this type of check, or sends this request. `muster.check.*` can replace it.
-    NeedsConsul,
+/// Whether the agent leaves these checks to Consul.
+pub(super) fn has_consul(rules: &Rules) -> bool {
+    (rules.layouts.iter()).any(|layout| layout.kind() == Kind::Consul)
 }
 
-/// Whether a registered port of the container has a `SERVICE_CHECK_*` check that nobody runs. A port with a
-/// `muster.check.*` check does not count, and neither does a container whose gate is off.
+/// Whether a registered port of the container has a `SERVICE_CHECK_*` check that only Consul could run. A port with
+/// another check does not count, and neither does a container whose gate is off.
 #[must_use]
-pub fn ignored(container: &Container, rules: &Rules, evaluation: &Evaluation) -> Option<Ignored> {
-    let has_consul = (rules.layouts.iter()).any(|layout| layout.kind() == Kind::Consul);
-    if has_consul || rules.gate.policy_of(container) == Policy::Off {
-        return None;
+pub fn needs_consul(container: &Container, rules: &Rules, evaluation: &Evaluation) -> bool {
+    if has_consul(rules) || rules.gate.policy_of(container) == Policy::Off {
+        return false;
     }
-    evaluation.verdicts.iter().find_map(|verdict| {
+    evaluation.verdicts.iter().any(|verdict| {
         let Outcome::Registered(record) = &verdict.outcome else {
-            return None;
+            return false;
         };
         let mut checks = evaluation.checks.iter();
         if checks.any(|check| check.instance == record.instance) {
-            return None;
+            return false;
         }
         // The record lacks the settings that come from variables.
         let labels = Labels::new(&container.labels, &container.env);
         let mut attributes = labels.for_port(verdict.port).attributes;
         attributes.extend(record.meta.clone());
-        let kind = check_type(&attributes)?;
-        Some(if can_run(kind, &attributes) {
-            Ignored::NeedsFlag
-        } else {
-            Ignored::NeedsConsul
-        })
+        check_type(&attributes).is_some()
     })
 }
 

@@ -365,7 +365,6 @@ impl Config {
         config.takeover = args.takeover;
         config.cleanup = args.cleanup;
         config.rules.scripts = args.allow_scripts;
-        config.rules.service_checks = args.service_checks;
         let expected = "host names such as shop.example.com,*.internal, or none";
         let allowed = |text: String| {
             AllowedRoutes::parse(&text).map_err(|_| invalid("routes", &text, expected))

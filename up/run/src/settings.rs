@@ -89,10 +89,6 @@ pub struct Args {
     #[arg(long, value_name = "TIME")]
     pub(crate) ttl: Option<String>,
 
-    /// Run the HTTP and TCP checks that SERVICE_CHECK_* defines, which otherwise only Consul runs
-    #[arg(long, env = "MUSTER_SERVICE_CHECKS", value_parser = clap::builder::FalseyValueParser::new())]
-    pub(crate) service_checks: bool,
-
     /// Folder with conf.d/ (resources) and templates/
     #[arg(long, value_name = "FOLDER", default_value = CONFDIR_DEFAULT)]
     pub(crate) confdir: PathBuf,
@@ -442,7 +438,6 @@ fn registrator(args: &Args, connection: &ConnectionArgs) -> Result<RegistratorCo
         connection: connection.clone(),
         node: args.node.clone(),
         ttl: args.ttl.clone(),
-        service_checks: args.service_checks,
         layout: args.layout.iter().cloned().collect(),
         ip: args.ip.clone(),
         selection: args.selection.clone(),

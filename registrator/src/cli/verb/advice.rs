@@ -95,7 +95,7 @@ impl Advisor {
         let mut found = under(&self.rules);
         if self.has_unknown_flags && !found.is_empty() {
             let mut rules = self.rules.clone();
-            (rules.internal, rules.service_checks) = (true, true);
+            rules.internal = true;
             let regardless = under(&rules);
             found.retain(|warning| regardless.contains(warning));
         }
@@ -171,7 +171,7 @@ async fn readers(config: &Config) -> Option<BTreeSet<String>> {
 /// image nor the agent's flags, so this assumes those that cause the fewest warnings.
 pub(super) fn of_services(services: &[Service]) -> Vec<String> {
     let mut rules = Rules::new("node", vec![Layout::new(Kind::Native, "services")]);
-    (rules.internal, rules.service_checks) = (true, true);
+    rules.internal = true;
     let containers: Vec<Container> = services.iter().map(planned_container).collect();
     let records = advice::healthy_records(&containers, &rules);
     let surroundings = Surroundings {

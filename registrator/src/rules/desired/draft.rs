@@ -11,7 +11,7 @@ use catalog::single::Holder;
 
 use super::{Conditions, Rules, SkipReason};
 use crate::rules::address::Endpoint;
-use crate::rules::check::{Check, CheckSpec};
+use crate::rules::check::{Check, CheckSpec, ProxyCheck};
 use crate::rules::container::{Container, Port};
 use crate::rules::gate::Policy;
 use crate::rules::labels::PortLabels;
@@ -29,6 +29,8 @@ pub(super) struct Draft<'a> {
     pub(super) policy: Policy,
     /// Routes of the port.
     pub(super) routes: Vec<Route>,
+    /// The check that another proxy's labels give to the port.
+    pub(super) proxy_check: Option<&'a ProxyCheck>,
     /// See [`record::Origin::protected`].
     pub(super) is_protected_without_route: bool,
 }
@@ -271,7 +273,7 @@ impl Draft<'_> {
         )))
     }
 
-    /// Returns the check defined by the labels.
+    /// Returns the check of `muster.check.*`, or else of `SERVICE_CHECK_*`, or else of another proxy's labels.
     pub(super) fn check(
         &self,
         record: &Record,
@@ -281,19 +283,25 @@ impl Draft<'_> {
         if self.policy == Policy::Off {
             return None;
         }
-        let spec =
-            CheckSpec::read(&settings.check, self.rules.scripts, warnings).or_else(|| {
-                self.rules.service_checks.then_some(())?;
-                service_check::spec(&settings.attributes, &settings.check, warnings)
-            })?;
+        let mut host = crate::rules::check::host_of(&self.routes);
+        let mut spec = CheckSpec::read(&settings.check, self.rules.scripts, warnings);
+        if spec.is_none() && !service_check::has_consul(self.rules) {
+            spec = service_check::spec(&settings.attributes, &settings.check, warnings);
+        }
+        if let (None, Some(check)) = (&spec, self.proxy_check) {
+            let mut labels = check.labels.clone();
+            labels.extend(settings.check.clone());
+            spec = CheckSpec::read(&labels, false, warnings);
+            host = check.host.clone().or(host);
+        }
         Some(Check {
-            host: crate::rules::check::host_of(&self.routes),
+            host,
             instance: record.instance.clone(),
             id: record.id.clone(),
             container: self.container.id.clone(),
             started_nanos: self.container.started_nanos,
             address: std::net::SocketAddr::new(record.address, record.port),
-            spec,
+            spec: spec?,
         })
     }
 

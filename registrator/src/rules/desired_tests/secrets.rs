@@ -95,7 +95,6 @@ fn a_check_with_a_token_runs_and_no_hint_switches_it_off() {
         let is_consul = kind == Kind::Consul;
         let rules = Rules {
             internal: true,
-            service_checks: !is_consul,
             upstream_names,
             ..Rules::new("h1", vec![Layout::new(kind, "s")])
         };

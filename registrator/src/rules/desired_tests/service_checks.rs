@@ -1,7 +1,7 @@
-//! `SERVICE_CHECK_*` with and without `--service-checks`.
+//! The health checks in `SERVICE_CHECK_*` and in Traefik's labels.
 
 use super::*;
-use crate::rules::service_check::{Ignored, ignored};
+use crate::rules::service_check::needs_consul;
 
 /// A container with port 80. Settings that begin with `muster.` are labels, and the others are variables.
 fn container(settings: &str) -> Container {
@@ -18,16 +18,16 @@ fn container(settings: &str) -> Container {
     container
 }
 
-fn internal(kind: Kind, service_checks: bool) -> Rules {
+fn internal(kind: Kind) -> Rules {
     Rules {
         internal: true,
-        service_checks,
+        context: Context::for_all_proxies(),
         ..Rules::new("h1", vec![Layout::new(kind, "s")])
     }
 }
 
 #[test]
-fn the_flag_runs_http_and_tcp_checks() {
+fn http_and_tcp_checks_are_run() {
     for (settings, expected) in [
         ("CHECK_HTTP=/ping", "http 10000 10000 1"),
         (
@@ -45,7 +45,7 @@ fn the_flag_runs_http_and_tcp_checks() {
         ("CHECK_TCP=false", ""),
         ("CHECK_TTL=30s", ""),
     ] {
-        let rules = internal(Kind::Native, true);
+        let rules = internal(Kind::Native);
         let evaluation = evaluate(&container(settings), &rules, State::Up, "now");
         let shown = evaluation.checks.iter().map(|Check { spec, .. }| {
             let (name, fall) = (spec.probe.name(), spec.fall);
@@ -59,7 +59,7 @@ fn the_flag_runs_http_and_tcp_checks() {
 
 #[test]
 fn a_service_that_does_not_listen_yet_is_not_reported_as_failing() {
-    let rules = internal(Kind::Native, true);
+    let rules = internal(Kind::Native);
     let evaluation = evaluate(&container("CHECK_HTTP=/"), &rules, State::Up, "now");
     assert_eq!(evaluation.checks[0].spec.grace_ms, 30_000);
 }
@@ -67,37 +67,78 @@ fn a_service_that_does_not_listen_yet_is_not_reported_as_failing() {
 #[test]
 fn an_invalid_interval_is_reported_under_its_own_name() {
     let container = container("CHECK_TCP=true CHECK_INTERVAL=soon");
-    let text = decide(&container, &internal(Kind::Native, true));
+    let text = decide(&container, &internal(Kind::Native));
     assert!(text.contains("SERVICE_CHECK_INTERVAL: \"soon\""), "{text}");
 }
 
 #[test]
-fn a_check_that_nobody_runs_is_found() {
-    use Ignored::{NeedsConsul, NeedsFlag};
-    for (settings, kind, has_flag, expected) in [
-        ("CHECK_HTTP=/", Kind::Native, false, Some(NeedsFlag)),
-        ("80_CHECK_TCP=1", Kind::Registrator, false, Some(NeedsFlag)),
-        ("CHECK_SCRIPT=true", Kind::Native, true, Some(NeedsConsul)),
+fn a_check_is_left_to_consul_or_found_if_nobody_runs_it() {
+    for (settings, kind, checks, is_unrun) in [
+        ("CHECK_HTTP=/", Kind::Native, 1, false),
+        ("80_CHECK_TCP=1", Kind::Registrator, 1, false),
+        ("CHECK_HTTP=/", Kind::Consul, 0, false),
+        ("CHECK_SCRIPT=true", Kind::Native, 0, true),
         (
             r#"CHECK_HTTP=/ CHECK_HEADER={"X-Token":["x"]}"#,
             Kind::Native,
+            0,
             true,
-            Some(NeedsConsul),
         ),
-        ("CHECK_HTTP=/", Kind::Native, true, None),
-        ("CHECK_HTTP=/", Kind::Consul, false, None),
-        ("CHECK_HTTP=/ muster.gate=off", Kind::Native, false, None),
-        ("CHECK_INTERVAL=5s", Kind::Native, false, None),
+        ("CHECK_HTTP=/ muster.gate=off", Kind::Native, 0, false),
+        ("CHECK_INTERVAL=5s", Kind::Native, 0, false),
         (
             "CHECK_TTL=5s muster.check.tcp=true muster.gate=mark",
             Kind::Native,
+            1,
             false,
-            None,
         ),
     ] {
-        let (container, rules) = (container(settings), internal(kind, has_flag));
+        let (container, rules) = (container(settings), internal(kind));
         let evaluation = evaluate(&container, &rules, State::Up, "now");
-        let actual = ignored(&container, &rules, &evaluation);
-        assert_eq!(actual, expected, "{settings} {kind:?} {has_flag}");
+        let found = (
+            evaluation.checks.len(),
+            needs_consul(&container, &rules, &evaluation),
+        );
+        assert_eq!(found, (checks, is_unrun), "{settings} {kind:?}");
+    }
+}
+
+#[test]
+fn traefiks_health_check_is_run_at_the_port_of_its_service_if_it_is_a_plain_get() {
+    for (setting, expected) in [
+        ("healthCheck.timeout=1s", "81 http a.test 30000 1000"),
+        ("healthcheck.interval=2s", "81 http a.test 2000 5000"),
+        ("healthcheck.hostname=b.test", "81 http b.test 30000 5000"),
+        ("healthcheck.port=81", "81 http a.test 30000 5000"),
+        ("server.scheme=https", "81 https a.test 30000 5000"),
+        ("healthcheck.port=80", ""),
+        ("healthcheck.status=401", ""),
+        ("healthcheck.headers.token=a", ""),
+        ("server.scheme=h2c", ""),
+    ] {
+        let mut container = container("");
+        container.exposed.insert(port("81/tcp"));
+        let rule = ("traefik.http.routers.a.rule", "Host(`a.test`)");
+        container.labels.insert(rule.0.into(), rule.1.into());
+        for setting in ["server.port=81", "healthcheck.path=/up", setting] {
+            let (key, value) = setting.split_once('=').unwrap();
+            let key = format!("traefik.http.services.a.loadbalancer.{key}");
+            container.labels.insert(key, value.into());
+        }
+        let mut rules = internal(Kind::Native);
+        let evaluation = evaluate(&container, &rules, State::Up, "now");
+        let shown = evaluation.checks.iter().map(|check| {
+            let (spec, host) = (&check.spec, check.host.as_deref().unwrap());
+            let (port, name) = (check.address.port(), spec.probe.name());
+            format!(
+                "{port} {name} {host} {} {}",
+                spec.interval_ms, spec.timeout_ms
+            )
+        });
+        assert_eq!(shown.collect::<String>(), expected, "{setting}");
+        assert_eq!(evaluation.unsupported.is_empty(), !expected.is_empty());
+        // Labels that give no route belong to a Traefik that runs the check itself.
+        rules.context = Context::default();
+        assert_eq!(evaluate(&container, &rules, State::Up, "now").checks, []);
     }
 }

@@ -117,9 +117,6 @@ pub struct Args {
     /// Let label muster.check.script run commands on this host
     #[arg(long)]
     pub allow_scripts: bool,
-    /// Run the HTTP and TCP checks that SERVICE_CHECK_* defines, which otherwise only Consul runs
-    #[arg(long, env = "MUSTER_SERVICE_CHECKS", value_parser = clap::builder::FalseyValueParser::new())]
-    pub service_checks: bool,
     /// Host names that containers may claim with route labels, such as shop.example.com,*.internal; "none" disables
     /// routes [default: any]
     #[arg(long, value_name = "HOSTS", env = "MUSTER_ROUTES")]

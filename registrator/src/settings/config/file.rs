@@ -9,13 +9,12 @@ use syntax::yaml::{self, Scalars};
 use super::{Args, ConfigError};
 
 /// The options that are booleans or numbers.
-const TYPED: [&str; 9] = [
+const TYPED: [&str; 8] = [
     "internal",
     "route-fall-through",
     "explicit",
     "opt-in",
     "allow-scripts",
-    "service-checks",
     "publish-status",
     "ttl",
     "resync",
@@ -80,7 +79,6 @@ options! {
     "deregister" => deregister: Option<Text>,
     "registry" => registry: Option<Text>,
     "allow-scripts" => allow_scripts: Option<bool>,
-    "service-checks" => service_checks: Option<bool>,
     "file-sd" => file_sd: Option<PathBuf>,
     "routes" => routes: Option<Text>,
     "route-hold" => route_hold: Option<Text>,

@@ -32,12 +32,11 @@ const STRING_FLAGS: [Setting<Option<String>>; 18] = [
     ("use-ip-from-label", |a| &mut a.selection.use_ip_from_label),
 ];
 
-const BOOL_FLAGS: [Setting<bool>; 5] = [
+const BOOL_FLAGS: [Setting<bool>; 4] = [
     ("allow-scripts", |a| &mut a.allow_scripts),
     ("explicit", |a| &mut a.selection.explicit),
     ("internal", |a| &mut a.internal),
     ("opt-in", |a| &mut a.selection.opt_in),
-    ("service-checks", |a| &mut a.service_checks),
 ];
 
 const TRAEFIK_ENABLE: &str = "require-traefik-enable";
