@@ -288,7 +288,7 @@ fn every_case_gives_its_text() {
 #[test]
 fn a_template_reaches_a_protected_service_only_if_it_declares_auth() {
     let case = Case::read(include_str!("../../templates/nginx/cases/auth.yaml"));
-    let tera = "{% for r in routes(ARGS) %}{{ r.instances | length }}{{ services(name=r.service) | length }} {% endfor %}";
+    let tera = "{% for r in routes(ARGS) %}{{ r.instances | length }}{{ services(name=r.service, state='all') | length }} {% endfor %}";
     let go = "{{range routes ARGS}}{{len .instances}}{{len .auth.users}} {{end}}";
     for (src, text, arguments, expected) in [
         ("t.tera", tera, "", "00 00 "),

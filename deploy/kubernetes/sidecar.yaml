@@ -38,7 +38,7 @@ data:
         scgi_temp_path /tmp/scgi;
         upstream web {
             zone web 128k;
-        {% for s in [s for s in services(name="web", state="up", protected=false) if s.weight > 0] %}
+        {% for s in [s for s in services(name="web", protected=false) if s.weight > 0] %}
             server {{ s.hostport }} weight={{ s.weight }};
         {% else %}
             server 127.0.0.1:1 down;

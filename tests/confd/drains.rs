@@ -147,7 +147,7 @@ fn the_file_of_a_stopped_haproxy_stays_current() {
 #[test]
 fn a_template_that_keeps_a_drained_server_is_named() {
     let (fixture, _registrator, _confd) =
-        start(&SERVERS.replace(", state='up'", ""), "reload_cmd: 'true'");
+        start(&SERVERS.replace("'up'", "'all'"), "reload_cmd: 'true'");
     fixture.prints(
         "drain service/web --wait",
         &["drain unfinished", "/app still sends requests"],

@@ -128,7 +128,8 @@ fn a_workers_agents_and_commands_work_without_warnings() {
     member.await_keys("/muster/routes/services/", &["shop.test/", "shop.test/#m"]);
 
     let confdir = Confdir::new();
-    let template = r#"{% for one in services(name="shop") %}{{ one.node }} {% endfor %}"#;
+    let template =
+        r#"{% for one in services(name="shop", state="all") %}{{ one.node }} {% endfor %}"#;
     confdir.add("list", "/services", template, "");
     let dns = port::free();
     let flags = [

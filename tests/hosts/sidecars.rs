@@ -58,7 +58,7 @@ fn a_sidecar_s_addresses_are_used_only_on_its_host() {
     for (name, text) in [
         ("services.yaml", format!("services: [{{name: listed, address: {address}, port: 8080, route: listed.test}}]")),
         ("conf.d/list.yaml", "{src: list.tera, dest: /shared/list, keys: [/services/]}".to_owned()),
-        ("templates/list.tera", "{% for name in ['app', 'secret', 'side'] %}{% for one in services(name=name) %}{{ name }}={{ one.state }} {% endfor %}{% endfor %}".to_owned()),
+        ("templates/list.tera", "{% for name in ['app', 'secret', 'side'] %}{% for one in services(name=name, state='all') %}{{ name }}={{ one.state }} {% endfor %}{% endfor %}".to_owned()),
     ] {
         fs::create_dir_all(folder.join(name).parent().unwrap()).unwrap();
         fs::write(folder.join(name), text).unwrap();

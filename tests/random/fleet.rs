@@ -251,7 +251,7 @@ impl Fleet {
             );
             machine.write(
                 "confd/templates/apis.tera",
-                "{% for one in services(name=\"api\") %}{{ one.node }} {% endfor %}",
+                "{% for one in services(name=\"api\", state=\"all\") %}{{ one.node }} {% endfor %}",
             );
             machine.write_addition(0, "");
         }

@@ -31,8 +31,7 @@ fn a_file_names_an_address_only_while_the_relay_has_it() {
     for folder in ["conf.d", "templates"] {
         fs::create_dir(path(folder)).expect("make a folder");
     }
-    let template =
-        "{% for s in services() %}{{ s.hostport if s.state == 'up' else s.state }}{% endfor %}";
+    let template = "{% for s in services(state='all') %}{{ s.hostport if s.state == 'up' else s.state }}{% endfor %}";
     write("templates/list.tera", template);
     resource("a", "fleet");
     resource("b", "fleet");

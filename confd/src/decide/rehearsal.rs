@@ -97,7 +97,7 @@ pub(crate) fn warnings(
     // A list of targets to monitor rightly keeps a draining instance.
     if line.is_some_and(|line| up == draining && (up == down || line.contains("server "))) {
         let form = match EngineName::select(src, resource.engine) {
-            EngineName::Tera => "write services(name=…, state=\"up\")",
+            EngineName::Tera => "write services(name=…), which returns those that are up",
             _ => "list only the records whose state is \"up\"",
         };
         found.push(format!(

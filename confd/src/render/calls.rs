@@ -30,6 +30,8 @@ pub struct Call {
     pub kind: Kind,
     /// The path, if it is a single string literal.
     pub path: Option<String>,
+    /// It returns only instances that are up, although its file reads their state and has no other source of instances.
+    pub lacks_states: bool,
 }
 
 /// The functions of both languages that read keys or host state.
@@ -89,7 +91,9 @@ pub fn calls<'a>(
     let mut found = Vec::new();
     let go = engine != EngineName::Tera;
     for (file, text) in sources {
-        for (start, tag) in tags(text) {
+        let tags = tags(text);
+        let lacks_states = engine != EngineName::ConsulTemplate && lacks_states(&tags, go);
+        for (start, tag) in tags {
             for (at, function, kind) in function_names(tag) {
                 // Go's `json` parses a string and reads no key. Tera filters read no keys either.
                 let filter = tag[..at].trim_end().ends_with('|');
@@ -122,6 +126,7 @@ pub fn calls<'a>(
                     function,
                     kind,
                     path: path.filter(|_| !named),
+                    lacks_states: lacks_states && function == "services",
                 });
             }
             for (at, path) in if go { Vec::new() } else { key_tests(tag) } {
@@ -131,11 +136,38 @@ pub fn calls<'a>(
                     function: "is key",
                     kind: Kind::Key,
                     path,
+                    lacks_states: false,
                 });
             }
         }
     }
     found
+}
+
+/// Whether a file reads the field `state`, and has no call that returns instances in other states than `up`.
+fn lacks_states(tags: &[(usize, &str)], is_go: bool) -> bool {
+    let reads_state = |tag: &str| {
+        [".state", "\"state\"", "'state'"]
+            .iter()
+            .any(|form| tag.contains(form))
+    };
+    let has_states = |tag: &str| {
+        function_names(tag).into_iter().any(|(at, function, _)| {
+            let rest = &tag[at + function.len()..];
+            match function {
+                "services" if is_go => {
+                    let arguments = rest.split([')', '|']).next().unwrap_or_default();
+                    arguments.trim_end_matches('-').split_whitespace().count() > 1
+                }
+                "services" => rest
+                    .replace(' ', "")
+                    .replace(".state", "")
+                    .contains("state="),
+                other => matches!(other, "routes" | "routing" | "json"),
+            }
+        })
+    };
+    tags.iter().any(|(_, tag)| reads_state(tag)) && !tags.iter().any(|(_, tag)| has_states(tag))
 }
 
 /// The offset and contents of each `{{ … }}` and `{% … %}` tag.

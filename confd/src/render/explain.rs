@@ -157,6 +157,11 @@ pub fn lint_calls(calls: &[Call], keys: &[String]) -> Vec<(bool, String)> {
     let mut findings = Vec::new();
     for call in calls {
         let location = format!("{}:{}", call.file, call.line);
+        if call.lacks_states {
+            let text = "services returns only the instances that are up, but the template reads their state; to get the others \
+                        too, pass state=\"all\", or \"all\" after the name in a Go template";
+            findings.push((false, format!("{location}: {text}")));
+        }
         if call.kind == Kind::Host {
             findings.push((
                 false,

@@ -101,7 +101,7 @@ const GO_FORMS: &[(&str, &str)] = &[
 const EXPRESSIONS: &[(&str, &str)] = &[
     (
         r"^(services|service_names|routes|hostname|now)\b[^(]",
-        "call a function with brackets, as in services(name=\"web\", state=\"up\")",
+        "call a function with brackets, as in services(name=\"web\")",
     ),
     (
         r"^\w+\([^)]*=\s*[a-z][\w-]*\s*[,)]",
@@ -144,7 +144,7 @@ const MISLEADING_FORMS: [(&str, &str); 6] = [
 
 /// The right form of the calls that are most often written without argument names.
 const CALLS: &[&str] = &[
-    "services(name=\"web\", state=\"up\")",
+    "services(name=\"web\")",
     "getv(key=\"/a\", default=\"b\")",
     "get(key=\"/a\")",
     "exists(key=\"/a\")",

@@ -8,8 +8,7 @@ use super::*;
 use crate::render::engine::{CompileOptions, Globals, Rendered, for_file};
 use crate::render::tree::{Reader, Scope};
 
-const ALL: &str =
-    "{% for s in services() %}{{ s.instance }} {{ s.hostport }} {{ s.state }}\n{% endfor %}";
+const ALL: &str = "{% for s in services(state='all') %}{{ s.instance }} {{ s.hostport }} {{ s.state }}\n{% endfor %}";
 
 /// The host `here`, in a fleet with `there` and the worker `edge`.
 #[derive(Debug, Clone)]
@@ -159,6 +158,22 @@ fn every_function_shows_another_host_s_instance_at_its_loopback_address() {
             has_alternative: true,
         };
         assert_eq!(listeners(&rendered), [listener], "{source}");
+    }
+}
+
+#[test]
+fn a_go_template_gets_the_instances_that_are_up_unless_it_asks_for_others() {
+    let records =
+        ["up", "draining"].map(|state| record("web", state, "here", json!({"state": state})));
+    for (states, expected) in [("", "up;"), (r#""all""#, "draining;up;")] {
+        let source = [
+            r#"{{range services "web" "#,
+            states,
+            "}}{{.instance}};{{end}}",
+        ]
+        .concat();
+        let rendered = Machine::new().render(&Way::Direct, &source, &records);
+        assert_eq!(rendered.text(), Ok(expected));
     }
 }
 

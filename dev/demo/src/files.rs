@@ -23,7 +23,7 @@ INSTANCE={{ getv(key="/shop/name", default="shop") | must_match(pat=".*") }} v{{
 
 /// nginx rejects an upstream without a server.
 const SERVERS: &str = r#"upstream web {
-{% for one in services(name="SERVICE", state="up") %}
+{% for one in services(name="SERVICE") %}
   server {{ one.hostport }};
 {% else %}
   server 127.0.0.1:1 down;

@@ -72,8 +72,7 @@ fn an_instance_is_registered_while_its_command_runs() {
         );
         // Templates see it as they see a container.
         let confdir = Confdir::new();
-        let template =
-            "{% for s in services(name='web') %}{{ s.hostport }} {{ s.state }}{% endfor %}";
+        let template = "{% for s in services(name='web', state='all') %}{{ s.hostport }} {{ s.state }}{% endfor %}";
         confdir.add("web", "/services", template, "");
         let flags = Agent::confd_flags(
             super::MUSTER,

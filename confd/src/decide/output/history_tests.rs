@@ -20,11 +20,11 @@ use crate::render::kept::Kept;
 const TEMPLATES: [[&str; 2]; 3] = [
     [
         "{src: t.tera, dest: /d, keys: [/services/]}",
-        "{{ services() | group_by(attribute='name') }} {{ services(name='web', state='up') }}",
+        "{{ services(state='all') | group_by(attribute='name') }} {{ services(name='web', state='up') }}",
     ],
     [
         "{src: t.tmpl, dest: /d, keys: [/services/]}",
-        r#"{{services}} {{services "api" "up"}} {{getvs "/services/web/*"}}"#,
+        r#"{{services "" "all"}} {{services "api"}} {{getvs "/services/web/*"}}"#,
     ],
     [
         "{src: t.ctmpl, dest: /d, keys: [/services/], engine: consul-template}",
@@ -253,7 +253,7 @@ fn rendered(resource: &str, text: &str, records: &[(&str, &str, &str)]) -> Strin
 
 #[test]
 fn records_are_sorted_by_service_whatever_their_keys() {
-    let text = "{% for instance in services() %}{{ instance.name }}.{{ instance.id }} {% endfor %}";
+    let text = "{% for instance in services(state='all') %}{{ instance.name }}.{{ instance.id }} {% endfor %}";
     let mut records = vec![("a-b/1", "a-b", "1"), ("a/1", "a", "1"), ("a/3", "a", "3")];
     assert_eq!(rendered(TEMPLATES[0][0], text, &records), "a.1 a.3 a-b.1 ");
     records.extend([("z/2", "a", "2"), ("stray", "a", "0"), ("a/", "a", "4")]);

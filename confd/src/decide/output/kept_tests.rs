@@ -29,11 +29,11 @@ const HAPROXY: [&str; 2] = [
 ];
 const TERA: [&str; 2] = [
     "{src: t.tera, dest: /d, keys: [/services/]}",
-    "{{ services() }} {{ routes(held=true) }} {{ routes(per_host=true) }}",
+    "{{ services(state='all') }} {{ routes(held=true) }} {{ routes(per_host=true) }}",
 ];
 const GO: [&str; 2] = [
     "{src: t.tmpl, dest: /d, keys: [/services/]}",
-    r#"{{services}} {{routes}} {{getvs "/services/*/*"}}"#,
+    r#"{{services "" "all"}} {{routes}} {{getvs "/services/*/*"}}"#,
 ];
 
 /// The host `here`, with a local CA.

@@ -23,7 +23,9 @@ pub(super) const HINT_MARK: &str = "\u{1f}";
 /// Default of the `root` argument: the prefix of native records.
 pub(super) const SERVICES_ROOT: &str = "/services";
 
-pub(super) const STATES: [&str; 5] = ["starting", "up", "draining", "down", "maintenance"];
+const STATES: [&str; 5] = ["starting", "up", "draining", "down", "maintenance"];
+/// Stands for all [`STATES`].
+const ALL_STATES: &str = "all";
 
 /// Our functions and Tera's, for "did you mean" hints.
 pub(super) const NAMES: &[&str] = &[
@@ -406,7 +408,7 @@ fn services(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     let lists = with_frame(|frame| Ok(frame.reader.service_lists(root, name)))?;
     let mut values = Vec::with_capacity(lists.iter().map(|list| list.entries.len()).sum());
     for entry in lists.iter().flat_map(|list| &list.entries) {
-        if (states.as_ref()).is_none_or(|states| states.contains(&entry.record().state.to_string()))
+        if states.contains(&entry.record().state.to_string().as_str())
             && routing::has_protection(entry.record(), protected)?
         {
             let value = if let Some(value) = entry.tera.get() {
@@ -447,22 +449,35 @@ fn compact(value: &Value, similar: Option<&Value>) -> Value {
     Value::from(map)
 }
 
-/// Parses `state`, which is one name or a list of names. Unknown states are rejected.
-fn states(kwargs: &Kwargs) -> TeraResult<Option<Vec<String>>> {
+/// Parses `state`, which is one name or a list of names.
+fn states(kwargs: &Kwargs) -> TeraResult<Vec<&'static str>> {
     let Some(given) = kwargs.get::<Value>("state")? else {
-        return Ok(None);
+        return Ok(vec!["up"]);
     };
     let names: Vec<String> = match given.as_array() {
         Some(list) => list.iter().map(ToString::to_string).collect(),
         None => vec![given.to_string()],
     };
-    match names.iter().find(|name| !STATES.contains(&name.as_str())) {
-        Some(unknown) => Err(error_with_hint(
-            format!("unknown service state {unknown:?}"),
-            format!("known: {}", STATES.join(", ")),
-        )),
-        None => Ok(Some(names)),
+    named_states(names.iter().map(String::as_str))
+        .map_err(|(message, hint)| error_with_hint(message, hint))
+}
+
+/// The states that these names stand for. The error for an unknown name is a message and a hint.
+pub(super) fn named_states<'a>(
+    names: impl Iterator<Item = &'a str>,
+) -> Result<Vec<&'static str>, (String, String)> {
+    let mut states = Vec::new();
+    for name in names {
+        match STATES.into_iter().find(|state| *state == name) {
+            Some(state) => states.push(state),
+            None if name == ALL_STATES => states.extend(STATES),
+            None => {
+                let hint = format!("known: {}, {ALL_STATES}", STATES.join(", "));
+                return Err((format!("unknown service state {name:?}"), hint));
+            }
+        }
     }
+    Ok(states)
 }
 
 /// The stored record plus the fields `key` and `hostport` (`10.0.0.1:80`, `[::1]:80`).

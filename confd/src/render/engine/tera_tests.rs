@@ -202,7 +202,7 @@ fn faults_while_rendering_have_their_place_and_a_hint() {
         ),
         (
             "{{ services(state='upp') }}",
-            "t.tera:1:4: unknown service state \"upp\" | known: starting, up, draining, down, maintenance",
+            "t.tera:1:4: unknown service state \"upp\" | known: starting, up, draining, down, maintenance, all",
         ),
         ("{{ getv() }}", "t.tera:1:4: missing keyword argument `key`"),
         (
@@ -306,11 +306,11 @@ fn services_are_records_sorted_and_bad_ones_are_left_out() {
         .collect();
     for (template, wanted) in [
         (
-            "{% for s in services(name='web') %}{{ s.hostport }}={{ s.state }} {% endfor %}",
+            "{% for s in services(name='web', state='all') %}{{ s.hostport }}={{ s.state }} {% endfor %}",
             "[::1]:80=up 10.0.0.2:80=up 10.0.0.3:80=draining ",
         ),
         (
-            "{% for s in services(name='web', state='up') %}{{ s.instance }}{% endfor %}",
+            "{% for s in services(name='web') %}{{ s.instance }}{% endfor %}",
             "ab",
         ),
         (

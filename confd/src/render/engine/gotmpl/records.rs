@@ -3,7 +3,7 @@
 
 use gotemplate::{Failure, Layout, Struct, Type, Value};
 
-use super::super::functions::{SERVICES_ROOT, STATES};
+use super::super::functions::{SERVICES_ROOT, named_states};
 use super::arguments::{Arguments, Function, error_with_hint, strings, variadic};
 use super::functions::read;
 use super::json;
@@ -52,20 +52,14 @@ pub(super) const FUNCTIONS: &[Function] = &[
 fn services(args: &Arguments<'_>) -> Result<Value, Failure> {
     let root = root(args, 2, "services \"web\" \"up,draining\" \"/services\"")?;
     let name = args.text_or_none(0)?.filter(|name| !name.is_empty());
-    let states = args.text_or_none(1)?.unwrap_or_default();
-    let states = Vec::from_iter(states.split_terminator(',').map(str::trim));
-    if let Some(unknown) = states.iter().find(|state| !STATES.contains(state)) {
-        return Err(error_with_hint(
-            format!("unknown service state {unknown:?}"),
-            format!("known: {}", STATES.join(", ")),
-        ));
-    }
+    let states = args.text_or_none(1)?.filter(|states| !states.is_empty());
+    let names = states.as_deref().unwrap_or("up").split_terminator(',');
+    let states = named_states(names.map(str::trim))
+        .map_err(|(message, hint)| error_with_hint(message, hint))?;
     let lists = read(|reader| Ok(reader.service_lists(&root, name.as_deref())))?;
     let entries = lists.iter().flat_map(|list| &list.entries);
     let values: Vec<Value> = entries
-        .filter(|one| {
-            states.is_empty() || states.contains(&one.record().state.to_string().as_str())
-        })
+        .filter(|one| states.contains(&one.record().state.to_string().as_str()))
         .map(|one| one.go.get_or_init(|| record(&one.registration)).clone())
         .collect();
     Ok(Value::list(values))

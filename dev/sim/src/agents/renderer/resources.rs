@@ -40,7 +40,7 @@ const RESOURCES: [(&str, &str, &str, &str); 3] = [
         "services",
         "[/conf, /settings, /services]",
         "check_cmd: check\nreload_cmd: reload {{dest}}\nmin_reload_interval: 2s\n",
-        "{% for s in services() %}{{ s.name }} {{ s.hostport }} {{ s.state }}\n{% endfor %}",
+        "{% for s in services(state='all') %}{{ s.name }} {{ s.hostport }} {{ s.state }}\n{% endfor %}",
     ),
 ];
 const HEAD: &str = "{{ getv(key=\"/conf/first\", default=\"none\") }}; {{ getv(key=\"/settings/second\", default=\"none\") }};\n";
