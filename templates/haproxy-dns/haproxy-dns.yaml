@@ -1,5 +1,5 @@
 # haproxy's whole configuration, with instances from `muster dns`: instance changes need neither confd nor a reload.
-# Only a new service does. Weights, priorities and draining have limits here; see docs/guides/dns.md.
+# Only a service's first and last instance do. Weights and priorities have limits here; see docs/guides/dns.md.
 src: haproxy-dns.cfg.tera
 dest: /etc/haproxy/haproxy.cfg
 mode: "0644"
