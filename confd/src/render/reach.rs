@@ -200,6 +200,49 @@ impl Reach {
         notes
     }
 
+    /// Like [`Reach::mark`] for records that are read as plain keys, to which the relay does not lead. Returns those that this
+    /// host sees differently, by their paths, and the notes.
+    pub(crate) fn mark_plain(
+        &mut self,
+        folder: &Folder,
+        prefix: &str,
+    ) -> (BTreeMap<String, Arc<Record>>, BTreeSet<String>) {
+        let (mut changed, mut notes) = (BTreeMap::new(), BTreeSet::new());
+        let place = self.place().cloned();
+        let Some(place) = place.filter(|_| self.fleet.is_some() || !self.is_plain(folder)) else {
+            return (changed, notes);
+        };
+        for stored in folder
+            .registrations()
+            .filter(|stored| !stored.record.is_unpublished())
+        {
+            let mut record = stored.record.clone();
+            let standing = (self.fleet.as_deref()).map_or(Standing::Alone, |fleet| {
+                fleet.standing(&record.node, stored.created)
+            });
+            if self.narrow(&mut record, &place, standing).is_some() {
+                let instance = Instance {
+                    address: None,
+                    ..Instance::plain(&record)
+                };
+                let key = [prefix, &stored.key].concat();
+                if self.instances.records.get(&key).is_none() {
+                    self.instances.records.insert(key, instance);
+                }
+                Arc::make_mut(&mut record).state = State::Down;
+                notes.insert(format!(
+                    "instances on {:?} are read as down: their addresses do not lead to them from this host; publish their \
+                     ports, or in a fleet use `services` with `reach: fleet`",
+                    record.node
+                ));
+            }
+            if record != stored.record {
+                changed.insert(stored.key.clone(), record);
+            }
+        }
+        (changed, notes)
+    }
+
     /// Whether a record that the relay does not lead to is skipped, as if the port had not been registered.
     fn hides(&self, record: &Record) -> bool {
         record.is_unpublished() && !self.relayed.as_ref().is_some_and(|one| one.is_own(record))

@@ -178,6 +178,29 @@ fn a_go_template_gets_the_instances_that_are_up_unless_it_asks_for_others() {
 }
 
 #[test]
+fn a_record_that_is_read_as_a_plain_key_is_down_if_its_address_is_of_another_host() {
+    let published =
+        json!({"address": "10.0.0.1", "addresses": [{"address": "10.0.0.1", "family": "ipv4"}]});
+    let records = [
+        record("web", "a", "here", json!({})),
+        record("web", "b", "there", json!({})),
+        record("web", "c", "there", published),
+    ];
+    for source in [
+        r#"{{range gets "/services/web/*"}}{{(json .Value).state}} {{end}}"#,
+        "{% for name in ls(path='/services/web') %}{% set record = json(key='/services/web/' ~ name) %}{{ record.state }} {% endfor %}",
+        r#"{% for name, text in tree(prefix='/services/web') %}{{ 'down' if '"down"' in text else 'up' }} {% endfor %}"#,
+    ] {
+        for way in [Way::Direct, Way::Loopback] {
+            let rendered = Machine::new().render(&way, source, &records);
+            assert_eq!(rendered.text(), Ok("up down up "), "{source}");
+            assert!(rendered.notes[0].contains(r#""there" are read as down"#));
+            assert_eq!(listeners(&rendered), []);
+        }
+    }
+}
+
+#[test]
 fn only_the_instances_that_a_resource_reads_get_a_listener() {
     let records = ["db", "web"].map(|name| record(name, name, "there", json!({})));
     let source = "{{ services(name='db') | length }}";

@@ -2,6 +2,7 @@
 //! recorded. The functions match those of confd's key store, including edge cases.
 
 mod optional;
+mod plain;
 mod scope;
 mod services;
 
@@ -20,7 +21,6 @@ pub use self::scope::{Scope, UNLISTED, UNREAD, split_space, unread_marker};
 use self::scope::{below, clean, overlap};
 use crate::render::engine::Host;
 use crate::render::glob::{Glob, GlobError};
-use crate::render::instances::InstancesRead;
 use crate::render::kept::Kept;
 use crate::render::left_out::{self, LeftOut};
 use crate::render::reach::Reach;
@@ -90,6 +90,7 @@ pub struct Reader {
     left_out: Arc<LeftOut>,
     pub(crate) kept: Kept,
     reach: Reach,
+    replacements: plain::Replacements,
     /// Whether [`Reader::fleet`] has been called.
     knows_fleet: bool,
 }
@@ -116,6 +117,7 @@ impl Reader {
             left_out: Arc::default(),
             kept: Kept::default(),
             reach: Reach::default(),
+            replacements: BTreeMap::new(),
             knows_fleet: false,
         }
     }
@@ -283,8 +285,7 @@ impl Reader {
         let key = absolute(path);
         self.reads.record_key(&key);
         let found = pair(&key, self.entry(&key)?);
-        self.reach.instances.record_value(&key, &found.value);
-        Some(found)
+        Some(self.shown(found))
     }
 
     /// True if the key exists; a directory alone does not count.
@@ -307,14 +308,14 @@ impl Reader {
         self.reads.record_glob(glob.clone());
         let from = format!("{}{}", self.scope.prefix, glob.literal_prefix());
         let found = self.snapshot.prefix(from.as_bytes());
-        Ok(found
+        let pairs: Vec<Pair> = found
             .filter_map(|(key, entry)| Some((self.scope.path(key)?, entry)))
             .filter(|(path, entry)| {
                 !is_directory_marker(path, entry) && glob.matches(path) && is_shown(entry)
             })
             .map(|(path, entry)| pair(path, entry))
-            .inspect(|one| self.reach.instances.record_value(&one.key, &one.value))
-            .collect())
+            .collect();
+        Ok(pairs.into_iter().map(|pair| self.shown(pair)).collect())
     }
 
     /// Like [`Reader::gets`], but returns only the values, sorted by value as in confd.
@@ -364,16 +365,17 @@ impl Reader {
         let directory = clean(path);
         self.reads.record_tree(&directory);
         let mut found = Vec::new();
-        let mut instances = InstancesRead::default();
         let pairs = self.below(&directory);
         for (rest, entry) in pairs.filter(|(rest, entry)| !is_directory_marker(rest, entry)) {
-            let value = pair(rest, entry).text()?.to_owned();
-            if value.starts_with('{') {
-                instances.record_value(&[&directory, rest].concat(), &entry.value);
-            }
-            found.push((rest.to_owned(), value));
+            found.push((rest.to_owned(), pair(rest, entry).text()?.to_owned()));
         }
-        self.reach.instances.merge(instances);
+        for (rest, value) in found.iter_mut().filter(|(_, value)| value.starts_with('{')) {
+            let shown = self.shown(Pair {
+                key: format!("{directory}{rest}"),
+                value: std::mem::take(value).into(),
+            });
+            shown.text()?.clone_into(value);
+        }
         Ok(found)
     }
 

@@ -1,0 +1,42 @@
+//! Pure: Shows a record that a template reads as a plain key with the state `down`, if this host must not connect to it.
+//! Its address could lead to another container here. `reach.rs` has the rule.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::{Pair, Reader};
+
+/// The values that replace stored ones, by folder and path.
+pub(super) type Replacements = BTreeMap<String, BTreeMap<String, Bytes>>;
+
+impl Reader {
+    /// The pair as the template gets it.
+    pub(super) fn shown(&mut self, mut pair: Pair) -> Pair {
+        self.reach.instances.record_value(&pair.key, &pair.value);
+        let folder = pair.key.rsplit_once('/').map(|(folder, _)| folder);
+        let Some(folder) = folder.filter(|folder| self.reach.instances.folders.contains(*folder))
+        else {
+            return pair;
+        };
+        if !self.replacements.contains_key(folder) {
+            let values = self.replacements_in(folder);
+            self.replacements.insert(folder.to_owned(), values);
+        }
+        if let Some(value) = self.replacements[folder].get(&pair.key) {
+            pair.value = value.clone();
+        }
+        pair
+    }
+
+    fn replacements_in(&mut self, directory: &str) -> BTreeMap<String, Bytes> {
+        self.fleet();
+        let folder = self.folder(directory);
+        let (records, notes) = self.reach.mark_plain(&folder, &self.scope.prefix);
+        self.notes.extend(notes);
+        let records = records.into_iter();
+        records
+            .map(|(path, record)| (path, record.to_json().into()))
+            .collect()
+    }
+}
