@@ -133,17 +133,49 @@ fn a_reserved_route_never_passes() {
 }
 
 #[test]
-fn compose_projects_that_share_an_image_and_a_host_are_reported() {
-    let Site { fixture, host } = Site::new();
-    let _containers = ["blog", "shop"].map(|project| {
-        let spec = Spec::of("muster-demo-web")
+fn a_route_stays_with_one_compose_project_unless_a_name_joins_them() {
+    let site = Site::new();
+    let (fixture, host) = (&site.fixture, site.host.as_str());
+    let start = |project: &str, labels: &[(&str, &str)]| {
+        let mut spec = Spec::of("muster-demo-web")
             .label("com.docker.compose.project", project)
-            .label("muster.route", &host);
+            .label("muster.route", host);
+        for (key, value) in labels {
+            spec = spec.label(key, value);
+        }
         web::start_with(&Engine::of_machine(), &spec)
-    });
-    let text = "requests alternate between the Compose projects blog, shop";
-    fixture.prints(&["routes", &host], 0, &["2 up", text]);
-    fixture.prints(&["routes", &host, "--json"], 0, &[text]);
-    fixture.prints(&["explain", &host], 0, &["note owner", text]);
-    fixture.stop();
+    };
+    let serves_only = |project: &str, container: &Container| {
+        wait::until("the project in the lock", wait::LONG, || {
+            let lock = site.lock();
+            lock.contains(&format!(r#""project":"{project}""#))
+                .then_some(())
+                .ok_or(lock)
+        });
+        fixture.answers(host, "/", container, "/");
+        for _ in 0..10 {
+            let body = fixture.get(host, "/").expect("a response").body;
+            assert!(body.starts_with(container.short_id()), "{body}");
+        }
+    };
+    let prod = start("prod", &[]);
+    serves_only("prod", &prod);
+    let staging = start("staging", &[]);
+    let refusal = "another Compose project with the image of muster-demo-web had it before";
+    fixture.prints(&["routes", host], 0, &[refusal]);
+    fixture.prints(&["explain", host], 0, &[refusal, "muster.name"]);
+    serves_only("prod", &prod);
+
+    // The record of staging is now the older one.
+    prod.docker(&["kill"]);
+    fixture.prints(&["routes", host], 0, &["none (held)"]);
+    prod.docker(&["start"]);
+    serves_only("prod", &prod);
+
+    drop((prod, staging));
+    let renamed = start("renamed", &[]);
+    serves_only("renamed", &renamed);
+    let _joined = start("other", &[("muster.name", "muster-demo-web")]);
+    fixture.prints(&["routes", host], 0, &["2 up"]);
+    site.fixture.stop();
 }

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::record::Record;
+use crate::route::lock::Owner;
 
 /// The Compose project of a record whose service is named after its image. It is empty for a container outside Compose.
 #[must_use]
@@ -11,6 +12,15 @@ pub fn unnamed_in(record: &Record) -> Option<&str> {
     let container = record.container.as_ref()?;
     (may_have_image_name(record) && !record.is_named())
         .then(|| container.project.as_deref().unwrap_or_default())
+}
+
+/// Who claims the routes of a record.
+#[must_use]
+pub fn claimant(record: &Record) -> Owner {
+    Owner {
+        service: record.name.clone(),
+        project: unnamed_in(record).map(str::to_owned),
+    }
 }
 
 /// Whether the service is called like the record's image, with or without the port.

@@ -54,7 +54,7 @@ pub struct Route {
     /// TLS, access, headers and the other options.
     #[serde(default, skip_serializing_if = "is_default")]
     pub options: Options,
-    /// The service that owns this host and path, if that is another one. Such a route gets no requests.
+    /// The service that owns this host and path, if that is another one, or this one in another Compose project. Such a route gets no requests.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owned_by: Option<String>,
 }
@@ -225,11 +225,11 @@ impl Route {
         covers(&self.host, host) && path.strip_prefix(&self.path).is_some_and(fits)
     }
 
-    /// Why the route gets no requests regardless of other records. `siblings` are all routes of its record.
-    pub(crate) fn rejection_reason(&self, siblings: &[Self]) -> Option<String> {
+    /// Why the route gets no requests regardless of other records. `service` and `siblings` are the name and all routes of its record.
+    pub(crate) fn rejection_reason(&self, service: &str, siblings: &[Self]) -> Option<String> {
         let own = |route: &Self| match route.check() {
             Err(reason) => Some(reason.to_string()),
-            Ok(()) => route.owned_by.as_deref().map(conflict_reason),
+            Ok(()) => (route.owned_by.as_deref()).map(|owner| conflict_reason(owner, service)),
         };
         let exposes = |other: &&Self| {
             !self.options.is_as_strict_as(&other.options)
@@ -407,8 +407,16 @@ fn check_path(path: &str) -> Result<(), RouteError> {
     }
 }
 
-pub(crate) fn conflict_reason(service: &str) -> String {
-    format!("service {service} had it before")
+/// Why the service `claimant` does not get a route of the service `owner`.
+#[must_use]
+pub fn conflict_reason(owner: &str, claimant: &str) -> String {
+    if owner == claimant {
+        format!(
+            "another Compose project with the image of {owner} had it before, and only the label muster.name joins projects"
+        )
+    } else {
+        format!("service {owner} had it before")
+    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,10 @@
 //! Assigns each route to one service. The result depends only on the records, so all front ends agree. Registrators
 //! mark claims that lost against a lock (`route/lock.rs`). Among the remaining claims for a route, the oldest key wins.
+//! A service that is named after its image gets a route in one Compose project only.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::merged::unnamed_in;
 use crate::record::Record;
 use crate::route::{ANY_HOST, ForwardAuth, Route, Tls, conflict_reason, fixed};
 
@@ -42,25 +44,6 @@ impl ServedRoute<'_> {
         };
         self.route.options.is_closed() && !self.instances.iter().all(is_claimed)
     }
-
-    /// Describes Compose projects that share the route because their service is named after a common image. A service with
-    /// another name is shared on purpose.
-    #[must_use]
-    pub fn shared_by_projects(&self) -> Option<String> {
-        let containers = self
-            .instances
-            .iter()
-            .filter_map(|one| one.container.as_ref());
-        let projects = containers.filter_map(|one| one.project.as_deref());
-        let projects: BTreeSet<&str> = projects.collect();
-        let is_unnamed = |one: &&Record| crate::merged::unnamed_in(one).is_some();
-        (projects.len() > 1 && self.instances.iter().any(is_unnamed)).then(|| {
-            format!(
-                "requests alternate between the Compose projects {}",
-                Vec::from_iter(projects).join(", ")
-            )
-        })
-    }
 }
 
 /// A claim that is invalid or lost to another service.
@@ -87,7 +70,7 @@ impl<'a> Table<'a> {
         let mut claims_by_route: BTreeMap<_, Vec<(Claim<'a>, &'a Route)>> = BTreeMap::new();
         for claim in claims {
             for route in &claim.record.routes {
-                match route.rejection_reason(&claim.record.routes) {
+                match route.rejection_reason(&claim.record.name, &claim.record.routes) {
                     None => claims_by_route
                         .entry(route.match_key())
                         .or_default()
@@ -106,15 +89,17 @@ impl<'a> Table<'a> {
                 (claim.since, &claim.record.name, &claim.record.instance)
             });
             let service = claims[0].0.record.name.as_str();
-            let (own, others): (Vec<_>, Vec<_>) = claims
-                .into_iter()
-                .partition(|(claim, _)| claim.record.name == service);
+            let mut project = None;
+            let (own, others): (Vec<_>, Vec<_>) = claims.into_iter().partition(|(claim, _)| {
+                claim.record.name == service
+                    && unnamed_in(claim.record).is_none_or(|own| *project.get_or_insert(own) == own)
+            });
             table
                 .rejected
                 .extend(others.into_iter().map(|(claim, route)| RejectedClaim {
                     route,
                     record: claim.record,
-                    reason: conflict_reason(service),
+                    reason: conflict_reason(service, &claim.record.name),
                 }));
             let latest = own.iter().map(|(_, route)| *route).max_by_key(|route| {
                 (
@@ -256,8 +241,7 @@ impl<'a> Table<'a> {
             let ranks = [
                 is_compose && is_in_project,
                 local.is_some_and(|one| is_name(&one.name)),
-                is_name(&record.name)
-                    && (is_in_project || crate::merged::unnamed_in(record).is_none()),
+                is_name(&record.name) && (is_in_project || unnamed_in(record).is_none()),
             ];
             ranks.iter().position(|fits| *fits)
         };
@@ -358,8 +342,8 @@ mod tests {
     }
 
     #[test]
-    fn projects_are_reported_if_only_their_image_names_the_service() {
-        for (service, image, projects, is_reported) in [
+    fn projects_share_no_route_if_only_their_image_names_the_service() {
+        for (service, image, projects, is_separated) in [
             ("ghost", "host:5000/lib/ghost:5@sha256:01", ["a", "b"], true),
             ("eu-ghost-80", "ghost", ["a", "b"], true),
             ("ghost", "ghost", ["a", "a"], false),
@@ -380,8 +364,13 @@ mod tests {
                 ..record(service, project, &["x.test"])
             });
             let table = Table::new(records.iter().map(|record| Claim { since: 1, record }));
-            let found = table.routes[0].shared_by_projects();
-            assert_eq!(found.is_some(), is_reported, "{service} {projects:?}");
+            let counts = (table.routes[0].instances.len(), table.rejected.len());
+            assert_eq!(
+                counts,
+                if is_separated { (1, 1) } else { (2, 0) },
+                "{service} {projects:?}"
+            );
+            assert_eq!(table.routes[0].instances[0].instance, "a");
         }
     }
 

@@ -225,10 +225,6 @@ impl Trace {
                 ),
             );
         }
-        if let Some(text) = served.shared_by_projects() {
-            let hint = "give each its own route, or the same muster.name if that is intended";
-            self.warn("owner", format!("{text}; {hint}"));
-        }
         self.options(
             served,
             table.routes.iter().filter(|other| is_match(other.route)),

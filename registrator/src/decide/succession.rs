@@ -8,8 +8,9 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
+use catalog::merged;
 use catalog::record::Record;
-use catalog::route::lock::{self, HeldBy, Lock, Mark, Owners};
+use catalog::route::lock::{self, HeldBy, Lock, Mark, Owner, Owners};
 
 /// 10,000 containers with routes, far more than an engine runs. The limit is reached only if removals go unnoticed; the
 /// oldest container is then forgotten.
@@ -29,7 +30,7 @@ pub(crate) struct Ledger {
 #[derive(Debug)]
 struct Claim {
     lock: Box<str>,
-    service: Box<str>,
+    claimant: Owner,
     /// A hash of the container's Compose project and service.
     compose: Option<u64>,
     /// See [`Mark::options`].
@@ -42,7 +43,7 @@ struct Claim {
 
 #[derive(Debug)]
 struct Vacancy {
-    owner: String,
+    owner: Owner,
     /// As in the removed container's claim.
     compose: Option<u64>,
     /// The last claim before the removal.
@@ -57,8 +58,8 @@ pub struct Tenure {
     pub present: BTreeMap<String, Mark>,
     /// Oldest first.
     pub successors: Vec<Successor>,
-    /// The names of this engine's containers that have a protected route, running or not, by lock and service.
-    pub holders: BTreeMap<(String, String), BTreeSet<String>>,
+    /// The names of this engine's containers that have a protected route, running or not, by lock. Each has its claimant.
+    pub holders: BTreeMap<String, BTreeSet<(String, Owner)>>,
     /// Whether `holders` includes the containers that were stopped before the agent's start.
     pub knows_stopped: bool,
     /// The host name and path of each forward auth service that may be a route.
@@ -68,16 +69,19 @@ pub struct Tenure {
 impl Tenure {
     /// The container that a lock should name, given the one that it names. `host` changes no other host's entry.
     pub(crate) fn held_by(&self, host: &str, name: &str, lock: &Lock) -> Option<HeldBy> {
-        let own = self.holders.get(&(name.to_owned(), lock.service.clone()));
+        let holders = self.holders.get(name).into_iter().flatten();
+        let mut own = holders.filter(|(_, claimant)| lock.owner().admits(claimant));
         let stays = |held: &HeldBy| {
             held.host != host
                 || !self.knows_stopped
-                || own.is_some_and(|own| own.contains(&held.container))
+                || own
+                    .clone()
+                    .any(|(container, _)| *container == held.container)
         };
         lock.held_by.clone().filter(stays).or_else(|| {
             Some(HeldBy {
                 host: host.to_owned(),
-                container: own?.first()?.clone(),
+                container: own.next()?.0.clone(),
             })
         })
     }
@@ -89,9 +93,9 @@ pub struct Successor {
     /// Identifies the claim.
     pub serial: u64,
     pub lock: String,
-    pub service: String,
-    /// The removed service.
-    pub owner: String,
+    pub claimant: Owner,
+    /// The removed owner.
+    pub owner: Owner,
     /// The time from the removal to the claim.
     pub gap: Duration,
 }
@@ -99,7 +103,7 @@ pub struct Successor {
 impl Ledger {
     /// Takes in the routes of one of a container's records.
     pub(crate) fn claimed(&mut self, now_ms: u64, id: &Arc<str>, record: &Record) {
-        let service = record.name.as_str();
+        let claimant = merged::claimant(record);
         for route in &record.routes {
             let (lock, options) = (lock::name(route), lock::digest(route));
             let login = route.options.forward_auth.as_ref();
@@ -108,14 +112,14 @@ impl Ledger {
             if self
                 .vacancies
                 .get(&lock)
-                .is_some_and(|vacancy| vacancy.owner == service)
+                .is_some_and(|vacancy| vacancy.owner.admits(&claimant))
             {
                 self.vacancies.remove(&lock);
             }
             let known = self.claims.entry(Arc::clone(id)).or_default();
             if let Some(claim) = known
                 .iter_mut()
-                .find(|one| *one.lock == *lock && *one.service == *service)
+                .find(|one| *one.lock == *lock && one.claimant == claimant)
             {
                 (claim.options, claim.login) = (options, login);
                 continue;
@@ -124,7 +128,7 @@ impl Ledger {
             known.reserve_exact(1);
             known.push(Claim {
                 lock: lock.into(),
-                service: service.into(),
+                claimant: claimant.clone(),
                 compose: compose_service(record),
                 options,
                 login,
@@ -142,10 +146,11 @@ impl Ledger {
         for claim in self.claims.remove(id).unwrap_or_default() {
             let mut others = self.claims.values().flatten();
             if claim.owns(owners)
-                && !others.any(|one| one.lock == claim.lock && one.service == claim.service)
+                && !others.any(|other| other.lock == claim.lock && other.owns(owners))
+                && let Some(owner) = owners.get(&*claim.lock)
             {
                 let vacancy = Vacancy {
-                    owner: claim.service.into(),
+                    owner: owner.clone(),
                     compose: claim.compose,
                     serial: self.serial,
                     at_ms: now_ms,
@@ -168,7 +173,7 @@ impl Ledger {
             if claim.owns(owners) {
                 tenure.logins.extend(claim.login.as_deref().cloned());
                 let mark = Mark {
-                    owner: claim.service.to_string(),
+                    owner: claim.claimant.service.clone(),
                     options: claim.options,
                 };
                 tenure.present.insert(claim.lock.to_string(), mark);
@@ -179,7 +184,7 @@ impl Ledger {
                 tenure.successors.push(Successor {
                     serial: claim.serial,
                     lock: claim.lock.to_string(),
-                    service: claim.service.to_string(),
+                    claimant: claim.claimant.clone(),
                     owner: vacancy.owner.clone(),
                     gap: Duration::from_millis(claim.at_ms.saturating_sub(vacancy.at_ms)),
                 });
@@ -193,7 +198,7 @@ impl Ledger {
     fn is_new(&self, claim: &Claim, vacancy: &Vacancy) -> bool {
         let mut all = self.claims.values().flatten();
         !all.any(|one| {
-            one.lock == claim.lock && one.service == claim.service && one.serial <= vacancy.serial
+            one.lock == claim.lock && one.claimant == claim.claimant && one.serial <= vacancy.serial
         })
     }
 }
@@ -202,7 +207,7 @@ impl Claim {
     fn owns(&self, owners: &Owners) -> bool {
         owners
             .get(&*self.lock)
-            .is_some_and(|owner| **owner == *self.service)
+            .is_some_and(|owner| owner.admits(&self.claimant))
     }
 }
 
@@ -242,9 +247,12 @@ mod tests {
             ("other/c", "a", true, "other/c"),
             ("other/c", "", true, "other/c"),
         ] {
-            let containers = containers.split_whitespace().map(str::to_owned).collect();
+            let containers = containers.split_whitespace();
+            let containers = containers
+                .map(|name| (name.to_owned(), "shop".into()))
+                .collect();
             let tenure = Tenure {
-                holders: [(("x.test/".into(), "shop".into()), containers)].into(),
+                holders: [("x.test/".into(), containers)].into(),
                 knows_stopped,
                 ..Tenure::default()
             };
@@ -289,7 +297,11 @@ mod tests {
                 }
             }
             let tenure = ledger.tenure(&owners);
-            let found: String = tenure.successors.iter().map(|one| &*one.service).collect();
+            let found: String = tenure
+                .successors
+                .iter()
+                .map(|one| &*one.claimant.service)
+                .collect();
             assert_eq!(
                 (&*found, !tenure.present.is_empty()),
                 (successors, is_present),

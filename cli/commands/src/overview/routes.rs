@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use catalog::agent::{CONFD_PREFIX, FrontEnd, REGISTRATOR_PREFIX, Unrouted, Withheld};
 use catalog::record::{Record, State};
 use catalog::route::{Route, lock};
-use catalog::table::{ServedRoute, Table};
+use catalog::table::Table;
 use catalog::traffic::Summary;
 use serde_json::{Value, json};
 use verdict::{Condition, Keys, Kind, RouteVerdict, Verdict, judge};
@@ -235,11 +235,10 @@ fn left_out_by<'a>(front_ends: &[&'a FrontEnd], route: &Route) -> BTreeMap<&'a s
 /// The columns for instances and front ends. The second has the reason, if neither shows it otherwise.
 fn cells(one: &RouteVerdict<'_>, keys: &Keys, front_ends: &[&FrontEnd]) -> [Cell; 2] {
     let counts = state_counts(one.instances(), keys);
-    let instances = match one.served.as_ref().map(ServedRoute::shared_by_projects) {
+    let instances = match one.served {
         None => "none".to_owned(),
-        _ if counts.is_empty() => "none (held)".to_owned(),
-        Some(Some(text)) => format!("{counts}; {text}"),
-        Some(None) => counts,
+        Some(_) if counts.is_empty() => "none (held)".to_owned(),
+        Some(_) => counts,
     };
     let (tone, serving) = (tone(one.condition), front_ends_cell(front_ends, one.route));
     let is_failing = one.condition == Condition::Failing && serving.tone != Tone::Bad;
@@ -480,7 +479,6 @@ impl View for Routes {
             value["state"] = json!(served.condition);
             value["problem"] = json!(served.reason);
             value["internal"] = is_private(served.route, &all).into();
-            value["warning"] = served.served.as_ref().and_then(ServedRoute::shared_by_projects).into();
             value["left_out"] = json!(left_out_by(&all, served.route));
             (served.route.to_string(), served.service, value)
         });

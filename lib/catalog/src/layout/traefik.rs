@@ -79,11 +79,11 @@ pub(super) fn entries(
         value,
     }];
     if let Some(scheme) = scheme {
-        for route in record
-            .routes
-            .iter()
-            .filter(|route| route.rejection_reason(&record.routes).is_none())
-        {
+        for route in record.routes.iter().filter(|route| {
+            route
+                .rejection_reason(&record.name, &record.routes)
+                .is_none()
+        }) {
             let routers = routers.get(&lock::name(route));
             let keys = router::keys(route, routers, &name, (index, scheme, at)).into_iter();
             entries.extend(keys.map(|(key, value)| LayoutEntry {

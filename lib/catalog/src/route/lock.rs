@@ -15,14 +15,44 @@ pub const PREFIX: &str = "/muster/routes/";
 /// `<lock><HOST_SEPARATOR><node id>` marks a host that has a container of the owner. Its value is a [`Mark`].
 pub const HOST_SEPARATOR: char = '#';
 
-/// The owning service of each route, by [`name`].
-pub type Owners = BTreeMap<String, String>;
+/// The owner of each route, by [`name`].
+pub type Owners = BTreeMap<String, Owner>;
+
+/// Who owns or claims a route.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Owner {
+    pub service: String,
+    /// The Compose project, if the service is named after its image. It is empty outside Compose.
+    pub project: Option<String>,
+}
+
+impl Owner {
+    /// Whether `claimant` gets requests for this owner's route.
+    #[must_use]
+    pub fn admits(&self, claimant: &Self) -> bool {
+        let projects = self.project.as_ref().zip(claimant.project.as_ref());
+        self.service == claimant.service && projects.is_none_or(|(own, other)| own == other)
+    }
+}
+
+/// A service in any project.
+impl From<&str> for Owner {
+    fn from(service: &str) -> Self {
+        Self {
+            service: service.to_owned(),
+            project: None,
+        }
+    }
+}
 
 /// The value of a lock.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lock {
     /// The owner.
     pub service: String,
+    /// See [`Owner::project`]. Older registrators neither write nor read it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
     /// Whether the route strips its path, and so matches only whole segments.
     #[serde(default, skip_serializing_if = "super::is_default")]
     pub strip: bool,
@@ -33,6 +63,16 @@ pub struct Lock {
     /// also outlasts that container's host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_by: Option<HeldBy>,
+}
+
+impl Lock {
+    #[must_use]
+    pub fn owner(&self) -> Owner {
+        Owner {
+            service: self.service.clone(),
+            project: self.project.clone(),
+        }
+    }
 }
 
 /// A container that keeps a protected route from wider routes, whether or not it runs.
@@ -100,4 +140,31 @@ pub fn name(route: &Route) -> String {
 #[must_use]
 pub fn registry_prefix(root: &str) -> String {
     format!("{PREFIX}{}/", label(root, LABEL_BYTES_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_lock_admits_its_project_and_containers_with_a_chosen_name() {
+        let claimants = [Some("prod"), Some("staging"), None].map(|project| Owner {
+            service: "app".into(),
+            project: project.map(Into::into),
+        });
+        for (stored, expected) in [
+            (r#"{"service":"app","project":"prod"}"#, [true, false, true]),
+            (r#"{"service":"app"}"#, [true; 3]),
+            (r#"{"service":"other"}"#, [false; 3]),
+        ] {
+            let (_, lock) = parse("a.test/", stored.as_bytes()).unwrap();
+            assert_eq!(serde_json::to_string(&lock).unwrap(), stored);
+            assert_eq!(
+                claimants
+                    .each_ref()
+                    .map(|claimant| lock.owner().admits(claimant)),
+                expected
+            );
+        }
+    }
 }

@@ -6,14 +6,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use catalog::agent::Withheld;
+use catalog::merged::unnamed_in;
 use catalog::record::{Record, State, eq_ignoring_time};
-use catalog::route::lock;
+use catalog::route::lock::{self, Owner};
 use litemap::LiteMap;
 
 use crate::rules::check::Check;
 use crate::rules::container::Port;
 use crate::rules::desired::{Evaluation, Outcome, SkipReason, Verdict};
-use crate::rules::projects;
 use crate::rules::routes::ownership::Claimant;
 use crate::rules::routes::policy::References;
 
@@ -64,7 +64,7 @@ pub(super) struct CompactRecord {
     pub(super) port: u16,
     pub(super) state: State,
     pub(super) has_idle_route: bool,
-    /// The Compose project, if the service has its default name.
+    /// See [`unnamed_in`].
     unnamed_in: Option<Box<str>>,
     /// Names of the locks of its routes, each with whether the route strips its path and whether it is protected.
     pub(super) locks: Box<[(String, bool, bool)]>,
@@ -103,14 +103,13 @@ impl CompactVerdict {
             let (key, _) = wanted.get_indexed(at)?;
             Some(Arc::clone(key))
         };
-        let unnamed_in = projects::unnamed(&verdict).map(|(_, project)| project.into());
         Self {
             port: verdict.port,
             outcome: match verdict.outcome {
                 Outcome::Skipped(reason) => CompactOutcome::Skipped(reason),
-                Outcome::Registered(record) => CompactOutcome::Registered(Box::new(
-                    CompactRecord::new(&record, unnamed_in, wanted),
-                )),
+                Outcome::Registered(record) => {
+                    CompactOutcome::Registered(Box::new(CompactRecord::new(&record, wanted)))
+                }
             },
             warnings: verdict.warnings.into(),
             keys: verdict.keys.iter().filter_map(shared).collect(),
@@ -139,11 +138,7 @@ impl CompactVerdict {
 }
 
 impl CompactRecord {
-    fn new(
-        record: &Record,
-        unnamed_in: Option<Box<str>>,
-        wanted: &LiteMap<Arc<str>, Arc<[u8]>>,
-    ) -> Self {
+    fn new(record: &Record, wanted: &LiteMap<Arc<str>, Arc<[u8]>>) -> Self {
         let json = record.to_json();
         let same = |value: &&Arc<[u8]>| ***value == *json.as_bytes();
         let shared = wanted.values().find(same).map(Arc::clone);
@@ -157,7 +152,7 @@ impl CompactRecord {
                 .routes
                 .iter()
                 .any(|one| one.options.is_closed() || !record.takes_traffic()),
-            unnamed_in,
+            unnamed_in: unnamed_in(record).map(Box::from),
             locks: record
                 .routes
                 .iter()
@@ -197,18 +192,34 @@ impl CompactEvaluation {
             })
     }
 
-    /// See [`projects::unnamed`].
+    /// The service and the project of each record that is named after its image.
     pub(super) fn unnamed(&self) -> impl Iterator<Item = (&str, &str)> {
         self.records()
             .filter_map(|registered| Some((&*registered.name, registered.unnamed_in.as_deref()?)))
     }
 
-    /// The lock of each route, the service that claims it, whether the route strips its path and whether it is protected.
-    pub(super) fn claimed_locks(&self) -> impl Iterator<Item = (&str, &str, bool, bool)> {
+    /// The lock of each route.
+    pub(super) fn claimed_locks(&self) -> impl Iterator<Item = &str> {
+        let locks = self.records().flat_map(|registered| &registered.locks);
+        locks.map(|(lock, ..)| lock.as_str())
+    }
+
+    /// The claims of the registered instances.
+    pub(super) fn claimants(&self) -> impl Iterator<Item = Claimant> {
         self.records().flat_map(|registered| {
-            registered.locks.iter().map(|(lock, strip, is_protected)| {
-                (lock.as_str(), &*registered.name, *strip, *is_protected)
-            })
+            registered
+                .locks
+                .iter()
+                .map(|(lock, strip, is_protected)| Claimant {
+                    lock: lock.clone(),
+                    owner: Owner {
+                        service: registered.name.to_string(),
+                        project: registered.unnamed_in.as_deref().map(str::to_owned),
+                    },
+                    strip: *strip,
+                    is_protected: *is_protected,
+                    is_withheld: false,
+                })
         })
     }
 

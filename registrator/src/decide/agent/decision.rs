@@ -35,8 +35,7 @@ impl Agent {
     pub(super) fn owners_changed(&mut self, now: Now, owners: Owners, effects: &mut Vec<Effect>) {
         let before = std::mem::replace(&mut self.rules.owners, owners);
         self.ledger.owners_changed(&self.rules.owners);
-        let differs =
-            |(lock, ..): (&str, &str, bool, bool)| before.get(lock) != self.rules.owners.get(lock);
+        let differs = |lock: &str| before.get(lock) != self.rules.owners.get(lock);
         let all = self.containers.iter();
         let affected = all.filter(|(_, tracked)| tracked.evaluation.claimed_locks().any(differs));
         for id in affected.map(|(id, _)| Arc::clone(id)).collect::<Vec<_>>() {

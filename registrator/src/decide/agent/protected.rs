@@ -48,7 +48,7 @@ impl Protected {
             });
             claimants.extend(routes.map(|route| Claimant {
                 lock: lock::name(route),
-                service: record.name.clone(),
+                owner: catalog::merged::claimant(record),
                 strip: route.strip,
                 is_protected: true,
                 is_withheld: true,

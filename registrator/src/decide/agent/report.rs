@@ -157,13 +157,16 @@ impl Agent {
             self.rules
                 .owners
                 .get(&one.lock)
-                .is_some_and(|owner| *owner != one.service)
+                .is_some_and(|owner| !owner.admits(&one.owner))
         };
         status.routes_refused = status.claimants.iter().filter(is_refused).count();
         for (claimant, container) in self.protected.claims() {
-            let route = (claimant.lock.clone(), claimant.service.clone());
-            let holders = status.tenure.holders.entry(route).or_default();
-            holders.insert(container.to_owned());
+            let holders = status
+                .tenure
+                .holders
+                .entry(claimant.lock.clone())
+                .or_default();
+            holders.insert((container.to_owned(), claimant.owner.clone()));
             status.claimants.push(claimant.clone());
         }
         status.tenure.knows_stopped = self.protected.is_complete;
@@ -192,15 +195,7 @@ impl Agent {
                 .inspected
                 .as_ref()
                 .and_then(|inspected| inspected.started_nanos);
-            let claimant =
-                |(lock, service, strip, is_protected): (&str, &str, bool, bool)| Claimant {
-                    lock: lock.to_owned(),
-                    service: service.to_owned(),
-                    strip,
-                    is_protected,
-                    is_withheld: false,
-                };
-            let registered = tracked.evaluation.claimed_locks().map(claimant);
+            let registered = tracked.evaluation.claimants();
             let claims = registered.chain(tracked.evaluation.reserved.iter().cloned());
             all.extend(claims.map(|claim| (claim.is_withheld, started, claim)));
         }

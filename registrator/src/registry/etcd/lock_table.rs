@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::layout::Layout;
-use catalog::route::lock::{self, Lock, Mark, Owners};
+use catalog::route::lock::{self, Lock, Mark, Owner, Owners};
 use etcd_client::{Client, KeyValue};
 use futures::future::try_join_all;
 use store_client::mirror::{Event, Follow};
@@ -56,7 +56,7 @@ impl LockTable {
     pub(crate) fn owners(&self) -> Owners {
         let locks = self.locks.iter();
         locks
-            .map(|(name, stored)| (name.clone(), stored.lock.service.clone()))
+            .map(|(name, stored)| (name.clone(), stored.lock.owner()))
             .collect()
     }
 
@@ -95,15 +95,15 @@ impl LockTable {
         has_changed
     }
 
-    /// The lease of a lock; `None` if the service does not own it, or if it is permanent.
+    /// The lease of a lock; `None` if the claimant does not own it, or if it is permanent.
     pub(super) async fn lease(
         &mut self,
         client: &Client,
         name: &str,
-        service: &str,
+        claimant: &Owner,
     ) -> Result<Option<i64>, RegistryError> {
         let stored = self.locks.get_mut(name);
-        let Some(stored) = stored.filter(|stored| stored.lock.service == service) else {
+        let Some(stored) = stored.filter(|stored| stored.lock.owner().admits(claimant)) else {
             return Ok(None);
         };
         if stored.lease.is_none() {
@@ -119,7 +119,7 @@ impl LockTable {
 
     /// The locks that this host renews for others, each with its owner: the protected routes of other hosts, which may be down, and
     /// the routes of the forward auth services that this host's routes ask.
-    fn shared(&self, host: &str, tenure: &Tenure) -> BTreeSet<(String, String)> {
+    fn shared(&self, host: &str, tenure: &Tenure) -> BTreeSet<(String, Owner)> {
         let held = self.locks.iter().filter(|(_, stored)| {
             let held_by = stored.lock.held_by.as_ref();
             held_by.is_some_and(|held| held.host != host || !tenure.knows_stopped)
@@ -133,7 +133,7 @@ impl LockTable {
                 .or_else(|| prefixes.find_map(|end| self.locks.get_key_value(address.get(..end)?)))
         });
         held.chain(logins)
-            .map(|(name, stored)| (name.clone(), stored.lock.service.clone()))
+            .map(|(name, stored)| (name.clone(), stored.lock.owner()))
             .collect()
     }
 
@@ -144,15 +144,15 @@ impl LockTable {
         }
     }
 
-    /// Renews each of these locks if it belongs to the service beside it.
+    /// Renews each of these locks if it belongs to the claimant beside it.
     pub(super) async fn renew(
         &mut self,
         client: &Client,
-        locks: BTreeSet<(String, String)>,
+        locks: BTreeSet<(String, Owner)>,
     ) -> Result<(), RegistryError> {
         let mut leases = Vec::new();
-        for (name, service) in locks {
-            leases.extend(self.lease(client, &name, &service).await?);
+        for (name, claimant) in locks {
+            leases.extend(self.lease(client, &name, &claimant).await?);
         }
         for batch in leases.chunks(RENEWALS_AT_ONCE) {
             // Opening the stream sends one renewal and waits for its answer.

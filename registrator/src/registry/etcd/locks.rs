@@ -7,9 +7,10 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use catalog::layout::Kind;
+use catalog::merged;
 use catalog::record::Record;
-use catalog::route::lock::{self, Lock, Owners};
-use etcd_client::{Client, Compare, CompareOp, PutOptions, Txn, TxnOp};
+use catalog::route::lock::{self, Lock, Owner, Owners};
+use etcd_client::{Client, Compare, CompareOp, GetOptions, PutOptions, Txn, TxnOp};
 use store_client::mirror::Follow;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -19,7 +20,7 @@ use super::host_marks::HostMarks;
 use super::lock_table::LockTable;
 use super::override_store::EtcdOverrides;
 use crate::decide::succession::{Successor, Tenure};
-use crate::registry::{OverrideStore as _, RegistryError, RouteOwners};
+use crate::registry::{RegistryError, RouteOwners};
 use crate::rules::routes::ownership::{Claimant, acquisitions, unprotected};
 
 /// 20 s between two renewals at most: the host that granted a lease may have a shorter `--route-hold`.
@@ -27,9 +28,9 @@ const RENEWAL_MAX: Duration = Duration::from_secs(20);
 /// 1 s after a failed call. A lost connection also ends the session, which has its own backoff.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The lock and the service of each claimant.
-fn locks_of<'a>(claimants: impl IntoIterator<Item = &'a Claimant>) -> BTreeSet<(String, String)> {
-    let pair = |claimant: &Claimant| (claimant.lock.clone(), claimant.service.clone());
+/// The lock of each claimant, and the owner that it would be.
+fn locks_of<'a>(claimants: impl IntoIterator<Item = &'a Claimant>) -> BTreeSet<(String, Owner)> {
+    let pair = |claimant: &Claimant| (claimant.lock.clone(), claimant.owner.clone());
     claimants.into_iter().map(pair).collect()
 }
 
@@ -110,7 +111,7 @@ impl LockKeeper {
         let mut missed = BTreeSet::new();
         // The locks that this agent has tried to open since their claims changed.
         let mut opened = BTreeSet::new();
-        // The locks in which this agent could not name a container. It tries again at the next renewal.
+        // The locks in which this agent could not name a project or a container. It tries again at the next renewal.
         let mut refused = BTreeSet::new();
         let mut status = self.0.status.clone();
         loop {
@@ -175,6 +176,10 @@ impl LockKeeper {
                 written = passed.await?.unwrap_or(written);
             }
             if table.revision >= written {
+                let named = self.name_projects(client, &mut table, &claimants, &mut refused);
+                written = named.await?.unwrap_or(written);
+            }
+            if table.revision >= written {
                 let named = self.name_holders(client, &mut table, &tenure, &mut refused);
                 written = named.await?.unwrap_or(written);
             }
@@ -195,7 +200,7 @@ impl LockKeeper {
             let claimant = claimants
                 .iter()
                 .filter(|claim| !claim.is_withheld)
-                .find(|claim| claim.lock == successor.lock && claim.service == successor.service);
+                .find(|claim| claim.lock == successor.lock && claim.owner == successor.claimant);
             if let Some(claimant) = claimant.filter(|_| !self.0.has_attempted(successor)) {
                 let lock = self.lock_for(claimant, tenure);
                 written = self
@@ -210,12 +215,51 @@ impl LockKeeper {
 
     fn lock_for(&self, claimant: &Claimant, tenure: &Tenure) -> Lock {
         let mut lock = Lock {
-            service: claimant.service.clone(),
+            service: claimant.owner.service.clone(),
+            project: claimant.owner.project.clone(),
             strip: claimant.strip,
             ..Lock::default()
         };
         lock.held_by = tenure.held_by(&self.0.node_id, &claimant.lock, &lock);
         lock
+    }
+
+    /// Adds the project to each lock that lacks one although a claimant is named after its image, and returns the revision of the
+    /// last write. It is the project of the oldest record, whichever host is upgraded first. The lock keeps its lease, which the
+    /// hosts of that project may renew.
+    async fn name_projects(
+        &self,
+        client: &Client,
+        table: &mut LockTable,
+        claimants: &[Claimant],
+        refused: &mut BTreeSet<(String, i64)>,
+    ) -> Result<Option<i64>, RegistryError> {
+        let mut written = None;
+        for Claimant {
+            lock: name, owner, ..
+        } in claimants
+        {
+            let stored = table.locks.get(name).filter(|stored| {
+                owner.project.is_some()
+                    && stored.lock.project.is_none()
+                    && stored.lock.service == owner.service
+            });
+            let Some(stored) = stored else { continue };
+            let (mut lock, guard) = (stored.lock.clone(), stored.revision);
+            if refused.insert((name.clone(), guard))
+                && let Some(lease) = table.lease(client, name, owner).await?
+            {
+                let records = self.claiming_records(client, name, &owner.service).await?;
+                let oldest = records.into_iter().find_map(|record| record.container);
+                lock.project = oldest
+                    .map(|container| container.project.unwrap_or_default())
+                    .or(owner.project.clone());
+                written = write(client, table, (name, lock), (guard, lease))
+                    .await?
+                    .or(written);
+            }
+        }
+        Ok(written)
     }
 
     /// Keeps [`Lock::held_by`] true to this host's containers, and returns the revision of the last write.
@@ -240,7 +284,7 @@ impl LockKeeper {
         let outdated: Vec<_> = outdated.filter(|(key, _)| !refused.contains(key)).collect();
         let mut written = None;
         for ((name, guard), lock) in outdated {
-            let revision = match table.lease(client, &name, &lock.service).await? {
+            let revision = match table.lease(client, &name, &lock.owner()).await? {
                 Some(_) => self.acquire(client, table, (&name, lock), guard).await?,
                 None => None,
             };
@@ -261,24 +305,23 @@ impl LockKeeper {
     ) -> Result<Option<i64>, RegistryError> {
         let mut written = None;
         for (claimant, is_open) in unprotected(claimants) {
-            let (name, service) = (&claimant.lock, &claimant.service);
+            let (name, owner) = (&claimant.lock, &claimant.owner);
             let stored = table.locks.get(name);
-            let Some(stored) = stored.filter(|stored| stored.lock.service == *service) else {
+            let Some(stored) = stored.filter(|stored| stored.lock.owner().admits(owner)) else {
                 opened.remove(name);
                 continue;
             };
             let wanted = is_open && self.0.falls_through && stored.lock.held_by.is_none();
-            let (guard, held_by) = (stored.revision, stored.lock.held_by.clone());
+            let (guard, before) = (stored.revision, stored.lock.clone());
             let is_due = !wanted || opened.insert(name.clone());
             if is_due
                 && stored.lock.fall_through != wanted
-                && table.lease(client, name, service).await?.is_some()
+                && table.lease(client, name, owner).await?.is_some()
             {
                 let lock = Lock {
-                    service: service.clone(),
                     strip: claimant.strip,
                     fall_through: wanted,
-                    held_by,
+                    ..before
                 };
                 let revision = self.acquire(client, table, (name, lock), guard);
                 written = revision.await?.or(written);
@@ -299,7 +342,7 @@ impl LockKeeper {
             lock: name, owner, ..
         } = successor;
         let is_marked = table.marks.iter().any(|((lock, node), service)| {
-            lock == name && service == owner && *node != self.0.node_id
+            lock == name && *service == owner.service && *node != self.0.node_id
         });
         if is_marked
             || successor.gap > self.0.hold
@@ -312,8 +355,9 @@ impl LockKeeper {
         let written = self.acquire(client, table, (name, lock), guard).await?;
         if written.is_some() {
             tracing::info!(
-                "route {name} passes from the removed service {owner} to {}",
-                successor.service
+                "route {name} passes from the removed service {} to {}",
+                owner.service,
+                successor.claimant.service
             );
         }
         Ok(written)
@@ -325,24 +369,38 @@ impl LockKeeper {
         client: &Client,
         successor: &Successor,
     ) -> Result<bool, RegistryError> {
-        if self.0.layout.kind() != Kind::Native {
-            return Ok(false);
-        }
-        let folder = format!("{}{}/", self.0.layout.root(), successor.owner);
-        let values = match EtcdOverrides(client.clone()).read_prefix(&folder).await {
-            Err(RegistryError::Denied(_)) => return Ok(false),
-            values => values?,
-        };
+        let Successor { lock, owner, .. } = successor;
+        let records = self.claiming_records(client, lock, &owner.service).await?;
         let node = self.0.status.borrow().node.clone();
-        let mut records = values.values().flat_map(|json| Record::from_json(json));
         // The deletion of the removed container's record may still be in flight.
-        Ok(records.any(|record| {
+        Ok(records.iter().any(|record| {
             (record.node != node || record.container.is_none())
-                && record
-                    .routes
-                    .iter()
-                    .any(|route| lock::name(route) == successor.lock)
+                && owner.admits(&merged::claimant(record))
         }))
+    }
+
+    /// The records of a service that claim a route, oldest first. Empty if this user may not read them.
+    async fn claiming_records(
+        &self,
+        client: &Client,
+        name: &str,
+        service: &str,
+    ) -> Result<Vec<Record>, RegistryError> {
+        if self.0.layout.kind() != Kind::Native {
+            return Ok(Vec::new());
+        }
+        let folder = format!("{}{service}/", self.0.layout.root());
+        let mut kv = client.kv_client().max_decoding_message_size(usize::MAX);
+        let mut pairs = match call(kv.get(folder, Some(GetOptions::new().with_prefix()))).await {
+            Err(RegistryError::Denied(_)) => return Ok(Vec::new()),
+            found => found?.take_kvs(),
+        };
+        pairs.sort_by_key(etcd_client::KeyValue::create_revision);
+        let records = pairs
+            .iter()
+            .flat_map(|pair| Record::from_json(pair.value()));
+        let claims = |record: &Record| record.routes.iter().any(|route| lock::name(route) == name);
+        Ok(records.filter(claims).collect())
     }
 
     /// Writes the lock if its revision is `guard`. Returns the revision of the write; `None` if another agent was
@@ -356,23 +414,32 @@ impl LockKeeper {
     ) -> Result<Option<i64>, RegistryError> {
         let seconds = i64::try_from(self.0.hold.as_secs()).unwrap_or(i64::MAX);
         let lease = call(client.lease_client().grant(seconds, None)).await?.id();
-        let key = format!("{}{name}", table.prefix);
-        // Serializing strings cannot fail.
-        let value = serde_json::to_vec(&lock).unwrap_or_default();
-        let txn = Txn::new()
-            .when([Compare::mod_revision(key.as_str(), CompareOp::Equal, guard)])
-            .and_then([TxnOp::put(
-                key,
-                value,
-                Some(PutOptions::new().with_lease(lease)),
-            )]);
-        let Some(response) = attempt(client.kv_client().txn(txn)).await? else {
+        let written = write(client, table, (name, lock), (guard, lease)).await?;
+        if written.is_none() {
             attempt(client.lease_client().revoke(lease)).await?;
-            return Ok(None);
-        };
-        Ok(response
-            .header()
-            .filter(|_| response.succeeded())
-            .map(etcd_client::ResponseHeader::revision))
+        }
+        Ok(written)
     }
+}
+
+/// Like [`LockKeeper::acquire`], with a lease that exists.
+async fn write(
+    client: &Client,
+    table: &LockTable,
+    (name, lock): (&str, Lock),
+    (guard, lease): (i64, i64),
+) -> Result<Option<i64>, RegistryError> {
+    let key = format!("{}{name}", table.prefix);
+    // Serializing strings cannot fail.
+    let value = serde_json::to_vec(&lock).unwrap_or_default();
+    let txn = Txn::new()
+        .when([Compare::mod_revision(key.as_str(), CompareOp::Equal, guard)])
+        .and_then([TxnOp::put(
+            key,
+            value,
+            Some(PutOptions::new().with_lease(lease)),
+        )]);
+    let response = attempt(client.kv_client().txn(txn)).await?;
+    let response = response.filter(etcd_client::TxnResponse::succeeded);
+    Ok(response.and_then(|response| response.header().map(etcd_client::ResponseHeader::revision)))
 }

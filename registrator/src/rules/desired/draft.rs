@@ -152,7 +152,6 @@ impl Draft<'_> {
             let label = format!("com.docker.compose.{key}");
             container.labels.get(&label).cloned()
         };
-        let routes = ownership::mark_lost_routes(&self.routes, &name, &rules.owners, warnings);
         let stage = rules
             .overrides
             .stage(&rules.node, (&container.name, &container.id));
@@ -177,7 +176,7 @@ impl Draft<'_> {
             health: None,
             tags,
             meta: settings.labelled(),
-            routes,
+            routes: Vec::new(),
             container: (!container.image.is_empty()).then(|| record::Container {
                 id: container.id.clone(),
                 name: container.name.clone(),
@@ -195,6 +194,9 @@ impl Draft<'_> {
         if settings.name.is_some() && catalog::merged::may_have_image_name(&record) {
             record.origin.get_or_insert_default().named = true;
         }
+        let claimant = catalog::merged::claimant(&record);
+        record.routes =
+            ownership::mark_lost_routes(&self.routes, &claimant, &rules.owners, warnings);
         if self.is_protected_without_route {
             record.origin.get_or_insert_default().protected = true;
         }

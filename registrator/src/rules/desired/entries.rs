@@ -113,8 +113,9 @@ impl<'a> SelectedLayouts<'a> {
             proto: record.proto,
         };
         let routes = passed.routes.get(&port).map_or(&[][..], Vec::as_slice);
+        let claimant = catalog::merged::claimant(record);
         let mut routes =
-            ownership::mark_lost_routes(routes, &record.name, passed.owners, &mut Vec::new());
+            ownership::mark_lost_routes(routes, &claimant, passed.owners, &mut Vec::new());
         // The requests of a lost route must not reach the container through a router without its middlewares.
         let is_guarded = |route: &Route| {
             let mut routers = passed.routers.get(&lock::name(route)).into_iter().flatten();

@@ -67,7 +67,7 @@ impl Evaluation {
             .filter(|one| one.options.is_protected());
         self.reserved.extend(protected.map(|route| Claimant {
             lock: lock::name(route),
-            service: record.name.clone(),
+            owner: catalog::merged::claimant(record),
             strip: route.strip,
             is_protected: true,
             is_withheld: true,

@@ -4,17 +4,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use catalog::merged;
 use catalog::record::Record;
-use catalog::route::Route;
-use catalog::route::lock::{self, Owners};
+use catalog::route::lock::{self, Owner, Owners};
+use catalog::route::{Route, conflict_reason};
 
 /// A service of this host that wants a route.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Claimant {
     /// Name of the route's lock.
     pub lock: String,
-    /// Name of the service.
-    pub service: String,
+    /// The owner that it would be.
+    pub owner: Owner,
     /// See [`lock::Lock::strip`].
     pub strip: bool,
     /// Whether the route refuses some clients, so that no wider route may get its requests.
@@ -29,7 +30,7 @@ pub(crate) struct Observed(BTreeMap<String, Ownership>);
 
 #[derive(Debug)]
 struct Ownership {
-    service: String,
+    owner: Owner,
     /// Time of the first read that found no instance of the owner.
     absent_since: Option<Duration>,
 }
@@ -45,34 +46,32 @@ impl Observed {
             .collect();
         for record in &records {
             for route in &record.routes {
-                let claim = (record.name.as_str(), route.owned_by.as_deref());
+                let claim = (merged::claimant(record), route.owned_by.as_deref());
                 claims.entry(lock::name(route)).or_default().push(claim);
             }
         }
         for (name, claims) in claims {
             let unmarked = claims.iter().filter(|(_, owner)| owner.is_none());
-            let served: Vec<&str> = unmarked.map(|(service, _)| *service).collect();
+            let served: Vec<&Owner> = unmarked.map(|(claimant, _)| claimant).collect();
             let before = self.0.remove(&name);
             let absent = before
-                .as_ref()
-                .filter(|one| !served.contains(&one.service.as_str()));
-            let absent = absent.map(|one| (one.service.as_str(), one.absent_since.unwrap_or(now)));
-            let (service, absent_since) = match (absent, served.first(), claims.first()) {
+                .filter(|before| !served.iter().any(|claimant| before.owner.admits(claimant)));
+            let absent = absent.map(|before| (before.owner, before.absent_since.unwrap_or(now)));
+            let (owner, absent_since) = match (absent, served.first(), claims.first()) {
                 (Some((owner, since)), ..) if now.saturating_sub(since) < hold => {
                     (owner, Some(since))
                 }
                 // Among simultaneous claims, all agents choose the oldest record.
-                (_, Some(oldest), _) => (*oldest, None),
+                (_, Some(oldest), _) => ((*oldest).clone(), None),
                 // A restarted agent learns of an absent owner from the marks.
-                (None, None, Some((_, Some(owner)))) => (*owner, Some(now)),
-                (_, None, Some((waiting, _))) => (*waiting, None),
+                (None, None, Some((_, Some(owner)))) => (Owner::from(*owner), Some(now)),
+                (_, None, Some((waiting, _))) => (waiting.clone(), None),
                 (_, None, None) => continue,
             };
-            let service = service.to_owned();
             self.0.insert(
                 name,
                 Ownership {
-                    service,
+                    owner,
                     absent_since,
                 },
             );
@@ -81,7 +80,7 @@ impl Observed {
 
     pub(crate) fn owners(&self) -> Owners {
         let all = self.0.iter();
-        all.map(|(name, one)| (name.clone(), one.service.clone()))
+        all.map(|(name, one)| (name.clone(), one.owner.clone()))
             .collect()
     }
 }
@@ -98,27 +97,28 @@ pub(crate) fn acquisitions<'a>(
         !is_locked(&one.lock)
             && observed
                 .get(&one.lock)
-                .is_none_or(|owner| *owner == one.service)
+                .is_none_or(|owner| owner.admits(&one.owner))
             && taken.insert(&one.lock)
     };
     claimants.iter().filter(acquires).collect()
 }
 
-/// The routes of a service; those that another service owns are marked and reported.
+/// The routes of a claimant; those that another service or project owns are marked and reported.
 pub(crate) fn mark_lost_routes(
     routes: &[Route],
-    service: &str,
+    claimant: &Owner,
     owners: &Owners,
     warnings: &mut Vec<String>,
 ) -> Vec<Route> {
     let mut routes = routes.to_vec();
     for route in &mut routes {
         let owner = owners.get(&lock::name(route));
-        if let Some(owner) = owner.filter(|owner| *owner != service) {
+        if let Some(owner) = owner.filter(|owner| !owner.admits(claimant)) {
+            let reason = conflict_reason(&owner.service, &claimant.service);
             warnings.push(format!(
-                "route {route} gets no requests: service {owner} had it before; `muster explain {}{}` shows how to release it", route.host, route.path
+                "route {route} gets no requests: {reason}; `muster explain {}{}` shows how to release it", route.host, route.path
             ));
-            route.owned_by = Some(owner.clone());
+            route.owned_by = Some(owner.service.clone());
         }
     }
     routes
@@ -128,9 +128,7 @@ pub(crate) fn mark_lost_routes(
 pub(crate) fn unprotected(claimants: &[Claimant]) -> Vec<(&Claimant, bool)> {
     let mut found = BTreeMap::new();
     for one in claimants {
-        let (_, is_open) = found
-            .entry((&one.lock, &one.service))
-            .or_insert((one, true));
+        let (_, is_open) = found.entry((&one.lock, &one.owner)).or_insert((one, true));
         *is_open &= !one.is_protected;
     }
     found.into_values().collect()
@@ -144,7 +142,7 @@ mod tests {
     fn only_a_free_route_is_acquired() {
         let claimants = ["b", "a"].map(|service| Claimant {
             lock: "x.test/".into(),
-            service: service.into(),
+            owner: service.into(),
             strip: false,
             is_protected: false,
             is_withheld: false,
@@ -188,7 +186,10 @@ mod tests {
                     Duration::from_secs(2),
                     records.collect(),
                 );
-                observed.owners().remove("x.test/").unwrap_or("-".into())
+                observed
+                    .owners()
+                    .remove("x.test/")
+                    .map_or("-".into(), |owner| owner.service)
             });
             assert_eq!(owners.collect::<String>(), expected, "{reads}");
         }
