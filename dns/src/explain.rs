@@ -140,6 +140,10 @@ impl Table {
             "  service   {}, {count}",
             names.map_or("", String::as_str)
         );
+        let notes = service.shared().notes();
+        for note in &notes {
+            let _ = writeln!(text, "  service   {note}");
+        }
         let best = service.members.values().filter(|member| member.weight > 0);
         let best = best.map(|member| member.instance.priority).min();
         for (label, member) in &service.members {
@@ -151,16 +155,19 @@ impl Table {
                 address.unwrap_or_default(),
                 instance.port,
                 instance.node,
-                state(member, best)
+                state(member, best, !notes.is_empty())
             );
         }
     }
 }
 
 /// Describes whether an instance appears in answers, or why it does not.
-fn state(member: &Member, best: Option<u32>) -> String {
+fn state(member: &Member, best: Option<u32>, is_shared: bool) -> String {
     let priority = member.instance.priority;
     match member.weight {
+        _ if is_shared && member.instance.is_unnamed => {
+            "left out: only its image names the service".to_owned()
+        }
         0 if member.instance.v4.is_none() && member.instance.v6.is_none() => {
             "left out: its address is in a local network of this host or of another".to_owned()
         }

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use catalog::instance::{LABEL_BYTES_MAX, label};
 use catalog::layout::{Kind, Layout, ParsedInstance};
+use catalog::merged::Member;
 use catalog::overrides::Overrides;
 use catalog::reach::Source;
 use catalog::record::{Origin, PRIORITY_DEFAULT, Proto, Record, State, WEIGHT_DEFAULT};
@@ -33,8 +34,10 @@ pub(crate) struct Instance {
     /// See [`catalog::record::Container::engine`].
     engine: Option<String>,
     origin: Option<Origin>,
-    /// See [`catalog::merged::unnamed_in`].
-    pub(crate) unnamed_in: Option<Box<str>>,
+    /// See [`Member::project`]; `None` without the record of a container.
+    project: Option<Box<str>>,
+    /// See [`Member::is_unnamed`].
+    pub(crate) is_unnamed: bool,
     /// Whether its host has left the fleet since the registration was written.
     pub(crate) is_of_former_host: bool,
     /// The addresses to serve; `reach.rs` selects them.
@@ -70,13 +73,15 @@ impl Instance {
         let mut addresses = vec![record.address];
         addresses.extend(record.addresses.iter().map(|one| one.address));
         let inside = record.container.as_ref().map_or(record.port, |c| c.port);
+        let member = Member::of(&record);
         Self {
             registered: (
                 addresses.iter().find_map(|one| v4(*one)),
                 addresses.iter().find_map(|one| v6(*one)),
             ),
             engine: record.container.as_ref().and_then(|one| one.engine.clone()),
-            unnamed_in: catalog::merged::unnamed_in(&record).map(Box::from),
+            project: member.map(|member| member.project.into()),
+            is_unnamed: member.is_some_and(|member| member.is_unnamed),
             origin: record.origin,
             is_of_former_host: false,
             v4: None,
@@ -112,7 +117,8 @@ impl Instance {
             registered: (v4(found.address), v6(found.address)),
             engine: None,
             origin: None,
-            unnamed_in: None,
+            project: None,
+            is_unnamed: false,
             is_of_former_host: false,
             v4: None,
             v6: None,
@@ -133,6 +139,14 @@ impl Instance {
             priority: PRIORITY_DEFAULT,
             state: State::Up,
         }
+    }
+
+    pub(crate) fn member(&self) -> Option<Member<'_>> {
+        Some(Member {
+            service: &self.service,
+            project: self.project.as_deref()?,
+            is_unnamed: self.is_unnamed,
+        })
     }
 
     pub(crate) fn source(&self) -> Source<'_> {

@@ -794,3 +794,49 @@ fn a_container_gets_the_addresses_behind_other_bridges_last() {
         assert_eq!(found, expected, "{client}");
     }
 }
+
+#[test]
+fn the_name_of_an_image_that_projects_share_has_only_the_instances_that_chose_it() {
+    let addresses = |members: &[(&'static str, &'static [&'static str], &str)]| {
+        let mut table = table(&[]);
+        for &(project, addresses, origin) in members {
+            let entry = Entry {
+                instance: project,
+                addresses,
+                ..BASE
+            };
+            let value = value(&entry)
+                .replace(
+                    r#""image":"x""#,
+                    &format!(r#""image":"shop:1","project":"{project}""#),
+                )
+                .replace(
+                    r#""updated_at""#,
+                    &format!(r#""origin":{{{origin}}},"updated_at""#),
+                );
+            table.record_change(key(&entry).as_bytes(), Some(value.as_bytes()));
+        }
+        table.apply_pending(0);
+        ["shop", "prod.shop"].map(|name| {
+            let lines = records_of(&table, &format!("A {name}.muster.internal"));
+            let found = lines
+                .iter()
+                .filter_map(|line| line.split_once(" A 10.0.0."));
+            found.map(|(_, last)| last).collect::<String>()
+        })
+    };
+    let (prod, staging, named) = (&["10.0.0.1"][..], &["10.0.0.2"][..], r#""named":true"#);
+    assert_eq!(addresses(&[("prod", prod, "")]), ["1", "1"]);
+    assert_eq!(
+        addresses(&[("prod", prod, ""), ("staging", staging, "")]),
+        ["", "1"]
+    );
+    assert_eq!(
+        addresses(&[("prod", prod, named), ("staging", staging, "")]),
+        ["1", "1"]
+    );
+    assert_eq!(
+        addresses(&[("prod", prod, named), ("staging", staging, named)]),
+        ["12", "1"]
+    );
+}

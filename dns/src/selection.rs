@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
+use catalog::merged::Shared;
 use catalog::record::Proto;
 
 use crate::order::{Distance, Pool};
@@ -36,6 +37,8 @@ pub(crate) struct Cache {
 pub(crate) struct Selection {
     /// Labels of the selected members, including those without traffic.
     labels: Vec<String>,
+    /// Whether the query names a service that several Compose projects share, and so means none of its unnamed members.
+    is_shared: bool,
     v4: OnceLock<Pool<IpAddr>>,
     v6: OnceLock<Pool<IpAddr>>,
     instances: OnceLock<Pool<String>>,
@@ -51,7 +54,7 @@ impl Service {
             .and_then(|label| self.members.get_key_value(label));
         let selection = if named.is_some() {
             filter.tags.pop();
-            filter.apply(named.into_iter())
+            Arc::new(filter.apply(named.into_iter()))
         } else {
             let mut wanted = filter.tags.iter().chain(&filter.port);
             wanted
@@ -59,6 +62,14 @@ impl Service {
                 .then(|| self.cached(filter))?
         };
         (!selection.labels.is_empty()).then_some(selection)
+    }
+
+    pub(crate) fn shared(&self) -> Shared<'_> {
+        Shared::new(
+            self.members
+                .values()
+                .filter_map(|member| member.instance.member()),
+        )
     }
 
     fn labels(&self) -> &BTreeSet<String> {
@@ -82,13 +93,18 @@ impl Service {
         }
         let entry = cached.entry(filter);
         entry
-            .or_insert_with_key(|filter| filter.apply(self.members.iter()))
+            .or_insert_with_key(|filter| {
+                Arc::new(Selection {
+                    is_shared: !self.shared().is_empty(),
+                    ..filter.apply(self.members.iter())
+                })
+            })
             .clone()
     }
 }
 
 impl Filter {
-    fn apply<'t>(&self, members: impl Iterator<Item = (&'t String, &'t Member)>) -> Arc<Selection> {
+    fn apply<'t>(&self, members: impl Iterator<Item = (&'t String, &'t Member)>) -> Selection {
         let matching = members.filter(|(_, Member { instance, .. })| {
             self.proto.is_none_or(|proto| instance.proto == proto)
                 && self
@@ -97,10 +113,10 @@ impl Filter {
                     .is_none_or(|port| instance.ports.contains(port))
                 && self.tags.iter().all(|tag| instance.tags.contains(tag))
         });
-        Arc::new(Selection {
+        Selection {
             labels: matching.map(|(label, _)| label.clone()).collect(),
             ..Selection::default()
-        })
+        }
     }
 }
 
@@ -110,7 +126,8 @@ impl Selection {
             .labels
             .iter()
             .filter_map(|label| service.members.get(label));
-        members.filter(|member| member.weight > 0)
+        members
+            .filter(|member| member.weight > 0 && !(self.is_shared && member.instance.is_unnamed))
     }
 
     /// The addresses of one family with the best priority. Instances that share an address add up their weights.

@@ -320,10 +320,10 @@ impl Table {
 
     /// See [`catalog::merged`].
     pub(crate) fn merged(&self) -> Vec<String> {
-        let members = self.services.values().flat_map(|one| one.members.values());
-        let instances = members.map(|member| &member.instance);
-        let unnamed = instances.filter_map(|one| Some((&*one.service, one.unnamed_in.as_deref()?)));
-        catalog::merged::messages(unnamed).into_values().collect()
+        let services = self.services.values();
+        services
+            .flat_map(|service| service.shared().notes())
+            .collect()
     }
 
     #[must_use]

@@ -25,7 +25,7 @@ fn projects_that_share_a_service_by_their_image_are_named() {
     start_pair(&mut hosts, "--internal --dns=127.0.0.1:5353");
     let expected = "the Compose projects shop, staging share the service redis";
     hosts[0].muster().wait_line(expected, wait::LONG);
-    for line in ["muster services", "muster doctor"] {
+    for line in ["muster services", "muster doctor", "muster explain redis"] {
         let text = hosts[0].try_run(line).unwrap_or_else(|text| text);
         assert!(
             text.contains(expected) && text.contains("muster.name"),

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use bytes::Bytes;
+use catalog::merged::Shared;
 use catalog::reach::{Network, Place};
 use catalog::record::Record;
 use store_client::mirror::KeyState;
@@ -50,6 +51,13 @@ pub(crate) struct List {
     pub(crate) entries: Vec<Arc<Entry>>,
     by_node: OnceLock<Vec<Arc<Entry>>>,
     tags: OnceLock<BTreeMap<String, BTreeSet<String>>>,
+    unambiguous: OnceLock<Option<Unambiguous>>,
+}
+
+/// A list without the records that [`Shared::is_ambiguous`] finds.
+pub(crate) struct Unambiguous {
+    pub(crate) list: Arc<List>,
+    pub(crate) notes: Vec<String>,
 }
 
 /// One record, with the value that each template language has made of it.
@@ -145,6 +153,7 @@ impl List {
             entries,
             by_node: OnceLock::new(),
             tags: OnceLock::new(),
+            unambiguous: OnceLock::new(),
         }
     }
 
@@ -164,6 +173,21 @@ impl List {
 
     pub(crate) fn records(&self) -> impl Iterator<Item = &Record> {
         self.entries.iter().map(|entry| entry.record())
+    }
+
+    /// `None` if no record is ambiguous.
+    pub(crate) fn unambiguous(&self) -> Option<&Unambiguous> {
+        let found = self.unambiguous.get_or_init(|| {
+            let shared = Shared::of_records(self.records());
+            self.records().find(|record| shared.is_ambiguous(record))?;
+            let mut entries = self.entries.clone();
+            entries.retain(|entry| !shared.is_ambiguous(entry.record()));
+            Some(Unambiguous {
+                list: Arc::new(Self::new(entries)),
+                notes: shared.notes(),
+            })
+        });
+        found.as_ref()
     }
 
     /// The records in Consul's order: by node and id.

@@ -200,6 +200,43 @@ fn a_record_that_is_read_as_a_plain_key_is_down_if_its_address_is_of_another_hos
     }
 }
 
+/// The instances of `db` that are up, for each way to ask by name. The last two ask for ambiguous ones too, and by route.
+fn instances_by_name(records: &[Record]) -> [String; 6] {
+    [
+        "{% for s in services(name='db') %}{{ s.instance }}{% endfor %}",
+        r#"{{range services "db"}}{{.instance}}{{end}}"#,
+        r#"{{range gets "/services/db/*"}}{{with json .Value}}{{if eq .state "up"}}{{.instance}}{{end}}{{end}}{{end}}"#,
+        "{% for r in routes(fixed=[{'host': 'f.test', 'path': '/', 'service': 'db'}]) %}{% if r.host == 'f.test' %}\
+         {% for s in r.instances %}{{ s.instance }}{% endfor %}{% endif %}{% endfor %}",
+        "{% for s in services(ambiguous=true) %}{{ s.instance }}{% endfor %}",
+        "{% for r in routes() %}{% for s in r.instances %}{{ s.instance }}{% endfor %}{% endfor %}",
+    ]
+    .map(|source| {
+        let rendered = Machine::new().render(&Way::Direct, source, records);
+        rendered.text().unwrap().to_owned()
+    })
+}
+
+#[test]
+fn the_name_of_an_image_that_projects_share_gives_no_instance_and_their_routes_work() {
+    for (image, projects, expected) in [
+        ("db:1", ["prod", "staging"], ""),
+        ("db:1", ["prod", "prod"], "ab"),
+        ("postgres", ["prod", "staging"], "ab"),
+    ] {
+        let records = [("a", projects[0]), ("b", projects[1])].map(|(instance, project)| {
+            let mut record = record("db", instance, "here", route(&format!("{instance}.test")));
+            let container = record.container.as_mut().unwrap();
+            (container.image, container.project) = (image.into(), Some(project.into()));
+            record
+        });
+        assert_eq!(
+            instances_by_name(&records),
+            [expected, expected, expected, expected, "ab", "ab"]
+        );
+    }
+}
+
 #[test]
 fn only_the_instances_that_a_resource_reads_get_a_listener() {
     let records = ["db", "web"].map(|name| record(name, name, "there", json!({})));

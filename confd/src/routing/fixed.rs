@@ -1,6 +1,7 @@
 //! Pure: The routes from a template's variables. Each is closed wherever it would bypass a protection of its service's own routes.
 
 use catalog::agent::ClosedRoute;
+use catalog::merged::Shared;
 use catalog::route::ANY_HOST;
 use catalog::table::protected_paths;
 
@@ -19,7 +20,7 @@ pub(super) fn routes(
         let folder = format!("{root}/{}/", fixed.service);
         let all = registry.registrations.iter().enumerate();
         let own = all.filter(|(_, registration)| registration.key.starts_with(&folder));
-        let instances: Vec<usize> = own.map(|(at, _)| at).collect();
+        let mut instances: Vec<usize> = own.map(|(at, _)| at).collect();
         let protected = protected_paths(instances.iter().map(|at| registry.records[*at]));
         if protected.iter().any(|path| fixed.path.starts_with(path)) {
             first.push(closed(fixed, &fixed.path, selection, output));
@@ -48,6 +49,9 @@ pub(super) fn routes(
         }
         let mut route = Route::fixed(fixed, upstream);
         selection.defaults.apply(&mut route, &fixed.host);
+        let shared = Shared::of_records(instances.iter().map(|at| registry.records[*at]));
+        instances.retain(|at| !shared.is_ambiguous(registry.records[*at]));
+        output.notes.extend(shared.notes());
         route.instances = instances;
         route.set_servers(registry, selection.spans_hosts);
         first.push(route);

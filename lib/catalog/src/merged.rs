@@ -46,35 +46,96 @@ fn before_image(record: &Record) -> Option<&str> {
         .or_else(|| record.name.strip_suffix(image))
 }
 
-/// A message for each service that occurs with several projects. The items are services with their [`unnamed_in`].
-pub fn messages<'a>(
-    unnamed: impl Iterator<Item = (&'a str, &'a str)>,
-) -> BTreeMap<&'a str, String> {
-    let mut services: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    for (service, project) in unnamed {
-        services.entry(service).or_default().insert(project);
-    }
-    services.retain(|_, projects| projects.len() > 1);
-    let messages = services.into_iter().map(|(service, mut projects)| {
-        let others = match projects.remove("") {
-            true => " and containers outside Compose",
-            false => "",
-        };
-        let plural = if projects.len() > 1 { "s" } else { "" };
-        let projects = Vec::from_iter(projects).join(", ");
-        let text = format!(
-            "the Compose project{plural} {projects}{others} share the service {service}, which is named after their image; \
-             separate them with the label muster.name"
-        );
-        (service, text)
-    });
-    messages.collect()
+/// A container in a service.
+#[derive(Clone, Copy, Debug)]
+pub struct Member<'a> {
+    pub service: &'a str,
+    /// Empty outside Compose.
+    pub project: &'a str,
+    /// Whether only its image names the service.
+    pub is_unnamed: bool,
 }
 
-/// The messages for a registry.
+impl<'a> Member<'a> {
+    /// `None` for a static service.
+    #[must_use]
+    pub fn of(record: &'a Record) -> Option<Self> {
+        Some(Self {
+            service: &record.name,
+            project: record
+                .container
+                .as_ref()?
+                .project
+                .as_deref()
+                .unwrap_or_default(),
+            is_unnamed: unnamed_in(record).is_some(),
+        })
+    }
+}
+
+/// The services that several projects share, although a member has not chosen the name. A reader that goes by that name
+/// leaves such members out.
+#[derive(Debug)]
+pub struct Shared<'a>(BTreeMap<&'a str, BTreeSet<&'a str>>);
+
+impl<'a> Shared<'a> {
+    pub fn new(members: impl Iterator<Item = Member<'a>>) -> Self {
+        let (mut services, mut unnamed) = (BTreeMap::<_, BTreeSet<_>>::new(), BTreeSet::new());
+        for member in members {
+            services
+                .entry(member.service)
+                .or_default()
+                .insert(member.project);
+            unnamed.extend(member.is_unnamed.then_some(member.service));
+        }
+        services.retain(|service, projects| projects.len() > 1 && unnamed.contains(service));
+        Self(services)
+    }
+
+    pub fn of_records(records: impl Iterator<Item = &'a Record>) -> Self {
+        Self::new(records.filter_map(Member::of))
+    }
+
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether the name of its service does not say that this record is meant.
+    #[must_use]
+    pub fn is_ambiguous(&self, record: &Record) -> bool {
+        self.0.contains_key(record.name.as_str()) && unnamed_in(record).is_some()
+    }
+
+    /// A message for each service.
+    #[must_use]
+    pub fn messages(self) -> BTreeMap<&'a str, String> {
+        let messages = self.0.into_iter().map(|(service, mut projects)| {
+            let others = if projects.remove("") { " and containers outside Compose" } else { "" };
+            let plural = if projects.len() > 1 { "s" } else { "" };
+            let projects = Vec::from_iter(projects).join(", ");
+            let text = format!(
+                "the Compose project{plural} {projects}{others} share the service {service}, which is named after their image; \
+                 separate them with the label muster.name"
+            );
+            (service, text)
+        });
+        messages.collect()
+    }
+
+    /// The messages with their effect on the readers of native records.
+    #[must_use]
+    pub fn notes(self) -> Vec<String> {
+        let messages = self.messages().into_values();
+        messages
+            .map(|text| format!("{text}. Until then, DNS and templates leave them out"))
+            .collect()
+    }
+}
+
+/// The notes for a registry.
 pub fn of_records<'a>(records: impl Iterator<Item = &'a Record>) -> Vec<String> {
-    let unnamed = records.filter_map(|record| Some((record.name.as_str(), unnamed_in(record)?)));
-    messages(unnamed).into_values().collect()
+    Shared::of_records(records).notes()
 }
 
 #[cfg(test)]

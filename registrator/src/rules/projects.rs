@@ -1,7 +1,9 @@
 //! Finds Compose projects that share a service by accident:
 //! they run the same image, and no label names the service.
 
-pub(crate) use catalog::merged::messages as merged;
+use std::collections::BTreeMap;
+
+use catalog::merged::{Member, Shared};
 
 use crate::rules::desired::{DEFAULT_NAME, Outcome, Verdict};
 
@@ -12,4 +14,16 @@ pub(crate) fn unnamed(verdict: &Verdict) -> Option<(&str, &str)> {
     };
     let project = record.container.as_ref()?.project.as_deref()?;
     (verdict.reasons.first()? == DEFAULT_NAME).then_some((&record.name, project))
+}
+
+/// A message for each service that occurs with several projects. The items are as from [`unnamed`].
+pub(crate) fn merged<'a>(
+    unnamed: impl Iterator<Item = (&'a str, &'a str)>,
+) -> BTreeMap<&'a str, String> {
+    let members = unnamed.map(|(service, project)| Member {
+        service,
+        project,
+        is_unnamed: true,
+    });
+    Shared::new(members).messages()
 }

@@ -400,12 +400,23 @@ fn revision(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
 }
 
 fn services(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
-    check("services", &kwargs, &["name", "state", "root", "protected"])?;
+    check(
+        "services",
+        &kwargs,
+        &["name", "state", "root", "protected", "ambiguous"],
+    )?;
     let root: &str = kwargs.get("root")?.unwrap_or(SERVICES_ROOT);
     let name: Option<&str> = kwargs.get("name")?;
     let states = states(&kwargs)?;
     let protected: Option<bool> = kwargs.get("protected")?;
-    let lists = with_frame(|frame| Ok(frame.reader.service_lists(root, name)))?;
+    let has_ambiguous: bool = kwargs.get("ambiguous")?.unwrap_or(false);
+    let lists = with_frame(|frame| {
+        Ok(if has_ambiguous {
+            frame.reader.service_lists(root, name)
+        } else {
+            frame.reader.unambiguous_lists(root, name)
+        })
+    })?;
     let mut values = Vec::with_capacity(lists.iter().map(|list| list.entries.len()).sum());
     for entry in lists.iter().flat_map(|list| &list.entries) {
         if states.contains(&entry.record().state.to_string().as_str())

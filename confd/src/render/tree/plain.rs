@@ -1,9 +1,12 @@
 //! Pure: Shows a record that a template reads as a plain key with the state `down`, if this host must not connect to it.
-//! Its address could lead to another container here. `reach.rs` has the rule.
+//! Its address could lead to another container here (`reach.rs`), or its service's name may not mean it (`catalog::merged`).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use catalog::merged::Shared;
+use catalog::record::State;
 
 use super::{Pair, Reader};
 
@@ -32,8 +35,21 @@ impl Reader {
     fn replacements_in(&mut self, directory: &str) -> BTreeMap<String, Bytes> {
         self.fleet();
         let folder = self.folder(directory);
-        let (records, notes) = self.reach.mark_plain(&folder, &self.scope.prefix);
+        let (mut records, notes) = self.reach.mark_plain(&folder, &self.scope.prefix);
         self.notes.extend(notes);
+        if folder.list.unambiguous().is_some() {
+            let shared = Shared::of_records(folder.list.records());
+            for stored in folder
+                .registrations()
+                .filter(|stored| shared.is_ambiguous(&stored.record))
+            {
+                let record = records
+                    .entry(stored.key.clone())
+                    .or_insert_with(|| stored.record.clone());
+                Arc::make_mut(record).state = State::Down;
+            }
+            self.notes.extend(shared.notes());
+        }
         let records = records.into_iter();
         records
             .map(|(path, record)| (path, record.to_json().into()))

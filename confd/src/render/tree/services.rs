@@ -18,6 +18,18 @@ impl Reader {
         entries.map(|entry| entry.registration.clone()).collect()
     }
 
+    /// Like [`Reader::service_lists`], for a template that goes by the names of services.
+    pub(crate) fn unambiguous_lists(&mut self, root: &str, name: Option<&str>) -> Vec<Arc<List>> {
+        let mut lists = self.service_lists(root, name);
+        for list in &mut lists {
+            if let Some(found) = list.unambiguous() {
+                self.notes.extend(found.notes.iter().cloned());
+                *list = found.list.clone();
+            }
+        }
+        lists
+    }
+
     /// The records of [`Reader::services`], in consecutive parts. With a name, there is at most one part.
     pub(crate) fn service_lists(&mut self, root: &str, name: Option<&str>) -> Vec<Arc<List>> {
         self.fleet();

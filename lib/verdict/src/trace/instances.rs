@@ -110,6 +110,13 @@ impl Trace {
         self.line(Mark::Hint, "", hint);
     }
 
+    /// `records` are all those of the services in question.
+    pub fn shared_names<'a>(&mut self, records: impl Iterator<Item = &'a Record>) {
+        for note in catalog::merged::of_records(records) {
+            self.warn("name", note);
+        }
+    }
+
     pub fn record(&mut self, instance: &Instance) {
         let Instance { key, address, .. } = instance;
         let Some(record) = &instance.record else {

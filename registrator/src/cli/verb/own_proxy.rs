@@ -1,7 +1,7 @@
 //! The last part of `muster explain` for a container or a service: reads the records and confd's statuses, and connects if asked.
 //! `verdict::trace::instances` has the steps. A service needs no engine, so this also runs in the container of a proxy.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -105,6 +105,12 @@ async fn trace(args: &Args, question: &Question<'_>) -> Option<Trace> {
         return Some(trace);
     }
     instances.iter().for_each(|instance| trace.record(instance));
+    let own = instances
+        .iter()
+        .filter_map(|instance| instance.record.as_deref());
+    let services: BTreeSet<&str> = own.map(|record| record.name.as_str()).collect();
+    let records = all.values().filter_map(|found| found.record.as_deref());
+    trace.shared_names(records.filter(|record| services.contains(record.name.as_str())));
     if container.is_none() {
         trace_withheld(&mut trace, &*store, name).await;
         if instances.is_empty() {

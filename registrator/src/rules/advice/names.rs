@@ -186,8 +186,10 @@ fn shared_service(subject: &Subject<'_>, record: &Record) -> Option<String> {
     let records = subject.surroundings.records.iter();
     let mut same = records.filter(|other| other.name == record.name);
     if merged::unnamed_in(record).is_some() {
-        let unnamed = same.filter_map(|other| Some((&*other.name, merged::unnamed_in(other)?)));
-        return merged::messages(unnamed).into_values().next();
+        return merged::Shared::of_records(same)
+            .messages()
+            .into_values()
+            .next();
     }
     // A weight or a priority shows that the instances are meant to differ.
     let is_ranked = |other: &Record| {

@@ -56,7 +56,7 @@ fn services(args: &Arguments<'_>) -> Result<Value, Failure> {
     let names = states.as_deref().unwrap_or("up").split_terminator(',');
     let states = named_states(names.map(str::trim))
         .map_err(|(message, hint)| error_with_hint(message, hint))?;
-    let lists = read(|reader| Ok(reader.service_lists(&root, name.as_deref())))?;
+    let lists = read(|reader| Ok(reader.unambiguous_lists(&root, name.as_deref())))?;
     let entries = lists.iter().flat_map(|list| &list.entries);
     let values: Vec<Value> = entries
         .filter(|one| states.contains(&one.record().state.to_string().as_str()))

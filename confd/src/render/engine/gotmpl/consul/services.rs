@@ -90,7 +90,10 @@ fn service(args: &Arguments<'_>) -> Result {
     }
     let (is_repeated, lists) = read(|reader| {
         let is_repeated = reader.has_read_service(SERVICES_ROOT, name);
-        Ok((is_repeated, reader.service_lists(SERVICES_ROOT, Some(name))))
+        Ok((
+            is_repeated,
+            reader.unambiguous_lists(SERVICES_ROOT, Some(name)),
+        ))
     })?;
     let entries = lists.iter().flat_map(|list| list.by_node());
     let selected = entries.filter(|entry| {
