@@ -149,6 +149,11 @@ impl Instance {
         })
     }
 
+    /// See [`Origin::secondary`].
+    pub(crate) fn is_secondary(&self) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.secondary)
+    }
+
     pub(crate) fn source(&self) -> Source<'_> {
         Source {
             node: &self.node,

@@ -840,3 +840,32 @@ fn the_name_of_an_image_that_projects_share_has_only_the_instances_that_chose_it
         ["12", "1"]
     );
 }
+
+#[test]
+fn a_secondary_port_is_in_srv_records_only_if_the_query_names_it() {
+    let mut table = table(&[BASE]);
+    let entry = Entry {
+        instance: "b",
+        port: 9090,
+        port_name: "9090",
+        ..BASE
+    };
+    let value = value(&entry).replace(
+        r#""updated_at""#,
+        r#""origin":{"secondary":true},"updated_at""#,
+    );
+    table.record_change(key(&entry).as_bytes(), Some(value.as_bytes()));
+    table.apply_pending(0);
+    for (name, port) in [
+        ("shop", " 8080 "),
+        ("_shop._tcp", " 8080 "),
+        ("_9090._tcp.shop", " 9090 "),
+    ] {
+        let mut lines = records_of(&table, &format!("SRV {name}.muster.internal"));
+        lines.retain(|line| line.contains(" SRV "));
+        assert!(
+            matches!(&lines[..], [line] if line.contains(port)),
+            "{lines:?}"
+        );
+    }
+}

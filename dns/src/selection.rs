@@ -39,6 +39,8 @@ pub(crate) struct Selection {
     labels: Vec<String>,
     /// Whether the query names a service that several Compose projects share, and so means none of its unnamed members.
     is_shared: bool,
+    /// Whether the query leaves the port to the service, and so means no secondary one.
+    is_for_main_port: bool,
     v4: OnceLock<Pool<IpAddr>>,
     v6: OnceLock<Pool<IpAddr>>,
     instances: OnceLock<Pool<String>>,
@@ -95,6 +97,8 @@ impl Service {
         entry
             .or_insert_with_key(|filter| {
                 Arc::new(Selection {
+                    is_for_main_port: filter.port.is_none()
+                        && filter.proto.is_none_or(|proto| proto == Proto::Tcp),
                     is_shared: !self.shared().is_empty(),
                     ..filter.apply(self.members.iter())
                 })
@@ -168,8 +172,10 @@ impl Selection {
                 member.instance.label.clone(),
             )
         };
+        let is_meant =
+            |member: &&Member| !(self.is_for_main_port && member.instance.is_secondary());
         self.instances
-            .get_or_init(|| Pool::new(self.serving(service).map(share)))
+            .get_or_init(|| Pool::new(self.serving(service).filter(is_meant).map(share)))
     }
 
     /// The distinct values of the attribute `txt`, sorted.

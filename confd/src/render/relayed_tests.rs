@@ -238,6 +238,15 @@ fn the_name_of_an_image_that_projects_share_gives_no_instance_and_their_routes_w
 }
 
 #[test]
+fn the_name_of_a_service_gives_no_secondary_port() {
+    let records = [
+        record("db", "a", "here", route("a.test")),
+        record("db", "b", "here", json!({"origin": {"secondary": true}})),
+    ];
+    assert_eq!(instances_by_name(&records), ["a", "a", "a", "a", "ab", "a"]);
+}
+
+#[test]
 fn only_the_instances_that_a_resource_reads_get_a_listener() {
     let records = ["db", "web"].map(|name| record(name, name, "there", json!({})));
     let source = "{{ services(name='db') | length }}";

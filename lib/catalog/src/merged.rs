@@ -101,10 +101,11 @@ impl<'a> Shared<'a> {
         self.0.is_empty()
     }
 
-    /// Whether the name of its service does not say that this record is meant.
+    /// Whether the name of its service does not say that this record is meant: it may be of another project, or is another port.
     #[must_use]
     pub fn is_ambiguous(&self, record: &Record) -> bool {
-        self.0.contains_key(record.name.as_str()) && unnamed_in(record).is_some()
+        record.is_secondary()
+            || (self.0.contains_key(record.name.as_str()) && unnamed_in(record).is_some())
     }
 
     /// A message for each service.

@@ -201,6 +201,10 @@ pub struct Origin {
     /// A label gives the service a name that it could also get from its image.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub named: bool,
+    /// `muster.name` gives several ports of the container one name, which stands for another of them. Only a reader that asks
+    /// for this port uses the record.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub secondary: bool,
     /// The forward auth services of its routes that its own Compose project defines, running or not. No other project's
     /// container answers for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -246,6 +250,12 @@ impl Record {
     #[must_use]
     pub fn is_named(&self) -> bool {
         self.origin.as_ref().is_some_and(|one| one.named)
+    }
+
+    /// See [`Origin::secondary`].
+    #[must_use]
+    pub fn is_secondary(&self) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.secondary)
     }
 
     /// See [`Origin::unpublished`].

@@ -133,7 +133,7 @@ fn each_mistake_gets_one_warning_with_the_setting_that_decides() {
         --internal --network:default networks:other -l:muster.name=w     | no network that --network names (default)
         --ip:127.0.0.1 -p:8081:80 proxy-on:default -l:muster.name=w      | is that container itself
         --internal -l:muster.name=w -l:muster.network=nowhere            | one of its networks: bridge
-        --internal exposes:80,9090 -l:muster.name=web                    | ports 80 and 9090 are all instances of the service web
+        --internal exposes:80,9090 -l:muster.name=web                    | the service web stands for its port 80, and not for 9090
         --internal exposes:80,9090 -e:SERVICE_NAME=web                   | registers web-80 and web-9090 and no service web
         --proxy exposes:22,3000 -l:traefik.http.routers.a.rule=Host(`a.test`) | lowest port, 22, and not to 3000
         --internal -e:SERVICE_CHECK_TTL=30s                              | only Consul can run

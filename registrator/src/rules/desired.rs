@@ -7,6 +7,7 @@ mod draft;
 mod entries;
 mod evaluation;
 mod exclusion;
+mod main_port;
 mod network;
 mod serving_copy;
 mod skip_reason;
@@ -329,6 +330,8 @@ fn evaluate_ports(
     evaluation.warnings.append(&mut claims.faults);
     (evaluation.unsupported, evaluation.unrouted) = (claims.unsupported, claims.rejection);
     layouts.hand_over(handover, &registered, rules, &mut evaluation.unsupported);
+    let has_one_name = scheme.names_all_ports() && !rules.upstream_names;
+    let main_ports = has_one_name.then(|| main_port::numbers(&registered, &routes));
     // A port that appears only in a route label must not add a suffix to the names of other ports.
     let declared = eligible.iter().filter(|one| !claimed.contains(&one.port));
     let has_several_ports = declared.count() + ignored > 1;
@@ -342,6 +345,7 @@ fn evaluate_ports(
         policy: rules.gate.policy_of(container),
         routes: Vec::new(),
         proxy_check: None,
+        main_ports: main_ports.as_ref(),
         is_protected_without_route: has_protection && routes.values().all(Vec::is_empty),
     };
     for candidate in eligible {
@@ -397,6 +401,11 @@ fn decide(
         &mut verdict.warnings,
     );
     verdict.reasons.extend(out);
+    if record.is_secondary() {
+        let text =
+            "secondary port: muster.name stands for another port, so templates do not get this one";
+        verdict.reasons.push(text.to_owned());
+    }
     let names = draft.single_names(&record.name, candidate.port, &candidate.settings);
     evaluation.single_names.extend(names);
     let second_copy = draft.apply_holder(&mut record, &mut verdict.reasons);

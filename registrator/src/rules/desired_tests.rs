@@ -127,6 +127,47 @@ fn a_one_off_container_is_skipped_and_its_labels_are_no_error() {
 }
 
 #[test]
+fn a_name_for_all_ports_stands_for_one_and_renames_none() {
+    let traefik = "traefik.http.routers.a.rule=Host(`a.test`) traefik.http.services.a.loadbalancer.server.port=9090";
+    for (ports, labels, upstream_names, expected) in [
+        ("22 80 53/udp", "", false, "80"),
+        ("3306 33060 53/udp", "", false, "3306"),
+        ("53 53/udp 9153", "", false, "53 53-udp"),
+        ("80 9090", traefik, false, "9090"),
+        (
+            "80 9090",
+            "muster.ports.a.port=80 muster.ports.b.port=9090",
+            false,
+            "a b",
+        ),
+        ("80 9090", "", true, "80 9090"),
+    ] {
+        let mut container = base();
+        container.exposed = ports.split(' ').map(port).collect();
+        let labels = labels.split_whitespace().chain(["muster.name=web"]);
+        let labels = labels.filter_map(|label| label.split_once('='));
+        container.labels = labels
+            .map(|(key, value)| (key.into(), value.into()))
+            .collect();
+        let rules = Rules {
+            internal: true,
+            upstream_names,
+            context: Context::for_all_proxies(),
+            ..Rules::new("h1", vec![Layout::new(Kind::Native, "s")])
+        };
+        let mut main = Vec::new();
+        for verdict in evaluate(&container, &rules, State::Up, "now").verdicts {
+            let Outcome::Registered(record) = verdict.outcome else {
+                panic!("{verdict}")
+            };
+            assert_eq!(record.name, "web");
+            main.extend((!record.is_secondary()).then(|| record.port_name.clone()));
+        }
+        assert_eq!(main.join(" "), expected, "{ports}");
+    }
+}
+
+#[test]
 fn a_route_without_a_registered_port_names_why_the_port_is_skipped() {
     let mut container = base();
     container.exposed.insert(port("80/tcp"));

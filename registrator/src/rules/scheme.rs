@@ -190,6 +190,12 @@ impl Scheme {
         unnamed.into_iter().chain(named)
     }
 
+    /// Whether `muster.name` applies to all ports of the container, because no label selects any.
+    #[must_use]
+    pub fn names_all_ports(&self) -> bool {
+        self.all.name.is_some() && self.ports().next().is_none()
+    }
+
     /// Overrides the `SERVICE_*` settings of the port `name` with these labels.
     ///
     /// A tag or attribute whose template fails is left out with a warning. A failing name or id template is an error.

@@ -512,7 +512,7 @@ mod tests {
             ),
             (
                 "expose: [80, 9090], labels: [muster.name=shop]",
-                "ports 80 and 9090",
+                "its port 80, and not for 9090",
             ),
             ("labels: [muster.name=\"shop\"]", "the quotes are part"),
             (

@@ -170,8 +170,8 @@ mod tests {
         ];
         let lines = inputs.map(|input| logged(&mut agent, input)).concat();
         let starts = [
-            "a: its ports 80 and 9090",
-            "b: its ports",
+            "a: the service web stands for its port 80",
+            "b: the service web stands",
             "a: the engine is rootless",
         ];
         assert_eq!(lines.len(), starts.len(), "{lines:#?}");

@@ -88,19 +88,23 @@ fn tcp_ports(subject: &Subject<'_>) -> BTreeSet<u16> {
     tcp.map(|port| port.number).collect()
 }
 
-/// `muster.name` gives all ports one name. A route leads to only one of them.
+/// Without a route, the port that `muster.name` stands for is a guess.
 fn several_in_service(subject: &Subject<'_>) -> Option<String> {
-    let (_, record) = subject.registered().next()?;
-    let ports = tcp_ports(subject);
-    let is_merged = subject.container.labels.contains_key("muster.name")
-        && subject.scheme.ports().next().is_none()
-        && ports.len() > 1;
-    (is_merged && !has_route(subject)).then(|| {
+    let (main, record) = subject
+        .registered()
+        .find(|(_, record)| !record.is_secondary())?;
+    let mut others = tcp_ports(subject);
+    others.remove(&main.number);
+    let is_guessed = subject
+        .registered()
+        .any(|(_, record)| record.is_secondary())
+        && !others.is_empty();
+    (is_guessed && !has_route(subject)).then(|| {
         format!(
-            "its ports {} are all instances of the service {}, so a proxy balances between them; select one with the label \
-             muster.port",
-            listed(ports),
-            record.name
+            "the service {} stands for its port {}, and not for {}; select the port with the label muster.port",
+            record.name,
+            main.number,
+            listed(others)
         )
     })
 }

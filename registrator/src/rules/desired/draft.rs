@@ -1,6 +1,8 @@
 //! Builds the record for one port and endpoint: names, tags, weight and state.
 //! Layouts are applied later.
 
+use std::collections::BTreeSet;
+
 use catalog::instance::instance;
 use catalog::layout::registrator_id;
 use catalog::overrides::Stage;
@@ -31,6 +33,8 @@ pub(super) struct Draft<'a> {
     pub(super) routes: Vec<Route>,
     /// The check that another proxy's labels give to the port.
     pub(super) proxy_check: Option<&'a ProxyCheck>,
+    /// The numbers of the ports that `muster.name` stands for, if it applies to all ports.
+    pub(super) main_ports: Option<&'a BTreeSet<u16>>,
     /// See [`record::Origin::protected`].
     pub(super) is_protected_without_route: bool,
 }
@@ -193,6 +197,12 @@ impl Draft<'_> {
         };
         if settings.name.is_some() && catalog::merged::may_have_image_name(&record) {
             record.origin.get_or_insert_default().named = true;
+        }
+        if self
+            .main_ports
+            .is_some_and(|main| !main.contains(&port.number))
+        {
+            record.origin.get_or_insert_default().secondary = true;
         }
         let claimant = catalog::merged::claimant(&record);
         record.routes =
