@@ -1,11 +1,24 @@
-//! Unrelated Compose projects on two hosts, whose service has the name of their image.
+//! Unrelated Compose projects on several hosts, whose service has the name of their image.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread;
+use std::time::Duration;
 
 use end_to_end::fake_engine::{self, FakeEngine};
 use end_to_end::net::Net;
-use end_to_end::wait;
+use end_to_end::played_engine::PlayedEngine;
+use end_to_end::process::Signal;
+use end_to_end::{wait, web};
 use serde_json::json;
 
-use super::{hosts_in, start_pair};
+use super::{MUSTER, await_instances, await_voters, hosts_in, start_pair};
+use crate::grants::containers::await_text;
+
+/// Between two requests of one client.
+const REQUEST_PAUSE: Duration = Duration::from_millis(10);
 
 #[test]
 fn projects_that_share_a_service_by_their_image_are_named() {
@@ -32,4 +45,101 @@ fn projects_that_share_a_service_by_their_image_are_named() {
             "{text}"
         );
     }
+}
+
+#[test]
+fn a_released_fleet_with_unnamed_compose_services_keeps_its_requests_drains_and_holders() {
+    const UP: &str = "muster up --proxy --proxy-keep";
+    let released = std::env::var_os("MUSTER_EARLIER").expect("the last release's binary");
+    let net = Net::new(3);
+    let mut hosts = hosts_in::<3>(&net);
+    let mut engines = hosts.each_mut().map(PlayedEngine::start);
+    for at in 0..3 {
+        hosts[at].install(Path::new(&released));
+        let token = (at > 0).then(|| hosts[0].run("muster invite --quiet"));
+        let join = token.map(|token| format!(" --join {token}"));
+        hosts[at].start(&format!("{UP}{}", join.unwrap_or_default()));
+        hosts[at].muster().wait_line("muster is up", wait::LONG);
+    }
+    await_voters(&hosts[0]);
+    let mut run = |at: usize, project: &str, image: &str, label: (&str, &str)| {
+        engines[at].labels = json!({label.0: label.1});
+        engines[at].run_unnamed(project, image);
+        let records = "muster ctl get --prefix /services/";
+        await_text(&hosts[0], records, &format!(":{project}-{image}-1:"));
+    };
+    // Two sites from one image, and a staging project on the host that is upgraded first.
+    run(1, "blog", "ghost", ("muster.route", "blog.test"));
+    run(0, "shop", "ghost", ("muster.route", "shop.test"));
+    run(2, "shop", "ghost", ("muster.route", "shop.test"));
+    run(2, "prod", "app", ("muster.route", "app.test"));
+    run(0, "staging", "app", ("muster.route", "app.test"));
+    run(1, "jobs", "queue", ("muster.tags", "drained"));
+    run(1, "prod", "postgres", ("muster.single", "true"));
+    let overrides = "muster ctl get --prefix /muster/overrides/";
+    await_text(&hosts[0], overrides, "single/postgres");
+    engines[0].labels = json!({});
+    engines[0].run_unnamed("staging", "postgres");
+    hosts[0].run("muster drain service/queue");
+    // `muster drain` would look the container up by its name, which the mock engine cannot do.
+    hosts[0].run(
+        r#"muster ctl put /muster/overrides/container/h3/shop-ghost-1 '{"state":"draining"}'"#,
+    );
+    let mut loops = Vec::new();
+    for host in &hosts {
+        await_instances(host, "app.test", &["h1", "h3"]);
+        for (service, instance) in [("blog", "h2"), ("shop", "h1")] {
+            await_instances(host, &format!("{service}.test"), &[instance]);
+            loops.push((host.front_end(), service, vec![instance]));
+        }
+        loops.push((host.front_end(), "app", vec!["h1", "h3"]));
+    }
+    let keys = "muster ctl get --prefix --keys-only /services/";
+    let before = [keys, overrides].map(|line| hosts[0].run(line));
+
+    let is_done = AtomicBool::new(false);
+    let ask = |(proxy, service, instances): &(SocketAddr, &str, Vec<&str>)| {
+        let (mut sent, mut failures) = (0, Vec::new());
+        while !is_done.load(Relaxed) {
+            match web::instances_of(*proxy, &format!("{service}.test"), 1) {
+                Ok(found) if found.iter().all(|name| instances.contains(&name.as_str())) => {}
+                other => failures.push(format!("{service} at {proxy}: {other:?}")),
+            }
+            sent += 1;
+            thread::sleep(REQUEST_PAUSE);
+        }
+        (sent, failures)
+    };
+    let upgrade = || {
+        for host in &mut hosts {
+            host.stop(Signal::TERM);
+            host.install(Path::new(MUSTER));
+            host.start(UP);
+            host.muster().wait_line("muster is up", wait::LONG);
+            await_voters(host);
+            await_instances(host, "app.test", &["h3"]);
+        }
+        for (route, project) in [("blog", "blog"), ("shop", "shop"), ("app", "prod")] {
+            let lock = format!("muster ctl get /muster/routes/services/{route}.test/");
+            await_text(&hosts[0], &lock, &format!(r#""project":"{project}""#));
+        }
+    };
+    let (sent, failures): (Vec<usize>, Vec<Vec<String>>) = thread::scope(|scope| {
+        let clients: Vec<_> = loops
+            .iter()
+            .map(|client| scope.spawn(|| ask(client)))
+            .collect();
+        let upgraded = scope.spawn(upgrade).join();
+        is_done.store(true, Relaxed);
+        upgraded.unwrap();
+        clients
+            .into_iter()
+            .map(|client| client.join().unwrap())
+            .unzip()
+    });
+    assert_eq!(failures.concat(), [""; 0]);
+    println!("{} requests, none failed", sent.iter().sum::<usize>());
+    assert_eq!([keys, overrides].map(|line| hosts[0].run(line)), before);
+    await_text(&hosts[0], "muster services queue", "draining");
+    await_text(&hosts[0], "muster services", "second copy");
 }

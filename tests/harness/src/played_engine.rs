@@ -53,10 +53,6 @@ impl PlayedEngine {
 
     /// Starts the container with this number again. The first has the number 1.
     pub fn restart(&self, service: &str, number: u32) {
-        let id = self.id(number);
-        let address = Ipv4Addr::from(u32::from(BRIDGE) + number).to_string();
-        let name = format!("{service}-{number}");
-        let mut container = fake_engine::container(&id, &name, &address, None);
         let mut labels = self.labels.clone();
         if self.further_ports.is_empty() {
             labels["muster.name"] = service.into();
@@ -64,6 +60,23 @@ impl PlayedEngine {
         } else {
             labels["SERVICE_NAME"] = service.into();
         }
+        self.put(&format!("{service}-{number}"), "web:1", labels, number);
+    }
+
+    /// Starts a container of a Compose project that only its image names.
+    pub fn run_unnamed(&mut self, project: &str, image: &str) {
+        self.started += 1;
+        let mut labels = self.labels.clone();
+        labels["com.docker.compose.project"] = project.into();
+        labels["com.docker.compose.service"] = image.into();
+        self.put(&format!("{project}-{image}-1"), image, labels, self.started);
+    }
+
+    fn put(&self, name: &str, image: &str, labels: Value, number: u32) {
+        let id = self.id(number);
+        let address = Ipv4Addr::from(u32::from(BRIDGE) + number).to_string();
+        let mut container = fake_engine::container(&id, name, &address, None);
+        container["Config"]["Image"] = image.into();
         container["Config"]["Labels"] = labels;
         container["Config"]["ExposedPorts"] = json!({"8080/tcp": {}});
         container["NetworkSettings"]["Ports"] = json!({"8080/tcp": null});
