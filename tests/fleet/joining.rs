@@ -189,7 +189,8 @@ fn a_host_with_keys_of_its_own_is_refused_and_keeps_them() {
     h2.stop();
     h2.join(&token);
     h1.await_votes("h1=voter h2=copy");
-    assert!(h2.data().join("set-aside/sealing.key").exists());
+    let mut folders = fs::read_dir(h2.data().join("set-aside")).unwrap();
+    assert!(folders.any(|folder| folder.unwrap().path().join("sealing.key").exists()));
 }
 
 /// Each host is killed as soon as one more of its files exists, and then started without the token if it has saved it.

@@ -280,11 +280,35 @@ fn a_damaged_backup_is_refused_before_anything_is_replaced() {
     assert!(refusal.contains("the folder of one backup"), "{refusal}");
     let said = recover(&host, &alone.join("store.db")).unwrap();
     assert!(said.contains("certificates is missing"), "{said}");
-    recover(&host, &alone).unwrap();
+    let aside = set_aside(&recover(&host, &alone).unwrap());
     assert_eq!(
-        [host.data(), host.data().join("set-aside")].map(|data| sealing_key(&data)),
+        [host.data(), aside].map(|data| sealing_key(&data)),
         [key, own]
     );
+}
+
+/// The folder that the output of `muster recover` names.
+fn set_aside(output: &str) -> PathBuf {
+    let (_, rest) = output.split_once("The replaced data is in ").expect(output);
+    rest.split_once(". It stays").expect(output).0.into()
+}
+
+#[test]
+fn the_newest_writes_outlast_a_second_restore() {
+    let (kept, mut host) = (unpack("544432e"), Host::new("other"));
+    host.start();
+    host.put("newest", "written");
+    host.stop();
+    let backup = kept.path().join("backups/alone");
+    let [first, second] = [(); 2].map(|()| set_aside(&recover(&host, &backup).unwrap()));
+    assert_ne!(first, second);
+    // The manual's way back.
+    fs::rename(host.data().join("store"), kept.path().join("restored")).unwrap();
+    for name in ["store", "sealing.key"] {
+        fs::rename(first.join(name), host.data().join(name)).unwrap();
+    }
+    host.start();
+    assert_eq!(host.get("newest"), "written");
 }
 
 fn unpack(release: &str) -> tempfile::TempDir {

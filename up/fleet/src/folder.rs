@@ -1,11 +1,12 @@
 //! The fleet's files in the data folder of `muster up`. A host belongs to a fleet exactly while `fleet/state.json` exists.
-//! Data is never deleted, only moved to `set-aside/`, where the latest of each kind stays.
+//! Data is never deleted, only moved to a new dated folder in `set-aside/`, which stays until the operator deletes it.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use agent::Failure;
 use catalog::fleet::{CERTIFICATE_FILE, KEY_FILE, Role};
@@ -106,15 +107,24 @@ impl Folder {
 
     pub(crate) fn set_short_history(&self, is_short: bool) -> Result<(), Failure> {
         if is_short {
-            self.write(SHORT_HISTORY, "")
-        } else {
-            self.set_aside(SHORT_HISTORY)
+            return self.write(SHORT_HISTORY, "");
+        }
+        let path = self.path(SHORT_HISTORY);
+        match fs::remove_file(&path) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Failure::during(
+                &format!("delete {}", path.display()),
+                &error,
+            )),
+            _ => Ok(()),
         }
     }
 
-    /// The state with which this host last left a fleet.
-    pub(crate) fn former_state(&self) -> Option<State> {
-        Self(self.path(SET_ASIDE)).state().ok().flatten()
+    /// The states with which this host has left fleets. Version 0.7 kept one, directly in `set-aside/`.
+    pub(crate) fn former_states(&self) -> impl Iterator<Item = State> + use<> {
+        let root = self.path(SET_ASIDE);
+        let dated = fs::read_dir(&root).into_iter().flatten().flatten();
+        let folders = dated.map(|entry| entry.path()).chain([root]);
+        folders.filter_map(|folder| Self(folder).state().ok().flatten())
     }
 
     pub(crate) fn save(&self, state: &State) -> Result<(), Failure> {
@@ -230,25 +240,30 @@ impl Folder {
         write().map_err(|error| Failure::during(&format!("write {}", path.display()), &error))
     }
 
-    /// Moves a file or folder of the data folder to `set-aside/`, if it exists.
-    pub(crate) fn set_aside(&self, name: &str) -> Result<(), Failure> {
-        let (from, to) = (self.path(name), self.path(SET_ASIDE).join(name));
-        let rename = || {
-            if !from.try_exists()? {
-                return Ok(());
+    /// Moves files and folders of the data folder into a new folder in `set-aside/`, in this order. Returns that folder, or
+    /// `None` if none of them exists.
+    pub(crate) fn set_aside(&self, names: &[&str]) -> Result<Option<PathBuf>, Failure> {
+        let root = self.path(SET_ASIDE);
+        let rename = || -> io::Result<_> {
+            let mut present = Vec::new();
+            for name in names {
+                present.extend(self.path(name).try_exists()?.then_some(name));
             }
-            create(&self.path(SET_ASIDE))?;
-            if to.is_dir() {
-                fs::remove_dir_all(&to)?;
+            if present.is_empty() {
+                return Ok(None);
             }
-            fs::rename(&from, &to)?;
-            File::open(&self.0)?.sync_all()
+            let aside = create_dated(&root)?;
+            for name in present {
+                fs::rename(self.path(name), aside.join(name))?;
+                for folder in [&aside, &root, &self.0] {
+                    File::open(folder)?.sync_all()?;
+                }
+            }
+            Ok(Some(aside))
         };
         rename().map_err(|error| {
-            Failure::during(
-                &format!("move {} to {}", from.display(), to.display()),
-                &error,
-            )
+            let operation = format!("move {} to {}", names.join(" and "), root.display());
+            Failure::during(&operation, &error)
         })
     }
 
@@ -266,13 +281,51 @@ impl Folder {
 
     /// Ends the membership. The state goes last: until then, the next start learns of the removal again.
     pub(crate) fn leave(&self) -> Result<PathBuf, Failure> {
-        [STORE, SEALING_KEY, FLEET]
-            .into_iter()
-            .try_for_each(|name| self.set_aside(name))?;
-        Ok(self.path(SET_ASIDE))
+        let aside = self.set_aside(&[STORE, SEALING_KEY, FLEET])?;
+        Ok(aside.unwrap_or_else(|| self.path(SET_ASIDE)))
     }
 }
 
 pub(crate) fn create(folder: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(folder)
+}
+
+/// Creates a folder that is named like a backup, such as `2026-12-29T00-14-07Z`. Further ones of that second get a number.
+fn create_dated(root: &Path) -> io::Result<PathBuf> {
+    create(root)?;
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+    let time = catalog::timestamp::format_millis(now.as_secs() * 1000);
+    let name = time.replace(':', "-").replace(".000", "");
+    let (mut path, mut number) = (root.join(&name), 1);
+    loop {
+        match DirBuilder::new().mode(0o700).create(&path) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
+                number += 1;
+                path = root.join(format!("{name}-{number}"));
+            }
+            created => return created.map(|()| path),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_copy_that_is_set_aside_stays_beside_the_earlier_ones() {
+        let home = tempfile::tempdir().unwrap();
+        let folder = Folder(home.path().to_owned());
+        assert_eq!(folder.set_aside(&[STORE]), Ok(None));
+        assert!(!folder.path(SET_ASIDE).exists());
+        // Version 0.7 left its copy here.
+        folder.write("set-aside/store/log", "0").unwrap();
+        let mut copies = vec![folder.path(SET_ASIDE)];
+        for text in ["1", "2", "3"] {
+            folder.write("store/log", text).unwrap();
+            copies.extend(folder.set_aside(&[STORE, SEALING_KEY]).unwrap());
+        }
+        let read = |copy: &PathBuf| fs::read_to_string(copy.join("store/log")).unwrap();
+        assert_eq!(copies.iter().map(read).collect::<String>(), "0123");
+    }
 }

@@ -70,8 +70,8 @@ pub async fn enter(config: &Config) -> Result<Option<State>, Failure> {
         return Ok(None);
     };
     if folder
-        .former_state()
-        .is_some_and(|former| former.invitation == Some(token.id()))
+        .former_states()
+        .any(|former| former.invitation == Some(token.id()))
     {
         return Err(Failure::usage(
             "--join: this host was removed from the fleet after it had used this token",
@@ -320,13 +320,15 @@ impl Applicant<'_> {
                 "this host now uses the fleet's local CA; run `muster certs trust` again"
             );
         }
-        folder.set_aside(STORE)?;
+        let has_other_key = folder.read(SEALING_KEY)?.as_deref() != sealing_key;
+        let mut replaced = vec![STORE];
+        replaced.extend(has_other_key.then_some(SEALING_KEY));
+        if let Some(aside) = folder.set_aside(&replaced)? {
+            tracing::info!("this host's earlier data is now in {}", aside.display());
+        }
         folder.set_short_history(has_short_history)?;
-        if folder.read(SEALING_KEY)?.as_deref() != sealing_key {
-            folder.set_aside(SEALING_KEY)?;
-            if let Some(text) = sealing_key {
-                folder.write(SEALING_KEY, text)?;
-            }
+        if let Some(text) = sealing_key.filter(|_| has_other_key) {
+            folder.write(SEALING_KEY, text)?;
         }
         let state = State {
             format: FORMAT,

@@ -108,15 +108,19 @@ async fn reconcile(
         .or_else(|| (state.generation < generation).then(|| "the fleet was recovered".to_owned()))
         .or_else(|| (order?.gone == state.id).then(|| "the leader has removed it".to_owned()));
     if let (Some(id), Some(reason)) = (state.id, reason) {
-        if state.generation < generation {
-            tracing::warn!(
-                "the fleet was recovered on another host; this host's store moves to set-aside/{STORE}"
-            );
-        } else {
-            tracing::info!("setting this host's copy of the store aside: {reason}");
-        }
         store.halt(&mut slot).await;
-        node.config.folder.set_aside(STORE)?;
+        if let Some(aside) = node.config.folder.set_aside(&[STORE])? {
+            let reason = if state.generation < generation {
+                "the fleet was recovered on another host"
+            } else {
+                &reason
+            };
+            tracing::warn!(
+                hint = "delete that folder once you no longer need it",
+                "this host's copy of the store is now in {}: {reason}",
+                aside.display()
+            );
+        }
         store.tunnel.dismissed.send_replace(None);
         store.state.send_modify(|state| {
             (state.id, state.dismissed, state.problem) = (None, Some(id), None);

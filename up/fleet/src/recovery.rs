@@ -2,7 +2,7 @@
 //! other members set their copies aside when they hear of it, and are added again; no host needs a new token.
 
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use agent::Failure;
 use catalog::fleet::{Host, PREFIX, Role};
@@ -105,6 +105,8 @@ pub struct Restore {
     pub lacks_key: bool,
     /// The host's saved address, if this machine lacks it and will announce it anyway.
     pub foreign: Option<IpAddr>,
+    /// The folder with the store and the keys that the restore has replaced.
+    pub set_aside: Option<PathBuf>,
 }
 
 /// Replaces the store of a stopped host, and its keys with those of `archive`. `unpack` restores the snapshot into the folder
@@ -130,17 +132,15 @@ pub async fn restore(
             backup::unpack_keys(archive, &staged)?;
         }
         unpack(&staged.path(STORE))?;
-        let (restore, state) = plan(folder, &staged, archive).await?;
+        let (mut restore, state) = plan(folder, &staged, archive).await?;
         confirm(&restore)?;
         // The old store goes first, so that it never runs under the new generation.
-        folder.set_aside(STORE)?;
-        if archive.is_some() {
-            folder.set_aside(FLEET)?;
-            folder.take(FLEET, &staged)?;
-        }
-        if staged.path(SEALING_KEY).exists() {
-            folder.set_aside(SEALING_KEY)?;
-            folder.take(SEALING_KEY, &staged)?;
+        let mut replaced = vec![STORE];
+        replaced.extend(archive.map(|_| FLEET));
+        replaced.extend(staged.path(SEALING_KEY).exists().then_some(SEALING_KEY));
+        restore.set_aside = folder.set_aside(&replaced)?;
+        for name in &replaced[1..] {
+            folder.take(name, &staged)?;
         }
         if let Some(state) = state {
             folder.save(&state)?;
@@ -166,6 +166,7 @@ async fn plan(
         copies: Vec::new(),
         lacks_key: backup::needs_other_key(&machine, saved.as_ref().or(own.as_ref())),
         foreign: None,
+        set_aside: None,
     };
     if restore.lacks_key && saved.is_some() {
         return Err(Failure::new("the sealing key in keys.tar is damaged, or is not that of the backup's certificates").hint(

@@ -74,6 +74,12 @@ async fn restore(backup: &Path, args: &RecoverArgs) -> Result<(), Failure> {
         },
     )
     .await?;
+    if let Some(folder) = &restored.set_aside {
+        println!(
+            "The replaced data is in {}. It stays until you delete that folder.",
+            folder.display()
+        );
+    }
     match restored.foreign {
         None if restored.hosts.is_empty() => println!("restored; start `muster up`"),
         None => println!("restored; start `muster up`, and the other hosts follow by themselves"),
