@@ -242,3 +242,40 @@ fn slowly(command: &Command, input: &str) -> Command {
     }
     shell
 }
+
+#[test]
+fn a_killed_holder_takes_its_command_and_that_commands_children_with_it() {
+    let store = Store::start(StoreKind::Muster(env!("CARGO_BIN_EXE_muster").into()));
+    let hold = |name: &str, end: &str| {
+        let script = format!("/bin/sleep 100 >/dev/null 2>&1 & echo writer $!; {end}");
+        let words = ["lock", name, "--", "/bin/sh", "-c", &script];
+        let mut holder = Process::spawn("holder", &mut muster_ctl(&store, &words));
+        let line = holder.wait_line("writer ", wait::LONG);
+        let pid: u32 = line["writer ".len()..].parse().expect("a process id");
+        (holder, pid)
+    };
+    let runs = |pid: u32| {
+        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"));
+        stat.is_ok_and(|stat| !stat.contains(") Z "))
+    };
+    let (mut finished, left) = hold("a", "true");
+    assert!(finished.wait_exit(wait::LONG).success());
+    let (mut killed, writer) = hold("b", "wait");
+    // The guard starts right after the command.
+    wait::until("the guard", wait::LONG, || {
+        let tasks = std::fs::read_dir(format!("/proc/{}/task", killed.pid())).expect("threads");
+        let children = tasks
+            .flatten()
+            .flat_map(|task| std::fs::read_to_string(task.path().join("children")));
+        let children: String = children.collect();
+        (children.split_whitespace().count() == 2)
+            .then_some(())
+            .ok_or(children)
+    });
+    killed.kill();
+    wait::until("the writer's end", wait::LONG / 2, || {
+        (!runs(writer)).then_some(()).ok_or_else(String::new)
+    });
+    assert!(runs(left), "a command that ends keeps its background job");
+    end_to_end::process::kill_by_pid(left);
+}

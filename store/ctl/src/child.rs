@@ -1,5 +1,5 @@
 //! Runs a child process while a lock or lease is held. If that is lost, the child gets SIGTERM, and SIGKILL after a
-//! grace period. Signals sent to this process are forwarded to the child.
+//! grace period. Signals sent to this process are forwarded to the child, and the child is killed if this process is.
 
 use std::ffi::OsString;
 use std::process::{ExitStatus, Stdio};
@@ -85,6 +85,7 @@ impl Job<'_> {
             )),
             _ => Failure::error(format!("exec: {program:?}: {cause}")),
         })?;
+        let _guard = guard(&child, is_interactive);
         if let (Some(input), Some(mut pipe)) = (self.input, child.stdin.take()) {
             // The child may not read all of its input.
             tokio::spawn(async move { pipe.write_all(&input).await });
@@ -122,6 +123,20 @@ impl Job<'_> {
             Some((line, code)) => Err(Failure::from_child(line, code)),
         }
     }
+}
+
+/// Starts a shell that kills the child's group if this process dies, which closes the shell's input. Dropping the result ends
+/// that shell first. The kernel's parent-death signal would miss the child's own children, such as the commands of a script.
+fn guard(child: &Child, child_only: bool) -> Option<Child> {
+    let target = format!("{}{}", if child_only { "" } else { "-" }, child.id()?);
+    let mut command = Command::new("/bin/sh");
+    command.args(["-c", &format!("read -r line; kill -s KILL -- {target}")]);
+    command
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    // A signal to this process's group must not reach the shell.
+    command.process_group(0).kill_on_drop(true).spawn().ok()
 }
 
 /// Copies the child's stdout to ours and sends each line to `lines`.
