@@ -112,3 +112,48 @@ fn a_store_is_checked_and_left_as_it_was() {
     assert_eq!(status, 3, "{err}");
     assert!(err.contains("has keys"), "{err}");
 }
+
+#[test]
+fn a_mirrored_key_lives_as_long_as_its_lease() {
+    let muster = || StoreKind::Muster(env!("CARGO_BIN_EXE_muster").into());
+    let (source, copy) = (Store::start(StoreKind::Etcd), Store::start(muster()));
+    let run = |store: &Store, words: &[&str]| {
+        let (status, out, _) = outcome(muster_ctl(store, words), "");
+        assert_eq!(status, 0, "{words:?}");
+        String::from_utf8(out).expect("text")
+    };
+    let becomes = |store: &Store, wanted: &str| {
+        wait::until(wanted, wait::LONG, || {
+            let there = listing(store);
+            (there == wanted).then_some(()).ok_or(there)
+        });
+    };
+    let granted = run(&source, &["lease", "grant", "4"]);
+    let lease = granted.split(' ').nth(1).expect("an id");
+    let renew = ["lease", "keep-alive", lease];
+    let mut owner = Process::spawn("owner", &mut muster_ctl(&source, &renew));
+    run(&source, &["put", "/a/lock", "x", "--lease", lease]);
+    run(&source, &["put", "/a/plain", "y"]);
+    let mirror = |to: &Store, flags: &[&str]| {
+        let endpoint = to.endpoint();
+        let words = [&["make-mirror", &endpoint, "--prefix=/a/"][..], flags].concat();
+        Process::spawn("mirror", &mut muster_ctl(&source, &words))
+    };
+    let (mut across, _within) = (mirror(&copy, &[]), mirror(&source, &["--dest-prefix=/b/"]));
+    let both = "/a/lock\nx\n/a/plain\ny\n";
+    becomes(&copy, both);
+    let first = run(&copy, &["get", "/a/lock", "-w", "json"]);
+    wait::stays("the renewed key", std::time::Duration::from_secs(6), || {
+        let now = run(&copy, &["get", "/a/lock", "-w", "json"]);
+        (now == first).then_some(()).ok_or(now)
+    });
+    // The destination has the lease under the same id, and gets its keys again if it loses them.
+    run(&copy, &["lease", "revoke", lease]);
+    becomes(&copy, both);
+
+    across.signal(Signal::TERM);
+    assert!(across.wait_exit(wait::LONG).success());
+    owner.kill();
+    becomes(&copy, "/a/plain\ny\n");
+    becomes(&source, "/a/plain\ny\n/b/plain\ny\n");
+}

@@ -1,18 +1,19 @@
 //! `migrate`: imports etcd's v2 keys into the data folder of a member of a new cluster.
 //!
-//! As with `etcdctl migrate`, the file `/a/b` becomes the key `/a/b`, its indexes become its revisions, and its TTL is
-//! dropped. Unlike there, the source is only read and a new folder is created. Hidden files and empty directories are
+//! As with `etcdctl migrate`, the file `/a/b` becomes the key `/a/b`, and its indexes become its revisions. Unlike
+//! there, a TTL becomes a lease, the source is only read and a new folder is created. Hidden files and empty directories are
 //! imported too, so the v2 API still has them.
 
 use std::path::PathBuf;
+use std::time::UNIX_EPOCH;
 
 use agent::Failure;
 use bytes::Bytes;
 use clap::Args;
 use store_machine::reply::KeyValue;
-use store_machine::revision::Revision;
+use store_machine::revision::{LeaseId, Revision};
 use store_machine::snapshot::{Rebuild, SnapshotState};
-use store_machine::{Limits, Machine};
+use store_machine::{LeaseRecord, Limits, Machine};
 
 use crate::bootstrap::{InitialCluster, Plan};
 use crate::etcd2::{self, Content, Node, V2Data};
@@ -21,6 +22,11 @@ use crate::etcd2::{self, Content, Node, V2Data};
 const KEYS: &str = "/1";
 const USERS: &str = "/2/users";
 const ROLES: &str = "/2/roles";
+/// The id of the first lease. Clients that choose an id mostly take a small one.
+const LEASE_FIRST: i64 = 1 << 40;
+/// The maximum TTL of a lease, as in etcd.
+const TTL_SECONDS_MAX: i128 = 9_000_000_000;
+const NANOS_PER_SECOND: i128 = 1_000_000_000;
 
 /// `migrate --data-dir DIR --output-dir DIR`
 #[derive(Debug, Args)]
@@ -54,6 +60,11 @@ pub(crate) struct Migrate {
 #[derive(Default)]
 struct Converted {
     pairs: Vec<KeyValue>,
+    leases: Vec<LeaseRecord>,
+    /// The expiry time and the lease of each node from the root down to the current one, if it expires.
+    inherited: Vec<Option<(i128, LeaseId)>>,
+    /// The time of the migration, in nanoseconds since 1970.
+    now: i128,
     /// Number of nodes with a TTL.
     expiring: u64,
     dirs: u64,
@@ -83,7 +94,14 @@ impl Migrate {
         let plan = self.cluster.plan("migrate", Some(&to))?;
         plan.check_vacant("output-dir")?;
         let found = etcd2::read(&from, self.wal_dir.as_deref())?;
-        let mut converted = Converted::default();
+        let mut converted = Converted {
+            now: UNIX_EPOCH
+                .elapsed()
+                .unwrap_or_default()
+                .as_nanos()
+                .cast_signed(),
+            ..Converted::default()
+        };
         if let Some(root) = found.tree.get(KEYS) {
             root.walk(Vec::new(), |node, path| {
                 converted.convert(node, path, self.no_ttl)
@@ -126,7 +144,7 @@ impl Migrate {
                 if self.no_ttl {
                     "were skipped"
                 } else {
-                    "no longer expire"
+                    "keep the time that is left, which counts from the store's start"
                 },
             );
             eprintln!("{keys} keys and directories had a time to live: they {outcome}");
@@ -155,19 +173,43 @@ impl Converted {
                 return false;
             }
         }
+        self.inherited.truncate(path.len());
+        let inherited = self.inherited.last().copied().flatten();
+        // A node expires with its directory at the latest.
+        let own = node
+            .expiry
+            .filter(|own| inherited.is_none_or(|(above, _)| *own < above));
+        let expiry = own.map(|own| (own, self.grant(own))).or(inherited);
+        self.inherited.push(expiry);
+        let lease = expiry.map_or(LeaseId::NONE, |(_, lease)| lease);
         let key = |end: &[u8]| [b"/".as_slice(), &path.join(&b'/'), end].concat();
         match &node.content {
-            Content::File(value) => self.add(node, key(b""), value.clone()),
-            Content::Dir(children) if children.is_empty() && !path.is_empty() => {
-                self.dirs += 1;
-                self.add(node, key(b"/"), Bytes::new());
+            Content::File(value) => self.add(node, key(b""), value.clone(), lease),
+            // The v2 API keeps a directory's TTL on this key.
+            Content::Dir(children)
+                if (children.is_empty() || own.is_some()) && !path.is_empty() =>
+            {
+                self.dirs += u64::from(children.is_empty());
+                self.add(node, key(b"/"), Bytes::new(), lease);
             }
             Content::Dir(_) => {}
         }
         true
     }
 
-    fn add(&mut self, node: &Node, key: Vec<u8>, value: Bytes) {
+    /// Adds a lease for the time until `expiry`. A node that is already due expires after a second.
+    fn grant(&mut self, expiry: i128) -> LeaseId {
+        let seconds = ((expiry - self.now) / NANOS_PER_SECOND + 1).clamp(1, TTL_SECONDS_MAX);
+        let id = LeaseId(LEASE_FIRST + self.leases.len() as i64);
+        self.leases.push(LeaseRecord {
+            id,
+            ttl_seconds: seconds as i64,
+            remaining_seconds: 0,
+        });
+        id
+    }
+
+    fn add(&mut self, node: &Node, key: Vec<u8>, value: Bytes, lease: LeaseId) {
         let revision = |index: u64| Revision(index.max(1).cast_signed());
         self.pairs.push(KeyValue {
             key: key.into(),
@@ -175,7 +217,7 @@ impl Converted {
             create_revision: revision(node.created.min(node.modified)),
             mod_revision: revision(node.modified),
             version: 1,
-            ..KeyValue::default()
+            lease,
         });
     }
 
@@ -191,6 +233,7 @@ impl Converted {
         let mut state = SnapshotState {
             revision: Revision(index),
             compacted: index,
+            leases: self.leases.clone(),
             ..SnapshotState::default()
         };
         plan.reset_state(&mut state);

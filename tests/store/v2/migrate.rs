@@ -147,6 +147,26 @@ fn opened(data: &Path) -> Store {
     store
 }
 
+/// The times are rounded, because some seconds have passed.
+fn assert_ttls_are_kept(store: &Store) {
+    for (path, seconds) in [
+        ("/lives", Some(3000)),
+        ("/dir", Some(1000)),
+        ("/stays", None),
+    ] {
+        let ttl = listed(store, path)["node"]["ttl"].as_u64();
+        assert_eq!(ttl.map(|ttl| (ttl + 250) / 500 * 500), seconds, "{path}");
+    }
+    let lease = |key: &str| {
+        let found = store.client().run(&["get", key, "-w", "json"]);
+        serde_json::from_str::<Value>(&found).expect("JSON")["kvs"][0]["lease"].as_i64()
+    };
+    assert_eq!(
+        lease("/dir/with/time"),
+        Some(lease("/dir/").expect("a lease"))
+    );
+}
+
 #[test]
 fn etcd_2_keys_are_migrated() {
     // Everything in the log; and a snapshot with a log behind it.
@@ -182,12 +202,15 @@ fn etcd_2_keys_are_migrated() {
         assert_eq!((status, &*out), (Some(0), ""), "{err}");
         assert!(err.contains(&format!("revision {index}:")), "{err}");
         assert!(
-            err.contains(" keys and directories had a time to live: they no longer expire"),
+            err.contains(
+                " keys and directories had a time to live: they keep the time that is left"
+            ),
             "{err}"
         );
         let store = opened(&new);
         assert_eq!(base(&store), index);
         assert_eq!(content(&store, true), expected);
+        assert_ttls_are_kept(&store);
         // Non-UTF-8 bytes are unchanged in the log; a snapshot of etcd has them no more.
         if options.is_empty() {
             let output = store

@@ -1,5 +1,7 @@
 //! `make-mirror`: mirrors a key range to another store. Copies the existing keys, then every change, with one
-//! transaction per revision where it fits. A broken watch resumes where it stopped.
+//! transaction per revision where it fits. A broken watch resumes where it stopped. `mirror/leases.rs` carries the leases over.
+
+mod leases;
 
 use std::collections::VecDeque;
 use std::ffi::OsString;
@@ -10,6 +12,8 @@ use std::time::Duration;
 use agent::shutdown;
 use bytes::Bytes;
 use clap::{ArgAction, Args};
+use futures::future::OptionFuture;
+use store_client::link::Link;
 use store_proto::etcdserverpb::kv_client::KvClient;
 use store_proto::etcdserverpb::request_op::Request;
 use store_proto::etcdserverpb::watch_request::RequestUnion;
@@ -17,12 +21,14 @@ use store_proto::etcdserverpb::{
     DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest,
     WatchRequest, WatchResponse,
 };
+use store_proto::mvccpb::KeyValue;
 use store_proto::mvccpb::event::EventType;
 use store_proto::range::prefix_end;
 use syntax::flags::integer;
 use tokio_stream::StreamExt as _;
 
-use super::{bytes, kv, with_timeout};
+use self::leases::Leases;
+use super::{bytes, with_timeout};
 use crate::connect::{Connection, RESPONSE_BYTES_MAX, connect};
 use crate::failure::Failure;
 use crate::flags::{Globals, go_bool};
@@ -101,8 +107,12 @@ impl MakeMirror {
         dest_flags.connection.password_file = None;
         dest_flags.validate()?;
         dest_flags.ask_password()?;
+        let destination = connect(&dest_flags).await?;
         let mut copying = Copier {
-            destination: kv::client(&dest_flags).await?,
+            destination: KvClient::new(destination.clone()),
+            dest_link: Link::new(destination).await?,
+            leases: None,
+            has_lost_keys: false,
             dest_flags: &dest_flags,
             source_flags: globals,
             source: None,
@@ -153,6 +163,11 @@ struct Copier<'a> {
     has_failed: bool,
     dest_flags: &'a Globals,
     destination: KvClient<Connection>,
+    dest_link: Link,
+    /// `None` until the source is connected.
+    leases: Option<Leases>,
+    /// A lease has ended only in the destination, and its keys have not been copied again.
+    has_lost_keys: bool,
     copied: u64,
 }
 
@@ -161,7 +176,7 @@ impl Copier<'_> {
         // `--rev` is inclusive.
         let mut seen = self.mirror.rev.saturating_sub(1).max(0);
         while seen == 0 {
-            match self.copy_all().await {
+            match self.copy_existing(|_| true).await {
                 Ok(revision) => seen = revision,
                 Err(failure) if !failure.is_transient() => return Err(failure),
                 Err(_) => self.back_off().await,
@@ -188,10 +203,12 @@ impl Copier<'_> {
             }
             return Ok(source.clone());
         }
-        Ok(self
-            .source
-            .insert(connect(self.source_flags).await?)
-            .clone())
+        let source = connect(self.source_flags).await?;
+        let keeps_names =
+            self.mirror.dest_key_for(&bytes(&self.mirror.prefix)) == self.mirror.prefix.as_bytes();
+        let link = Link::new(source.clone()).await?;
+        self.leases = Some(Leases::new(link, self.dest_link.clone(), keeps_names));
+        Ok(self.source.insert(source).clone())
     }
 
     async fn back_off(&mut self) {
@@ -199,8 +216,8 @@ impl Copier<'_> {
         tokio::time::sleep(RETRY_DELAY).await;
     }
 
-    /// Copies all existing keys as of one revision, and returns that revision.
-    async fn copy_all(&mut self) -> Result<i64, Failure> {
+    /// Copies the wanted keys as of one revision, and returns that revision.
+    async fn copy_existing(&mut self, is_wanted: fn(&KeyValue) -> bool) -> Result<i64, Failure> {
         let (key, range_end) = self.mirror.range();
         let mut request = RangeRequest {
             key,
@@ -218,8 +235,10 @@ impl Copier<'_> {
             if let Some(last) = page.kvs.last() {
                 request.key = Bytes::from([&last.key[..], b"\0"].concat());
             }
-            let writes = page.kvs.into_iter().map(|kv| self.put(&kv.key, kv.value));
-            let writes = writes.collect();
+            let mut writes = Vec::new();
+            for kv in page.kvs.into_iter().filter(is_wanted) {
+                writes.extend(self.put(kv).await?);
+            }
             self.write(writes).await?;
             if !page.more {
                 return Ok(request.revision);
@@ -238,9 +257,19 @@ impl Copier<'_> {
             Err(failure) => return failure,
         };
         loop {
-            // Both are safe to cancel.
+            if self.has_lost_keys {
+                if let Err(failure) = self.copy_existing(|kv| kv.lease != 0).await {
+                    return failure;
+                }
+                self.has_lost_keys = false;
+            }
+            // All are safe to cancel.
             let response = tokio::select! {
                 response = responses.message() => response,
+                Some(()) = OptionFuture::from(self.leases.as_mut().map(Leases::lost)) => {
+                    self.has_lost_keys = true;
+                    continue;
+                }
                 _ = report_timer.tick() => {
                     println!("{}", self.copied);
                     continue;
@@ -294,26 +323,32 @@ impl Copier<'_> {
                 *seen = last_revision;
             }
             last_revision = kv.mod_revision;
-            writes.push(if deleted {
-                Request::RequestDeleteRange(DeleteRangeRequest {
+            if deleted {
+                writes.push(Request::RequestDeleteRange(DeleteRangeRequest {
                     key: self.mirror.dest_key_for(&kv.key),
                     ..DeleteRangeRequest::default()
-                })
+                }));
             } else {
-                self.put(&kv.key, kv.value)
-            });
+                writes.extend(self.put(kv).await?);
+            }
         }
         self.write(writes).await?;
         *seen = last_revision;
         Ok(())
     }
 
-    fn put(&self, key: &Bytes, value: Bytes) -> Request {
-        Request::RequestPut(PutRequest {
-            key: self.mirror.dest_key_for(key),
-            value,
-            ..PutRequest::default()
-        })
+    /// `None` for a key whose lease has ended.
+    async fn put(&mut self, kv: KeyValue) -> Result<Option<Request>, Failure> {
+        let leases = self.leases.as_mut().expect("the key comes from the source");
+        let lease = Box::pin(leases.copy_of(kv.lease)).await?;
+        Ok(lease.map(|lease| {
+            Request::RequestPut(PutRequest {
+                key: self.mirror.dest_key_for(&kv.key),
+                value: kv.value,
+                lease,
+                ..PutRequest::default()
+            })
+        }))
     }
 
     /// Sends the writes in as few transactions as possible.
@@ -337,7 +372,19 @@ impl Copier<'_> {
                 success: success.collect(),
                 ..TxnRequest::default()
             };
-            with_timeout(self.dest_flags, self.destination.txn(txn)).await?;
+            let mut lacks_lease = false;
+            let call = async {
+                let result = self.destination.txn(txn).await;
+                result.inspect_err(|status| lacks_lease = status.code() == tonic::Code::NotFound)
+            };
+            if let Err(failure) = with_timeout(self.dest_flags, call).await {
+                if let Some(leases) = self.leases.as_mut().filter(|_| lacks_lease) {
+                    leases.forget();
+                    self.has_lost_keys = true;
+                    return Err(failure.into_transient());
+                }
+                return Err(failure);
+            }
             self.copied += count as u64;
         }
         Ok(())
