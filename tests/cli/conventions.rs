@@ -84,6 +84,8 @@ fn with_json_standard_output_holds_only_json() {
         serde_json::from_slice::<Value>(&output.stdout)
             .unwrap_or_else(|error| panic!("{line}: {error}: {output:?}"))
     };
+    // A service with an override can be drained.
+    json("ctl put /muster/overrides/service/shop {} -w json");
     for line in [
         "routes",
         "services",

@@ -148,10 +148,14 @@ fn the_file_of_a_stopped_haproxy_stays_current() {
 fn a_template_that_keeps_a_drained_server_is_named() {
     let (fixture, _registrator, _confd) =
         start(&SERVERS.replace("'up'", "'all'"), "reload_cmd: 'true'");
-    fixture.prints(
-        "drain service/web --wait",
-        &["drain unfinished", "/app still sends requests"],
+    let output = fixture.muster_command("drain service/web --wait").output();
+    let output = output.expect("muster runs");
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        text.contains("drain unfinished") && text.contains("/app still sends requests"),
+        "{output:?}"
     );
+    assert_eq!(output.status.code(), Some(1));
 }
 
 #[test]

@@ -43,11 +43,8 @@ fn waiting_for_a_host_that_does_not_exist_fails_and_changes_nothing() {
         );
         assert_eq!(overrides(&h1), ["node/h2"]);
     }
-    // A host can still be drained before it joins.
-    h1.try_run(&["drain", "node/h3", "--docker-host=none"])
-        .unwrap();
-    let undrain = ["undrain", "node/h33", "--docker-host=none"];
-    prints(&h1, &undrain, &[0], &["node h33 had no override"]);
+    let undrain = ["undrain", "node/h1", "--docker-host=none"];
+    prints(&h1, &undrain, &[0], &["node h1 had no override"]);
 }
 
 #[test]
@@ -130,19 +127,26 @@ fn status(container: &Container) -> Result<String, String> {
 }
 
 #[test]
-fn a_service_without_instances_is_drained_unless_the_drain_is_strict() {
+fn a_mistyped_name_is_an_error_that_names_the_nearest_one() {
     let (host, service) = host_with_engine();
     let _container = start(&host, Spec::web(&service));
-    let gone = host.try_run(&["drain", "service/gone", "--wait"]).unwrap();
-    assert!(gone.contains("out of traffic"), "{gone}");
-    let drain =
-        |name: &str| host.try_run(&["drain", &format!("service/{name}"), "--wait", "--strict"]);
-    let refusal = drain(&format!("{service}x")).unwrap_err();
-    assert!(
-        refusal.contains(&format!("did you mean service/{service}?")),
-        "{refusal}"
-    );
-    assert_eq!(overrides(&host), ["service/gone"]);
+    for (typo, meant) in [
+        (format!("service/{service}x"), format!("service/{service}")),
+        ("node/h11".to_owned(), "node/h1".to_owned()),
+    ] {
+        let hint = format!("did you mean {meant}?");
+        for words in [
+            &["drain"][..],
+            &["drain", "--wait"],
+            &["undrain"],
+            &["registrator", "maintenance"],
+        ] {
+            prints(&host, &[words, &[typo.as_str()]].concat(), &[1], &[&hint]);
+        }
+        host.try_run(&["undrain", &meant]).unwrap();
+    }
+    assert_eq!(overrides(&host), [""; 0]);
+    let drain = |name: &str| host.try_run(&["drain", &format!("service/{name}"), "--wait"]);
     for _ in 0..2 {
         assert!(drain(&service).unwrap().contains("out of traffic"));
     }

@@ -102,7 +102,7 @@ fn verbs_report_the_current_and_the_planned_state() {
     assert!(text.contains("in the store"), "{text}");
     let (text, status) = asked(&fixture, &["drain", "service/no-such-service"]);
     assert!(
-        status == 0 && text.contains("note: no registered instance matches"),
+        status == 1 && text.contains("has no instance, so nothing was changed"),
         "{status}: {text}"
     );
     let (text, status) = asked(&fixture, &["explian", "x"]);

@@ -133,7 +133,10 @@ impl Pair {
             let count = count.and_then(|rest| rest.split(':').nth(1)?.chars().next());
             (count == Some('1')).then_some(()).ok_or(status)
         });
-        let short = self.front.run("muster drain node/h2 --wait --timeout 3s");
+        let short = self
+            .front
+            .try_run("muster drain node/h2 --wait --timeout 3s")
+            .unwrap_err();
         assert!(short.contains("has 1 request in flight"), "{short}");
         assert_eq!(drain.exited(), None, "{}", drain.tail());
         self.worker.run(&format!("kill -CONT {server}"));

@@ -90,12 +90,16 @@ impl Hosts {
     /// The output of a command that must succeed.
     #[track_caller]
     fn ask(&self, host: usize, line: &str) -> String {
+        self.ask_for_status(host, line, 0)
+    }
+
+    fn ask_for_status(&self, host: usize, line: &str, status: i32) -> String {
         let output = self
             .muster(host, line)
             .args(["--endpoints", &self.store()])
             .output()
             .unwrap();
-        assert!(output.status.success(), "{line}: {output:?}");
+        assert_eq!(output.status.code(), Some(status), "{line}: {output:?}");
         String::from_utf8(output.stdout).unwrap()
     }
 
@@ -244,8 +248,9 @@ fn drain_waits_for_requests_and_names_what_it_cuts(hosts: &Hosts) {
     let (finished, _cut) = (hosts.slow("blog.test", 12), hosts.slow("a.wiki.test", 60));
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            for flags in ["--wait --timeout 12s", "--then stop --timeout 3s"] {
-                let printed = hosts.ask(DOCKER, &format!("drain {wiki} {flags}"));
+            for (flags, status) in [("--wait --timeout 12s", 1), ("--then stop --timeout 3s", 0)] {
+                let printed =
+                    hosts.ask_for_status(DOCKER, &format!("drain {wiki} {flags}"), status);
                 for (proxy, _) in PROXIES {
                     assert!(
                         printed.contains(&format!("{proxy}/proxy has 1 request in flight")),

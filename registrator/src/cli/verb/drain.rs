@@ -19,7 +19,7 @@ use self::last_instance::Services;
 use super::front_ends::DrainEnd;
 use super::inspector::{Inspector, override_store, store_error};
 use super::show::{print, printable};
-use super::{EXIT_SUCCESS, VerbResult, front_ends};
+use super::{EXIT_SUCCESS, FAILED, VerbResult, front_ends};
 use crate::registry::OverrideStore;
 use crate::registry::override_store::read_active;
 use crate::rules::container::Container;
@@ -61,17 +61,7 @@ pub(super) async fn run(
     };
     check_flags(args, &target)?;
     if verb == Verb::Undrain {
-        let key = target.key();
-        if store.read().await.is_ok_and(|all| !all.contains_key(&key)) {
-            eprintln!("note: {target} had no override; `muster registrator overrides` lists them");
-        }
-        store.delete(&target.key()).await?;
-        print(
-            args.json,
-            &json!({"undrained": target.key()}),
-            &format!("{target}: override removed\n"),
-        );
-        return Ok(EXIT_SUCCESS);
+        return undrain(config, store, &target, args.json).await;
     }
     let (stored, _) = read_active(&store.read().await?);
     let stored = stored.iter().find(|(stored, _)| **stored == target);
@@ -146,6 +136,35 @@ pub(super) async fn run(
         args.json,
         &json!({"target": target.key(), "override": override_value, "unfinished": end.unfinished, "unchecked": end.unchecked, "ms": started.elapsed().as_millis()}),
         "",
+    );
+    // A container that `--then` has stopped has no traffic left.
+    let is_done = end.unfinished.is_empty() || args.then.is_some();
+    Ok(if is_done { EXIT_SUCCESS } else { FAILED })
+}
+
+/// Succeeds without an override too, if the target exists.
+async fn undrain(
+    config: &Config,
+    store: &dyn OverrideStore,
+    target: &Target,
+    json: bool,
+) -> VerbResult {
+    let key = target.key();
+    if store.read().await.is_ok_and(|all| !all.contains_key(&key)) {
+        let instances = Instances {
+            config,
+            store,
+            target,
+            keys: BTreeSet::new(),
+        };
+        instances.check_exists().await?;
+        eprintln!("note: {target} had no override; `muster registrator overrides` lists them");
+    }
+    store.delete(&key).await?;
+    print(
+        json,
+        &json!({"undrained": key}),
+        &format!("{target}: override removed\n"),
     );
     Ok(EXIT_SUCCESS)
 }
@@ -238,9 +257,7 @@ async fn check_target(
     instances: &Instances<'_>,
     limit: Duration,
 ) -> Result<Option<Services>, String> {
-    if args.wait || args.unless_last || args.strict {
-        instances.check_exists(args.strict).await?;
-    }
+    instances.check_exists().await?;
     if args.unless_last {
         return Services::await_others(instances, limit).await.map(Some);
     }

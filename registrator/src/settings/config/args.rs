@@ -139,7 +139,7 @@ pub struct Args {
     /// Print the result as JSON
     #[arg(long)]
     pub json: bool,
-    /// drain, maintenance: wait until the target is out of traffic and its requests have ended
+    /// drain, maintenance: wait until the target is out of traffic and its requests have ended; exit with 1 if any are left
     #[arg(long)]
     pub wait: bool,
     /// drain: what to do with the container afterwards: stop, or remove, which keeps its volumes
@@ -149,9 +149,6 @@ pub struct Args {
     /// for 5s; fail if none comes within --timeout
     #[arg(long)]
     pub unless_last: bool,
-    /// drain, maintenance: fail and change nothing if the service has no instance or the node is unknown
-    #[arg(long)]
-    pub strict: bool,
     /// drain, maintenance, weight: expire the override after this time, such as 10m
     #[arg(long = "for", value_name = "TIME")]
     pub expires: Option<String>,

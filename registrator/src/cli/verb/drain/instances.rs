@@ -71,43 +71,26 @@ impl Instances<'_> {
         Ok(all)
     }
 
-    /// Fails if the target is a node that the registry does not know. A service may be between two instances, so it gets
-    /// only a note unless `is_strict`.
-    pub(super) async fn check_exists(&self, is_strict: bool) -> Result<(), String> {
+    /// Fails if the target is a node or a service that the registry does not know. A target with an override exists, because
+    /// most layouts drop drained instances. Passes if the instances cannot be read, as without the permission.
+    pub(super) async fn check_exists(&self) -> Result<(), String> {
+        if matches!(self.target, Target::Container { .. }) {
+            return Ok(());
+        }
+        let (Ok(overrides), Ok(all)) = (self.store.read().await, self.read().await) else {
+            return Ok(());
+        };
+        if overrides.contains_key(&self.target.key()) || all.iter().any(|one| one.is_target) {
+            return Ok(());
+        }
         match self.target {
             Target::Node(node) => self.check_node_exists(node).await,
-            Target::Service(name) => self.check_service_exists(name, is_strict).await,
-            Target::Container { .. } => Ok(()),
+            // Consul lists only the services of one agent.
+            Target::Service(name) if !matches!(self.config.registry, Registry::Consul(_)) => {
+                check_service_exists(name, &all)
+            }
+            _ => Ok(()),
         }
-    }
-
-    /// A service exists if it has an instance or an override: most layouts drop drained instances. Consul lists only the
-    /// services of one agent, so any name passes there.
-    async fn check_service_exists(&self, name: &str, is_strict: bool) -> Result<(), String> {
-        if matches!(self.config.registry, Registry::Consul(_))
-            || self.store.read().await?.contains_key(&self.target.key())
-        {
-            return Ok(());
-        }
-        let (all, as_label) = (self.read().await?, label(name, usize::MAX));
-        if all
-            .iter()
-            .any(|one| one.is_target || (one.record.is_none() && one.service == as_label))
-        {
-            return Ok(());
-        }
-        let hint = match syntax::spelling::nearest(name, all.iter().map(|one| one.service.as_str()))
-        {
-            Some(name) => format!("did you mean service/{}?", printable(name)),
-            None => "`muster services` lists the names".to_owned(),
-        };
-        if !is_strict {
-            eprintln!("note: the service {name:?} has no instance; {hint}");
-            return Ok(());
-        }
-        Err(format!(
-            "the service {name:?} has no instance, so nothing was changed\nhint: {hint}"
-        ))
     }
 
     /// A node exists if it has an agent, an instance or a place in a fleet. Passes if the agents cannot be listed, as in
@@ -116,7 +99,7 @@ impl Instances<'_> {
         let Some(nodes) = self.nodes().await else {
             return Ok(());
         };
-        if nodes.contains(node) || self.read().await?.iter().any(|one| one.is_target) {
+        if nodes.contains(node) {
             return Ok(());
         }
         let hint = match syntax::spelling::nearest(node, nodes.iter().map(String::as_str)) {
@@ -157,6 +140,24 @@ impl Instances<'_> {
         nodes.extend(names.map(str::to_owned));
         Some(nodes)
     }
+}
+
+/// A layout without records has the name as a DNS label.
+fn check_service_exists(name: &str, all: &[Instance]) -> Result<(), String> {
+    let as_label = label(name, usize::MAX);
+    if all
+        .iter()
+        .any(|one| one.record.is_none() && one.service == as_label)
+    {
+        return Ok(());
+    }
+    let hint = match syntax::spelling::nearest(name, all.iter().map(|one| one.service.as_str())) {
+        Some(name) => format!("did you mean service/{}?", printable(name)),
+        None => "`muster services` lists the names".to_owned(),
+    };
+    Err(format!(
+        "the service {name:?} has no instance, so nothing was changed\nhint: {hint}"
+    ))
 }
 
 pub(super) fn matches_target(record: &Record, target: &Target) -> bool {
