@@ -5,7 +5,7 @@ use agent::failure::{FAILED, USAGE};
 use agent::shutdown::FORCED;
 use store_server::process::fatal::Exit;
 
-pub(crate) const SUCCESS: u8 = 0;
+const SUCCESS: u8 = 0;
 /// The member was removed from its cluster.
 const REMOVED: u8 = Exit::Removed as u8;
 /// The store violated an internal invariant.

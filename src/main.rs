@@ -1,7 +1,9 @@
 //! The `muster` executable: selects the command, sets up logging and dispatches.
 //! Each part is a crate of its own, and the crate `up` runs them together.
 
-mod broken_pipe;
+#[macro_use]
+extern crate agent;
+
 mod consul_template;
 mod failure;
 mod health;
@@ -130,9 +132,12 @@ struct RawArgs {
 }
 
 fn main() -> ExitCode {
+    agent::output::finish(parse_and_run())
+}
+
+fn parse_and_run() -> ExitCode {
     #[cfg(target_env = "gnu")]
     name_service::exclude_modules();
-    broken_pipe::install_hook();
     store_server::process::version::set_build(BUILD);
     let environment = std::env::vars_os()
         .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
@@ -183,6 +188,13 @@ fn run(
     environment: &image_store::Environment,
 ) -> Result<ExitCode, Failure> {
     huge_pages::settle(matches!(command, Command::Store(_)));
+    // The other agents share their command with verbs, so they do this themselves.
+    if matches!(
+        command,
+        Command::Up(_) | Command::Gateway(_) | Command::GrpcProxy(_) | Command::Link(_)
+    ) {
+        agent::output::never_wait();
+    }
     match command {
         Command::Up(args) => {
             // The status block shows the state, so the log needs only warnings and errors.

@@ -8,6 +8,9 @@
 //!                          └── retry after an error ◄─────────────────────────────────────────────────┘
 //! ```
 
+#[macro_use]
+extern crate agent;
+
 pub mod backends;
 pub mod cli;
 pub mod daemon;

@@ -255,6 +255,7 @@ pub fn main(args: &Args) -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return fail(1, &error, None),
     };
+    agent::output::never_wait();
     runtime.block_on(async {
         let agent = match Agent::start(config) {
             Ok(agent) => agent,

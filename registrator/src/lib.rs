@@ -2,6 +2,9 @@
 //!
 //! Each module imports only from those before it: `rules`, `decide`, `system`, `registry`, `settings`, `observe`, `daemon`, `cli`.
 
+#[macro_use]
+extern crate agent;
+
 pub mod cli;
 mod daemon;
 pub mod decide;

@@ -6,6 +6,7 @@ mod conventions;
 mod doctor;
 mod huge_pages;
 mod manual;
+mod output;
 mod overview;
 mod password_file;
 mod reference;

@@ -3,6 +3,9 @@
 //!
 //! Each module imports only from those before it: `errors`, `baseline`, `store`, `config`, `deploy`.
 
+#[macro_use]
+extern crate agent;
+
 mod baseline;
 pub mod config;
 pub mod deploy;

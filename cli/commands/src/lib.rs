@@ -1,6 +1,9 @@
 //! muster's own commands, one file and one flag struct each, the recipes of `muster ctl`, and the web page (`page.rs`).
 //! They use only the store's public protocol, so they also work with etcd.
 
+#[macro_use]
+extern crate agent;
+
 mod agents;
 mod certificates;
 pub mod ctl;

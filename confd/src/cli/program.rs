@@ -61,6 +61,9 @@ pub async fn run(
     let (onetime, timeout) = (config.onetime, config.startup_timeout);
     let connect_timeout = config.connect_timeout;
     let child = config.child.clone().filter(|_| !config.noop && !onetime);
+    if !onetime {
+        agent::output::never_wait();
+    }
     let mut signals = match Signals::new() {
         Ok(signals) => signals,
         Err(failure) => return failure.report(),
@@ -154,7 +157,6 @@ fn has_second_command(line: &str) -> bool {
 }
 
 /// Validates resources and templates. With `--preflight`, also checks that their keys can be read.
-#[expect(clippy::print_stdout, reason = "this is the command's output")]
 async fn check(config: &Config) -> ExitCode {
     let compiled_resources = match run::load(config) {
         Ok(compiled_resources) => compiled_resources,

@@ -113,7 +113,6 @@ fn print_error(config: &Config, fault: &Fault) {
         .report();
 }
 
-#[expect(clippy::print_stderr, reason = "notes must not mix with the output")]
 fn print_note(text: &str) {
     eprintln!("note: {text}");
 }
@@ -287,12 +286,11 @@ fn render_redacted(compiled: &CompiledResource, snapshot: &Snapshot, globals: &G
     output
 }
 
-/// Writes to stdout in one call. Ignores errors such as a closed pipe.
+/// Writes to stdout in one call.
 fn print(text: &str) {
     print_bytes(text.as_bytes());
 }
 
 fn print_bytes(content: &[u8]) {
-    use std::io::Write as _;
-    let _ = std::io::stdout().lock().write_all(content);
+    agent::output::Stream::Stdout.print(content);
 }

@@ -78,14 +78,16 @@ impl Failure {
     }
 
     fn print(&self, label: &str) -> ExitCode {
+        // The queued end of a status display would erase these lines.
+        crate::output::flush();
         if !self.message.is_empty() {
-            eprintln!(
+            crate::eprintln!(
                 "{label}: {}",
                 syntax::secret::hide_credentials(&self.message)
             );
         }
         if let Some(hint) = &self.hint {
-            eprintln!("hint: {hint}");
+            crate::eprintln!("hint: {hint}");
         }
         ExitCode::from(self.status)
     }

@@ -1,10 +1,11 @@
-//! The shell that all components share: failures, shutdown signals, Prometheus metrics, the status API, systemd,
+//! The shell that all components share: failures, output, shutdown signals, Prometheus metrics, the status API, systemd,
 //! and the identity of processes. Depends on none of the components.
 
 mod error;
 pub mod failure;
 pub mod http;
 pub mod metrics;
+pub mod output;
 pub mod private_file;
 pub mod process;
 pub mod rebinding;

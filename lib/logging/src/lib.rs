@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use agent::Failure;
+use agent::output::Stream;
 use tracing_subscriber::EnvFilter;
 
 const FORMAT: &str = "log-format";
@@ -140,11 +141,12 @@ impl Write for LogWriter {
             // Keep writing to standard error when the disk is full.
             let _ = file.as_ref().write_all(shown.as_bytes());
         }
-        terminal::write_above(&mut std::io::stderr(), shown.as_bytes()).map(|()| line.len())
+        terminal::write_above(Stream::Stderr, shown.as_bytes());
+        Ok(line.len())
     }
 
     fn flush(&mut self) -> std::io::Result<()> {
-        std::io::stderr().flush()
+        Ok(())
     }
 }
 

@@ -8,6 +8,7 @@
 use std::io::{self, IsTerminal as _, Write};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use agent::output::Stream;
 use rustix::termios::{tcgetpgrp, tcgetwinsize};
 
 /// ECMA-48 ED: erases from the cursor to the end of the screen.
@@ -59,24 +60,35 @@ pub fn room() -> Option<Size> {
 
 /// Replaces the frame. An equal one is drawn again only with `force`.
 pub fn draw(lines: Vec<String>, force: bool) {
-    let mut frame = frame();
-    if force || *frame != lines {
-        *frame = lines;
-        paint(&frame);
-    }
+    Stream::Stdout.submit(lines.iter().map(String::len).sum(), move |_| {
+        let mut frame = frame();
+        if force || *frame != lines {
+            *frame = lines;
+            paint(&frame);
+        }
+        Ok(())
+    });
 }
 
 /// Leaves the frame on the screen as ordinary text, and moves the cursor below it.
 pub fn release() {
-    let mut frame = frame();
-    let lines = std::mem::take(&mut *frame);
-    if !lines.is_empty() && room().is_some() {
-        send(&format!("{ERASE_FRAME}\n{}\n", lines.join("\n")));
-    }
+    Stream::Stdout.submit(0, |_| {
+        let mut frame = frame();
+        let lines = std::mem::take(&mut *frame);
+        if !lines.is_empty() && room().is_some() {
+            send(&format!("{ERASE_FRAME}\n{}\n", lines.join("\n")));
+        }
+        Ok(())
+    });
 }
 
-/// Writes whole lines to standard output or standard error, above the frame if there is one.
-pub fn write_above(target: &mut dyn Write, lines: &[u8]) -> io::Result<()> {
+/// Writes whole lines, above the frame if there is one.
+pub fn write_above(stream: Stream, lines: &[u8]) {
+    let lines = lines.to_vec();
+    stream.submit(lines.len(), move |target| write_now(target, &lines));
+}
+
+fn write_now(target: &mut dyn Write, lines: &[u8]) -> io::Result<()> {
     let frame = frame();
     let mut write = || target.write_all(lines).and_then(|()| target.flush());
     if frame.is_empty() || room().is_none() {

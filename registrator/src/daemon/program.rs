@@ -17,6 +17,7 @@ pub(crate) fn main(args: &Args) -> ExitCode {
         Ok(config) => config,
         Err(error) => return fail(2, &error, error.hint()),
     };
+    agent::output::never_wait();
     // One thread is enough for a few milliseconds of work per second. It also reuses freed memory better than several
     // threads do.
     let runtime = match tokio::runtime::Builder::new_current_thread()

@@ -4,6 +4,9 @@
 //!
 //! Each module imports only from those before it: `failure`, `prompt`, `cmdline`, `flags`, `connect`, `web`, `members`, `format`, `child`, `process`, `holding`, `command`, `v2`.
 
+#[macro_use]
+extern crate agent;
+
 pub mod child;
 pub mod cmdline;
 mod command;

@@ -2,6 +2,9 @@
 //!
 //! Each module imports only from those before it: `process`, `config`, `replica`, `clients`, `lifecycle`.
 
+#[macro_use]
+extern crate agent;
+
 pub mod clients;
 pub mod config;
 pub mod lifecycle;

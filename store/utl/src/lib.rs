@@ -4,6 +4,9 @@
 //! `export.rs` converts it for etcd. `backup.rs` copies a data folder, and `migrate.rs` imports the v2 data that
 //! `etcd2/` reads. `bootstrap.rs` creates the new data folders. `table.rs` and `progress.rs` print.
 
+#[macro_use]
+extern crate agent;
+
 mod backup;
 mod bootstrap;
 mod etcd2;

@@ -6,6 +6,9 @@
 //!
 //! Each module imports only from those before it: `plan`, `history`, `rights`, `store_server`, `folders`, `sources`, `store_socket`, `keeper`, `link`, `command`.
 
+#[macro_use]
+extern crate agent;
+
 pub mod command;
 mod folders;
 mod history;

@@ -6,11 +6,12 @@
 
 use std::borrow::Cow;
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Write};
+use std::io::{self, BufRead as _, BufReader};
 use std::path::Path;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
+use agent::output::Stream;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{CWD, FileType, Mode, OFlags, mknodat};
 use rustix::io::Errno;
@@ -33,7 +34,7 @@ const NOISE: [&str; 3] = [
 ];
 
 /// Writes one line of the proxy to standard output or standard error.
-pub(crate) type Printer = fn(&mut dyn Write, &[u8]) -> io::Result<()>;
+pub(crate) type Printer = fn(Stream, &[u8]);
 
 static PRINTER: OnceLock<Printer> = OnceLock::new();
 
@@ -54,21 +55,21 @@ pub fn error_pipe(folder: &Path) -> io::Result<File> {
 
 /// Shows what is written to an [`error_pipe`], until muster exits.
 pub fn show_errors(folder: &Path) {
-    if let Err(error) = relay_to(&folder.join(STDERR), io::stderr()) {
+    if let Err(error) = relay_to(&folder.join(STDERR), Stream::Stderr) {
         tracing::warn!(%error, folder = %folder.display(), "the output of a process is not shown");
     }
 }
 
 /// Starts a thread for each pipe. They run until muster exits.
 pub(crate) fn forward(folder: &Path) {
-    let started = relay_to(&folder.join(STDOUT), io::stdout())
-        .and_then(|()| relay_to(&folder.join(STDERR), io::stderr()));
+    let started = relay_to(&folder.join(STDOUT), Stream::Stdout)
+        .and_then(|()| relay_to(&folder.join(STDERR), Stream::Stderr));
     if let Err(error) = started {
         tracing::warn!(%error, "the proxy's output is not shown");
     }
 }
 
-fn relay_to(path: &Path, mut target: impl Write + Send + 'static) -> io::Result<()> {
+fn relay_to(path: &Path, target: Stream) -> io::Result<()> {
     let pipe = open(path, OFlags::empty())?;
     let capacity = rustix::pipe::fcntl_getpipe_size(&pipe)?;
     // The time of the requests that waited for this muster is not known.
@@ -80,7 +81,7 @@ fn relay_to(path: &Path, mut target: impl Write + Send + 'static) -> io::Result<
         let (mut repeats, start) = (Repeats::default(), Instant::now());
         loop {
             for count in repeats.counts(start.elapsed()) {
-                print(&mut target, &count);
+                print(target, &count);
             }
             if (repeats.next_deadline())
                 .is_some_and(|due| !has_data(pipe.get_ref(), due.saturating_sub(start.elapsed())))
@@ -105,7 +106,7 @@ fn relay_to(path: &Path, mut target: impl Write + Send + 'static) -> io::Result<
                 line.push_str(part);
                 if line.ends_with('\n') {
                     if repeats.is_new(start.elapsed(), &line) {
-                        print(&mut target, &line);
+                        print(target, &line);
                     }
                     line.clear();
                 }
@@ -126,13 +127,12 @@ fn has_data(pipe: &File, limit: Duration) -> bool {
     poll(&mut [PollFd::new(pipe, PollFlags::IN)], limit.as_ref()) != Ok(0)
 }
 
-fn print(target: &mut dyn Write, line: &str) {
+fn print(target: Stream, line: &str) {
     if !NOISE.iter().any(|noise| line.contains(noise)) {
-        // muster's own output may be closed.
-        let _ = match PRINTER.get() {
+        match PRINTER.get() {
             Some(print) => print(target, line.as_bytes()),
-            None => target.write_all(line.as_bytes()),
-        };
+            None => target.print(line),
+        }
     }
 }
 

@@ -4,6 +4,9 @@
 //! `invite`, `hosts` and `recover` are the commands that ask a running `muster up`. `confd_command` gives `muster confd` the
 //! same proxy and certificates.
 
+#[macro_use]
+extern crate agent;
+
 mod board;
 mod causes;
 mod closed_port;
@@ -228,8 +231,8 @@ async fn show(
     }
 }
 
-/// Prints to stdout, ignoring a closed pipe.
+/// Prints to stdout, above the status display.
 pub(crate) fn print_line(text: &str) {
     let line = format!("{}\n", text.trim_end());
-    let _ = logging::terminal::write_above(&mut std::io::stdout(), line.as_bytes());
+    logging::terminal::write_above(agent::output::Stream::Stdout, line.as_bytes());
 }

@@ -1,7 +1,6 @@
 //! What the user sees of a change: lines as it goes, or one JSON object at its end.
 //! Agents and the store supply the texts, so control characters are replaced.
 
-use std::io::Write as _;
 use std::process::ExitCode;
 
 use agent::Failure;
@@ -111,7 +110,7 @@ impl Report {
 
 /// A closed terminal must not end a change half way, so write errors are ignored.
 pub(super) fn print(line: &str) {
-    let _ = writeln!(std::io::stdout(), "{}", printable(line));
+    println!("{}", printable(line));
 }
 
 /// The difference of one key.

@@ -1,8 +1,6 @@
 //! Prints the diff of a file instead of changing it, for `--noop` and `confd dev`.
 //! Secrets are redacted.
 
-use std::path::Path;
-
 use store_client::mirror::Snapshot;
 
 use crate::decide::agent::Fault;
@@ -28,7 +26,7 @@ pub(super) fn print_diff(
         if let Some(difference) = &difference {
             let secrets = snapshot.map(|snapshot| secrets(compiled, snapshot));
             let display_text = secrets.unwrap_or_default().redact_diff(difference);
-            print_atomically(&part.dest, &colourize(&display_text, has_colours()));
+            agent::output::Stream::Stdout.print(colourize(&display_text, has_colours()));
             changes = true;
         }
     }
@@ -92,14 +90,6 @@ fn secrets_of_keys(prefix: &str, scope: &Scope, snapshot: &Snapshot, is_vault: b
         .filter(|_| is_vault)
         .map(|(_, value)| value.to_owned());
     Secrets::from_pairs(keys().chain(others)).with_values(of_vault)
-}
-
-/// Writes a diff in one call, so that diffs of several resources do not interleave.
-fn print_atomically(dest: &Path, difference: &str) {
-    use std::io::Write as _;
-    if let Err(error) = std::io::stdout().lock().write_all(difference.as_bytes()) {
-        tracing::warn!(dest = %dest.display(), %error, "cannot print the diff");
-    }
 }
 
 /// Whether stdout is a terminal and `NO_COLOR` is unset or empty (no-color.org).

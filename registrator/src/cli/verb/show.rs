@@ -196,7 +196,9 @@ pub(super) async fn events(config: &Config, json: bool) -> VerbResult {
 /// Prints an engine's events, followed by `host` if given.
 async fn show_events(mut inbox: Receiver<Input>, host: Option<&str>, json: bool) {
     let suffix = host.map(|host| format!(" {host}")).unwrap_or_default();
-    while let Some(input) = inbox.recv().await {
+    while !agent::output::has_stdout_failed()
+        && let Some(input) = inbox.recv().await
+    {
         match input {
             Input::EngineUp => eprintln!("the event stream is open{suffix}"),
             Input::EngineDown { reason } => {

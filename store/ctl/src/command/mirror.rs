@@ -107,6 +107,7 @@ impl MakeMirror {
         dest_flags.connection.password_file = None;
         dest_flags.validate()?;
         dest_flags.ask_password()?;
+        agent::output::never_wait();
         let destination = connect(&dest_flags).await?;
         let mut copying = Copier {
             destination: KvClient::new(destination.clone()),

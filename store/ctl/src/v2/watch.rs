@@ -67,7 +67,7 @@ impl Watch {
                 println!("[{action}] {key}");
             }
             output.key(&reply);
-            if !self.forever {
+            if !self.forever || agent::output::has_stdout_failed() {
                 return Ok(());
             }
         }

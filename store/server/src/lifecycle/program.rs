@@ -72,6 +72,7 @@ pub async fn run(
         Ok(config) => config,
         Err(error) => return usage_error(&error, error.hint()),
     };
+    agent::output::never_wait();
     if let Err(error) = config.logging.start() {
         return report(
             &format!("failed to open a log file: {error}"),

@@ -28,6 +28,7 @@ impl Exit {
     /// Like [`Exit::end`], for a reason that is not an error.
     pub(crate) fn end_with_reason(self, reason: &str, hint: Option<&str>) -> ! {
         tracing::error!(status = self as i32, hint, "the store is exiting: {reason}");
+        agent::output::flush();
         std::process::exit(self as i32)
     }
 }
@@ -44,6 +45,7 @@ impl Drop for ExitOnPanic {
                 "the store is exiting: its {} thread panicked",
                 self.0
             );
+            agent::output::flush();
             std::process::exit(Exit::Invariant as i32);
         }
     }

@@ -11,6 +11,7 @@ use std::io::{self, IsTerminal as _, Write};
 use std::path::PathBuf;
 use std::sync::Mutex;
 
+use agent::output::Stream;
 use tracing_subscriber::EnvFilter;
 
 use self::rotation::RotatingFile;
@@ -70,8 +71,8 @@ impl Logging {
 
     fn sink(&self, output: &Output) -> io::Result<Box<dyn Write + Send>> {
         Ok(match output {
-            Output::Stderr => Box::new(io::stderr()),
-            Output::Stdout => Box::new(io::stdout()),
+            Output::Stderr => Box::new(Stream::Stderr),
+            Output::Stdout => Box::new(Stream::Stdout),
             Output::File(path) => {
                 let opened = RotatingFile::open(path, self.rotation.clone());
                 Box::new(opened.map_err(|error| {

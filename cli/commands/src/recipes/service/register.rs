@@ -22,7 +22,7 @@ use store_ctl::child::Job;
 use store_ctl::connect;
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
-use store_ctl::process::{host, print_line, validate_ttl};
+use store_ctl::process::{host, validate_ttl};
 use store_proto::error::EtcdError;
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::{sleep, timeout};
@@ -120,6 +120,7 @@ struct Start {
 impl Register {
     pub(super) async fn run(self, globals: &Globals, json: bool) -> Result<(), Failure> {
         validate_ttl(self.ttl)?;
+        agent::output::never_wait();
         let spec = self.check_http.as_deref().map(check::spec).transpose()?;
         // A container's first process ignores a stop signal that it does not handle, and `--retry` may wait for long.
         let mut early = self.retry.then(Shutdown::listen).transpose()?;
@@ -411,8 +412,8 @@ async fn keep_registered(
                 continue;
             }
         };
-        if let Some(Err(failure)) = announcement.take().map(print_line) {
-            return failure;
+        if let Some(line) = announcement.take() {
+            println!("{line}");
         }
         tokio::select! {
             // Both are safe to cancel: they only wait.
