@@ -412,7 +412,7 @@ impl Args {
             startup_timeout,
             connect_timeout,
             state_dir: Some(state_dir.unwrap_or_else(|| STATE_DIR_DEFAULT.into())),
-            child: self.exec.settings(&file)?,
+            child: self.child(&file)?,
             built_in: None,
             node: None,
             registered: None,

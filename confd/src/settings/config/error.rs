@@ -29,6 +29,8 @@ pub enum ConfigError {
         value: String,
         problem: &'static str,
     },
+    #[error("--onetime does not start the program of --exec")]
+    ExecWithOnetime,
     /// The settings of a backend are invalid.
     #[error("backend {backend}: {message}")]
     Backend {
@@ -49,6 +51,9 @@ impl ConfigError {
     pub fn hint(&self) -> Option<String> {
         match self {
             Self::Unreadable { .. } => None,
+            Self::ExecWithOnetime => Some(
+                "remove one of them; to render once and then run it, write `muster confd --onetime && exec PROGRAM`".to_owned(),
+            ),
             Self::File { hint, .. } | Self::Backend { hint, .. } => hint.clone(),
             Self::Value {
                 option:

@@ -1,6 +1,7 @@
 //! The verbs of the command line, and their flags.
 
-use super::Args;
+use super::{Args, ConfigError, File};
+use crate::decide::child::Settings;
 
 /// A command that runs instead of the agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -49,6 +50,17 @@ pub struct Request {
 }
 
 impl Args {
+    /// The program of `--exec`. Refuses `--onetime` beside it, which would skip the program. A run by hand may still put that flag
+    /// over the settings of a running confd: those of its file, or with `--accept-loss` also its variables.
+    pub(super) fn child(&self, file: &File) -> Result<Option<Settings>, ConfigError> {
+        let is_skipped = file.flag("onetime")?
+            || (self.onetime && self.exec.exec.is_some() && !self.accept_loss);
+        match self.exec.settings(file)? {
+            Some(_) if is_skipped && self.verb.is_none() => Err(ConfigError::ExecWithOnetime),
+            child => Ok(child),
+        }
+    }
+
     /// One warning for each flag that has no effect with this command.
     pub(super) fn misplaced_flags(&self, is_store: bool) -> Vec<String> {
         let flags = [
@@ -71,10 +83,6 @@ impl Args {
             (
                 self.to.is_some() && self.verb != Some(Verb::Rollback),
                 "--to has no effect without `muster confd rollback`",
-            ),
-            (
-                self.onetime && self.exec.exec.is_some(),
-                "--exec has no effect with --onetime: the program is not started",
             ),
         ];
         let misplaced = flags.into_iter().filter(|(is_misplaced, _)| *is_misplaced);
