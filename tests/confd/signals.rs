@@ -116,7 +116,7 @@ fn a_second_signal_leaves_no_worker_on_the_port() {
     agent.process().signal(Signal::INT);
     agent.process().wait_line("sending SIGTERM", wait::LONG);
     agent.process().signal(Signal::INT);
-    agent.process().wait_exit(wait::LONG);
+    assert_eq!(agent.process().wait_exit(wait::LONG).code(), Some(130));
     wait::until("the port to close", wait::LONG, || {
         let connection = std::net::TcpStream::connect(address);
         connection.err().ok_or("a worker listens".to_owned())

@@ -157,3 +157,25 @@ fn a_mirrored_key_lives_as_long_as_its_lease() {
     becomes(&copy, "/a/plain\ny\n");
     becomes(&source, "/a/plain\ny\n/b/plain\ny\n");
 }
+
+#[test]
+fn a_mirror_that_is_stopped_before_its_first_copy_fails() {
+    let copy = Store::start(StoreKind::Muster(env!("CARGO_BIN_EXE_muster").into()));
+    // A source that never answers.
+    let source = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let endpoints = format!("--endpoints={}", source.local_addr().expect("an address"));
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_muster"));
+    command.args([
+        "ctl",
+        &endpoints,
+        "--dial-timeout=60s",
+        "--command-timeout=60s",
+        "make-mirror",
+        &copy.endpoint(),
+    ]);
+    let mut mirror = Process::spawn("mirror", &mut command);
+    let _connection = source.accept().expect("the mirror connects");
+    mirror.signal(Signal::TERM);
+    assert_eq!(mirror.wait_exit(wait::LONG).code(), Some(1));
+    mirror.wait_line("before all existing keys were copied", wait::LONG);
+}

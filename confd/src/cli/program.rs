@@ -22,7 +22,7 @@ use crate::decide::child::Settings;
 use crate::deliver::supervisor::{self, Inbox, SupervisorCommand};
 use crate::settings::built_in::supervise;
 use crate::settings::confdir;
-use crate::settings::config::{Config, Verb};
+use crate::settings::config::{CONFDIR_DEFAULT, Config, Verb};
 
 /// Exit code for a failed start or check.
 const FAILED: u8 = 1;
@@ -38,6 +38,9 @@ pub async fn run(
     prepare: impl FnOnce(Config) -> Result<Config, Failure>,
 ) -> ExitCode {
     warn_of_settings(&config);
+    if let Some(failure) = missing_folder(&config) {
+        return failure.report();
+    }
     let config = match &config.request {
         Some(request) if request.verb == Verb::Dev => verb::preview(config),
         Some(request) => return verb::run(request, &config).await,
@@ -82,24 +85,7 @@ pub async fn run(
             () = signals.shutdown.requested() => ExitCode::FAILURE,
         }
     } else {
-        let serving = async {
-            match child {
-                Some(child) => serve_with_exec(&agent, child, inbox, &mut signals).await,
-                None => tokio::select! {
-                    // Completes on a shutdown signal.
-                    () = serve(&agent, &mut signals) => {}
-                    // Never completes. A `reload_cmd` may leave a child behind.
-                    () = supervisor::reap_orphans() => {}
-                },
-            }
-        };
-        tokio::select! {
-            // Completes on a shutdown signal.
-            () = serving => {}
-            // Only reports the status and never completes.
-            () = systemd::run(&agent) => {}
-        }
-        ExitCode::SUCCESS
+        run_until_stopped(&agent, child, inbox, &mut signals).await
     };
     tokio::select! {
         // Completes within seconds.
@@ -154,6 +140,20 @@ fn has_second_command(line: &str) -> bool {
     parts
         .captures_iter(line.trim())
         .any(|part| part.get(1).is_some())
+}
+
+/// Fails a run that ends by itself and has no folder of resources, because it would succeed without any work. A host of `muster
+/// up` need not have the default folder, and the original confd accepts a missing one.
+fn missing_folder(config: &Config) -> Option<Failure> {
+    let is_chosen = config.confdir.as_os_str() != CONFDIR_DEFAULT;
+    let needs_folder = match config.request.as_ref().map(|request| request.verb) {
+        Some(Verb::Diff | Verb::Render | Verb::Lint | Verb::Test) => is_chosen,
+        Some(_) => false,
+        None if config.check_config || config.preflight => is_chosen,
+        None => config.onetime,
+    };
+    let (problem, advice) = verb::layout::missing(&config.confdir)?;
+    (needs_folder && !config.as_original).then(|| Failure::new(problem).hint(advice))
 }
 
 /// Validates resources and templates. With `--preflight`, also checks that their keys can be read.
@@ -214,6 +214,32 @@ async fn check(config: &Config) -> ExitCode {
     }
 }
 
+/// Serves with or without `--exec`, and reports to systemd meanwhile.
+async fn run_until_stopped(
+    agent: &Agent,
+    child: Option<Settings>,
+    inbox: Inbox,
+    signals: &mut Signals,
+) -> ExitCode {
+    let serving = async {
+        match child {
+            Some(child) => serve_with_exec(agent, child, inbox, signals).await,
+            None => tokio::select! {
+                // Completes on a shutdown signal.
+                () = serve(agent, signals) => ExitCode::SUCCESS,
+                // Never completes. A `reload_cmd` may leave a child behind.
+                () = supervisor::reap_orphans() => ExitCode::FAILURE,
+            },
+        }
+    };
+    tokio::select! {
+        // Completes on a shutdown signal.
+        code = serving => code,
+        // Only reports the status and never completes.
+        () = systemd::run(agent) => ExitCode::FAILURE,
+    }
+}
+
 /// Reloads on `SIGHUP` until a shutdown signal arrives.
 async fn serve(agent: &Agent, signals: &mut Signals) {
     use rustix::process::Signal as Number;
@@ -239,7 +265,12 @@ fn is_key((key, _): &(&Bytes, &KeyState)) -> bool {
 }
 
 /// Like [`serve`], and supervises the `--exec` service. Returns after the service has stopped.
-async fn serve_with_exec(agent: &Agent, settings: Settings, inbox: Inbox, signals: &mut Signals) {
+async fn serve_with_exec(
+    agent: &Agent,
+    settings: Settings,
+    inbox: Inbox,
+    signals: &mut Signals,
+) -> ExitCode {
     // Capacity 16: buffers signals that arrive while earlier ones are forwarded.
     let (order, orders) = mpsc::channel(16);
     let mut forwarded = match ForwardedSignals::new() {
@@ -255,7 +286,7 @@ async fn serve_with_exec(agent: &Agent, settings: Settings, inbox: Inbox, signal
     loop {
         let next = tokio::select! {
             // The future is pinned outside the loop, so it keeps its state.
-            () = &mut supervisor => return,
+            () = &mut supervisor => return ExitCode::SUCCESS,
             // Signals stay pending until taken.
             () = signals.shutdown.requested() => SupervisorCommand::Stop,
             _ = signals.hangup.recv() => {
@@ -266,12 +297,12 @@ async fn serve_with_exec(agent: &Agent, settings: Settings, inbox: Inbox, signal
         };
         if stopping && next == SupervisorCommand::Stop {
             // A second signal skips the graceful shutdown.
-            return;
+            return ExitCode::from(FORCED);
         }
         if next == SupervisorCommand::Stop {
             tokio::select! {
                 // A running step may need the supervisor, which keeps its state.
-                () = &mut supervisor => return,
+                () = &mut supervisor => return ExitCode::SUCCESS,
                 () = agent.halt() => {}
             }
         }

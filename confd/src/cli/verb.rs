@@ -11,7 +11,7 @@ mod excerpt;
 mod findings;
 mod history;
 mod init;
-mod layout;
+pub(super) mod layout;
 mod lint;
 mod migration;
 mod rendering;

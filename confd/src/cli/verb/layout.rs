@@ -11,17 +11,9 @@ use crate::settings::config::Config;
 const WRONG_EXTENSIONS: [&str; 5] = ["conf", "cfg", "json", "tera", "tmpl"];
 
 pub(super) fn warnings(confdir: &Path) -> Vec<String> {
-    let (shown, folder) = (confdir.display(), confdir.join("conf.d"));
-    if !folder.is_dir() {
-        let problem = match confdir.exists() {
-            true => "has no folder conf.d",
-            false => "does not exist",
-        };
-        let advice = match nearest_confdir(confdir) {
-            Some(near) => format!("did you mean --confdir {near}?"),
-            None => "resources go into conf.d/ and templates into templates/; `muster confd init` writes both".to_owned(),
-        };
-        return vec![format!("--confdir {shown} {problem}; {advice}")];
+    let folder = confdir.join("conf.d");
+    if let Some((problem, advice)) = missing(confdir) {
+        return vec![format!("{problem}; {advice}")];
     }
     let files = names(&folder);
     let is_read = |name: &String| is_resource_file(name) || folder.join(name).is_dir();
@@ -43,6 +35,23 @@ pub(super) fn warnings(confdir: &Path) -> Vec<String> {
         ));
     }
     found
+}
+
+/// The problem and the advice, if the folder has no `conf.d`.
+pub(in crate::cli) fn missing(confdir: &Path) -> Option<(String, String)> {
+    if confdir.join("conf.d").is_dir() {
+        return None;
+    }
+    let problem = if confdir.exists() {
+        "has no folder conf.d"
+    } else {
+        "does not exist"
+    };
+    let advice = match nearest_confdir(confdir) {
+        Some(near) => format!("did you mean --confdir {near}?"),
+        None => "resources go into conf.d/ and templates into templates/; `muster confd init` writes both".to_owned(),
+    };
+    Some((format!("--confdir {} {problem}", confdir.display()), advice))
 }
 
 /// The hint for a name that selects no resource.

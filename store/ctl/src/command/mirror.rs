@@ -9,7 +9,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use agent::shutdown;
+use agent::shutdown::Shutdown;
 use bytes::Bytes;
 use clap::{ArgAction, Args};
 use futures::future::OptionFuture;
@@ -109,11 +109,13 @@ impl MakeMirror {
         dest_flags.ask_password()?;
         agent::output::never_wait();
         let destination = connect(&dest_flags).await?;
+        let mut shutdown = Shutdown::listen().map_err(|failure| Failure::error(failure.message))?;
         let mut copying = Copier {
             destination: KvClient::new(destination.clone()),
             dest_link: Link::new(destination).await?,
             leases: None,
             has_lost_keys: false,
+            has_first_copy: false,
             dest_flags: &dest_flags,
             source_flags: globals,
             source: None,
@@ -123,8 +125,15 @@ impl MakeMirror {
         };
         // Safe to cancel: what was copied stays copied.
         tokio::select! {
-            ended = copying.run() => ended,
-            () = shutdown::interrupted() => Ok(()),
+            ended = copying.run() => return ended,
+            () = shutdown.requested() => {}
+        }
+        if copying.has_first_copy {
+            Ok(())
+        } else {
+            Err(Failure::error(
+                "interrupted before all existing keys were copied",
+            ))
         }
     }
 
@@ -169,6 +178,7 @@ struct Copier<'a> {
     leases: Option<Leases>,
     /// A lease has ended only in the destination, and its keys have not been copied again.
     has_lost_keys: bool,
+    has_first_copy: bool,
     copied: u64,
 }
 
@@ -183,6 +193,7 @@ impl Copier<'_> {
                 Err(_) => self.back_off().await,
             }
         }
+        self.has_first_copy = true;
         let mut report_timer = tokio::time::interval(REPORT_INTERVAL);
         report_timer.tick().await;
         loop {

@@ -129,9 +129,12 @@ async fn serve(config: Config) -> ExitCode {
             }
         },
     };
+    let mut status = ExitCode::SUCCESS;
     tokio::select! {
         // Safe to cancel: it only waits.
-        ready = server.ready() => if ready.is_ok() {
+        ready = server.ready() => if let Err(failure) = ready {
+            status = report(&format!("failed to become ready: {failure:?}"), None);
+        } else {
             let addresses = server.client_addrs();
             tracing::info!(?addresses, "ready to serve client requests");
             systemd::ready("serving");
@@ -152,7 +155,7 @@ async fn serve(config: Config) -> ExitCode {
     tokio::select! {
         () = server.stop() => {
             tracing::info!("stopped");
-            ExitCode::SUCCESS
+            status
         }
         () = signals.requested() => {
             tracing::warn!("forced to stop");
