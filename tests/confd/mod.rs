@@ -29,6 +29,7 @@ mod selection;
 mod signals;
 mod unheard;
 mod values;
+mod vault;
 mod verbs;
 mod waiting;
 

@@ -338,8 +338,10 @@ fn vault(shared: &Shared<VaultMode>, active: &str, request: &Request) -> Reply {
         ("GET", "/v1/sys/internal/ui/mounts/kv/app") => page(200, r#"{"data":{"path":"kv/"}}"#),
         ("POST", "/v1/sys/capabilities-self") => page(200, r#"{"capabilities":["deny"]}"#),
         _ if state.mode == NothingShown => errors(404, &[]),
-        ("LIST", _) if state.mode == NoList => errors(403, &["permission denied"]),
-        ("LIST", "/v1/kv/app") => page(200, r#"{"data":{"keys":["a","b"]}}"#),
+        (_, path) if state.mode == NoList && path.ends_with("?list=true") => {
+            errors(403, &["permission denied"])
+        }
+        ("GET", "/v1/kv/app?list=true") => page(200, r#"{"data":{"keys":["a","b"]}}"#),
         ("GET", "/v1/kv/app/b") if state.mode == NoSecond => errors(403, &["permission denied"]),
         ("GET", "/v1/kv/app/a" | "/v1/kv/app/b") => page(200, &value),
         _ => errors(404, &[]),
@@ -355,7 +357,8 @@ fn a_vault_mount_is_followed_through_its_upgrade_to_kv_2() {
             (version, _, "/v1/sys/internal/ui/mounts/kv/app") => {
                 json!({"path": "kv/", "options": {"version": version}})
             }
-            ("1", "LIST", "/v1/kv/app") | ("2", "LIST", "/v1/kv/metadata/app") => {
+            ("1", "GET", "/v1/kv/app?list=true")
+            | ("2", "GET", "/v1/kv/metadata/app?list=true") => {
                 json!({"keys": ["a"]})
             }
             ("1", "GET", "/v1/kv/app/a") => json!({"value": "one"}),

@@ -14,6 +14,8 @@ readonly CONSUL_DEB_SHA256=e4e888bba104daba1d9161f49bfc52649a7e4efd45b1a7ead5bc5
 # Debian keeps a release here after it has left the mirrors.
 readonly DEBIAN_ARCHIVE=http://archive.debian.org/debian
 readonly CONSUL_DIR="$CACHE/consul-1.8.7"
+# No Debian release has Vault.
+readonly VAULT_VERSION=2.0.1
 # The Compose of Debian 12 and 13 is older than the tests of `muster deploy` need.
 readonly COMPOSE_VERSION=5.5.1 COMPOSE_VERSION_MIN=2.37.3 COMPOSE=$CACHE/compose/docker-compose
 readonly NEXTEST_VERSION=0.9.132 DENY_VERSION=0.19.0
@@ -41,6 +43,7 @@ readonly CLIENT_PINS="tests/store/clients"
 readonly LINT="$CACHE/lint" PYTHON_LINT="$CACHE/lint-python" LINT_PINS="dev/lint"
 
 consul_installed() { [ -x "$CONSUL_DIR/consul" ]; }
+vault_installed() { [ "$CACHE/vault/bin/vault" -ef "$CACHE/vault-$VAULT_VERSION/bin/vault" ]; }
 compose_installed() { [ -x "${MUSTER_TEST_COMPOSE:-$COMPOSE}" ]; }
 docker_installed() { [ -x "$DOCKER_DIR/dockerd" ]; }
 builders_installed() { [ -x "$BUILDERS/buildx/docker-buildx" ] && [ -x "$BUILDERS/compose/docker-compose" ]; }
@@ -146,6 +149,13 @@ install_consul() {
     install -m 755 "$work/consul/usr/bin/consul" "$CONSUL_DIR/.consul.new"
     mv "$CONSUL_DIR/.consul.new" "$CONSUL_DIR/consul"
     rm -rf "$work"
+}
+
+install_vault() {
+    have micromamba || fail "Vault comes from conda-forge, and micromamba is not installed" "install micromamba, then run the same command again"
+    from_conda vault $VAULT_VERSION
+    # This link marks a complete installation.
+    ln -sfn "vault-$VAULT_VERSION" "$CACHE/vault"
 }
 
 # Prints the path of this machine's Compose, unless it is too old.

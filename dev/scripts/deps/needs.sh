@@ -54,7 +54,7 @@ need_one() {
             program script bsdutils
             ;;
         long)
-            need end-to-end compose projects pebble chromium prometheus tcpdump systemd docker-registry keepalived lintian patroni
+            need end-to-end compose projects pebble chromium prometheus tcpdump systemd docker-registry keepalived lintian patroni vault
             exists /usr/lib/python3/dist-packages/etcd || package "Patroni's client for API 2" python3-etcd
             ;;
         kubernetes)
@@ -121,6 +121,7 @@ need_one() {
 
         # Programs for the cache; see downloads.sh.
         etcd) download etcd "etcd $ETCD_VERSION (PyPI)" pip ;;
+        vault) download vault "Vault $VAULT_VERSION (conda-forge)" ;;
         consul) download consul "Consul 1.8.7 (Debian 11)" ;;
         resolved) download resolved "systemd-resolved (the system's archive)" ;;
         nginxes) download nginxes "the nginx of Debian 12 and 13" patchelf debian-keys ;;

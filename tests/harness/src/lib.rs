@@ -35,6 +35,7 @@ pub mod sshd;
 pub mod store;
 pub mod traffic;
 pub mod vault;
+pub mod vault_server;
 pub mod wire;
 pub mod zookeeper;
 

@@ -1,5 +1,5 @@
-//! A server that keeps the contract of Vault's HTTP API as its documents publish it (mounts, KV 1 and 2, tokens, logins):
-//! Vault itself is in no distribution. It serves one thread for each connection and forgets everything when it ends.
+//! A mock of Vault's HTTP API, with what `vault_server.rs` lacks: namespaces, the login `app-id`, and a database's credentials.
+//! It serves one thread for each connection and forgets everything when it ends.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -286,8 +286,10 @@ impl State {
                     json!({"lease_duration": if self.leases_end { 1 } else { 2 }}),
                 )
             }
-            ("GET", path) => self.secret(path),
-            ("LIST", path) => self.list(path),
+            ("GET", path) => match path.strip_suffix("?list=true") {
+                Some(folder) => self.list(folder),
+                None => self.secret(path),
+            },
             _ => refused(405, "unsupported operation"),
         }
     }

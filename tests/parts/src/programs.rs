@@ -117,6 +117,15 @@ pub fn consul() -> PathBuf {
     present(cache().join("consul-1.8.7/consul"))
 }
 
+/// The Vault of conda-forge, which `dev/scripts/deps.sh` fetches.
+///
+/// # Panics
+/// When it is not there.
+#[must_use]
+pub fn vault() -> PathBuf {
+    present(cache().join("vault/bin/vault"))
+}
+
 /// A current Compose, which `dev/scripts/deps.sh` fetches, or the `docker-compose` that `MUSTER_TEST_COMPOSE` names.
 ///
 /// # Panics

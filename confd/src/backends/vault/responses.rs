@@ -7,6 +7,9 @@ use serde_json::Value;
 
 use crate::backends::error::{Reason, SourceError};
 
+/// Each of Vault's successful responses to confd's requests has one of these.
+const RESULT_FIELDS: [&str; 4] = ["data", "auth", "lease_duration", "capabilities"];
+
 /// Returns the JSON body, or `None` if nothing is stored at the path.
 pub(super) fn parse_response(
     response: &Response,
@@ -33,25 +36,24 @@ pub(super) fn parse_response(
         retry_after: http_client::retry_after(&response.headers),
         ..SourceError::new(message()).with_reason(Reason::Busy)
     };
+    // A proxy may answer with JSON too, but not with Vault's fields.
+    let has = |field: &str| json.as_ref().is_some_and(|json| json.get(field).is_some());
+    let has_no_errors = json
+        .as_ref()
+        .is_some_and(|json| json["errors"].as_array().is_some_and(Vec::is_empty));
     match response.status {
         204 => Ok(None),
-        // For a missing secret, Vault's 404 lists no errors; a deleted KV 2 secret comes with metadata. An error means
-        // that the mount is missing.
-        404 => match (&json, fault) {
-            (Some(Value::Object(_)), None) => Ok(None),
-            (Some(_), Some(_)) => Err(SourceError::hinted(
-                message(),
-                "no secrets engine is mounted there; the last known keys stay in use",
-            )
-            .with_reason(Reason::Refused)),
-            _ => Err(invalid()),
-        },
+        // An error means that the mount is missing.
+        404 if fault.is_some() => Err(SourceError::hinted(
+            message(),
+            "no secrets engine is mounted there; the last known keys stay in use",
+        )
+        .with_reason(Reason::Refused)),
+        // For a missing secret, Vault's 404 lists no errors; a deleted KV 2 secret comes with metadata.
+        404 if has_no_errors || has("data") => Ok(None),
         // The path does not support this operation, so it stores nothing.
-        405 if json.is_some() => Ok(None),
-        200..=299 => match &json {
-            Some(value) => Ok(Some(value.clone())),
-            None => Err(invalid()),
-        },
+        405 if fault.is_some() => Ok(None),
+        200 if RESULT_FIELDS.into_iter().any(has) => Ok(json.clone()),
         401 | 403 => Err(SourceError::hinted(
             message(),
             "the token has expired, or its policy lacks read and list on this path",
@@ -126,6 +128,9 @@ mod tests {
                 Err(Reason::Refused),
             ),
             (404, "<html>Not found</html>", Err(Reason::Invalid)),
+            (404, r#"{"message":"no route"}"#, Err(Reason::Invalid)),
+            (405, r#"{"kind":"Status","code":405}"#, Err(Reason::Invalid)),
+            (200, r#"{"status":"ok"}"#, Err(Reason::Invalid)),
             (200, "<html>Log in</html>", Err(Reason::Invalid)),
             (200, r#"{"data":{"#, Err(Reason::Invalid)),
             (

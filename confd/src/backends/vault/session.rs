@@ -270,8 +270,9 @@ impl Session {
     /// Names right below a folder; those of folders end with a slash
     /// (<https://developer.hashicorp.com/vault/api-docs/secret/kv/kv-v2>, "List secrets").
     async fn list(&mut self, mount: &Mount, folder: &str) -> Result<Vec<String>, SourceError> {
-        let at = percent::path(&mount.list(folder));
-        let list = self.request(method_list(), &at, &Value::Null).await?;
+        // Proxies may refuse Vault's own method `LIST`.
+        let at = format!("{}?list=true", percent::path(&mount.list(folder)));
+        let list = self.get(&at).await?;
         let names = list
             .as_ref()
             .and_then(|list| list.pointer("/data/keys")?.as_array());
@@ -434,9 +435,4 @@ impl Session {
         self.renew_at = issued.renew_after().map(|wait| Instant::now() + wait);
         self.issued = Some(issued);
     }
-}
-
-/// Vault's custom HTTP method for listing.
-fn method_list() -> Method {
-    Method::from_bytes(b"LIST").unwrap_or(Method::GET)
 }
