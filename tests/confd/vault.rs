@@ -57,3 +57,26 @@ fn a_proxy_need_not_pass_list_and_its_own_errors_empty_no_file() {
     vault.call("DELETE kv/app/more/b", &serde_json::Value::Null);
     confdir.becomes("out", "1-");
 }
+
+#[test]
+fn folders_named_data_and_metadata_are_read() {
+    let vault = VaultServer::start();
+    for (path, value) in [("data/a", "1"), ("metadata/b", "2"), ("other/c", "3")] {
+        vault.put(&format!("secret/{path}"), value);
+    }
+    let login = format!("--auth-token {}", vault.root());
+    let (confdir, _process) = confd(
+        vault.address(),
+        &login,
+        "/secret/",
+        "data/a metadata/b other/c",
+    );
+    confdir.becomes("out", "123");
+    let (verbatim, _process) = confd(
+        vault.address(),
+        &login,
+        "/secret/data/other/c",
+        "/data/value",
+    );
+    verbatim.becomes("out", "3");
+}

@@ -32,8 +32,17 @@ impl Mount {
         format!("{path}/").starts_with(&self.path)
     }
 
-    /// The API path of a secret, and whether the response must be unwrapped from KV 2's envelope. A path that already
-    /// has `data/` is read verbatim, as in the original.
+    /// The mount as a resource with this path sees it. A resource's own path that already has `data/` or `metadata/` is read
+    /// verbatim, as in the original. Folders that a listing finds may have these names.
+    pub(super) fn seen_from(mut self, root: &str) -> Self {
+        let first = root
+            .strip_prefix(&self.path)
+            .and_then(|rest| rest.split('/').next());
+        self.versioned &= !matches!(first, Some("data" | "metadata"));
+        self
+    }
+
+    /// The API path of a secret, and whether the response must be unwrapped from KV 2's envelope.
     pub(super) fn secret(&self, path: &str) -> (String, bool) {
         match self.relative_path(path) {
             Some(rest) => (format!("{}data/{rest}", self.path), true),
@@ -51,12 +60,8 @@ impl Mount {
 
     /// The path relative to the mount, if `data/` or `metadata/` must be inserted before it.
     fn relative_path<'a>(&self, path: &'a str) -> Option<&'a str> {
-        if !self.versioned {
-            return None;
-        }
-        let rest = path.strip_prefix(&self.path).unwrap_or_default();
-        let first = rest.split('/').next();
-        (!matches!(first, Some("data" | "metadata"))).then_some(rest)
+        self.versioned
+            .then(|| path.strip_prefix(&self.path).unwrap_or_default())
     }
 }
 
@@ -205,7 +210,7 @@ mod tests {
                 "secret/data/app",
             ),
         ] {
-            let mount = mount(versioned);
+            let mount = mount(versioned).seen_from(path);
             let (at, wrapped) = mount.secret(path);
             assert_eq!((at.as_str(), wrapped), secret);
             assert_eq!(mount.list(path), list);

@@ -173,7 +173,7 @@ impl Session {
             )
             .with_reason(Reason::Invalid));
         }
-        let mount = self.mount(path).await?;
+        let mount = self.mount(path).await?.seen_from(path);
         let mut keys = Keys::new();
         match self.secret(&mount, path, &mut keys).await {
             Err(error) if is_denied(&error) && root.children_only => {}
