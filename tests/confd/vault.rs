@@ -8,6 +8,7 @@ use end_to_end::nginx::Nginx;
 use end_to_end::process::Process;
 use end_to_end::vault_server::VaultServer;
 use end_to_end::{port, wait};
+use serde_json::{Value, json};
 
 use super::MUSTER;
 
@@ -54,7 +55,7 @@ fn a_proxy_need_not_pass_list_and_its_own_errors_empty_no_file() {
         assert_eq!(confdir.rendered("out").as_deref(), Some("12"));
         std::fs::remove_file(folder.join("more")).expect("removed");
     }
-    vault.call("DELETE kv/app/more/b", &serde_json::Value::Null);
+    vault.call("DELETE kv/app/more/b", &Value::Null);
     confdir.becomes("out", "1-");
 }
 
@@ -79,4 +80,56 @@ fn folders_named_data_and_metadata_are_read() {
         "/data/value",
     );
     verbatim.becomes("out", "3");
+}
+
+/// Creates an AppRole that may read the secrets, and returns its id.
+fn add_role(vault: &VaultServer, mut settings: Value) -> Value {
+    vault.call("POST sys/auth/approle", &json!({"type": "approle"}));
+    settings["token_policies"] = json!(["reader"]);
+    vault.call("POST auth/approle/role/app", &settings);
+    vault.call("GET auth/approle/role/app/role-id", &Value::Null)["data"]["role_id"].take()
+}
+
+fn new_secret_id(vault: &VaultServer) -> Value {
+    vault.call("POST auth/approle/role/app/secret-id", &json!({}))["data"]["secret_id"].take()
+}
+
+fn approle_flags(role: &Value, secret: &Value) -> String {
+    format!("--auth-type app-role --role-id {role} --secret-id {secret}").replace('"', "")
+}
+
+#[test]
+fn a_token_outlasts_a_seal_at_the_time_of_its_renewal() {
+    const PERIOD: u64 = 24;
+    let vault = VaultServer::start();
+    vault.put("kv/app/a", "1");
+    let role = add_role(
+        &vault,
+        json!({"token_period": PERIOD, "secret_id_num_uses": 1}),
+    );
+    let by_role = approle_flags(&role, &new_secret_id(&vault));
+    let created = vault.call(
+        "POST auth/token/create",
+        &json!({"period": PERIOD.to_string(), "policies": ["reader"]}),
+    );
+    let by_token = format!("--auth-token {}", created["auth"]["client_token"]).replace('"', "");
+    let mut agents =
+        [by_token, by_role].map(|login| confd(vault.address(), &login, "/kv/app/", "a"));
+    for (confdir, _) in &agents {
+        confdir.becomes("out", "1");
+    }
+    // Both tokens exist by now, so they expire before this time unless they are renewed.
+    let expiry = std::time::Instant::now() + std::time::Duration::from_secs(PERIOD + 1);
+    // A long outage would slow confd's retries down, so the seal comes shortly before the renewal is due.
+    std::thread::sleep(std::time::Duration::from_secs(PERIOD * 2 / 3 - 4));
+    vault.seal();
+    for (_, process) in &mut agents {
+        process.wait_line("cannot extend the token", wait::LONG);
+    }
+    vault.unseal();
+    std::thread::sleep(expiry.saturating_duration_since(std::time::Instant::now()));
+    vault.put("kv/app/a", "2");
+    for (confdir, _) in &agents {
+        confdir.becomes("out", "2");
+    }
 }

@@ -31,6 +31,9 @@ use super::{Backend, Source};
 
 /// Minimum interval between logins while new tokens are denied too.
 const LOGIN_INTERVAL_MIN: Duration = Duration::from_secs(60);
+/// Bounds of the wait after a failed renewal. Within them, the last third of a token's life has ten more tries.
+const REFRESH_RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(60));
+
 /// Connection settings for Vault.
 #[derive(Clone)]
 pub struct Vault {
@@ -117,6 +120,7 @@ impl VaultReader {
                     headers,
                     issued: None,
                     renew_at: None,
+                    has_failed_refresh: false,
                     mounts: Vec::new(),
                     issued_at: Instant::now(),
                     has_read_all: false,
@@ -142,7 +146,7 @@ impl VaultReader {
             .session
             .as_ref()
             .is_some_and(|open| !open.has_read_all && open.held.is_empty());
-        if is_unproven && error.reason == Reason::Unreachable {
+        if has_others && is_unproven && error.reason == Reason::Unreachable {
             self.session = None;
         }
     }
@@ -193,10 +197,12 @@ impl VaultReader {
         let Some(request) = request else {
             return Ok(());
         };
-        open.issued = None;
+        // The login is sent without the old token, which may still be valid if the login fails.
+        let old = open.issued.take();
         let response = open
             .request(Method::POST, &percent::path(&request.path), &request.body)
             .await;
+        open.issued = old;
         let method = login.method();
         let response = response.map_err(|source_error| match source_error.reason {
             Reason::Refused | Reason::Invalid => SourceError::hinted(
@@ -224,35 +230,63 @@ impl VaultReader {
         renew_at.is_some_and(|renew_at| renew_at <= Instant::now())
     }
 
-    async fn refresh_token(&mut self) -> Result<(), SourceError> {
+    /// Renews or replaces the token. After a failure the token stays in use, and this is tried again.
+    async fn refresh_token(&mut self) {
+        let Err(error) = self.try_refresh_token().await else {
+            return;
+        };
+        if let Some(open) = &mut self.session {
+            let ttl = open.issued.as_ref().and_then(|issued| issued.ttl);
+            let wait = (ttl.unwrap_or_default() / 30).clamp(REFRESH_RETRY.0, REFRESH_RETRY.1);
+            open.renew_at = Some(Instant::now() + wait);
+            if !std::mem::replace(&mut open.has_failed_refresh, true) {
+                tracing::warn!(
+                    hint = error.hint.as_deref(),
+                    "cannot extend the token, and will keep trying: {}",
+                    error.message
+                );
+            }
+        }
+    }
+
+    async fn try_refresh_token(&mut self) -> Result<(), SourceError> {
         let Some(open) = &mut self.session else {
             return Ok(());
         };
-        let ttl = open.issued.as_ref().and_then(|issued| issued.ttl);
-        let renewable = open
-            .issued
-            .as_ref()
-            .is_some_and(|current| current.renewable);
-        if renewable && open.renew().await.is_ok() {
-            // Near the token's maximum TTL each renewal gets shorter. Log in again before it runs out.
-            let remaining = open.issued.as_ref().and_then(|issued| issued.ttl);
-            if remaining
-                .zip(ttl)
-                .is_none_or(|(remaining, ttl)| remaining * 2 > ttl)
-            {
-                return Ok(());
-            }
-        }
-        match self.options.login {
-            // A configured token cannot be replaced, so use it until it expires.
-            Login::Token(_) => {
-                if let Some(open) = &mut self.session {
-                    open.renew_at = None;
+        let is_configured = matches!(self.options.login, Login::Token(_));
+        if let Some(IssuedToken {
+            ttl,
+            renewable: true,
+            ..
+        }) = open.issued
+        {
+            match open.renew().await {
+                Ok(()) => {
+                    // Near the token's maximum TTL each renewal gets shorter. Log in again before it runs out.
+                    let remaining = open.issued.as_ref().and_then(|issued| issued.ttl);
+                    if remaining
+                        .zip(ttl)
+                        .is_none_or(|(remaining, ttl)| remaining * 2 > ttl)
+                    {
+                        return Ok(());
+                    }
                 }
-                Ok(())
+                // A new token would end the old one's leases, and a secret id may be valid only once.
+                Err(error)
+                    if is_configured
+                        || matches!(error.reason, Reason::Busy | Reason::Unreachable) =>
+                {
+                    return Err(error);
+                }
+                Err(_) => {}
             }
-            _ => self.log_in().await,
         }
+        if is_configured {
+            // It cannot be replaced, so use it until it expires.
+            open.renew_at = None;
+            return Ok(());
+        }
+        self.log_in().await
     }
 
     async fn read_all(&mut self) -> Result<Vec<PrefixRead>, SourceError> {
@@ -261,18 +295,21 @@ impl VaultReader {
         if issued.is_none() {
             self.log_in().await?;
         } else if self.needs_refresh() {
-            self.refresh_token().await?;
+            self.refresh_token().await;
         }
         if let Some(open) = &mut self.session {
             open.renew_leases().await?;
         }
         let parts = self.walk().await?;
-        let is_complete = parts
-            .iter()
-            .all(|part| matches!(part.result, ReadResult::Complete(_)));
+        let is_read = |part: &PrefixRead| matches!(part.result, ReadResult::Complete(_));
+        let is_complete = parts.iter().all(is_read);
         if !is_complete && self.may_log_in() {
-            self.log_in().await?;
-            return self.walk().await;
+            return match self.log_in().await {
+                Ok(()) => self.walk().await,
+                // The old token still works, and a denied path must not block the others.
+                Err(_) if parts.iter().any(is_read) => Ok(parts),
+                Err(error) => Err(error),
+            };
         }
         if let Some(open) = &mut self.session {
             open.has_read_all |= is_complete;

@@ -56,6 +56,8 @@ pub(super) struct Session {
     pub(super) issued: Option<IssuedToken>,
     /// When to renew or replace the token; `None` for never.
     pub(super) renew_at: Option<Instant>,
+    /// Whether the last attempt at that has failed, which has been logged.
+    pub(super) has_failed_refresh: bool,
     /// Known mounts, and whether the current read has looked each up. An engine can be upgraded to KV 2 at any time.
     pub(super) mounts: Vec<(Mount, bool)>,
     /// When the token was obtained.
@@ -433,6 +435,6 @@ impl Session {
             self.may_look_up = false;
         }
         self.renew_at = issued.renew_after().map(|wait| Instant::now() + wait);
-        self.issued = Some(issued);
+        (self.issued, self.has_failed_refresh) = (Some(issued), false);
     }
 }
