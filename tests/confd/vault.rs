@@ -133,3 +133,26 @@ fn a_token_outlasts_a_seal_at_the_time_of_its_renewal() {
         confdir.becomes("out", "2");
     }
 }
+
+#[test]
+fn an_expired_secret_id_does_not_lock_the_role_for_other_hosts() {
+    let vault = VaultServer::start();
+    vault.put("kv/app/a", "1");
+    let role = add_role(&vault, json!({}));
+    let expired = approle_flags(&role, &json!("expired"));
+    let (confdir, mut process) = confd(vault.address(), &expired, "/kv/app/", "a");
+    process.wait_line("sys/locked-users", wait::LONG);
+    // Each new set of keys opens the backend again.
+    for number in 0..6 {
+        confdir.add(
+            &format!("more{number}"),
+            &format!("/kv/more{number}/"),
+            "text",
+            "",
+        );
+        std::thread::sleep(std::time::Duration::from_millis(500));
+    }
+    let valid = approle_flags(&role, &new_secret_id(&vault));
+    let (other, _process) = confd(vault.address(), &valid, "/kv/app/", "a");
+    other.becomes("out", "1");
+}

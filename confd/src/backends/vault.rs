@@ -3,6 +3,7 @@
 //! Secrets that a read creates are read once and renewed (`leases.rs`). `responses.rs` interprets responses.
 
 mod leases;
+mod lockout;
 mod login;
 mod responses;
 mod secrets;
@@ -21,6 +22,7 @@ use syntax::percent;
 use tokio::time::Instant;
 use transport::dial::Target;
 
+use self::lockout::Attempt;
 use self::login::IssuedToken;
 pub use self::login::Login;
 use self::session::{Root, Session, is_denied};
@@ -197,6 +199,9 @@ impl VaultReader {
         let Some(request) = request else {
             return Ok(());
         };
+        let vault = format!("{:?} {:?}", self.options.servers, self.options.namespace);
+        let attempt = Attempt::new(&vault, &request);
+        attempt.check()?;
         // The login is sent without the old token, which may still be valid if the login fails.
         let old = open.issued.take();
         let response = open
@@ -205,6 +210,12 @@ impl VaultReader {
         open.issued = old;
         let method = login.method();
         let response = response.map_err(|source_error| match source_error.reason {
+            Reason::Refused if login.can_be_locked() => {
+                let refusal = SourceError::hinted(source_error.message, lockout::HINT)
+                    .with_reason(Reason::Refused);
+                attempt.refused(&refusal);
+                refusal
+            }
             Reason::Refused | Reason::Invalid => SourceError::hinted(
                 source_error.message,
                 format!("Vault rejected the login with auth type {method}"),

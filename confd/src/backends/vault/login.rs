@@ -79,6 +79,11 @@ impl Login {
         })
     }
 
+    /// Whether Vault locks the role or user after repeated failures.
+    pub(super) fn can_be_locked(&self) -> bool {
+        matches!(self, Self::AppRole { .. } | Self::UserPass { .. })
+    }
+
     /// The name used with `--auth-type`.
     pub(super) fn method(&self) -> &'static str {
         match self {

@@ -54,6 +54,10 @@ pub(super) fn parse_response(
         // The path does not support this operation, so it stores nothing.
         405 if fault.is_some() => Ok(None),
         200 if RESULT_FIELDS.into_iter().any(has) => Ok(json.clone()),
+        // Wrong credentials at a login.
+        400 if fault.is_some() && path.starts_with("auth/") && path.contains("/login") => {
+            Err(SourceError::new(message()).with_reason(Reason::Refused))
+        }
         401 | 403 => Err(SourceError::hinted(
             message(),
             "the token has expired, or its policy lacks read and list on this path",
