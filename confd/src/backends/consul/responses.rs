@@ -132,7 +132,12 @@ pub(super) fn may_read(response: &Response, name: &str) -> Result<bool, SourceEr
             let body: Value = serde_json::from_slice(&response.body)
                 .map_err(|error| invalid(name, &format!("invalid response: {error}")))?;
             let problem = body.pointer("/Errors/0/What").and_then(Value::as_str);
-            Ok(problem.is_some_and(|problem| problem.contains("index")))
+            // A denial may quote the key, so only the beginning counts.
+            let starts = ["failed to check index", "failed index check"];
+            Ok(
+                problem
+                    .is_some_and(|problem| starts.iter().any(|start| problem.starts_with(start))),
+            )
         }
         401 | 403 => Ok(false),
         _ => Err(response_error(response, name)),
@@ -240,6 +245,14 @@ mod tests {
                 true,
             ),
             (409, errors("Permission denied"), false),
+            // Later versions name the key.
+            (
+                409,
+                errors(
+                    "Permission denied: anonymous token lacks permission 'key:read' on \"indexer/\"",
+                ),
+                false,
+            ),
             (409, json!({"Results": null, "Errors": null}), false),
             (200, json!({"Results": []}), true),
             (403, json!("ACL not found"), false),
