@@ -32,7 +32,7 @@ use crate::flags::Config;
 use crate::forward_proxy::ForwardProxy;
 use crate::job::{Context, Job};
 use crate::ledger::{self, Ledger, now};
-use crate::plan::{Plan, State};
+use crate::plan::{Pace, Plan, State};
 use crate::schedule::{self, Step};
 use crate::trust::Trust;
 use crate::view::{self, View};
@@ -157,6 +157,8 @@ async fn campaign(
         client: None,
         running: BTreeMap::new(),
         jobs: JoinSet::new(),
+        began: Instant::now(),
+        pace: Pace::default(),
         limited_domains: BTreeSet::new(),
     };
     tokio::select! {
@@ -181,6 +183,8 @@ struct Term<'a> {
     /// The names with a job. A finished one stays until the mirror has reached the revision of its last write.
     running: BTreeMap<String, Option<i64>>,
     jobs: JoinSet<Outcome>,
+    began: Instant,
+    pace: Pace,
     /// The domains that have met a vague limit since the CA last answered otherwise.
     limited_domains: BTreeSet<String>,
 }
@@ -458,8 +462,11 @@ impl Term<'_> {
                 name: name.clone(),
             };
             self.running.insert(name.clone(), None);
-            self.jobs
-                .spawn(async move { (name, step, Box::pin(job.run(step)).await) });
+            let delay = self.pace.delay(self.began.elapsed());
+            self.jobs.spawn(async move {
+                sleep(delay).await;
+                (name, step, Box::pin(job.run(step)).await)
+            });
         }
         let before = self.account.clone();
         for (service, reason) in &plan.held_back {

@@ -2,6 +2,7 @@
 //! neither delays the others nor uses up their limits.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use catalog::certificate::names_for;
 use catalog::certificate::order::{Account, NOT_NEEDED, Order};
@@ -11,6 +12,8 @@ use crate::schedule::{self, DAY, Facts, HOUR, MINUTE, Step, Validity, WEEK, with
 
 /// Names in progress at once. Let's Encrypt refuses more than about 20 requests a second.
 pub(crate) const RUNNING_MAX: usize = 16;
+/// Eight starts a second. Each start may ask for a nonce, and Let's Encrypt allows a burst of ten such requests.
+const START_INTERVAL: Duration = Duration::from_millis(125);
 /// One service leaves half of them to the others.
 const RUNNING_PER_SERVICE_MAX: usize = RUNNING_MAX / 2;
 /// New names of one service that may fail in an hour.
@@ -48,6 +51,21 @@ pub(crate) struct Plan {
     pub(crate) held_back: BTreeMap<String, String>,
     /// When the plan may change without an input.
     pub(crate) wake_at: i64,
+}
+
+/// Spreads the starts of the names in progress.
+#[derive(Default)]
+pub(crate) struct Pace {
+    next_at: Duration,
+}
+
+impl Pace {
+    /// How long a job must wait that is planned at `now`, on any steady clock.
+    pub(crate) fn delay(&mut self, now: Duration) -> Duration {
+        let at = self.next_at.max(now);
+        self.next_at = at + START_INTERVAL;
+        at - now
+    }
 }
 
 /// What one service has taken of the CA.

@@ -9,7 +9,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use crate::fault::{Fault, Scope};
-use crate::plan::State;
+use crate::plan::{Pace, RUNNING_MAX, State};
 use crate::schedule::{self, DAY, HOUR, Step, Validity, WEEK, within};
 
 const START: i64 = 1_800_000_000;
@@ -376,4 +376,16 @@ fn a_limit_without_retry_after_waits_an_hour_or_until_a_request() {
     world.state.requests.insert(SHOP.to_owned());
     world.run(1);
     assert_eq!(world.issued[SHOP].len(), 1);
+}
+
+#[test]
+fn eight_names_start_in_a_second_and_a_single_one_at_once() {
+    let (mut pace, second) = (Pace::default(), Duration::from_secs(1));
+    let delays: Vec<_> = (0..RUNNING_MAX).map(|_| pace.delay(second)).collect();
+    assert_eq!(delays[0], Duration::ZERO);
+    assert!(
+        delays.windows(9).all(|nine| nine[8] - nine[0] >= second),
+        "{delays:?}"
+    );
+    assert_eq!(pace.delay(60 * second), Duration::ZERO);
 }
