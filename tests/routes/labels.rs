@@ -113,3 +113,39 @@ fn the_image_refuses_the_mounts_and_variables_of_nginx_proxy() {
         "{text}"
     );
 }
+
+#[test]
+fn a_virtual_path_with_a_final_slash_gets_the_redirect_of_nginx() {
+    for proxy in ["nginx", "haproxy"] {
+        let fixture = Fixture::with_all_labels(proxy, &[]);
+        let host = format!("shop-{}.localhost", fixture.proxy.port());
+        let start = |name: &str, path: &str, dest: &str| {
+            let spec = Spec::web(&format!("{name}-{host}")).env("VIRTUAL_HOST", &host);
+            let spec = spec.env("VIRTUAL_PATH", path).env("VIRTUAL_DEST", dest);
+            web::start_with(&Engine::of_machine(), &spec)
+        };
+        let (kept, cut, plain) = (
+            start("a", "/kept/", ""),
+            start("b", "/cut/", "/"),
+            start("c", "/plain", ""),
+        );
+        fixture.answers(&host, "/kept/", &kept, "/kept/");
+        fixture.answers(&host, "/cut/", &cut, "/");
+        fixture.answers(&host, "/plain", &plain, "/plain");
+        for (path, target) in [("/kept", "/kept/"), ("/cut?a=1", "/cut/?a=1")] {
+            becomes(&fixture, &host, path, 301);
+            let response = fixture.get(&host, path).expect("a response");
+            let location = response.header("location").unwrap_or_default();
+            assert!(
+                location.contains(&host) && location.ends_with(target),
+                "{proxy}: {location}"
+            );
+        }
+        fixture.prints(
+            &["registrator", "lint", "--labels=nginx-proxy", cut.id()],
+            0,
+            &["Strict-Transport-Security"],
+        );
+        fixture.stop();
+    }
+}

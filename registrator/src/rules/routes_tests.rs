@@ -195,7 +195,7 @@ fn variables_of_nginx_proxy() {
                 "VIRTUAL_PATH=/api/",
                 "VIRTUAL_DEST=/",
             ],
-            &["80 a.test/api strip"],
+            &["80 a.test/api strip", "80 a.test/api (this path only)…"],
         ),
         (
             &["VIRTUAL_HOST=a.test", "VIRTUAL_PATH=/api"],

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use catalog::certificate::{self, NONE};
-use catalog::route::{Auth, Options, Route, Tls};
+use catalog::route::{Auth, Keep, Options, Redirect, Route, Tls};
 
 use super::mixed::Binds;
 use super::settings::Settings;
@@ -42,6 +42,8 @@ const IGNORABLE: [&str; 7] = [
 ];
 const NOTE: &str = "files in nginx-proxy's container are not read: passwords (htpasswd/), CA files for client certificates \
     (certs/*.ca.crt) and vhost.d/ do not apply. Move passwords into the label muster.route.auth";
+const HSTS_NOTE: &str = "nginx-proxy sends an HSTS header with HTTPS by default, and muster does not; to keep it, set the label \
+    muster.route.response-header.Strict-Transport-Security=max-age=31536000";
 
 pub(super) fn read(
     labels: &BTreeMap<String, String>,
@@ -137,6 +139,9 @@ fn claim(hosts: &str, settings: &Settings<'_>, public: &EntryPoints, found: &mut
     if is_internal {
         parsed.options.allow = options::private_networks();
     }
+    if parsed.options.tls != Tls::Optional && settings.peek("HSTS").is_none() {
+        found.notes.insert(HSTS_NOTE.to_owned());
+    }
     let ordered = ordered_names(hosts, settings, found);
     if own_ports.needs_tls {
         parsed.options.tls = Tls::Required;
@@ -150,17 +155,44 @@ fn claim(hosts: &str, settings: &Settings<'_>, public: &EntryPoints, found: &mut
                     let wildcard = tls::certificate(&ordered, &route.host);
                     route.options.certificate = wildcard.or_else(|| Some(NONE.to_owned()));
                 }
+                let to_slash = slash_redirect(&route);
                 if parsed.strip {
                     route = route.with_strip();
                 }
                 match &own_ports.private {
                     Some(reason) => skip(route, reason, found),
-                    None => found.claim(route, parsed.port.clone(), "VIRTUAL_HOST"),
+                    None => {
+                        for route in [route].into_iter().chain(to_slash) {
+                            found.claim(route, parsed.port.clone(), "VIRTUAL_HOST");
+                        }
+                    }
                 }
             }
             Err(reason) => reject(found, "VIRTUAL_HOST", format!("{text:?} {reason}")),
         }
     }
+}
+
+/// nginx redirects `/shop` to a proxied location `/shop/`, with the query.
+fn slash_redirect(route: &Route) -> Option<Route> {
+    let path = route.path.strip_suffix('/').filter(|path| !path.is_empty());
+    let path = path.filter(|_| !route.exact && !route.options.is_closed())?;
+    let options = Options {
+        tls: route.options.tls,
+        certificate: route.options.certificate.clone(),
+        allow: route.options.allow.clone(),
+        redirect: Some(Redirect {
+            to: route.path.clone(),
+            keep: Keep::Rest,
+            permanent: true,
+        }),
+        ..Options::default()
+    };
+    Some(Route {
+        exact: true,
+        options,
+        ..Route::new(&route.host, path).ok()?
+    })
 }
 
 /// What `EXTERNAL_HTTP_PORT` and `EXTERNAL_HTTPS_PORT` mean for the proxy's public ports.

@@ -656,7 +656,7 @@ fn a_path_prefix_is_added_or_replaced() {
         muster.route=a.test; m.add-prefix=v2 ->
         muster.route=a.test; m.add-prefix=/a/../b ->
         muster.route=a.test; m.add-prefix=/$uri ->
-        VIRTUAL_HOST=a.test; VIRTUAL_PATH=/api/; VIRTUAL_DEST=/v2/ -> a.test/api strip +/v2
+        VIRTUAL_HOST=a.test; VIRTUAL_PATH=/api/; VIRTUAL_DEST=/v2/ -> a.test/api strip +/v2, a.test/api$ 301 /api/<rest>
         VIRTUAL_HOST=a.test; VIRTUAL_DEST=/app/ -> a.test +/app",
     );
     let router = "R.a.rule=Host(`a.test`) && PathPrefix(`/api`); M.add.addprefix.prefix=/v2; M.cut.stripprefix.prefixes=/api; \
