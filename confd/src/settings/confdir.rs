@@ -1,7 +1,7 @@
 //! Loads the configuration directory: resources from `conf.d/` and templates from `templates/`. Each resource is
 //! compiled separately, so an error in one does not affect the others.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -189,6 +189,12 @@ impl Templates {
                 &mut self.unreadable,
             );
         }
+        add_hidden(
+            &resource,
+            &self.path,
+            &mut self.sources,
+            &mut self.unreadable,
+        );
         let sources = &self.sources;
         language::select(&mut resource, sources)?;
         if std::path::absolute(self.path.join(&resource.src)).is_ok_and(|src| src == resource.dest)
@@ -281,6 +287,42 @@ fn resolve_paths(
     match read_bytes(&path) {
         Ok(text) => drop(sources.insert(resource.src.clone(), text)),
         Err(problem) => drop(unreadable.insert(resource.src.clone(), problem)),
+    }
+}
+
+/// Loads the templates that the listing skips for a leading dot, if a resource names them, or a template has their name in quotes.
+fn add_hidden(
+    resource: &Resource,
+    templates: &Path,
+    sources: &mut Sources,
+    unreadable: &mut BTreeMap<String, String>,
+) {
+    let is_hidden = |name: &str| {
+        let mut parts = name.split('/');
+        parts.clone().any(|part| part.starts_with('.'))
+            && parts.all(|part| !matches!(part, "" | ".."))
+    };
+    let resources = resource.files.iter().chain([resource]);
+    let mut wanted: Vec<String> = resources.map(|one| one.src.clone()).collect();
+    let mut seen = BTreeSet::new();
+    while let Some(name) = wanted.pop() {
+        if !seen.insert(name.clone()) {
+            continue;
+        }
+        if is_hidden(&name) && !sources.contains_key(&name) && templates.join(&name).is_file() {
+            match read_bytes(&templates.join(&name)) {
+                Ok(text) => drop(sources.insert(name.clone(), text)),
+                Err(problem) => drop(unreadable.insert(name.clone(), problem)),
+            }
+        }
+        let text = sources.get(&name).map_or(&[][..], Vec::as_slice);
+        let pieces = text
+            .split(|byte| b"\"'`".contains(byte))
+            .flat_map(str::from_utf8);
+        let names = pieces.filter(|piece| {
+            sources.contains_key(*piece) || (is_hidden(piece) && !piece.contains('\n'))
+        });
+        wanted.extend(names.map(str::to_owned));
     }
 }
 
@@ -555,6 +597,33 @@ mod tests {
                 "twice: resource twice: dest /d/a belongs to resource \"a\" already",
             ]
         );
+    }
+
+    #[test]
+    fn a_hidden_template_is_read_if_it_is_named() {
+        let home = tempfile::tempdir().unwrap();
+        for (name, text) in [
+            ("a.tmpl", r#"{{include "b.tmpl" .}}"#),
+            ("b.tmpl", r#"{{include ".part.tmpl" .}}"#),
+            (".part.tmpl", r#"{{include ".parts/inner.tmpl"}}"#),
+            (".parts/inner.tmpl", "text"),
+            (".main.tera", "{% include '.part.tera' %}"),
+            (".part.tera", "text"),
+            ("outside.tmpl", r#"{{include "../.outside"}}"#),
+            ("../.outside", "text"),
+        ] {
+            write(&home.path().join("templates").join(name), text.as_bytes());
+        }
+        for (src, files) in [
+            ("a.tmpl", Some(4)),
+            (".main.tera", Some(2)),
+            ("outside.tmpl", None),
+        ] {
+            write(&home.path().join("conf.d/a.yaml"), &resource(src, "/d/a"));
+            let units = load(home.path(), &Defaults::default()).unwrap();
+            let found = units["a"].as_ref().map(|unit| unit.template.files().len());
+            assert_eq!(found.ok(), files, "{src}: {units:?}");
+        }
     }
 
     #[test]
