@@ -336,7 +336,7 @@ impl Fields<'_> {
                 .push("keys is empty: the template sees no keys and never changes".to_owned());
         }
         for key in list.iter().filter_map(Value::as_str) {
-            if let Some((start, _)) = key.split_once('*') {
+            if let Some((start, _)) = without_star(key).split_once('*') {
                 let folder = start.rsplit_once('/').map_or("", |(folder, _)| folder);
                 self.warnings.push(format!(
                     "keys has {key}, but takes no patterns: write {folder}/ for all keys below it"
@@ -345,7 +345,7 @@ impl Fields<'_> {
         }
         list.into_iter()
             .map(|key| match key {
-                Value::String(key) => Ok(key),
+                Value::String(key) => Ok(without_star(&key).to_owned()),
                 _ => Err(self.fault("keys", "contains a value that is not text")),
             })
             .collect()
@@ -456,4 +456,11 @@ impl Fields<'_> {
                 .with_hint("write it like \"50ms\", \"2s\" or \"1m30s\"")),
         }
     }
+}
+
+/// `/hosts/*` means `/hosts/`, as in most backends of confd and its fork.
+fn without_star(key: &str) -> &str {
+    key.strip_suffix('*')
+        .filter(|folder| folder.ends_with('/'))
+        .unwrap_or(key)
 }
