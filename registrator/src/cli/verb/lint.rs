@@ -162,6 +162,7 @@ pub(super) async fn container(config: &Config, name: &str, json: bool) -> VerbRe
         claims,
         &mut remarks,
     );
+    faults.extend(default_host(&container.image, &container.env));
     let decided = inspector.evaluate_healthy(&container);
     for fault in decided.warnings.iter().chain(&decided.unsupported) {
         if !faults.contains(fault) {
@@ -242,6 +243,8 @@ fn check_services(
     let claims: Vec<(&Service, Claims)> = claims.collect();
     remarks.advice = advice::of_services(&services);
     let files = mounted::read(&claims, folder, remarks);
+    let has_default =
+        (claims.iter().flat_map(|(_, claims)| claims.routes())).any(|route| route.host == ANY_HOST);
     let mut found = BTreeMap::new();
     for (service, claims) in &claims {
         remarks.warnings.extend(service.warnings.iter().cloned());
@@ -250,6 +253,10 @@ fn check_services(
             check(service, remarks),
             mounted::faults(&files, claims, remarks),
             departing(service, claims, &services, &context),
+            default_host(&service.image, &service.environment())
+                .filter(|_| !has_default)
+                .into_iter()
+                .collect(),
         ];
         note_login_ports(claims, &services, remarks);
         found.insert(service.name.clone(), all.concat());
@@ -297,6 +304,17 @@ fn departing(own: &Service, claims: &Claims, all: &[Service], context: &Context)
         }
     }
     faults
+}
+
+/// Reports `DEFAULT_HOST` on nginx-proxy's own container. Applications have variables of that name too.
+fn default_host(image: &str, env: &[String]) -> Option<String> {
+    let host = env
+        .iter()
+        .find_map(|pair| pair.strip_prefix("DEFAULT_HOST="))?;
+    let is_proxy = image.contains("nginx-proxy") || image.contains("docker-gen");
+    (is_proxy && !host.is_empty()).then(|| {
+        format!("DEFAULT_HOST is not applied, so unknown host names get 404; add the label muster.route=* to the container of {host}")
+    })
 }
 
 /// Warns of a login service whose port the file does not name. Its image may expose it.
@@ -473,6 +491,26 @@ mod tests {
                 .unwrap()
                 .contains("haproxy cannot check the hash of ann (apr1)")
         );
+    }
+
+    #[test]
+    fn the_default_host_of_nginx_proxy_is_reported_until_a_route_replaces_it() {
+        for (image, label, is_reported) in [
+            ("nginxproxy/nginx-proxy:1.6", "", true),
+            ("nginxproxy/nginx-proxy:1.6", "'muster.route=*'", false),
+            ("my/app", "", false),
+        ] {
+            let text = format!(
+                "services: {{a: {{image: '{image}', environment: [DEFAULT_HOST=b.test]}}, \
+                 b: {{environment: [VIRTUAL_HOST=b.test], labels: [{label}]}}}}"
+            );
+            let faults = compose(&text).unwrap()["a"].concat();
+            assert_eq!(
+                faults.contains("muster.route=* to the container of b.test"),
+                is_reported,
+                "{text}: {faults}"
+            );
+        }
     }
 
     #[test]
