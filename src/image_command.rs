@@ -40,6 +40,18 @@ const DOCKER_GEN_FLAGS: [&str; 4] = [
     "only-exposed",
     "only-published",
 ];
+/// Sections of Traefik's flags, such as `--providers.docker`. Traefik ignores their case.
+const TRAEFIK_SECTIONS: [&str; 9] = [
+    "accesslog",
+    "api",
+    "certificatesresolvers",
+    "configfile",
+    "entrypoints",
+    "global",
+    "log",
+    "ping",
+    "providers",
+];
 /// The variables for which Bitnami's image has a default and etcd has none, each with a value.
 const URL_VARIABLES: [(&str, &str); 2] = [
     ("ETCD_LISTEN_CLIENT_URLS", "http://0.0.0.0:2379"),
@@ -87,8 +99,8 @@ pub(crate) fn resolve(
     Ok(args)
 }
 
-/// Explains a command line that the parser has rejected, if it is meant for Consul or docker-gen, or has only flags that fit
-/// no program.
+/// Explains a command line that the parser has rejected, if it is meant for Consul, docker-gen or Traefik, or has only flags
+/// that fit no program.
 pub(crate) fn explain(args: &[OsString], environment: &Environment) -> Option<Failure> {
     let words: Vec<&str> = args.iter().skip(1).filter_map(|arg| arg.to_str()).collect();
     if is_consul_agent(&words, environment) {
@@ -99,6 +111,11 @@ pub(crate) fn explain(args: &[OsString], environment: &Environment) -> Option<Fa
     if is_docker_gen(&words) {
         return Some(Failure::usage("muster does not take docker-gen's flags or templates").hint(
             "convert the template, and run `muster confd`; see docs/migrate/from-confd.md#docker-gen",
+        ));
+    }
+    if is_traefik(&words) {
+        return Some(Failure::usage("muster does not take Traefik's flags").hint(
+            "run `muster up --proxy --labels traefik`; first see docs/migrate/from-traefik.md#in-place-of-the-old-proxys-container",
         ));
     }
     let flag = args.get(1)?.to_str().filter(|word| word.starts_with('-'))?;
@@ -126,6 +143,17 @@ fn is_docker_gen(words: &[&str]) -> bool {
     let mut flags = words.iter().filter_map(|word| flag_name(word));
     let has_flag = flags.any(|flag| flag.starts_with("notify") || DOCKER_GEN_FLAGS.contains(&flag));
     file_name(first) == "docker-gen" || (has_flag && (first == "confd" || first.starts_with('-')))
+}
+
+/// With a TOML file, its command line has become confd's.
+fn is_traefik(words: &[&str]) -> bool {
+    let first = words.first().copied().unwrap_or_default();
+    let mut sections = words
+        .iter()
+        .filter_map(|word| flag_name(word)?.split('.').next());
+    let has_flag =
+        sections.any(|section| TRAEFIK_SECTIONS.contains(&section.to_lowercase().as_str()));
+    file_name(first) == "traefik" || (has_flag && (first == "confd" || first.starts_with('-')))
 }
 
 fn file_name(path: &str) -> &str {
@@ -378,13 +406,19 @@ mod tests {
     }
 
     #[test]
-    fn the_commands_of_consul_and_docker_gen_name_their_page() {
+    fn the_commands_of_other_programs_name_their_page() {
+        let traefik = Some("in-place-of-the-old-proxys-container");
         for (command, page) in [
             ("agent -dev", Some("replace-consul")),
             ("consul agent", Some("replace-consul")),
             ("-notify-sighup nginx a.tmpl a.conf", Some("docker-gen")),
             ("confd --watch --only-exposed", Some("docker-gen")),
             ("/usr/local/bin/docker-gen a.tmpl", Some("docker-gen")),
+            ("--api.insecure=true --providers.docker", traefik),
+            ("--entryPoints.web.address=:80", traefik),
+            ("confd --configFile=/traefik.toml", traefik),
+            ("traefik version", traefik),
+            ("--log-level=debug --nosuch", None),
             ("agent --json", None),
             ("doctor --notify", None),
         ] {
