@@ -12,6 +12,7 @@ const FILE: &str = "
 services:
   web: {<<: *app, image: '$REGISTRY/web', labels: *routed}
   db: {<<: *app, image: '$REGISTRY/db', volumes: [/data]}
+  ordered: {image: '$REGISTRY/ordered', volumes: [/data], deploy: {update_config: {order: stop-first, monitor: 1s}}}
   migrate: {image: '$REGISTRY/db', command: [job, migrate], volumes: ['./journal:/journal']}
   api: {<<: *app, depends_on: {migrate: {condition: service_completed_successfully}}}";
 
@@ -76,7 +77,7 @@ impl<'a> Registry<'a> {
 
 impl Drop for Registry<'_> {
     fn drop(&mut self) {
-        for name in ["web", "db", "web:before-deploy"] {
+        for name in ["web", "db", "ordered", "web:before-deploy"] {
             let image = format!("{}/{name}", self.address);
             let _ = end_to_end::docker::Engine::of_machine().run(&["rmi", "--force", &image]);
         }
@@ -88,7 +89,7 @@ fn a_moved_tag_is_pulled_unless_it_is_a_databases_or_older_than_this_hosts_image
     let site = Site::with_stand_ins();
     let registry = Registry::start(&site);
     site.write_project(&FILE.replace("$REGISTRY", &registry.address.to_string()));
-    for name in ["web", "db"] {
+    for name in ["web", "db", "ordered"] {
         let image = registry.make(name, "v1");
         docker(&["push", &image]);
         docker(&["rmi", &image]);
@@ -98,10 +99,10 @@ fn a_moved_tag_is_pulled_unless_it_is_a_databases_or_older_than_this_hosts_image
 
     // The registry forgets the images that run.
     std::fs::remove_dir_all(site.path("registry/docker")).expect("removed");
-    for name in ["web", "db"] {
+    for name in ["web", "db", "ordered"] {
         registry.publish(name, "v2");
     }
-    site.deploy("", 0, &[]);
+    site.deploy("", 0, &["db: unchanged", "ordered: unchanged"]);
     site.await_only("v2");
     assert_eq!(site.journal(), ["migrate v1", "migrate v1"]);
 
@@ -110,4 +111,5 @@ fn a_moved_tag_is_pulled_unless_it_is_a_databases_or_older_than_this_hosts_image
         site.deploy("", 0, &[]);
         site.await_only("local");
     }
+    site.deploy("--pull=always ordered", 0, &["ordered: replacing"]);
 }

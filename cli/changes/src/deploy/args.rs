@@ -56,7 +56,7 @@ pub struct Args {
     /// Drain and remove the containers of services that have left the file
     #[arg(long)]
     pub(crate) remove_orphans: bool,
-    /// Which images to pull [default: by pull_policy, or else all but local ones and those that would need --yes]
+    /// Which images to pull [default: by pull_policy, or else all but local ones, those that would need --yes, and stop-first ones with a writable volume]
     #[arg(long, value_name = "WHEN")]
     pub(crate) pull: Option<Pull>,
     /// How long a new container may take to become ready, and a job to end; 0 for no limit [default: 60s, or what its health check or an upgrade of its data needs; no limit for a job]

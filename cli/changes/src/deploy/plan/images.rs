@@ -118,7 +118,7 @@ impl<'a> Images<'a> {
             service: &project.services[name],
             is_present: found.is_some(),
             is_built: project.builds(&image),
-            needs_consent: self.could_replace_database(subject),
+            is_database: self.could_replace_database(subject),
             pull: args.pull,
             build: args.build,
         };
@@ -158,7 +158,8 @@ impl<'a> Images<'a> {
         Ok(())
     }
 
-    /// Whether a pull could give a service downtime that its file does not ask for. A job often has the image of its database.
+    /// Whether a pull could give a service downtime that its file does not ask for, or upgrade the only writer of a volume. A job
+    /// often has the image of its database.
     fn could_replace_database(&self, subject: Subject<'_>) -> bool {
         let project = subject.project;
         // A command that runs once and keeps nothing loses nothing to a new image.
@@ -169,24 +170,22 @@ impl<'a> Images<'a> {
             !project.is_job(name)
                 && (has_state || !project.services[name].writable_volumes().is_empty())
         };
-        let needs_consent = |name: &str| {
+        let is_database = |name: &str| {
             let has_route = self.context.has_route(name, subject.containers);
-            is_lasting(name)
-                && Subject {
-                    name,
-                    has_route,
-                    ..subject
-                }
-                .order()
-                .is_err()
+            let named = Subject {
+                name,
+                has_route,
+                ..subject
+            };
+            is_lasting(name) && (named.order().is_err() || named.is_only_writer())
         };
         let mut sharing = project
             .services
             .keys()
             .filter(|other| project.image(other) == project.image(subject.name));
         match is_lasting(subject.name) {
-            true => needs_consent(subject.name),
-            false => sharing.any(|other| needs_consent(other)),
+            true => is_database(subject.name),
+            false => sharing.any(|other| is_database(other)),
         }
     }
 

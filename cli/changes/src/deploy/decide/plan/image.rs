@@ -31,8 +31,8 @@ pub(crate) struct ImageFacts<'a> {
     pub(crate) is_present: bool,
     /// Whether any service of the project builds that image.
     pub(crate) is_built: bool,
-    /// Whether an update would have downtime that the file does not ask for, as for a database.
-    pub(crate) needs_consent: bool,
+    /// Whether an update would have downtime that the file does not ask for, or could upgrade a volume's data.
+    pub(crate) is_database: bool,
     /// `--pull`.
     pub(crate) pull: Option<Pull>,
     /// `--build`.
@@ -52,7 +52,7 @@ impl ImageFacts<'_> {
             "always" => Some(Pull::Always),
             "never" | "build" => Some(Pull::Never),
             "missing" | "if_not_present" => Some(Pull::Missing),
-            "" if self.needs_consent => Some(Pull::Missing),
+            "" if self.is_database => Some(Pull::Missing),
             _ if self.is_built => Some(Pull::Missing),
             _ => None,
         });
@@ -180,7 +180,7 @@ mod tests {
                     service: &parsed,
                     is_present,
                     is_built: parsed.build.is_some(),
-                    needs_consent: flags == "database",
+                    is_database: flags == "database",
                     pull: clap::ValueEnum::from_str(flags, false).ok(),
                     build: flags == "build",
                 };

@@ -101,6 +101,15 @@ impl<'a> Subject<'a> {
         }
     }
 
+    /// Whether it has a writable volume, and its file says that no second copy may run.
+    pub(crate) fn is_only_writer(self) -> bool {
+        let service = &self.project.services[self.name];
+        let mut containers = self.containers_of(self.name);
+        service.update_config("order") == Some("stop-first")
+            && (!service.writable_volumes().is_empty()
+                || containers.any(|one| one.has_data(self.project)))
+    }
+
     /// Explains a start-first update with a writable volume that the file has not asked for.
     pub(crate) fn inference(self) -> Option<String> {
         let service = &self.project.services[self.name];
