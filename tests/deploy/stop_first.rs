@@ -115,3 +115,72 @@ fn the_watchdog_of_a_killed_run_keeps_a_version_that_was_started_later() {
     let settings = docker(&["inspect", format, &site.containers()[0]]);
     assert!(settings.contains("INSTANCE=v3"), "{settings}");
 }
+
+/// A service that runs this script, and has a volume with these options of its driver.
+fn write_database(site: &Site, script: &str, options: &str) {
+    site.write_project(&format!(
+        "
+services:
+  web: {{<<: *app, labels: *routed, environment: [VERSION], command: [sh, -c, '{script}'], volumes: ['data:/data']}}
+volumes: {{data: {{driver_opts: {{{options}}}}}}}"
+    ));
+}
+
+#[test]
+fn the_old_version_starts_on_changed_data_only_when_it_is_asked_to() {
+    let site = Site::with_stand_ins();
+    let project = |script: &str| write_database(&site, script, "");
+    project(r#"trap "echo stop >>/data/log; exit" TERM; app & wait"#);
+    site.deploy("VERSION=v1", 0, &[]);
+    site.deploy(
+        "--rollback web",
+        1,
+        &["has no unfinished stop-first update"],
+    );
+    // What the old version writes at its stop is no change.
+    project("exit 1");
+    site.deploy("VERSION=v2 --yes", 1, &["the old version runs again"]);
+    site.await_only("v1");
+
+    let stays = [
+        "the new version stays, because the data in /data has changed",
+        "`muster deploy --rollback web`",
+    ];
+    let at_stop = r#"trap "echo converted >/data/log; exit" TERM; sleep 999 & wait"#;
+    for (run, flags, state) in [
+        ("echo converted >/data/log; exit 1", "", "exited"),
+        (at_stop, "--timeout=1s", "running"),
+    ] {
+        project(run);
+        site.deploy(&format!("VERSION=v2 --yes {flags}"), 1, &stays);
+        let new = Site::inspect(&format!("{}-web-1", site.name));
+        assert!(new["Config"]["Env"].to_string().contains("VERSION=v2"));
+        assert_eq!(
+            (&new["State"]["Status"], site.containers().len()),
+            (&state.into(), 2)
+        );
+        if state == "exited" {
+            site.deploy("VERSION=v2 --yes", 1, &stays);
+        }
+        site.deploy("--rollback web", 0, &["the old version runs again"]);
+        site.await_only("v1");
+        site.assert_tidy(1);
+    }
+}
+
+/// A user other than root cannot read any volume on the host.
+#[test]
+fn the_engine_shows_the_changes_of_a_volume_that_has_no_folder_on_the_host() {
+    let site = Site::with_stand_ins();
+    let options = format!(
+        "type: none, o: bind, device: {}",
+        site.path("journal").display()
+    );
+    let project = |script: &str| write_database(&site, script, &options);
+    project("exec app");
+    site.deploy("VERSION=v1", 0, &[]);
+    project("exit 1");
+    site.deploy("VERSION=v2 --yes", 1, &["the old version runs again"]);
+    project("echo converted >/data/first; exit 1");
+    site.deploy("VERSION=v2 --yes", 1, &["the data in /data has changed"]);
+}

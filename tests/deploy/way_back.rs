@@ -16,7 +16,7 @@ services:
     networks: {default: {mac_address: '02:00:00:00:00:01'}, second: {aliases: [other]}}
     configs: [note, extra]
     secrets: [key]
-    deploy: {update_config: {order: stop-first, monitor: '${MONITOR:-1s}'}}
+    deploy: {update_config: {order: stop-first, failure_action: rollback, monitor: '${MONITOR:-1s}'}}
 networks: {second: {}}
 configs: {note: {content: good}, extra: {content: more}}
 secrets: {key: {file: ./key}}";

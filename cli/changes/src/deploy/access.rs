@@ -9,4 +9,5 @@ pub(crate) mod prober;
 pub(crate) mod restore_point;
 pub(crate) mod sockets;
 pub(crate) mod store;
+mod volumes;
 pub(crate) mod watchdog;

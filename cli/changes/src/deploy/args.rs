@@ -47,6 +47,9 @@ pub struct Args {
     /// With --dry-run: print the plan as one JSON object
     #[arg(long, requires = "dry_run")]
     pub(crate) json: bool,
+    /// Restore the old version of these services after an update has stopped at changed data
+    #[arg(long, requires = "services", conflicts_with_all = ["dry_run", "build", "pull", "remove_orphans"])]
+    pub(crate) rollback: bool,
     /// Accept downtime for the services that cannot run twice
     #[arg(short, long)]
     pub(crate) yes: bool,

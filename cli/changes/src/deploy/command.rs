@@ -67,7 +67,11 @@ pub async fn run(args: &Args) -> Result<ExitCode, Failure> {
             let claim = registry
                 .claim(&project.name, LEASE_WAIT, &context.interrupt)
                 .await?;
-            let done = Box::pin(deploy(&mut context, &names, &claim)).await;
+            let done = if args.rollback {
+                Box::pin(roll_back(&mut context, &names, &claim)).await
+            } else {
+                Box::pin(deploy(&mut context, &names, &claim)).await
+            };
             claim.release(context.engine()).await;
             done?
         }
@@ -126,6 +130,18 @@ async fn deploy(context: &mut Context<'_>, names: &[&str], claim: &Claim) -> Res
         return Ok(false);
     };
     Box::pin(Run::new(context, claim, &plan).perform(&counted, counted_at)).await
+}
+
+async fn roll_back(
+    context: &mut Context<'_>,
+    names: &[&str],
+    claim: &Claim,
+) -> Result<bool, Failure> {
+    context.node.refresh().await.map_err(Failure::new)?;
+    for name in names {
+        Box::pin(Deployer { context, claim }.roll_back_by_hand(name)).await?;
+    }
+    Ok(true)
 }
 
 async fn recover(context: &mut Context<'_>, names: &[&str], claim: &Claim) -> Result<(), Failure> {

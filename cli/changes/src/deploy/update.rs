@@ -101,6 +101,28 @@ impl Deployer<'_> {
         self.adopt(change, &Others::default()).await.map(drop)
     }
 
+    /// Performs `--rollback`: restores the old version of an unfinished stop-first update, whatever has become of its data.
+    pub(crate) async fn roll_back_by_hand(self, name: &str) -> Result<(), Failure> {
+        let point = self.context.restore_point(name).await?;
+        if point.is_empty() {
+            return Err(
+                Failure::new(format!("{name} has no unfinished stop-first update"))
+                    .hint("to return to an earlier version, deploy that version"),
+            );
+        }
+        let options = Options {
+            is_stop_first: true,
+            checks_data: false,
+            is_by_hand: true,
+            ..self.context.options(name)
+        };
+        let change = Change::new(options, point.baseline());
+        let outcome = self
+            .decide(Change { point, ..change }, Input::ResumeRollback)
+            .await?;
+        outcome.into_failure().map_or(Ok(()), Err)
+    }
+
     /// Checks the start of a service that had no running container.
     pub(crate) async fn check_start(self, name: &str, has_route: bool) -> Result<Outcome, Failure> {
         let usual = self.context.options(name);

@@ -136,6 +136,7 @@ impl Context<'_> {
         Options {
             service: name.to_owned(),
             rolls_back: self.project.services[name].rolls_back(),
+            checks_data: !self.project.services[name].always_rolls_back(),
             timeout: self.args.timeout,
             monitor: monitor.unwrap_or(MONITOR_DEFAULT),
             monitor_alone: monitor.unwrap_or(STEADY),

@@ -185,6 +185,6 @@ impl Engine<'_> {
     }
 }
 
-fn archive(id: &str, path: &str) -> String {
+pub(super) fn archive(id: &str, path: &str) -> String {
     format!("/containers/{id}/archive?path={}", component(path))
 }

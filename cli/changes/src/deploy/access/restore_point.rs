@@ -52,6 +52,8 @@ pub(crate) struct RestorePoint {
     holders: Vec<Container>,
     /// Those whose container is shared come first. Empty if a run was killed before it had saved all.
     saved: Vec<Saved>,
+    /// When the originals ended, in nanoseconds since 1970, once that has been looked up.
+    ended_at: Option<i64>,
 }
 
 /// How long ago one of the engine's times was.
@@ -82,7 +84,11 @@ impl Context<'_> {
                 .iter()
                 .position(|member| *member == one.original.service())
         });
-        Ok(RestorePoint { holders, saved })
+        Ok(RestorePoint {
+            holders,
+            saved,
+            ended_at: None,
+        })
     }
 
     /// Makes none if an image is gone.
@@ -156,8 +162,14 @@ impl Context<'_> {
                 "a rollback mounts an empty folder in place of {path}, which is gone"
             ))
         } else {
-            (!service.post_start.is_empty())
-                .then(|| "a rollback runs no post_start hook".to_owned())
+            let has_data = old.iter().any(|one| one.has_data(self.project));
+            let limits = [
+                (has_data && !service.always_rolls_back())
+                    .then_some("it is rolled back only while its data is unchanged"),
+                (!service.post_start.is_empty()).then_some("a rollback runs no post_start hook"),
+            ];
+            let limits: Vec<&str> = limits.into_iter().flatten().collect();
+            (!limits.is_empty()).then(|| limits.join("; "))
         })
     }
 
@@ -223,6 +235,64 @@ impl RestorePoint {
                 .await?;
         }
         Ok(())
+    }
+
+    /// Undoes [`Self::mark_restoring`], so that the next run does not go on with the rollback.
+    pub(crate) async fn unmark_restoring(&self, engine: Engine<'_>) -> Result<(), Failure> {
+        for holder in &self.holders {
+            let Some(holder) = engine.inspect(holder.id()).await? else {
+                continue;
+            };
+            if let Some(name) = holder.name().strip_suffix(RESTORING) {
+                engine.rename(holder.id(), name).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// When the originals ended. The engine soon forgets that, and the time of the restore point then stands for it.
+    pub(crate) async fn look_up_end(&mut self, engine: Engine<'_>) -> i64 {
+        let created = self
+            .holders
+            .iter()
+            .map(|holder| parse_nanos(holder.text("/Created")));
+        let saved_at = created.min().flatten().unwrap_or(0);
+        if self.ended_at.is_none() && !self.is_empty() {
+            let ids: Vec<&str> = self.saved.iter().map(|one| one.original.id()).collect();
+            self.ended_at = engine.first_end(&ids, saved_at).await;
+        }
+        self.ended_at.unwrap_or(saved_at)
+    }
+
+    /// Says why the originals must not start, if the new ones among the `present` containers may have changed their data.
+    pub(crate) async fn data_change(
+        &mut self,
+        engine: Engine<'_>,
+        present: &[Container],
+    ) -> Option<String> {
+        let is_new = |one: &&Container| {
+            !self
+                .saved
+                .iter()
+                .any(|saved| stands_for(one, &saved.original))
+        };
+        let mut mounts = BTreeMap::new();
+        for new in present.iter().filter(is_new) {
+            for mount in self
+                .saved
+                .iter()
+                .flat_map(|saved| new.data_shared_with(&saved.original))
+            {
+                mounts.insert(mount["Source"].to_string(), (new.clone(), mount.clone()));
+            }
+        }
+        for (container, mount) in mounts.values() {
+            let since = self.look_up_end(engine).await;
+            if let Some(reason) = engine.data_change(container, mount, since).await {
+                return Some(reason);
+            }
+        }
+        None
     }
 
     /// Creates the originals that are gone, beside the `present` containers. Returns the id and the final name of all. After a

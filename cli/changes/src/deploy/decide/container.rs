@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::project::Project;
+use super::project::{NOT_DATA, Project};
 
 /// The engine names an anonymous volume with 64 hex digits.
 pub(crate) const ANONYMOUS_DIGITS: usize = 64;
@@ -138,6 +138,23 @@ impl Container {
         let service = project.services.get(self.service());
         service.is_some_and(|one| !one.writable_volumes().is_empty())
             || self.anonymous_volumes().next().is_some()
+    }
+
+    /// Its writable volumes and bind mounts that `other` has too.
+    pub(crate) fn data_shared_with<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = &'a Value> {
+        let source = |mount: &'a Value| match mount["Type"].as_str()? {
+            "volume" => mount["Name"].as_str(),
+            "bind" => (mount["Source"].as_str())
+                .filter(|path| !NOT_DATA.iter().any(|end| path.ends_with(end))),
+            _ => None,
+        };
+        self.list("/Mounts").iter().filter(move |mount| {
+            let mut others = other.list("/Mounts").iter().filter_map(source);
+            mount["RW"] == true && source(mount).is_some_and(|own| others.any(|one| one == own))
+        })
     }
 
     /// The path and name of each volume.

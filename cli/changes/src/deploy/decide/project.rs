@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 /// Mounts that are often writable and hold no data, by the end of their source.
-const NOT_DATA: [&str; 3] = [".sock", "/etc/localtime", "/etc/timezone"];
+pub(super) const NOT_DATA: [&str; 3] = [".sock", "/etc/localtime", "/etc/timezone"];
 /// Compose drops a `monitor` of `0s`, so a span too short for one observation stands for it.
 const MONITOR_MIN: Duration = Duration::from_millis(250);
 
@@ -210,6 +210,11 @@ impl Service {
             self.update_config("failure_action"),
             Some("pause" | "continue")
         )
+    }
+
+    /// Whether the file asks for a rollback, which then also starts the old version on changed data.
+    pub(crate) fn always_rolls_back(&self) -> bool {
+        self.update_config("failure_action") == Some("rollback")
     }
 
     /// The names under `deploy.labels`.

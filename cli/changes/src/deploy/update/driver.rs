@@ -53,8 +53,12 @@ impl Deployer<'_> {
             Effect::RestartOld { names, new } => {
                 return self.restart_old(change, &names, new).await;
             }
-            Effect::RecreateOld => return self.recreate_old(change).await,
-            Effect::StartRecreated => return self.start_recreated(change).await,
+            Effect::RecreateOld { checks_data } => {
+                return self.recreate_old(change, checks_data).await;
+            }
+            Effect::StartRecreated { checks_data } => {
+                return self.start_recreated(change, checks_data).await;
+            }
             Effect::Say(line) => say(name, &line),
             Effect::Sleep(span) => sleep(span).await,
             Effect::Stage { old, new } => {

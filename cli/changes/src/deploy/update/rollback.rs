@@ -38,8 +38,17 @@ impl Deployer<'_> {
         Ok(())
     }
 
-    pub(super) async fn recreate_old(self, change: &mut Change) -> Result<Input, Failure> {
+    pub(super) async fn recreate_old(
+        self,
+        change: &mut Change,
+        checks_data: bool,
+    ) -> Result<Input, Failure> {
         let (context, engine, name) = (self.context, self.context.engine(), change.name.as_str());
+        let present = context.of_group(name).await?;
+        if checks_data && let Some(reason) = change.point.data_change(engine, &present).await {
+            change.point.unmark_restoring(engine).await?;
+            return Ok(Input::DataChanged(reason));
+        }
         change.point.mark_restoring(engine).await?;
         say(name, "restoring the old version");
         let tags = self.claim.tags.write().await;
@@ -66,7 +75,11 @@ impl Deployer<'_> {
     }
 
     /// Puts the recreated containers in the place of the present ones.
-    pub(super) async fn start_recreated(self, change: &mut Change) -> Result<Input, Failure> {
+    pub(super) async fn start_recreated(
+        self,
+        change: &mut Change,
+        checks_data: bool,
+    ) -> Result<Input, Failure> {
         let (engine, name) = (self.context.engine(), &change.name.clone());
         let is_old =
             |container: &Container| change.copies.iter().any(|(id, _)| id == container.id());
@@ -74,6 +87,24 @@ impl Deployer<'_> {
         let (old, new): (Vec<_>, Vec<_>) = present.into_iter().partition(is_old);
         let has_others = self.observe(&new, &old).await?.has_others;
         self.vacate(name, &new, has_others).await?;
+        engine.stop(&new).await?;
+        // Many programs write when they stop.
+        if checks_data && let Some(reason) = change.point.data_change(engine, &new).await {
+            change.point.unmark_restoring(engine).await?;
+            let is_copy = |one: &Container| {
+                change
+                    .copies
+                    .iter()
+                    .all(|(_, own_name)| own_name != one.name())
+            };
+            let is_up = |one: &Container| one.is_running() || one.is_restarting();
+            let copies: Vec<_> = old.into_iter().filter(is_copy).collect();
+            let stopped: Vec<_> = new.into_iter().filter(is_up).collect();
+            engine.remove(&copies).await?;
+            engine.start(&stopped).await?;
+            self.reload_nginx(name).await?;
+            return Ok(Input::DataChanged(reason));
+        }
         engine.remove(&new).await?;
         for (id, own_name) in &change.copies {
             if old

@@ -150,6 +150,7 @@ impl Deployer<'_> {
             .up(context.project, &context.project.group(name), flags)
             .await;
         drop(tags);
+        change.point.look_up_end(context.engine()).await;
         change.created = context.of_group(name).await?;
         change.kept.retain(|one| one.is_among(&change.created));
         change.created.retain(|one| !one.is_among(&change.kept));

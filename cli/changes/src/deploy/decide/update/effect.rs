@@ -29,6 +29,8 @@ pub(crate) enum Input {
         restarts: u64,
     },
     Observed(Box<Observation>),
+    /// The last effect was not performed, because the new version may have changed the data. The text says which.
+    DataChanged(String),
     /// The user has pressed Ctrl-C. This input has no effects; the machine reacts when the next input arrives.
     Interrupted,
     /// A caller was restarted, perhaps for another service's update. This input has no effects.
@@ -71,10 +73,16 @@ pub(crate) enum Effect {
         names: Vec<String>,
         new: Stage,
     },
-    /// Creates the old containers from the restore point, without starting them. May answer with [`Input::Failed`].
-    RecreateOld,
-    /// Removes the new containers, and starts the recreated containers without traffic. May answer with [`Input::Failed`].
-    StartRecreated,
+    /// Creates the old containers from the restore point, without starting them. May answer with [`Input::Failed`], and
+    /// if it checks the data, with [`Input::DataChanged`].
+    RecreateOld {
+        checks_data: bool,
+    },
+    /// Removes the new containers, and starts the recreated containers without traffic. Answers like [`Self::RecreateOld`]. It
+    /// checks the data once the new containers have stopped, and starts them again if it has changed.
+    StartRecreated {
+        checks_data: bool,
+    },
     AdmitRecreated,
     /// Gives a new container only a second to stop, unless the container has a volume or a stop timeout.
     StopNewQuickly,

@@ -125,6 +125,7 @@ impl Update {
             (_, Input::CallerRestarted) => self.excuse_callers(now),
             (_, Input::Start) => self.start(),
             (_, Input::ResumeRollback) => self.resume_rollback(),
+            (_, Input::DataChanged(reason)) => self.keep_changed_data(&reason),
             (Phase::RollingBack(phase), input) => self.continue_rollback(now, phase, input),
             (_, Input::Saved { has_restore_point }) => self.queue_requests(has_restore_point),
             (Phase::Saving, Input::Failed(failure)) => self.refuse_unsaved(&failure),

@@ -14,6 +14,10 @@ pub(crate) struct Options {
     pub(crate) has_restore_point: bool,
     /// Whether `failure_action` allows the rollback of a stop-first update.
     pub(crate) rolls_back: bool,
+    /// Whether that rollback is given up if the new version has changed the data.
+    pub(crate) checks_data: bool,
+    /// Whether this is only a rollback, which the user has asked for with `--rollback`.
+    pub(crate) is_by_hand: bool,
     /// Whether the service has no route, and a later update of another service to the same image may show that the image is bad.
     pub(crate) shares_image: bool,
     /// The value of `--timeout`.

@@ -181,9 +181,33 @@ fn the_error_for_new_4xx_says_how_to_deploy_them() {
 }
 
 #[test]
+fn the_old_version_never_starts_on_changed_data_even_after_an_interruption() {
+    let scenario = Scenario {
+        spoils_data: true,
+        ..busy(Flaw::ExitsAfterMs(3_000))
+    };
+    let (world, outcome) = World::update(scenario);
+    assert_consistent(&world, &outcome);
+    let hint = outcome.into_failure().unwrap().hint.unwrap();
+    assert!(hint.contains("`muster deploy --rollback web`"), "{hint}");
+    for step in 0..world.steps {
+        let (world, outcome) = World::update(Scenario {
+            interrupt_at: Some(step),
+            ..scenario
+        });
+        assert_consistent(&world, &outcome);
+        assert!(
+            !world.effects.contains(&Effect::Replace) || world.running() == ["new"],
+            "{world}"
+        );
+    }
+}
+
+#[test]
 fn a_restored_version_that_crashes_is_reported_at_once() {
     let (world, outcome) = World::update(Scenario {
         spoils_data: true,
+        always_rolls_back: true,
         ..busy(Flaw::ExitsAfterMs(3_000))
     });
     let failure = outcome.into_failure().unwrap();

@@ -1,6 +1,6 @@
 //! [pure] The phases of a rollback, which are the same after a failure and after a killed run. A container that may have requests
 //! is not removed before another container can take those requests. A rollback runs nothing from the rejected Compose file, not
-//! even a hook.
+//! even a hook. A stop-first rollback is given up if the new version has changed the data.
 //!
 //! ```text
 //! start-first   Inspecting → (RestartingOld → AwaitingOld) → ShiftingBack → DrainingNew
@@ -81,12 +81,30 @@ impl Update {
 
     pub(super) fn resume_rollback(&mut self) {
         self.rollback.has_traffic = true;
+        if self.options.is_by_hand {
+            let failure = Failure::new("the rollback has failed");
+            self.rollback.cause = Some(failure.hint("deploy a version that works"));
+        }
         self.begin_rollback();
+    }
+
+    /// Ends a rollback before the old version starts. The restore point stays.
+    pub(super) fn keep_changed_data(&mut self, reason: &str) {
+        let name = &self.options.service;
+        let hint = format!(
+            "deploy a fixed version. To start the old version, first stop {name} and restore its data, unless that version can read it; then run `muster deploy --rollback {name}`"
+        );
+        self.rollback.cause = self.rollback.cause.take().map(|cause| cause.hint(hint));
+        self.end_rollback(
+            Outcome::Left,
+            &format!("the new version stays, because {reason}"),
+        );
     }
 
     fn begin_rollback(&mut self) {
         let (phase, effect) = if self.options.is_stop_first {
-            (Rollback::Recreating, Effect::RecreateOld)
+            let checks_data = self.options.checks_data;
+            (Rollback::Recreating, Effect::RecreateOld { checks_data })
         } else {
             (Rollback::Inspecting, Effect::Observe(Focus::Rollback))
         };
@@ -112,7 +130,12 @@ impl Update {
                 self.end_rollback(Outcome::Failed, &text);
             }
             (Rollback::Recreating, _) => {
-                self.turn_to(now, Rollback::StartingRecreated, Effect::StartRecreated);
+                let checks_data = self.options.checks_data;
+                self.turn_to(
+                    now,
+                    Rollback::StartingRecreated,
+                    Effect::StartRecreated { checks_data },
+                );
             }
             (_, Input::Failed(failure)) => self.end_restoration(Some(failure)),
             _ => self.turn_to(
@@ -322,6 +345,7 @@ impl Update {
     /// Ends the rollback of a stop-first update.
     fn end_restoration(&mut self, unready: Option<Failure>) {
         let Some(unready) = unready else {
+            self.rollback.cause.take_if(|_| self.options.is_by_hand);
             return self.end_rollback(Outcome::RolledBack, "the old version runs again");
         };
         let text = format!("the old version is back, but {}", unready.message);

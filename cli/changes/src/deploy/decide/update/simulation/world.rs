@@ -59,6 +59,8 @@ pub(super) struct Scenario {
     pub(super) has_data: bool,
     /// Whether the old version crashes on the data that the new version has written.
     pub(super) spoils_data: bool,
+    /// Whether the service has `failure_action: rollback`.
+    pub(super) always_rolls_back: bool,
     /// Whether a later update to the same image fails.
     pub(super) shares_bad_image: bool,
     pub(super) is_unmonitored: bool,
@@ -307,6 +309,7 @@ impl World {
             is_urgent: self.scenario.is_stop_first && clients.requests() >= 5,
             shares_image: self.scenario.shares_bad_image,
             rolls_back: !self.scenario.is_paused,
+            checks_data: !self.scenario.always_rolls_back,
             ..options()
         };
         if self.scenario.is_unmonitored {
@@ -365,7 +368,10 @@ impl World {
             Effect::RemoveOld => self.old = None,
             Effect::RemoveNew => self.new = None,
             Effect::RestartOld { .. } => self.old = Some(Server::start("old", scenario.old, now)),
-            Effect::StartRecreated => {
+            Effect::RecreateOld { checks_data: true } if scenario.spoils_data => {
+                input = Input::DataChanged("the data has changed".to_owned());
+            }
+            Effect::StartRecreated { .. } => {
                 assert!(std::mem::take(&mut self.has_restore_point), "{self}");
                 let crashing = App {
                     start_ms: 0,

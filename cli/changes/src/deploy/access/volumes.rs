@@ -1,0 +1,153 @@
+//! Finds out whether a volume has changed since the old version of a service ended. Any doubt counts as a change.
+//!
+//! Compose stops the old container and starts the new one in one call, so nothing can be measured in between. The files' times
+//! are compared with the time of the old container's end instead.
+
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
+
+use serde_json::{Value, json};
+use syntax::percent::component;
+
+use crate::deploy::access::engine::Engine;
+use crate::deploy::access::files::archive;
+use crate::deploy::decide::container::Container;
+
+/// A few seconds of work while the service is down.
+const ENTRIES_MAX: usize = 1_000_000;
+const NANOS_PER_SECOND: i64 = 1_000_000_000;
+
+impl Engine<'_> {
+    /// When the first of these containers ended after `since`; both in nanoseconds since 1970. `None` unless the engine still
+    /// has the end of each among its last events.
+    pub(crate) async fn first_end(self, ids: &[&str], since: i64) -> Option<i64> {
+        let now = UNIX_EPOCH.elapsed().ok()?;
+        let filters =
+            json!({"type": ["container"], "event": ["die"], "container": ids}).to_string();
+        let path = format!(
+            "/events?since={}&until={}.{:09}&filters={}",
+            since / NANOS_PER_SECOND,
+            now.as_secs(),
+            now.subsec_nanos(),
+            component(&filters)
+        );
+        let body = self.call("GET", &path, Vec::new()).await.ok()??;
+        let events = serde_json::Deserializer::from_slice(&body).into_iter::<Value>();
+        let events: Vec<Value> = events.map_while(Result::ok).collect();
+        let end = |id: &&str| {
+            let own = events.iter().filter(|event| event["Actor"]["ID"] == *id);
+            own.filter_map(|event| event["timeNano"].as_i64()).min()
+        };
+        // `None` is the smallest.
+        ids.iter().map(end).min()?
+    }
+
+    /// Says why the old version must not get this mount of a new container, unless nothing in it has changed `since`.
+    pub(crate) async fn data_change(
+        self,
+        container: &Container,
+        mount: &Value,
+        since: i64,
+    ) -> Option<String> {
+        let path = mount["Destination"].as_str().unwrap_or_default();
+        let has_changed = match self.look_on_host(mount, since).await {
+            Some(has_changed) => Ok(has_changed),
+            None => self.look_in_archive(container, path, since).await,
+        };
+        match has_changed {
+            Ok(has_changed) => has_changed.then(|| format!("the data in {path} has changed")),
+            Err(reason) => Some(format!("the data in {path} may have changed ({reason})")),
+        }
+    }
+
+    /// `None` if this user cannot read all files.
+    async fn look_on_host(self, mount: &Value, since: i64) -> Option<bool> {
+        if mount["Type"] == "volume" {
+            // The folder of any other volume is empty while no container runs.
+            let path = format!("/volumes/{}", component(mount["Name"].as_str()?));
+            let volume = self.get(&path).await.ok()??;
+            let has_options = volume["Options"]
+                .as_object()
+                .is_some_and(|all| !all.is_empty());
+            if volume["Driver"] != "local" || has_options {
+                return None;
+            }
+        }
+        let source = PathBuf::from(mount["Source"].as_str()?);
+        let walk = tokio::task::spawn_blocking(move || has_changed_below(&source, since));
+        walk.await.ok()?.ok()
+    }
+
+    /// The engine shows the files to every user, but only with their content, and with whole seconds.
+    async fn look_in_archive(
+        self,
+        container: &Container,
+        path: &str,
+        since: i64,
+    ) -> Result<bool, &'static str> {
+        let body = self
+            .call("GET", &archive(container.id(), path), Vec::new())
+            .await;
+        let body = body
+            .ok()
+            .flatten()
+            .ok_or("it cannot be read here, and is too large for the engine to show")?;
+        has_changed_entry(&body, since).map_err(|_| "the engine's archive of it is damaged")
+    }
+}
+
+/// Compares the time of each inode's last change, which no program can set. A deleted file changes its folder.
+fn has_changed_below(root: &Path, since: i64) -> io::Result<bool> {
+    let mut open = vec![root.canonicalize()?];
+    for _ in 0..ENTRIES_MAX {
+        let Some(path) = open.pop() else {
+            return Ok(false);
+        };
+        let status = path.symlink_metadata()?;
+        // Some file systems keep only whole seconds.
+        let nanos = Some(status.ctime_nsec()).filter(|nanos| *nanos > 0);
+        let seconds = status.ctime().saturating_mul(NANOS_PER_SECOND);
+        if seconds.saturating_add(nanos.unwrap_or(NANOS_PER_SECOND)) >= since {
+            return Ok(true);
+        }
+        if status.is_dir() {
+            for entry in path.read_dir()? {
+                open.push(entry?.path());
+            }
+        }
+    }
+    Err(io::Error::other("too many files"))
+}
+
+fn has_changed_entry(archive: &[u8], since: i64) -> io::Result<bool> {
+    let mut newest = None;
+    for entry in tar::Archive::new(archive).entries()? {
+        newest = newest.max(Some(entry?.header().mtime()?));
+    }
+    let newest = newest.ok_or(io::ErrorKind::UnexpectedEof)?;
+    Ok(newest >= (since / NANOS_PER_SECOND).unsigned_abs())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_archive_has_changed_if_an_entry_may_be_newer() {
+        let mut builder = tar::Builder::new(Vec::new());
+        for (name, seconds) in [("data/a", 100), ("data/b", 50)] {
+            let mut header = tar::Header::new_gnu();
+            header.set_mtime(seconds);
+            header.set_size(0);
+            builder.append_data(&mut header, name, io::empty()).unwrap();
+        }
+        let archive = builder.into_inner().unwrap();
+        for (since_ms, has_changed) in [(99_000, true), (100_900, true), (101_000, false)] {
+            let found = has_changed_entry(&archive, since_ms * 1_000_000);
+            assert_eq!(found.unwrap(), has_changed, "{since_ms}");
+        }
+        assert!(has_changed_entry(&[], 0).is_err());
+    }
+}
