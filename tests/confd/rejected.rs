@@ -184,9 +184,7 @@ fn a_container_that_a_signal_does_not_serve_is_named() {
     ];
     fixture.put("/name", "x");
     let mut agent = fixture.agent().started();
-    agent
-        .process()
-        .wait_line("policy unless-stopped", wait::LONG / 4);
+    agent.process().wait_line("mounts the file", wait::LONG / 4);
     let lines = agent.process().lines();
     let mounts: Vec<_> = lines
         .iter()
@@ -196,6 +194,64 @@ fn a_container_that_a_signal_does_not_serve_is_named() {
         matches!(mounts[..], [line] if line.contains(&format!("{} alone", site.display()))),
         "{lines:?}"
     );
+}
+
+#[test]
+fn a_reloaded_container_is_restarted_after_a_crash() {
+    let (fixture, engine) = (Fixture::new(muster()), Engine::of_machine());
+    let role = format!("crash-{}", std::process::id());
+    let socket = engine.address().replace("unix://", "");
+    let reload = format!("reload: {{driver: docker, label: role={role}, socket: {socket}}}");
+    fixture
+        .confdir
+        .add("site", "/name", "{{ getv(key='/name') }}", &reload);
+    let files = [("Dockerfile", "FROM scratch\nCOPY root/ /\n")];
+    let busybox = programs::busybox();
+    let image = engine.shared_image("muster-test-sh", &files, &[(&*busybox, "bin/sh")]);
+    let image = image.expect("the image");
+    let start = |options: &str| {
+        let spec = Spec::of(&image)
+            .label("role", &role)
+            .option("--network=none");
+        let script = "trap 'echo reloaded' HUP; while sleep 0.1; do :; done";
+        let spec = options.split(' ').fold(spec, Spec::option);
+        engine.start(&["/bin/sh", "-c", script].into_iter().fold(spec, Spec::arg))
+    };
+    let plain = start("--restart=always");
+    let with_signal = start("--restart=unless-stopped --stop-signal=SIGTERM");
+    let await_reload = |container: &end_to_end::docker::Container| {
+        wait::until("the reload", wait::LONG, || {
+            let logs = container.logs();
+            logs.contains("reloaded").then_some(()).ok_or(logs)
+        });
+    };
+    fixture.put("/name", "x");
+
+    // Without a view of the processes, only the engine can send the signal.
+    let confd = fixture.agent().command();
+    let mut hidden = programs::as_root("unshare");
+    hidden
+        .args(["--pid", "--kill-child", "--mount-proc"])
+        .arg(confd.get_program())
+        .args(confd.get_args());
+    let mut hidden = Process::spawn("confd", &mut hidden);
+    hidden.wait_line("--stop-signal", wait::LONG);
+    await_reload(&with_signal);
+    assert!(!plain.logs().contains("reloaded"));
+    assert_eq!(fixture.confdir.rendered("site").as_deref(), Some("x"));
+    hidden.kill();
+
+    fixture.put("/name", "y");
+    let _agent = fixture.agent().started();
+    await_reload(&plain);
+    for container in [plain, with_signal] {
+        let pid = container.inspect("{{.State.Pid}}").expect("its process");
+        end_to_end::process::kill_by_pid(pid.parse().expect("a number"));
+        wait::until("the restart", wait::LONG, || {
+            let state = container.inspect("{{.RestartCount}} {{.State.Status}}")?;
+            (state == "1 running").then_some(()).ok_or(state)
+        });
+    }
 }
 
 #[test]

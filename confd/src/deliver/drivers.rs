@@ -2,6 +2,7 @@
 //! service has accepted or rejected the new file. A service that is stopped, starting, paused or busy has done neither: its
 //! fault is `unheard`, and the reload stays due.
 
+mod container_signal;
 mod containers;
 mod exec;
 mod handlers;

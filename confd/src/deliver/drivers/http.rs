@@ -10,6 +10,7 @@ use hyper::{Method, Uri};
 use syntax::percent;
 use transport::dial::{Destination, Target};
 
+use super::container_signal;
 use super::handlers::{Handlers, await_handler};
 use super::{RESUME_HINT, fault, fault_with_hint, signal_number};
 use crate::decide::agent::{Fault, FaultKind};
@@ -110,11 +111,14 @@ pub(super) async fn docker(
     let found: Vec<serde_json::Value> = serde_json::from_slice(&list.body)
         .map_err(|_| failed(format!("status {}: {}", list.status, list.excerpt())))?;
     let (mut has_running, mut paused) = (false, None);
+    let is_podman = list.header("libpod-api-version").is_some();
+    let mut refusal = None;
     for container in found {
         let id = container["Id"].as_str().unwrap_or_default();
         // The list lags behind a start, whose process may have read the old file already. An inspection waits for the start.
         let inspected = get_json(&client, format!("/containers/{id}/json")).await;
-        let state = &inspected.unwrap_or_default()["State"];
+        let inspected = inspected.unwrap_or_default();
+        let state = &inspected["State"];
         match state["Status"].as_str().or(container["State"].as_str()) {
             Some("running") => has_running = true,
             Some("paused") => {
@@ -132,6 +136,12 @@ pub(super) async fn docker(
                 if let (Some(number), Some(age)) = (signal_number(signal), age(state)) {
                     await_handler(number, age, timeout, || processes(&client, id)).await;
                 }
+                let sent = container_signal::send(&inspected, signal, is_podman);
+                if !matches!(sent, Ok(false)) {
+                    // The other containers still get their reload.
+                    refusal = refusal.or(sent.err());
+                    continue;
+                }
                 format!("/containers/{id}/kill?signal=SIG{signal}")
             }
             DockerAction::Restart => format!("/containers/{id}/restart"),
@@ -145,6 +155,9 @@ pub(super) async fn docker(
                 response.excerpt()
             )));
         }
+    }
+    if let Some(refusal) = refusal {
+        return Err(refusal);
     }
     if let Some(message) = paused {
         // Accepted, because each retry would reload the other containers again.
