@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Measures the time from a container's start, as the engine reports it, to the first 200 response on its new route. Compares
 # `muster up --proxy nginx` with Traefik's Docker provider.
-# Needs Docker, a static busybox, Python 3.11, and Traefik from dev/scripts/peers.sh.
+# Needs Docker, a static busybox, Python 3.15, and Traefik from dev/scripts/peers.sh.
 #
 #   dev/bench/scripts/first-response.sh target/release/muster 10
 set -euo pipefail

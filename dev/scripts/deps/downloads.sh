@@ -289,12 +289,8 @@ install_resolved() {
 install_js_linters() {
     rm -rf "$LINT"
     mkdir -p "$LINT"
-    cp "$LINT_PINS/package.json" "$LINT"
-    # oxlint asks for Node 20, so npm would silently omit its native part on Debian 12. It also runs on that release's Node 18.
-    sed 's/"node": ".*"/"node": "*"/' "$LINT_PINS/package-lock.json" >"$LINT/npm-shrinkwrap.json"
-    fetch "oxlint and TypeScript" npm ci --ignore-scripts --no-audit --no-fund --prefix "$LINT"
-    # This file marks a complete installation.
-    cp "$LINT_PINS/package-lock.json" "$LINT"
+    cp "$LINT_PINS"/package{,-lock}.json "$LINT"
+    fetch "oxlint and TypeScript" npm ci --ignore-scripts --no-audit --no-fund --engine-strict --prefix "$LINT"
 }
 
 install_python_linters() {

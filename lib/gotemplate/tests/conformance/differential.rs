@@ -5,8 +5,7 @@ use std::process::{Command, Stdio};
 
 use super::table::{outcome, rows};
 
-/// Go 1.24 is the first that has all of the language as it is today.
-const NEEDS: &str = "this test needs Go 1.24 or later as `go` on the PATH (https://go.dev/dl)";
+const NEEDS: &str = "this test needs Go 1.27 or later as `go` on the PATH (https://go.dev/dl)";
 
 /// Templates of one run.
 const COUNT: usize = 4000;
@@ -250,7 +249,7 @@ fn has_address(line: &str) -> bool {
         })
 }
 
-/// Needs Go 1.24 or later. `SEED` chooses other templates.
+/// Needs Go 1.27 or later. `SEED` chooses other templates.
 #[test]
 fn templates_from_a_seed_render_as_in_go() {
     let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap());
