@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use hickory_proto::op::{Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
-use rand::Rng as _;
+use rand::RngExt as _;
 use tokio::sync::OnceCell;
 
 use crate::lookup::Answer;

@@ -53,7 +53,7 @@ impl Freshness {
         // An error only means that the state needs no change.
         let _ = self
             .state
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, change);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, change);
     }
 
     /// Time since the store was disconnected; `None` before the first read.

@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
 
 /// Distance of an instance from this server.

@@ -245,7 +245,6 @@ fn listen(address: SocketAddr) -> std::io::Result<tokio::net::TcpListener> {
 
 /// Runs until SIGTERM or Ctrl-C. Exit codes: 0 clean stop, 1 failed to start, 2 invalid configuration, 130 second
 /// signal.
-#[must_use]
 pub fn main(args: &Args) -> ExitCode {
     let config = match Config::resolve(args) {
         Ok(config) => config,

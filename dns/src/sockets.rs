@@ -7,7 +7,6 @@ use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -147,7 +146,7 @@ impl Sockets {
                         tracing::warn!("{text}; will keep retrying");
                         self.bind_errors.insert(socket_address, text);
                     }
-                    failed = failed.or(Some(error).filter(|_| !is_named));
+                    failed = failed.or((!is_named).then_some(error));
                 }
             }
         }
@@ -211,7 +210,7 @@ fn serve(
 
 /// Answers datagrams forever.
 async fn serve_udp(server: IpAddr, socket: Arc<tokio::net::UdpSocket>, handler: Arc<Handler>) {
-    let mut rng = SmallRng::from_os_rng();
+    let mut rng: SmallRng = rand::make_rng();
     let mut buffer = [0; QUESTION_BYTES_MAX];
     loop {
         let (length, from) = match socket.recv_from(&mut buffer).await {
@@ -281,7 +280,7 @@ async fn serve_connection(
     let (mut reader, mut writer) = stream.split();
     let (responses_tx, mut responses) = mpsc::channel::<Vec<u8>>(PIPELINED_MAX);
     let read = async move {
-        let mut rng = SmallRng::from_os_rng();
+        let mut rng: SmallRng = rand::make_rng();
         let mut buffer = vec![0; QUESTION_BYTES_MAX];
         while let Ok(permit) = responses_tx.clone().reserve_owned().await
             && let Some(bytes) = read_query(&mut reader, &mut buffer).await

@@ -1,8 +1,6 @@
 //! Templates of consul-template, records in Go templates, and the manual's conversions.
 //! Each case is a fixture of `muster confd test` over `consul_template/data.yaml`.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 use std::path::Path;
 use std::process::Command;
 

@@ -7,7 +7,7 @@ use end_to_end::confdir::Confdir;
 use end_to_end::programs;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Map, Value, json};
 use syntax::dotenv::{self, Dialect};
 

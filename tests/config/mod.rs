@@ -1,8 +1,6 @@
 //! `muster config` with separate agents and their `--exec` programs, on our store and on etcd.
 //! `fleet.rs` has it in a fleet, under requests.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 mod dotenv;
 mod faults;
 mod files;

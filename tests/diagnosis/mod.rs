@@ -3,8 +3,6 @@
 //! what is `expected` on etcd, the lists that a release has `kept`, real `proxies`, and a service behind your `own_proxy`.
 //! The rules for a warning have their cases in `registrator/src/decide/agent/alerts.txt`.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 mod expected;
 mod holderless;
 mod incidents;

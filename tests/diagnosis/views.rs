@@ -98,8 +98,10 @@ impl Site {
         let lines = Vec::from_iter(listed.lines());
         let keys = Vec::from_iter(
             lines
-                .chunks_exact(2)
-                .map(|pair| json!([pair[0], pair[1], 1])),
+                .as_chunks()
+                .0
+                .iter()
+                .map(|[key, value]| json!([key, value, 1])),
         );
         let question = json!({"registry": "/services/", "keys": keys}).to_string();
         let address = self.node.endpoint["http://".len()..].parse().unwrap();

@@ -1,8 +1,6 @@
 //! Resolvers and name servers in front of `muster dns`, set up as `docs/guides/dns.md` describes, each on a host of its own. All must find
 //! a service, follow a change, and find no unknown name.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 use std::path::Path;
 use std::process::Command;
 

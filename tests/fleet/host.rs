@@ -176,13 +176,13 @@ impl Host {
         let prefix = format!("/muster/fleet/{kind}/");
         let listed = self.try_run(&["ctl", "get", "--prefix", &prefix])?;
         let lines: Vec<&str> = listed.lines().collect();
-        let entry = |pair: &[&str]| {
+        let entry = |pair: &[&str; 2]| {
             (
                 pair[0][prefix.len()..].to_owned(),
                 serde_json::from_str(pair[1]).expect("JSON"),
             )
         };
-        Ok(lines.chunks_exact(2).map(entry).collect())
+        Ok(lines.as_chunks().0.iter().map(entry).collect())
     }
 
     pub(crate) fn names(&self) -> Vec<String> {

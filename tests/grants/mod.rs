@@ -1,7 +1,5 @@
 //! Grants: the sockets for the `store` and for `services`, `muster link`, and the examples with real `containers`.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 pub(crate) mod containers;
 mod external_store;
 mod link_ends;

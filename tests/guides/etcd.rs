@@ -1,8 +1,6 @@
 //! The guide "Run on etcd": a fleet of three hosts moves to three real etcd members and back, while clients send requests.
 //! A block `sh each` runs on every host, `sh h1` on the first and `sh others` on the rest. All share one working folder.
 
-#![expect(clippy::unwrap_used, reason = "a failure in a test ends it")]
-
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 

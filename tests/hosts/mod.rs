@@ -1,8 +1,6 @@
 //! A fleet as its operator sees it: hosts in network namespaces, on which `muster up` runs as root with its default ports
 //! and folders.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 mod addresses;
 mod alone;
 pub(crate) mod capture;

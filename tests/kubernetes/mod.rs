@@ -1,8 +1,6 @@
 //! The files of `deploy/kubernetes/` and their guide, on the real cluster that `make tier TIER=kubernetes` starts with
 //! `dev/scripts/kubernetes.sh`. The tests run on its node, one at a time, and print how many requests failed in each event.
 
-#![expect(clippy::unwrap_used, reason = "an error in a test ends it")]
-
 mod namespace;
 mod requests;
 

@@ -1,8 +1,6 @@
 //! The main job, end to end, for `make test`. These tests need no root, and no program but nginx, haproxy, curl and Docker.
 //! `dev/scripts/test.sh` leaves out the module `on_an_engine` where no container can run.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 mod on_an_engine;
 mod site;
 

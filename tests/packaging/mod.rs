@@ -1,8 +1,6 @@
 //! The shipped deployment files: an image, a package, files for Compose, units for systemd, manifests for Kubernetes, alerts and
 //! dashboards. The programs they are for read them, and the commands in them run as written.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 mod booted;
 mod compose;
 mod dashboards;

@@ -1,7 +1,5 @@
 //! Seeded operations and faults on a fleet that runs a shop. `README.md` has the invariants and the settings.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 mod actions;
 mod checks;
 mod clients;

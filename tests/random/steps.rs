@@ -4,7 +4,7 @@ use std::fmt;
 
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::shop::{self, HOSTS, MEMBERS, WORKER};
 
@@ -319,7 +319,7 @@ pub(super) fn of_seed(seed: u64) -> impl Iterator<Item = Round> {
         let operations = Vec::from_iter(OPERATIONS.into_iter().filter(|one| *one != Recover));
         for &one in &operations {
             let others = Vec::from_iter(operations.iter().filter(|other| **other != one));
-            deck.extend((others.choose_multiple(&mut random, 2)).map(|other| vec![one, **other]));
+            deck.extend((others.sample(&mut random, 2)).map(|other| vec![one, **other]));
         }
         deck.extend([vec![Recover], vec![Recover]]);
         deck.shuffle(&mut random);

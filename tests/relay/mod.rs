@@ -1,8 +1,6 @@
 //! The relay. This file has the helpers for hosts without a proxy: a test writes the listeners, as confd does, and calls them
 //! over TCP. `listeners`, `requests` and `containers` test it with confd and the proxies.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 mod bad_input;
 mod containers;
 mod delays;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use end_to_end::wait;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::{listen, loopback, pair, record, register};
 use crate::grants::services::link;

@@ -1,7 +1,5 @@
 //! Certificates by ACME, from Pebble. No test contacts another CA.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 mod authorities;
 mod boulder;
 mod commands;

@@ -1,7 +1,5 @@
 //! The files of `--proxy-include`: the manual's recipes, the protections around them, and files that the proxy rejects.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;

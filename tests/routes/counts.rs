@@ -1,7 +1,5 @@
 //! Both proxies count each request for its route and instance, and a failing instance shows wherever an operator looks.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Command;

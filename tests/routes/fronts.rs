@@ -1,8 +1,6 @@
 //! Every kind of front end behind one type, so that one table runs through all of them: the built-in proxies, the shipped
 //! templates, and Traefik as the reference.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};

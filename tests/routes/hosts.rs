@@ -2,8 +2,6 @@
 //! replaced, stopped and killed, and no request is lost. When their host disappears, only the requests on its open
 //! connections wait.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};

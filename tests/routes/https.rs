@@ -1,7 +1,5 @@
 //! Certificates from the local CA, the store and a folder, and the answer to HTTP-01, with both proxies.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 mod folder;
 
 use std::os::unix::fs::PermissionsExt as _;

@@ -1,7 +1,5 @@
 //! Private names answer only loopback and private clients.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;

@@ -1,8 +1,6 @@
 //! The first steps of the manual's page on templates, with real proxies: the minimal templates, and a hand-written
 //! configuration that comes to follow containers.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 use std::net::SocketAddr;
 use std::process::Command;
 

@@ -1,7 +1,5 @@
 //! A host of a fleet that has joined with an invitation, and the requests that tests send through its front end.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};

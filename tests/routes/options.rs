@@ -1,7 +1,5 @@
 //! The options of a route and the settings of a front end, as nginx and haproxy enforce them. Traefik is the reference.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 

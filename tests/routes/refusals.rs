@@ -1,7 +1,5 @@
 //! What the last release refused stays refused through an upgrade with default settings. `make upgrade-fleet` runs the released program.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 use std::ffi::OsStr;
 use std::net::SocketAddr;
 use std::process::Command;

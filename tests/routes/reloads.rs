@@ -1,7 +1,5 @@
 //! Many changes under the built-in proxy, while WebSockets keep its old workers alive.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 use std::io::Write as _;
 use std::net::TcpStream;
 

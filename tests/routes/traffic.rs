@@ -1,7 +1,5 @@
 //! Slow, large, long and unusual requests through every front end, with Traefik as the reference.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;

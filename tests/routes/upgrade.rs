@@ -1,7 +1,5 @@
 //! A fleet of the last release is upgraded host by host, under requests. `make upgrade-fleet` runs the released program.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 use end_to_end::http;
 use end_to_end::store::{Store, StoreKind};
 use serde_json::json;

@@ -35,7 +35,7 @@ const FORBIDDEN: [(&str, &str); 20] = [
     ("rand::rng", CHANCE),
     ("rand::random", CHANCE),
     ("thread_rng", CHANCE),
-    ("from_os_rng", CHANCE),
+    ("make_rng", CHANCE),
     ("tokio", SHELL),
     ("rustix", SHELL),
     ("tracing", OUTSIDE),

@@ -352,6 +352,7 @@ pub(crate) async fn probe_members(listed: Vec<Member>, globals: &Globals) -> Vec
     all
 }
 
+#[expect(clippy::result_large_err, reason = "it is called once")]
 pub(crate) async fn identify(globals: &Globals) -> Result<Store, Finding> {
     let store = async { overview::fleet::identify(&connect(globals).await?, globals).await };
     store.await.map_err(|failure| {

@@ -526,7 +526,7 @@ impl Folder {
             return false;
         }
         self.invalidate();
-        self.unprocessed = Some(listing).filter(|_| !index_regressed);
+        self.unprocessed = (!index_regressed).then_some(listing);
         true
     }
 }

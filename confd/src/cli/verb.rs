@@ -108,7 +108,8 @@ fn print_error(config: &Config, fault: &Fault) {
         Some(snippet) => format!("{}\n{}", fault.message, snippet.trim_end_matches('\n')),
         None => fault.message.clone(),
     };
-    Failure::new(message)
+    // The caller decides the exit status.
+    let _ = Failure::new(message)
         .maybe_hint(fault.hint.clone())
         .report();
 }

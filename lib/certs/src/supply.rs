@@ -223,7 +223,7 @@ impl Supply {
         // Fails if an earlier time is known.
         let _ = self
             .next_change
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, earlier);
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, earlier);
     }
 
     #[must_use]

@@ -132,7 +132,6 @@ fn capitalised(text: &str) -> String {
 type VerbResult = Result<u8, String>;
 
 /// Runs the given verb. Without a verb, runs the agent.
-#[must_use]
 pub fn main(args: &Args) -> ExitCode {
     run(args).unwrap_or_else(|| crate::daemon::program::main(args))
 }

@@ -11,7 +11,6 @@ use crate::settings::config::{Args, Config};
 
 /// The program: runs until SIGTERM or Ctrl-C, then stops by its policy; a second one ends it at once.
 /// Exit codes: 0 stopped as asked, 1 could not start, 2 wrong configuration, 130 forced by a second signal.
-#[must_use]
 pub(crate) fn main(args: &Args) -> ExitCode {
     let config = match Config::resolve(args) {
         Ok(config) => config,

@@ -272,7 +272,9 @@ impl Engine {
         let grace = i32::try_from(grace_seconds).unwrap_or(i32::MAX);
         let options = StopContainerOptionsBuilder::new().t(grace).build();
         let stopped = client.library.stop_container(name, Some(options)).await;
-        stopped.map_err(|error| format!("stop {name}: {}", one_line(&error)))
+        stopped
+            .map(drop)
+            .map_err(|error| format!("stop {name}: {}", one_line(&error)))
     }
 
     /// Runs a shell command in a container. Fails unless it exits with 0.

@@ -244,8 +244,8 @@ pub(crate) fn fold(digest: u64, event: &Event) -> u64 {
         kv.lease.0,
         (kv.key.len() as i64) << 32 | kv.value.len() as i64,
     ];
-    for (slot, number) in head.chunks_exact_mut(8).zip(numbers) {
-        slot.copy_from_slice(&number.to_le_bytes());
+    for (slot, number) in head.as_chunks_mut().0.iter_mut().zip(numbers) {
+        *slot = number.to_le_bytes();
     }
     head[32] = u8::from(event.kind == EventKind::Delete);
     let crc = crc32c::crc32c(&head);

@@ -101,7 +101,6 @@ pub fn as_typed(tool: clap::Command, command: &'static str) -> clap::Command {
 }
 
 /// Runs a command line (without the program name) and returns its exit status.
-#[must_use]
 pub fn run(args: Vec<std::ffi::OsString>) -> ExitCode {
     let program = as_typed(Cli::command(), "muster utl");
     let cli: Cli = match syntax::flags::read(args, program, &EXTRA_COMMANDS) {

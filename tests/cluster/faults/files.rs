@@ -19,7 +19,7 @@ use end_to_end::net::Net;
 use end_to_end::process::{Process, Signal};
 use end_to_end::{http, programs, wait};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::MUSTER;
 

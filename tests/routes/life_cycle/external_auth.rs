@@ -1,7 +1,5 @@
 //! Forward auth to a service outside the registry, on hosts with other system files. No request reaches that service.
 
-#![expect(clippy::unwrap_used, reason = "an error in a test ends it")]
-
 use std::fs;
 
 use end_to_end::wait;

@@ -1,8 +1,6 @@
 //! The proxy's guard, while muster is away. The service keeps answering on the address of a container that has ended, so a
 //! status of 200 means that a request reached the stranger.
 
-#![expect(clippy::unwrap_used, reason = "a fault in a test ends it")]
-
 mod kept_connections;
 mod tls_client;
 

@@ -7,7 +7,7 @@ mod text;
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use store_proto::etcdserverpb as pb;
 
 use crate::store::differential::excuse::Series;

@@ -349,7 +349,7 @@ fn guard() -> pb::WatchCreateRequest {
 fn in_json(request: &RequestUnion) -> Option<String> {
     let creates = matches!(request, RequestUnion::CreateRequest(_));
     let request = pb::WatchRequest {
-        request_union: Some(request.clone()).filter(|_| creates),
+        request_union: creates.then(|| request.clone()),
     };
     let text = serde_json::to_string(&request).ok()?;
     (creates && text.len() < REQUEST_BYTES_MAX).then_some(text)

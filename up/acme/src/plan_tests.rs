@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use catalog::certificate::order::{Account, Order};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::fault::{Fault, Scope};
 use crate::plan::{Pace, RUNNING_MAX, State};

@@ -161,7 +161,7 @@ async fn run_parts(
             if stopped.is_err() && args.proxy_keep {
                 // The settings hold the lock of its folder.
                 drop(settings);
-                confd_command::stop_proxy(Some(&args.data_dir()?.join("confd")))?;
+                let _ = confd_command::stop_proxy(Some(&args.data_dir()?.join("confd")))?;
             }
             if rejoins && stopped.as_ref().is_err_and(|failure| failure.status == Exit::Removed as u8) {
                 print_line("this host was removed from its fleet; its data is set aside, and it joins with the new token");

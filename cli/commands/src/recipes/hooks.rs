@@ -25,7 +25,7 @@ impl Hooks {
     pub(super) async fn run(&self, job: Job<'_>) {
         let _running = self.running.lock().await;
         if let Err(failure) = job.run(self.overdue.notified()).await {
-            failure.report();
+            let _ = failure.report();
         }
     }
 

@@ -10,7 +10,7 @@ use end_to_end::host::Host;
 use end_to_end::net::Net;
 use end_to_end::{http, wait};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::two_hosts::{Generator, Kind};
 use crate::Result;

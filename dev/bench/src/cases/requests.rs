@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use store_proto::etcdserverpb::request_op::Request;
 use store_proto::etcdserverpb::{PutRequest, RangeRequest, RequestOp, TxnRequest};
 

@@ -135,7 +135,7 @@ impl Command {
             "{}{ask}",
             ["good", "good", REJECTED, FATAL][context.rng.place(4)]
         );
-        let new = Some(value).filter(|_| !context.rng.once_in(8));
+        let new = (!context.rng.once_in(8)).then_some(value);
         let find = |key: &str| pairs.iter().find(|pair| pair.key == key);
         let modified = |key: &str| find(key).map_or(0, |pair| pair.mod_revision.0);
         let edit = |key: &str| {

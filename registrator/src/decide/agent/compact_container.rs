@@ -27,7 +27,7 @@ impl CompactContainer {
             stop_timeout_seconds: container.stop_timeout_seconds,
             profile: Profile::new(container),
             // Serializing strings, numbers and maps cannot fail.
-            packed: postcard::to_allocvec(container).unwrap_or_default().into(),
+            packed: postcard::to_vec(container).unwrap_or_default().into(),
         }
     }
 

@@ -36,6 +36,15 @@ impl std::fmt::Debug for Client {
     }
 }
 
+/// The library puts its own version into each path, which older engines refuse. A path without one gets the engine's.
+fn without_version(mut request: BollardRequest) -> BollardRequest {
+    let version = format!("/v{API_DEFAULT_VERSION}/");
+    if let Ok(uri) = request.uri().to_string().replacen(&version, "/", 1).parse() {
+        *request.uri_mut() = uri;
+    }
+    request
+}
+
 impl Client {
     pub(super) fn new<F>(
         origin: &str,
@@ -52,7 +61,7 @@ impl Client {
         });
         let shared = Arc::clone(&transport);
         let library = Docker::connect_with_custom_transport(
-            move |request: BollardRequest| shared(request),
+            move |request: BollardRequest| shared(without_version(request)),
             Some(origin),
             response_timeout.as_secs(),
             API_DEFAULT_VERSION,

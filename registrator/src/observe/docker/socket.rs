@@ -54,7 +54,7 @@ pub(super) mod tests {
     pub(crate) fn serve(path: &Path, stalled: usize) {
         let listener = UnixListener::bind(path).unwrap();
         tokio::spawn(async move {
-            for number in 0.. {
+            for number in 0..usize::MAX {
                 let (stream, _) = listener.accept().await.unwrap();
                 let respond = service_fn(move |_| match number < stalled {
                     true => pending().left_future(),

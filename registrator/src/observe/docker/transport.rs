@@ -185,6 +185,7 @@ where
     }
 
     /// Sends a request and returns the connection to the pool. An error includes the request if it was not sent.
+    #[expect(clippy::result_large_err, reason = "the response is as large")]
     async fn send_and_release(
         &self,
         mut sender: SendRequest<B>,

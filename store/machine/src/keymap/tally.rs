@@ -59,8 +59,9 @@ impl<V: Weighted + Default> Node<V> {
             Self::Inner(inner) => {
                 let first = from.map_or(0, |key| inner.child_of(key));
                 let last = before.map_or(inner.children.len() - 1, |key| inner.child_of(key));
-                for position in first..=last {
-                    let child = &inner.children[position];
+                for (position, child) in
+                    inner.children.iter().enumerate().take(last + 1).skip(first)
+                {
                     let from = from.filter(|_| position == first);
                     let before = before.filter(|_| position == last);
                     if from.is_none() && before.is_none() && child.changed <= tally.at {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::{join_all, try_join_all};
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use store_proto::etcdserverpb as pb;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;

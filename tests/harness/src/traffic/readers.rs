@@ -7,7 +7,7 @@ use bytes::Bytes;
 use checker::recorded::{Body, Consistency, Event, KeyRange, RangeRequest, Revision, WatchSpec};
 use etcd_client::{Error, WatchOptions};
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::requester::{KEY_COUNT, PACE_MS, Requester, everything, prefix};
 use super::{Clients, KEYS, Stop};

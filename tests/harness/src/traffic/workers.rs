@@ -13,7 +13,7 @@ use etcd_client::{
     Client, CompareOp, DeleteOptions, Error, LeaseGrantOptions, PutOptions, Txn, TxnOp,
 };
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::requester::{KEY_COUNT, Outcome, PACE_MS, Requester, prefix};
 use super::{Clients, KEYS, LEASE_SECONDS, LEASED, Stop};

@@ -1,6 +1,6 @@
 //! Steps on users, roles and permissions.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use store_proto::{authpb, etcdserverpb as pb};
 
 use super::Generator;

@@ -1,7 +1,7 @@
 //! Steps on keys: reads, writes, transactions, compactions.
 
 use bytes::Bytes;
-use rand::Rng as _;
+use rand::RngExt as _;
 use store_proto::etcdserverpb as pb;
 
 use super::{Generator, Theme};

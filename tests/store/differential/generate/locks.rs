@@ -1,7 +1,7 @@
 //! Steps on locks and elections. Each lease has a lock and an election of its own: a caller that had to wait for another would wait
 //! for as long as the sequence, or as it takes one of the servers. Callers compete only in a contest, which is one step.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use store_proto::{v3electionpb as election, v3lockpb as lock};
 
 use super::{Generator, LEASES, NO_LEASE};

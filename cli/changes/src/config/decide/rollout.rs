@@ -463,7 +463,7 @@ impl Rollout {
         };
         let mut group = self.group();
         group.retain(|run| self.agents[run].state != State::Skipped);
-        let in_traffic = Some(observation).filter(|_| self.phase != Phase::Restarting);
+        let in_traffic = (self.phase != Phase::Restarting).then_some(observation);
         let shortfall = group
             .iter()
             .find_map(|run| Some((run, self.agents[run].shortfall(goal, in_traffic)?)));

@@ -333,11 +333,11 @@ pub(super) fn map(args: &Arguments<'_>) -> Result {
         ));
     }
     let mut map = BTreeMap::new();
-    for pair in args.all().chunks_exact(2) {
-        let Value::String(key) = &pair[0] else {
+    for [key, value] in args.all().as_chunks().0 {
+        let Value::String(key) = key else {
             return Err(Failure::new("map keys must be strings"));
         };
-        map.insert(key.clone(), pair[1].clone());
+        map.insert(key.clone(), value.clone());
     }
     Ok(Value::map(map))
 }

@@ -350,7 +350,7 @@ fn write_until_the_end(dir: &Path) -> ! {
     let store = Store::start_on(disk, &StoreConfig::new(dir), vec![]).unwrap();
     let handle = store.handle();
     tokio::runtime::Runtime::new().unwrap().block_on(async {
-        for i in 0.. {
+        for i in 0..u32::MAX {
             if i == 10 {
                 faults.sync.store(true, Ordering::Relaxed);
             }

@@ -166,7 +166,7 @@ fn spliced_events_decode_as_encoded_by_prost() {
         };
     use mvccpb::event::EventType::{Delete, Put};
     for prev_kv in [false, true, false] {
-        let prev = || Some(before.clone()).filter(|_| prev_kv);
+        let prev = || prev_kv.then(|| before.clone());
         let wanted = pb::WatchResponse {
             header: header(7),
             watch_id: 3,
