@@ -23,6 +23,8 @@ unpack() {
     rm -rf "$2"
     mkdir -p "$2"
     git archive "$1" | tar --extract --touch --directory "$2"
+    # Another compiler would share no compiled dependency.
+    cp rust-toolchain.toml "$2"
 }
 
 # cargo_in FOLDER ARGUMENTS: runs cargo in an unpacked tree. Programs go to FOLDER/target, and only the compiled

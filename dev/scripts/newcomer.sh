@@ -40,7 +40,7 @@ prepare() {
     apt-config dump | sed -nE '/^Acquire::(Check-|https?::Proxy)/p' >"$root/etc/apt/apt.conf.d/90mirror"
     mkdir -p "$root$PWD" "$root$CARGO_HOME" "$root$rust"
     tar --create --format=posix --exclude ./target . | tar --extract --no-same-owner --directory "$root$PWD"
-    if [ -n "${REUSE_BUILD-}" ]; then copy "$CARGO_HOME/registry" "$PWD"/target/debug/{.fingerprint,build,deps}; fi
+    if [ -n "${REUSE_BUILD-}" ]; then copy "$CARGO_HOME/registry" "$PWD/target/debug/build"; fi
     echo "127.0.0.1 localhost $(uname -n)" >"$root/etc/hosts"
     # slirp4netns passes these queries to this machine's resolver.
     echo "nameserver 10.0.2.3" >"$root/etc/resolv.conf"
