@@ -362,6 +362,47 @@ fn the_only_container_of_a_site_of_for_each_may_restart_together_with_confd() {
 }
 
 #[test]
+fn an_instance_does_not_wait_for_a_slow_rejection_of_each_file() {
+    const SITE: &str = "timeout {{ getv(key='/proxy/timeout') }}\n\
+        {% for instance in services(name=vars.each) %}server {{ instance.hostport }};\n{% endfor %}";
+    let fixture = Fixture::new(muster());
+    let folder = tempfile::tempdir().expect("a folder");
+    // Only `c.site` may have the new setting.
+    let reload =
+        "cd DIR; grep -q 'timeout 99' [!c].site || exit 0; echo >> rejections; sleep 1.5; false";
+    let resource = format!(
+        "src: site\ndest: DIR/{{{{name}}}}.site\nfor_each: /services\nkeys: [/proxy/, /services/]\nreload_cmd: {reload:?}\n"
+    );
+    let resource = resource.replace("DIR", &folder.path().to_string_lossy());
+    fixture.confdir.write("conf.d/sites.yaml", &resource);
+    fixture.confdir.write("templates/site", SITE);
+    fixture.put("/proxy/timeout", "60");
+    let mut instances = ["a", "b", "c", "d", "e", "f"].map(|name| Instance::start(&fixture, name));
+    let _confd = fixture.agent().started();
+    let file = |name: &str| folder.path().join(name);
+    let first = await_text(&file("f.site"), |text| text.contains("server"));
+    fixture.await_status(CURRENT);
+
+    fixture.put("/proxy/timeout", "99");
+    // The second rejection is that of the first file alone.
+    await_text(&file("rejections"), |lines| lines.len() >= 2);
+    instances[5].replace(&fixture);
+    await_text(&file("f.site"), |text| {
+        text.contains("timeout 60") && text.contains("server") && text != first
+    });
+    let rejections = std::fs::read_to_string(file("rejections")).expect("a file");
+    assert!(rejections.len() <= 3, "{} rejections", rejections.len());
+
+    // The bad files do not keep the setting from the good one.
+    wait::until("the good file", wait::LONG, || {
+        let texts = ["c.site", "f.site"]
+            .map(|name| std::fs::read_to_string(file(name)).unwrap_or_default());
+        let is_sorted = texts[0].contains("timeout 99") && texts[1].contains("timeout 60");
+        is_sorted.then_some(()).ok_or_else(|| texts.concat())
+    });
+}
+
+#[test]
 fn an_instance_does_not_wait_for_a_slow_check_that_has_failed() {
     // The first check fails at once, and each later one takes longer than the test waits.
     let check = "cd DIR; grep -q 'timeout 99' {{src}} || exit 0; echo >> checks; [ $(wc -l < checks) = 1 ] || sleep 600; false";

@@ -465,6 +465,7 @@ impl Machine {
         let mut orders = Orders::default();
         for (name, pass) in ended {
             let holders = self.holders_of(&name, !may_replace);
+            let is_isolated = self.reconcilers.index.busy_isolated.contains(&name);
             self.drive(
                 now,
                 &name,
@@ -478,6 +479,9 @@ impl Machine {
                     }
                 },
             );
+            if is_isolated {
+                self.pause_isolation(now, &name);
+            }
         }
         self.dispatch(now, orders, effects);
     }

@@ -186,11 +186,34 @@ impl Machine {
             return false;
         }
         let running = if index.isolated.contains(name) {
+            // Changes go first, because each isolated pass may take as long as a rejection.
+            let group = self.reconcilers[name].group();
+            if group.is_some_and(|group| index.expects_member(&group, self.scheduled_at)) {
+                return true;
+            }
             &index.busy
         } else {
             &index.busy_isolated
         };
         self.in_group_of(name, running.iter()).next().is_some()
+    }
+
+    /// Call this after a step of an isolated pass. If it has blocked its group for a slow rejection, the files that wait for their
+    /// turn follow their instances for a while, and then try their new inputs together again.
+    pub(super) fn pause_isolation(&mut self, now: Duration, name: &str) {
+        let reconciler = self.reconcilers.get(name);
+        let Some(until) = reconciler.and_then(|one| one.pause_after(now, &self.manifest)) else {
+            return;
+        };
+        let group = reconciler.and_then(Reconciler::group);
+        for name in self.reconcilers.index.isolated.clone() {
+            let other = self.reconcilers.get_mut(&name);
+            if let Some(reconciler) =
+                other.filter(|other| other.group() == group && !other.is_busy())
+            {
+                reconciler.postpone_isolation(until);
+            }
+        }
     }
 
     /// If this resource is about to try its earlier files on a failing service again, the rest of its group does so too.

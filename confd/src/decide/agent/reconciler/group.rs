@@ -5,10 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::PassStep::{AwaitPeers, Check, Reload, Render, Replace, Search, Stage, Verify};
+use super::schedule::RETRY_MAX;
 use super::{Occasion, Reconciler, State};
+use crate::decide::plan::Manifest;
 
 /// After 1 s a render no longer counts among the concurrent passes. It forks nothing, and others must not wait for it.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
+/// Each bad file costs a shared and an isolated rejection. With a pause of three, the group is free for most of the time.
+const PAUSE_FACTOR: u32 = 3;
 
 /// The part that the other members of the group had in a failed reload or verification, from least to most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,6 +59,30 @@ impl Reconciler {
 
     pub(in crate::decide::agent) fn is_isolated(&self) -> bool {
         self.pass.is_isolated
+    }
+
+    /// If the pass has just ended with a slow rejection of its inputs: until when no other file of the group should risk one.
+    pub(in crate::decide::agent) fn pause_after(
+        &self,
+        now: Duration,
+        manifest: &Manifest,
+    ) -> Option<Duration> {
+        let took = now.saturating_sub(self.pass.started);
+        let is_rejected = !self.is_busy()
+            && self.pass.rejection().is_some()
+            && self.has_proven_rejection(manifest);
+        (is_rejected && took >= SLOW_AFTER && !self.options.once)
+            .then(|| now + RETRY_MAX.min(took * PAUSE_FACTOR))
+    }
+
+    /// Counts the inputs of a failed shared reload as failing until then, if the accepted ones can take the instances.
+    pub(in crate::decide::agent) fn postpone_isolation(&mut self, until: Duration) {
+        let rejection = self.pass.rejection();
+        let has_failed = rejection.is_some_and(|(first, _)| first.candidate.has_current_settings());
+        if has_failed && !self.pass.suspects.is_empty() && self.history.has_instances() {
+            self.pass.is_isolated = false;
+            self.note_known_failure(Some(until), false);
+        }
     }
 
     pub(in crate::decide::agent) fn set_queued(&mut self, is_queued: bool) {
