@@ -73,9 +73,8 @@ dev/scripts/notices.sh "$target" >"$root/usr/share/doc/muster/THIRD-PARTY-NOTICE
 
 # The files that a base would bring.
 add_system() {
-    if [ -z "$target" ] && libraries=$(ldd "$binary" 2>/dev/null); then
-        # ldd prints `name => /path (address)`, and a bare path for the loader.
-        for library in $(printf '%s\n' "$libraries" | grep -o '/[^ ]*'); do
+    if [ -z "$target" ]; then
+        for library in $(dev/scripts/libraries.sh "$binary"); do
             mkdir -p "$root/$(dirname "$library")"
             cp --dereference "$library" "$root/$library"
         done

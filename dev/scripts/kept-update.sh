@@ -22,7 +22,7 @@ project=muster-kept-$$
 work=$(mktemp -d)
 mkdir "$work/root"
 cp "$web" "$work/root/"
-ldd "$web" | grep -o '/[^ ]*' | xargs cp --parents --target-directory "$work/root"
+dev/scripts/libraries.sh "$web" | xargs cp --parents --target-directory "$work/root"
 docker build --quiet --tag $project --file dev/demo/Dockerfile "$work" >/dev/null
 cd "$work"
 

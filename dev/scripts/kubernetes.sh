@@ -180,7 +180,7 @@ END
 # add_program ROOT PROGRAM: copies a program of this machine and its libraries.
 add_program() {
     install -D "$2" "$1/usr/bin/${2##*/}"
-    { ldd "$2" 2>/dev/null || true; } | { grep -o '/[^ ]*' || true; } | xargs --no-run-if-empty cp --dereference --parents --target-directory "$1"
+    "$SOURCE/dev/scripts/libraries.sh" "$2" | xargs --no-run-if-empty cp --dereference --parents --target-directory "$1"
 }
 
 # The image nginx:stable has what the manifests and the guide use of the official one, and its stop signal.

@@ -80,7 +80,7 @@ picture() {
 # The server and the libraries that it loads.
 mkdir "$work/root"
 cp "$web" "$work/root/demo-web"
-ldd "$web" | grep -o '/[^ ]*' | xargs cp --parents -L -t "$work/root"
+dev/scripts/libraries.sh "$web" | xargs cp --parents -L -t "$work/root"
 docker build -q -t "muster-demo-web:$RUN" -f dev/demo/Dockerfile "$work" >/dev/null
 
 store=http://127.0.0.1:$(free_port 23790)

@@ -19,8 +19,8 @@ ln -s ../run "$root/var/run"
     command -v curl diff find getent grep openssl sed sort tar
 } | while read -r file; do [ ! -f "$file" ] || echo "$file"; done | sort -u >"$root/files"
 # With what they are linked to; scripts and settings are linked to nothing.
-{ echo "$1"; grep -E 'bin/|\.so|/systemd/systemd' "$root/files"; } | { xargs ldd 2>/dev/null || true; } |
-    grep -o '/[^ :]* (' | tr -d ' (' | sort -u - "$root/files" >"$root/all"
+{ echo "$1"; grep -E 'bin/|\.so|/systemd/systemd' "$root/files"; } | xargs "$(dirname "$0")/../../dev/scripts/libraries.sh" |
+    sort -u - "$root/files" >"$root/all"
 copy() { tar --create --directory / --files-from - "$@" | tar --extract --keep-directory-symlink --directory "$root"; }
 # What a unit wants is a link to it; a library has many names.
 sed -n '/^\/lib\/systemd\//s|^/||p' "$root/all" | copy

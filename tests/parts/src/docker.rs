@@ -305,15 +305,11 @@ fn copy(from: &Path, to: &Path) -> Result<(), String> {
 
 /// The libraries that a program is loaded with, and the loader; none for a static one.
 fn libraries(program: &Path) -> Vec<PathBuf> {
-    let listed = Command::new("ldd").arg(program).output();
+    let script = programs::source().join("dev/scripts/libraries.sh");
+    let listed = Command::new(script).arg(program).output();
     let listed = listed.map(|output| String::from_utf8_lossy(&output.stdout).into_owned());
     let listed = listed.unwrap_or_default();
-    // `libc.so.6 => /lib/…/libc.so.6 (0x…)`, `/lib64/ld-linux-x86-64.so.2 (0x…)`
-    let paths = listed.lines().filter_map(|line| {
-        let mut words = line.split_whitespace();
-        words.find(|word| word.starts_with('/'))
-    });
-    paths.map(PathBuf::from).collect()
+    listed.lines().map(PathBuf::from).collect()
 }
 
 /// An image built here; removed when dropped, with all containers of it.
