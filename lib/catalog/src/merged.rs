@@ -73,15 +73,15 @@ impl<'a> Member<'a> {
     }
 }
 
-/// The services that several projects share, although a member has not chosen the name. A reader that goes by that name
-/// leaves such members out.
+/// The services that several Compose projects share, although a member has not chosen the name. A reader that goes by that name
+/// leaves such members out. A container outside Compose is no project: it may be a client such as `docker run postgres psql`.
 #[derive(Debug)]
 pub struct Shared<'a>(BTreeMap<&'a str, BTreeSet<&'a str>>);
 
 impl<'a> Shared<'a> {
     pub fn new(members: impl Iterator<Item = Member<'a>>) -> Self {
         let (mut services, mut unnamed) = (BTreeMap::<_, BTreeSet<_>>::new(), BTreeSet::new());
-        for member in members {
+        for member in members.filter(|member| !member.project.is_empty()) {
             services
                 .entry(member.service)
                 .or_default()
@@ -111,12 +111,10 @@ impl<'a> Shared<'a> {
     /// A message for each service.
     #[must_use]
     pub fn messages(self) -> BTreeMap<&'a str, String> {
-        let messages = self.0.into_iter().map(|(service, mut projects)| {
-            let others = if projects.remove("") { " and containers outside Compose" } else { "" };
-            let plural = if projects.len() > 1 { "s" } else { "" };
+        let messages = self.0.into_iter().map(|(service, projects)| {
             let projects = Vec::from_iter(projects).join(", ");
             let text = format!(
-                "the Compose project{plural} {projects}{others} share the service {service}, which is named after their image; \
+                "the Compose projects {projects} share the service {service}, which is named after their image; \
                  separate them with the label muster.name"
             );
             (service, text)
@@ -160,11 +158,7 @@ mod tests {
                 Some("staging"),
                 Some("projects shop, staging share the service redis,"),
             ),
-            (
-                "redis",
-                None,
-                Some("project shop and containers outside Compose share"),
-            ),
+            ("redis", None, None),
             ("redis", Some("shop"), None),
             ("cache", Some("staging"), None),
         ] {
