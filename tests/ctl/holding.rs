@@ -247,7 +247,9 @@ fn slowly(command: &Command, input: &str) -> Command {
 fn a_killed_holder_takes_its_command_and_that_commands_children_with_it() {
     let store = Store::start(StoreKind::Muster(env!("CARGO_BIN_EXE_muster").into()));
     let hold = |name: &str, end: &str| {
-        let script = format!("/bin/sleep 100 >/dev/null 2>&1 & echo writer $!; {end}");
+        // `timeout` has a process group of its own.
+        let script =
+            format!("/usr/bin/timeout 100 /bin/sleep 100 >/dev/null 2>&1 & echo writer $!; {end}");
         let words = ["lock", name, "--", "/bin/sh", "-c", &script];
         let mut holder = Process::spawn("holder", &mut muster_ctl(&store, &words));
         let line = holder.wait_line("writer ", wait::LONG);

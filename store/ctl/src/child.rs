@@ -125,12 +125,27 @@ impl Job<'_> {
     }
 }
 
-/// Starts a shell that kills the child's group if this process dies, which closes the shell's input. Dropping the result ends
-/// that shell first. The kernel's parent-death signal would miss the child's own children, such as the commands of a script.
-fn guard(child: &Child, child_only: bool) -> Option<Child> {
-    let target = format!("{}{}", if child_only { "" } else { "-" }, child.id()?);
+/// Stops each process before it lists that one's children, so that none starts another. In a terminal the child has no group of its own.
+const GUARD: &str = r#"end() {
+    kill -s STOP "$1"
+    for list in /proc/"$1"/task/*/children; do
+        children=; read -r children <"$list"
+        for child in $children; do end "$child"; done
+    done
+    kill -s KILL "$1"
+}
+read -r line; end "$0"; [ "$1" = false ] && kill -s KILL -- "-$0""#;
+
+/// Starts a shell that kills the child's descendants and group if this process dies, which closes the shell's input. Dropping the
+/// result ends that shell first. The kernel's parent-death signal would miss the child's own children, such as a script's commands.
+fn guard(child: &Child, is_interactive: bool) -> Option<Child> {
     let mut command = Command::new("/bin/sh");
-    command.args(["-c", &format!("read -r line; kill -s KILL -- {target}")]);
+    command.args([
+        "-c",
+        GUARD,
+        &child.id()?.to_string(),
+        &is_interactive.to_string(),
+    ]);
     command
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
