@@ -168,6 +168,37 @@ fn the_old_version_starts_on_changed_data_only_when_it_is_asked_to() {
     }
 }
 
+#[test]
+fn a_rollback_starts_neither_a_stale_version_nor_one_whose_data_a_job_has_converted() {
+    let site = Site::with_stand_ins();
+    let project = |script: &str| write_database(&site, script, "");
+    project("exec app");
+    site.deploy("VERSION=v1", 0, &[]);
+    project("echo converted >/data/log; exit 1");
+    site.deploy("VERSION=v2 --yes", 1, &["the data in /data has changed"]);
+    project("exec app");
+    site.compose("VERSION=v3 up --detach");
+    site.await_only("v3");
+    project("exit 1");
+    site.deploy("VERSION=v4 --yes", 1, &["the old version runs again"]);
+    site.await_only("v3");
+
+    site.write_project(
+        "
+services:
+  migrate: {<<: *app, command: [sh, -c, 'echo again >/data/log'], volumes: ['data:/data']}
+  web:
+    {<<: *app, labels: *routed, command: [sh, -c, 'exit 1'], volumes: ['data:/data'],
+     depends_on: {migrate: {condition: service_completed_successfully}}}
+volumes: {data: {driver_opts: {}}}",
+    );
+    site.deploy(
+        "--yes",
+        1,
+        &["migrate-1 may have changed the data in /data"],
+    );
+}
+
 /// A user other than root cannot read any volume on the host.
 #[test]
 fn the_engine_shows_the_changes_of_a_volume_that_has_no_folder_on_the_host() {

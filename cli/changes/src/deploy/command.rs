@@ -57,6 +57,7 @@ pub async fn run(args: &Args) -> Result<ExitCode, Failure> {
         args,
         compose,
         node,
+        started: std::time::Instant::now(),
         project,
         interrupt: terminal::listen()?,
     };

@@ -33,13 +33,20 @@ impl Deployer<'_> {
     pub(crate) async fn update(
         self,
         step: &Step,
-        point: RestorePoint,
+        mut point: RestorePoint,
         shares_image: bool,
         others: &Others<'_>,
     ) -> Result<(Outcome, Change), Failure> {
         let (context, name) = (self.context, step.name.as_str());
         let mut old = context.of_group(name).await?;
         old.retain(|container| container.is_running() && !container.is_among(&step.kept));
+        // The saved version no longer suits the data, and the one that runs on that data is the better one to return to.
+        if old.iter().any(|container| container.restarts() == 0)
+            && !context.project.services[name].always_rolls_back()
+            && point.data_change(context.engine(), &old).await.is_some()
+        {
+            std::mem::take(&mut point).discard(context.engine()).await?;
+        }
         let observation = self.observe(&old, &[]).await?;
         let baseline = if point.is_empty() {
             Box::pin(self.measure_baseline(name, &old, others)).await?

@@ -27,6 +27,7 @@ pub(crate) struct Context<'a> {
     pub(crate) args: &'a Args,
     pub(crate) compose: Compose,
     pub(crate) node: Node,
+    pub(crate) started: std::time::Instant,
     pub(crate) project: &'a Project,
     pub(crate) interrupt: Interrupt,
 }

@@ -295,6 +295,34 @@ impl RestorePoint {
         None
     }
 
+    /// Says why the originals must not start, if a new container of another service, such as a migration, has had their data. Its
+    /// writes cannot be told from those of the originals, which still ran. `run_age` is the duration of this run.
+    pub(crate) fn earlier_change(
+        &self,
+        project: &[Container],
+        run_age: Duration,
+    ) -> Option<String> {
+        let is_own = |one: &Container| {
+            self.saved
+                .iter()
+                .any(|saved| saved.original.service() == one.service())
+        };
+        let mut others = project
+            .iter()
+            .filter(|one| !is_own(one) && age(one.text("/Created")) < run_age);
+        others.find_map(|other| {
+            let mount = self
+                .saved
+                .iter()
+                .find_map(|saved| other.data_shared_with(&saved.original).next())?;
+            let path = mount["Destination"].as_str().unwrap_or_default();
+            Some(format!(
+                "the new container {} may have changed the data in {path}",
+                other.name()
+            ))
+        })
+    }
+
     /// Creates the originals that are gone, beside the `present` containers. Returns the id and the final name of all. After a
     /// failure, it leaves no copy.
     pub(crate) async fn create_copies(

@@ -45,7 +45,12 @@ impl Deployer<'_> {
     ) -> Result<Input, Failure> {
         let (context, engine, name) = (self.context, self.context.engine(), change.name.as_str());
         let present = context.of_group(name).await?;
-        if checks_data && let Some(reason) = change.point.data_change(engine, &present).await {
+        let earlier = change
+            .point
+            .earlier_change(&context.containers().await?, context.started.elapsed());
+        if checks_data
+            && let Some(reason) = change.point.data_change(engine, &present).await.or(earlier)
+        {
             change.point.unmark_restoring(engine).await?;
             return Ok(Input::DataChanged(reason));
         }
