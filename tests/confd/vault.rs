@@ -152,6 +152,26 @@ fn an_expired_secret_id_does_not_lock_the_role_for_other_hosts() {
         );
         std::thread::sleep(std::time::Duration::from_millis(500));
     }
+    // A script that starts confd until it succeeds.
+    process.kill();
+    for start in 0..6 {
+        let mut command = Command::new(MUSTER);
+        let flags = format!(
+            "confd --onetime --backend vault --node http://{} {expired}",
+            vault.address()
+        );
+        command
+            .args(flags.split(' '))
+            .arg("--confdir")
+            .arg(confdir.path());
+        command.arg("--state-dir").arg(confdir.path().join("state"));
+        let reason = if start < 2 {
+            "sys/locked-users"
+        } else {
+            "vault-refusals"
+        };
+        Process::spawn("confd", &mut command).wait_line(reason, wait::LONG);
+    }
     let valid = approle_flags(&role, &new_secret_id(&vault));
     let (other, _process) = confd(vault.address(), &valid, "/kv/app/", "a");
     other.becomes("out", "1");

@@ -50,6 +50,8 @@ pub struct Vault {
     pub poll_interval: Duration,
     /// Treat the secrets that the token can see as complete.
     pub accept_partial: bool,
+    /// The folder in which refused logins are counted for later processes.
+    pub state_dir: Option<std::path::PathBuf>,
 }
 
 impl std::fmt::Debug for Vault {
@@ -200,7 +202,7 @@ impl VaultReader {
             return Ok(());
         };
         let vault = format!("{:?} {:?}", self.options.servers, self.options.namespace);
-        let attempt = Attempt::new(&vault, &request);
+        let attempt = Attempt::new(&vault, &request, self.options.state_dir.as_deref());
         attempt.check()?;
         // The login is sent without the old token, which may still be valid if the login fails.
         let old = open.issued.take();

@@ -374,8 +374,12 @@ impl Args {
         let state_dir = self
             .state_dir
             .clone()
-            .or(file.text("state_dir")?.map(PathBuf::from));
-        let backend = self.backend(&file)?;
+            .or(file.text("state_dir")?.map(PathBuf::from))
+            .unwrap_or_else(|| STATE_DIR_DEFAULT.into());
+        let mut backend = self.backend(&file)?;
+        if let BackendKind::Vault(vault) = &mut backend {
+            vault.state_dir = Some(state_dir.clone());
+        }
         let is_store = matches!(backend, BackendKind::Store(_));
         Ok(Config {
             backend,
@@ -411,7 +415,7 @@ impl Args {
             interval,
             startup_timeout,
             connect_timeout,
-            state_dir: Some(state_dir.unwrap_or_else(|| STATE_DIR_DEFAULT.into())),
+            state_dir: Some(state_dir),
             child: self.child(&file)?,
             built_in: None,
             node: None,

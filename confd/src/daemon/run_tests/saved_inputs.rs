@@ -44,6 +44,7 @@ async fn inputs_of_the_first_format_keep_the_files_current() {
 #[tokio::test]
 async fn values_from_vault_are_not_saved() {
     let vault = Vault {
+        state_dir: None,
         servers: Vec::new(),
         tls: Default::default(),
         login: Login::Token(String::new()),

@@ -499,6 +499,7 @@ impl Args {
 
     pub(super) fn vault(&self, file: &File) -> Result<Vault, ConfigError> {
         Ok(Vault {
+            state_dir: None,
             servers: self.targets(file, "vault", 8200)?,
             tls: self.tls_files(file)?,
             login: self.login(file)?,
