@@ -218,7 +218,8 @@ fn a_reloaded_container_is_restarted_after_a_crash() {
         engine.start(&["/bin/sh", "-c", script].into_iter().fold(spec, Spec::arg))
     };
     let plain = start("--restart=always");
-    let with_signal = start("--restart=unless-stopped --stop-signal=SIGTERM");
+    let with_signal = start("--restart=always --stop-signal=SIGTERM");
+    let unless_stopped = start("--restart=unless-stopped --stop-signal=SIGTERM");
     let await_reload = |container: &end_to_end::docker::Container| {
         wait::until("the reload", wait::LONG, || {
             let logs = container.logs();
@@ -237,14 +238,15 @@ fn a_reloaded_container_is_restarted_after_a_crash() {
     let mut hidden = Process::spawn("confd", &mut hidden);
     hidden.wait_line("--stop-signal", wait::LONG);
     await_reload(&with_signal);
-    assert!(!plain.logs().contains("reloaded"));
+    assert!(!(plain.logs() + &unless_stopped.logs()).contains("reloaded"));
     assert_eq!(fixture.confdir.rendered("site").as_deref(), Some("x"));
     hidden.kill();
 
     fixture.put("/name", "y");
     let _agent = fixture.agent().started();
     await_reload(&plain);
-    for container in [plain, with_signal] {
+    await_reload(&unless_stopped);
+    for container in [plain, with_signal, unless_stopped] {
         let pid = container.inspect("{{.State.Pid}}").expect("its process");
         end_to_end::process::kill_by_pid(pid.parse().expect("a number"));
         wait::until("the restart", wait::LONG, || {

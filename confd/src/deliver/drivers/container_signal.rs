@@ -1,5 +1,6 @@
 //! Signals a container without cancelling its restart policy. An engine takes its own signal for a manual stop, and then leaves the
-//! container down after its next crash: Podman always, and Docker unless the container has a stop signal.
+//! container down after its next crash: Podman always, and Docker unless the container has a stop signal and another policy than
+//! `unless-stopped`.
 
 use rustix::process::{Pid, kill_process, test_kill_process};
 use serde_json::Value;
@@ -24,9 +25,9 @@ pub(super) fn send(container: &Value, signal: &str, is_podman: bool) -> Result<b
     let stop_signal = container["Config"]["StopSignal"].as_str();
     let hint = if is_podman {
         SEE_PROCESSES.to_owned()
-    } else if stop_signal.is_none_or(str::is_empty) {
+    } else if stop_signal.is_none_or(str::is_empty) || policy == Some("unless-stopped") {
         format!(
-            "create the container with `--stop-signal SIGTERM` (`stop_signal` in Compose), or {SEE_PROCESSES}"
+            "create the container with `--stop-signal SIGTERM` (`stop_signal` in Compose) and the policy `always`, or {SEE_PROCESSES}"
         )
     } else {
         return Ok(false);
@@ -44,7 +45,7 @@ pub(super) fn send(container: &Value, signal: &str, is_podman: bool) -> Result<b
 
 /// The container's main process, if confd may signal it. In another PID namespace, its number belongs to a process outside the
 /// container's control group.
-pub(super) fn process(container: &Value) -> Option<Pid> {
+fn process(container: &Value) -> Option<Pid> {
     let number = i32::try_from(container["State"]["Pid"].as_u64()?).ok()?;
     let id = container["Id"].as_str().filter(|id| !id.is_empty())?;
     let groups = std::fs::read_to_string(format!("/proc/{number}/cgroup")).ok()?;
@@ -68,6 +69,12 @@ mod tests {
                 "",
                 false,
                 Some("create the container with `--stop-signal"),
+            ),
+            (
+                "unless-stopped",
+                "SIGQUIT",
+                false,
+                Some("create the container with"),
             ),
             ("always", "15", true, Some("run confd as root")),
         ] {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::{container_signal, http};
+use super::http;
 use crate::decide::reload::{DockerAction, Driver};
 
 /// The answer only serves warnings, so a slow engine must not hold up the pass.
@@ -26,7 +26,7 @@ pub(crate) async fn container_warnings(
     else {
         return Vec::new();
     };
-    // A restart mounts the files again, and is no manual stop.
+    // A restart mounts the files again.
     let signals = matches!(action, DockerAction::Signal(_));
     if !signals && !reaches_fleet {
         return Vec::new();
@@ -68,16 +68,7 @@ fn signal_warnings(name: &str, container: &Value, dests: &[PathBuf]) -> Vec<Stri
              use `action: restart`"
         )
     };
-    let mut found: Vec<String> = alone.map(stale).collect();
-    if container["HostConfig"]["RestartPolicy"]["Name"] == "unless-stopped"
-        && container_signal::process(container).is_none()
-    {
-        found.push(format!(
-            "container {name} has the restart policy unless-stopped, and Docker may count the signal as a manual stop, \
-             so that it stays down after the engine restarts: use the policy always"
-        ));
-    }
-    found
+    alone.map(stale).collect()
 }
 
 /// In a container, confd does not see the host's paths, and can only compare the names.
@@ -85,18 +76,5 @@ fn is_same(source: &Path, dest: &Path) -> bool {
     match source.canonicalize() {
         Ok(source) => dest.canonicalize().is_ok_and(|dest| dest == source),
         Err(_) => source.file_name() == dest.file_name(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn unless_stopped_is_named_if_the_engine_sends_the_signal() {
-        for (policy, count) in [("unless-stopped", 1), ("always", 0)] {
-            let container = serde_json::json!({"HostConfig": {"RestartPolicy": {"Name": policy}}});
-            assert_eq!(signal_warnings("a", &container, &[]).len(), count);
-        }
     }
 }
