@@ -101,7 +101,10 @@ fn route_problems_are_shown(store: &Store, browser: &Browser) {
         browser.wait("main table.routes", text);
     }
     browser.click("main [data-key='shop.example.com/'] a.row");
-    browser.wait("main .steps", "the Compose projects one, two");
+    browser.wait(
+        "main .steps",
+        "another Compose project with the image of shop",
+    );
     browser.wait("main .front-ends", "failing n9/proxy");
     for (key, _) in pairs {
         run_commands(store, &[&["del", key]]);

@@ -101,6 +101,8 @@ fn the_statuses_of_a_host_s_agents_are_removed_with_it() {
 fn a_drained_host_is_no_warning() {
     let mut host = Host::new("h1");
     host.start();
+    // Without an agent, only a fleet knows the host's name.
+    host.invite(&[]);
     host.try_run(&["drain", "node/h1", "--docker-host=none"])
         .unwrap();
     prints(&host, &["doctor"], &[0], &["ok drain note:"]);

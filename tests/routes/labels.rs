@@ -120,7 +120,8 @@ fn a_virtual_path_with_a_final_slash_gets_the_redirect_of_nginx() {
         let fixture = Fixture::with_all_labels(proxy, &[]);
         let host = format!("shop-{}.localhost", fixture.proxy.port());
         let start = |name: &str, path: &str, dest: &str| {
-            let spec = Spec::web(&format!("{name}-{host}")).env("VIRTUAL_HOST", &host);
+            let service = format!("{name}-{}", fixture.proxy.port());
+            let spec = Spec::web(&service).env("VIRTUAL_HOST", &host);
             let spec = spec.env("VIRTUAL_PATH", path).env("VIRTUAL_DEST", dest);
             web::start_with(&Engine::of_machine(), &spec)
         };

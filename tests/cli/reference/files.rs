@@ -160,24 +160,29 @@ fn settings_are_taken_from_files() {
         assert!(is_taken, "{text}: {shown}");
     }
 
-    let confd = settings_of("confd.toml");
-    write(
-        folder,
-        "confd.yaml",
-        &Value::Object(confd.clone()).to_string(),
-    );
-    write(folder, "confd.toml", &toml_lines(&confd));
-    for file in ["confd.yaml", "confd.toml"] {
-        let words = [
-            "confd",
-            "--check-config",
-            "--confdir",
-            "none",
-            "--config-file",
-            file,
-        ];
-        let output = run_in(folder, "muster", &words, &[]);
-        assert!(output.status.success(), "{file}: {}", printed(&output));
+    std::fs::create_dir_all(folder.join("empty/conf.d")).expect("a folder");
+    // These two exclude each other.
+    for excluded in ["onetime", "exec"] {
+        let mut confd = settings_of("confd.toml");
+        confd.retain(|key, _| !key.starts_with(excluded));
+        write(
+            folder,
+            "confd.yaml",
+            &Value::Object(confd.clone()).to_string(),
+        );
+        write(folder, "confd.toml", &toml_lines(&confd));
+        for file in ["confd.yaml", "confd.toml"] {
+            let words = [
+                "confd",
+                "--check-config",
+                "--confdir",
+                "empty",
+                "--config-file",
+                file,
+            ];
+            let output = run_in(folder, "muster", &words, &[]);
+            assert!(output.status.success(), "{file}: {}", printed(&output));
+        }
     }
 
     // Names are checked before their values, and some of the examples name files that are not here.

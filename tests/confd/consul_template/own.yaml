@@ -26,8 +26,8 @@ consul-template:
 gotmpl:
   - template: '{{range services "web" "up"}}{{.hostport}} {{.key}} {{add .port 1}} {{join .tags ","}};{{end}}'
     expect: 10.0.0.1:80 /services/web/a 81 v2,http;10.0.0.2:80 /services/web/b 81 http,v1.0;
-  - template: '{{len services}} {{len (services "web")}} {{len (services "" "up, draining")}} {{serviceNames}}'
-    expect: 6 4 4 [api db web]
+  - template: '{{len services}} {{len (services "web")}} {{len (services "" "up, draining")}} {{len (services "" "all")}} {{serviceNames}}'
+    expect: 3 2 4 6 [api db web]
   - template: '{{range services "web"}}{{with .meta.zone}}{{.}}{{end}}{{with .container}}{{.name}}{{end}}{{end}}'
     expect: eu west
   - {template: '{{services "web" "" "/other"}}{{serviceNames "/other"}}', expect: '[][]'}
