@@ -77,6 +77,29 @@ fn a_file_names_an_address_only_while_the_relay_has_it() {
     wait::until("a response", wait::LONG, || http::get(address, "/version"));
     await_tables(2);
 
+    // A new instance that does not listen yet refuses its first connection, so a proxy sends even a POST elsewhere.
+    let late_port = end_to_end::port::free();
+    let late = record.replace(r#""a""#, r#""b""#).replace(
+        &format!(r#""port":{}"#, port.expect("a port")),
+        &format!(r#""port":{late_port}"#),
+    );
+    let late_address =
+        Target::of(&Record::from_json(late.as_bytes()).expect("a record")).loopback(&key);
+    h1.put("/services/web/b", &late);
+    await_file("a", &format!("{address}{late_address}"));
+    wait::until("the end of its listener", wait::LONG, || {
+        let listeners = transport::socket_table::tcp_listeners("self").expect("the kernel's table");
+        let is_open = listeners.iter().any(|entry| entry.local == late_address);
+        (!is_open).then_some(()).ok_or_else(String::new)
+    });
+    let started = TcpListener::bind(("127.0.0.1", late_port)).expect("a free port");
+    wait::until("a connection", wait::LONG, || {
+        std::net::TcpStream::connect(late_address).map_err(|error| error.to_string())
+    });
+    drop(started);
+    h1.try_run(&["ctl", "del", "/services/web/b"])
+        .expect("a deletion");
+
     resource("a", "host");
     await_file("a", "down");
     await_tables(1);

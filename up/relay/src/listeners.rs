@@ -118,8 +118,9 @@ impl Listeners {
             socket: RefCell::default(),
             error: RefCell::default(),
         });
+        let is_new = socket.is_none();
         port.listen(&self.sender, socket);
-        let task = spawn_local(Rc::clone(&port).run(Rc::clone(&self.sender)));
+        let task = spawn_local(Rc::clone(&port).run(Rc::clone(&self.sender), is_new));
         let left = None;
         self.all.insert(address, Entry { port, task, left });
     }
@@ -194,7 +195,7 @@ impl Listeners {
 }
 
 impl Port {
-    async fn run(self: Rc<Self>, sender: Rc<Sender>) {
+    async fn run(self: Rc<Self>, sender: Rc<Sender>, mut is_new: bool) {
         // The socket of a service stays, because the folders of grants have hard links to it.
         while self.state.serves_service() {
             let socket = self.socket.borrow().clone();
@@ -217,6 +218,7 @@ impl Port {
                     () = self.accept_all(&socket, &sender) => {}
                     () = self.until_dead(&sender) => {}
                     () = self.until_refused() => has_refused = true,
+                    true = Box::pin(self.is_refusing(&sender)), if std::mem::take(&mut is_new) => has_refused = true,
                 }
             }
             self.refuse(&sender);
@@ -237,6 +239,16 @@ impl Port {
                 }
             }
             self.listen(&sender, None);
+        }
+    }
+
+    /// Tests a new instance, which may not listen yet. The answer comes sooner than the proxy's reload. The built-in proxy's Unix sockets
+    /// need no test, because another instance of their group takes a refused connection.
+    async fn is_refusing(&self, sender: &Sender) -> bool {
+        let is_tcp = matches!(self.state.entry.borrow().address, Address::Tcp(_));
+        match self.state.target() {
+            Some(target) if is_tcp => !sender.probe(&target).await,
+            _ => false,
         }
     }
 
