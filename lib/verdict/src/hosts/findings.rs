@@ -153,7 +153,11 @@ pub fn quorum(fleet: &Fleet) -> Finding {
             advice =
                 format!("{advice}. Until then, run `muster recover` on {name} after such a loss");
         }
-        return Finding::warning(CHECK, detail, advice).about("no-failover", "");
+        return Finding {
+            hint: advice,
+            ..Finding::note(CHECK, detail)
+        }
+        .about("no-failover", "");
     }
     Finding::ok(CHECK, detail)
 }

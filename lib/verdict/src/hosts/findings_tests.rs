@@ -91,6 +91,7 @@ fn two_hosts_have_no_failover_and_the_copy_recovers() {
     let mut two = fleet(&["leader", "copy"]);
     let found = quorum(&two);
     assert!(found.text.starts_with("no automatic failover: without h1"));
+    assert!(!found.is_warning());
     assert!(found.hint.contains("`muster recover` on h2"), "{found:?}");
     two.is_current = false;
     two.rows[0].port = Some(Port::Closed);
