@@ -29,5 +29,6 @@ pub mod saved_inputs;
 pub mod saved_keys;
 pub mod secrecy;
 pub mod served_keys;
+pub(crate) mod servers;
 mod turnover;
 pub mod vars;

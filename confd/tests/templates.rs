@@ -50,6 +50,8 @@ struct Service {
     state: Option<State>,
     weight: Option<u32>,
     priority: Option<u32>,
+    #[serde(default)]
+    meta: BTreeMap<String, String>,
     /// As in the label `muster.route`.
     #[serde(default)]
     route: Option<String>,
@@ -75,6 +77,7 @@ impl Service {
             state: None,
             weight: None,
             priority: None,
+            meta: BTreeMap::new(),
             route: None,
             strip: false,
             timeout: None,
@@ -118,7 +121,7 @@ impl Service {
             state: self.state.unwrap_or(State::Up),
             health: None,
             tags: Vec::new(),
-            meta: BTreeMap::new(),
+            meta: self.meta.clone(),
             routes: self.routes(),
             container: None,
             origin: None,
@@ -780,7 +783,11 @@ fn quotes_and_line_breaks_stay_text_in_every_template() {
                     node: odd.to_owned(),
                     port_name: odd.to_owned(),
                     tags: vec![odd.to_owned()],
-                    meta: [(odd.to_owned(), odd.to_owned())].into(),
+                    meta: [
+                        (odd.to_owned(), odd.to_owned()),
+                        ("metrics_path".to_owned(), format!("/{odd}")),
+                    ]
+                    .into(),
                     ..service.record()
                 };
                 for name in [service.name.clone(), odd.to_owned()] {

@@ -58,12 +58,12 @@ pub(crate) struct Instance {
 }
 
 impl Instance {
-    /// Parses a key under `prefix`; `None` if it is not a registration, one for the relay alone, or a stand-in.
+    /// Parses a key under `prefix`; `None` if it is not a registration, or a stand-in.
     pub(crate) fn read(prefix: &str, key: &str, value: &[u8]) -> Option<Self> {
         let read = |kind| Layout::new(kind, prefix).read(key, value).ok();
         let found = read(Kind::Native).or_else(|| read(Kind::Registrator))?;
         Some(match found.record {
-            Some(record) if record.is_unpublished() || record.is_stand_in() => return None,
+            Some(record) if record.is_stand_in() => return None,
             Some(record) => Self::from_record(*record),
             None => Self::from_address(found),
         })
@@ -147,6 +147,13 @@ impl Instance {
             project: self.project.as_deref()?,
             is_unnamed: self.is_unnamed,
         })
+    }
+
+    /// See [`Origin::unpublished`].
+    pub(crate) fn is_unpublished(&self) -> bool {
+        self.origin
+            .as_ref()
+            .is_some_and(|origin| origin.unpublished)
     }
 
     /// See [`Origin::secondary`].

@@ -131,13 +131,17 @@ impl Table {
             let Some(address) = address_of(record) else {
                 return false;
             };
-            let is_container = || {
-                matches!(
-                    self.owners(&address).and_then(BTreeSet::last),
-                    Some(Owner::Instance(..))
-                )
+            let Some(Owner::Instance(service, label)) =
+                self.owners(&address).and_then(BTreeSet::last)
+            else {
+                return false;
             };
-            self.reach.is_confined(address) && is_container()
+            let member = self
+                .services
+                .get(service)
+                .and_then(|service| service.members.get(label));
+            self.reach.is_confined(address)
+                || member.is_some_and(|member| member.instance.is_unpublished())
         };
         let removed = answer
             .additionals

@@ -157,7 +157,9 @@ impl Table {
 
     fn instance_changed(&mut self, key: &str, value: Option<&[u8]>) {
         let read = |value| Instance::read(&self.settings.prefix, key, value);
-        let now = value.and_then(read);
+        let is_usable =
+            |instance: &Instance| !instance.is_unpublished() || instance.node == self.settings.node;
+        let now = value.and_then(read).filter(is_usable);
         if let Some((name, label)) = self.keys.remove(key) {
             self.remove_instance(key, &name, &label);
         }

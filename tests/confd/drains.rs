@@ -62,7 +62,7 @@ impl Fixture {
 /// The registrator of one instance, and a confd with this resource.
 fn start(template: &str, more: &str) -> (Fixture, Agent, Agent) {
     let fixture = Fixture::new(muster());
-    let services = "services: [{name: web, address: 192.0.2.9, port: 80}]";
+    let services = "services: [{name: web, address: 192.0.2.9, port: 80, meta: {metrics_path: /}}]";
     let registrator = Agent::registrator_of_file(
         MUSTER,
         fixture.confdir.path(),
@@ -87,7 +87,7 @@ fn start(template: &str, more: &str) -> (Fixture, Agent, Agent) {
 fn a_list_of_targets_delays_a_drain_only_until_it_is_written() {
     let template =
         std::fs::read_to_string(programs::source().join("templates/prometheus/targets.json.tera"));
-    let more = "vars: {only: [], metrics_path: /, scheme: http}\ncheck_cmd: sleep 1";
+    let more = "check_cmd: sleep 1";
     let (fixture, _registrator, mut confd) = start(&template.expect("the template"), more);
     confd.process().wait_line("none is configured", wait::LONG);
     fixture.prints(

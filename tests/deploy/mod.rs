@@ -10,6 +10,7 @@ mod images;
 mod interruptions;
 mod kept;
 mod links;
+mod own_proxy;
 mod plan;
 mod project;
 mod readiness;

@@ -170,11 +170,8 @@ fn one_host_without_a_proxy_links_a_named_service_and_warns_of_an_open_store() {
         "docker exec app-cache redis-cli -h cache ping",
         "PONG",
     );
-    await_text(
-        &host,
-        "muster explain redis",
-        "the label muster.name=data-redis",
-    );
+    // This host's DNS server would answer for the unpublished port.
+    await_text(&host, "muster explain redis", "served, weight 100");
     for (service, reason) in [
         ("redis", "only from its image"),
         ("cache", "as in cache:6379"),

@@ -8,6 +8,7 @@ mod drills;
 mod firewall;
 mod merged;
 mod networks;
+mod own_proxy;
 pub(crate) mod page;
 pub(crate) mod projects;
 mod public_address;

@@ -10,6 +10,7 @@ use end_to_end::wait;
 use serde_json::{Value, json};
 
 use super::hosts_in;
+use crate::grants::containers::await_text;
 
 /// Gives the host an engine with the bridge `front`, and a network `back` that precedes it.
 fn engine(host: &mut Host, driver: &str, options: &Value) -> FakeEngine {
@@ -148,6 +149,68 @@ fn a_bridge_without_an_address_of_the_host_gets_no_route() {
     run(&engine, 3, "db", false);
     host.start("muster up --proxy");
     await_records(&host, &["shop 172.17.0.2", "db 10.9.0.3"]);
+}
+
+#[test]
+fn names_and_the_label_for_prometheus_reach_unpublished_containers_and_a_list_of_all_does_not() {
+    let net = Net::new(1);
+    let [mut host] = hosts_in(&net);
+    let engine = engine(&mut host, "bridge", &json!({}));
+    run(&engine, 2, "cache", false);
+    for (number, name, labels) in [
+        (3, "db", json!({})),
+        (4, "api", json!({"muster.meta.metrics_path": "/stats"})),
+    ] {
+        let id = format!("{number:02x}").repeat(32);
+        let mut container = fake_engine::container(&id, name, &format!("172.17.0.{number}"), None);
+        container["Config"]["Labels"] = labels;
+        container["Config"]["Image"] = name.into();
+        engine.put(container);
+    }
+    let shipped = end_to_end::programs::source().join("templates/prometheus/targets.json.tera");
+    let list = |arguments: &str| {
+        format!(
+            "{{% for instance in services({arguments}) %}}{{{{ instance.address }}}} {{% endfor %}}."
+        )
+    };
+    host.run("mkdir -p own/conf.d own/templates");
+    for (name, template) in [
+        ("named", list("name='cache'") + &list("name='db'")),
+        ("all", list("")),
+        ("targets", std::fs::read_to_string(shipped).unwrap()),
+    ] {
+        let (own, folder) = (host.folder().join("own"), host.folder().display());
+        let resource = format!("{{src: {name}.tera, dest: {folder}/{name}, keys: [/services/]}}");
+        std::fs::write(own.join(format!("conf.d/{name}.yaml")), resource).unwrap();
+        std::fs::write(own.join(format!("templates/{name}.tera")), template).unwrap();
+    }
+    host.start("muster up --confdir own");
+    await_text(&host, "cat named", "10.9.0.2 .172.17.0.3 .");
+    await_text(&host, "cat targets", "172.17.0.4");
+    let targets: Value = serde_json::from_str(&host.run("cat targets")).unwrap();
+    let labels = &targets[0]["labels"];
+    assert_eq!(
+        (
+            targets.as_array().unwrap().len(),
+            &labels["__metrics_path__"]
+        ),
+        (1, &json!("/stats"))
+    );
+    assert!(
+        labels["instance"].as_str().unwrap().starts_with("h1-"),
+        "{labels}"
+    );
+    assert_eq!(host.run("cat all"), ".");
+
+    host.stop(Signal::TERM);
+    run(&engine, 5, "queue", false);
+    host.start("muster up --confdir own --dns=127.0.0.1:5353");
+    await_text(
+        &host,
+        "dig +short -p 5353 @127.0.0.1 queue.muster.internal",
+        "10.9.0.5",
+    );
+    assert_eq!(host.run("cat all"), ".");
 }
 
 /// It cannot be rendered without a record of `cache`.

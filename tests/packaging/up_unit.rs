@@ -183,7 +183,15 @@ fn the_readme_runs_muster_beside_the_sites_of_an_existing_nginx() {
 
     let name = format!("beside{}", std::process::id());
     let container = start_service(&name);
-    let page = machine.until(&format!("curl -fsSk https://{name}.localhost:8443/"));
+    let template = format!(
+        "{{% for instance in services(name='{name}') %}}{{{{ instance.hostport }}}}{{% endfor %}}"
+    );
+    machine.write("/etc/confd/templates/web.tera", &template);
+    machine.write(
+        "/etc/confd/conf.d/web.yaml",
+        "{src: web.tera, dest: /etc/web.conf, keys: [/services/]}",
+    );
+    let page = machine.until("curl -fsS http://$(cat /etc/web.conf)/");
     assert!(page.contains(container.short_id()), "{page}");
     assert_eq!(machine.shell("curl -fsS http://127.0.0.1/"), "site");
 }

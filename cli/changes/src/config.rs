@@ -7,6 +7,7 @@ mod args;
 mod change;
 pub mod decide;
 mod history;
+mod probes;
 mod report;
 mod store;
 mod survey;

@@ -4,7 +4,7 @@
 //! | module | job |
 //! |---|---|
 //! | `decide` | every decision, as pure code. Start reading at `decide/update/machine.rs` |
-//! | `access` | Docker, Compose, the store and the command's own requests |
+//! | `access` | Docker, Compose and the store |
 //! | `plan` | gets the images, plans the whole project and prints the plan |
 //! | `update` | performs the effects of one service's update |
 //! | `run` | performs the steps of a plan, and the final check |

@@ -5,7 +5,9 @@ mod drains;
 mod expected;
 mod listings;
 pub(super) mod orders;
+mod presence;
 mod proxies;
+mod sessions;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,6 +17,7 @@ use catalog::timestamp::format_millis;
 use store_client::announce::{Announcer, Options, StatusValue};
 use tokio::sync::watch;
 
+use self::presence::Presence;
 use self::proxies::Proxies;
 use crate::daemon::status::{Resource, Status};
 use crate::decide::agent::Phase;
@@ -34,6 +37,7 @@ struct Summarizer {
     proxies: Proxies,
     drains: drains::Counts,
     listings: listings::Listings,
+    presence: Presence,
     /// The announced content of each resource. It changes only when a pass has ended, so that one write has the new revision too.
     contents: BTreeMap<String, Option<String>>,
 }
@@ -78,6 +82,7 @@ impl Announcement {
             proxies: Proxies::default(),
             drains: drains::Counts::default(),
             listings: listings::Listings::default(),
+            presence: Presence::new(),
             contents: BTreeMap::new(),
             node,
             confdir: confdir.display().to_string(),
@@ -105,13 +110,20 @@ impl Announcement {
                         return;
                     },
                     () = tokio::time::sleep(RECOUNT_INTERVAL), if is_counting => {}
+                    () = summarizer.presence.changed() => {}
                 }
                 let routings = proxies::routings(&status.borrow_and_update());
                 let relayings = drains::relayings(&status.borrow());
                 let files = listings::files(&status.borrow());
                 summarizer.listings.update(files).await;
                 summarizer.proxies.update(routings).await;
-                summarizer.drains.update(relayings).await;
+                summarizer
+                    .drains
+                    .update(relayings, &summarizer.listings)
+                    .await;
+                summarizer
+                    .presence
+                    .follow(summarizer.listings.proxies().map(|(_, reload)| reload));
                 if let Some(registry) = summarizer.proxies.built_in_registry()
                     && let Some(store) = unexpected_in.take()
                 {
@@ -170,7 +182,12 @@ impl Summarizer {
         let proxies = resources.iter().filter_map(|one| one.proxy.as_ref());
         let addresses = proxies.flat_map(|proxy| proxy.drained.keys().map(ToString::to_string));
         let keys = drains.values().flat_map(|one| one.open.keys().cloned());
-        let listings = self.listings.by_resource();
+        let mut listings = self.listings.by_resource();
+        for (name, reload) in self.listings.proxies() {
+            if let Some(listing) = listings.get_mut(name) {
+                listing.is_proxy_gone = self.presence.is_gone(reload);
+            }
+        }
         let listed = listings.iter().flat_map(|(name, one)| {
             one.drains
                 .open
@@ -289,6 +306,7 @@ mod tests {
             proxies: Proxies::default(),
             drains: drains::Counts::default(),
             listings: listings::Listings::default(),
+            presence: Presence::new(),
             contents: BTreeMap::new(),
             node: "n1".into(),
             confdir: "/etc/confd".into(),

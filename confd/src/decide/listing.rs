@@ -8,9 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::agent::{CONTENTS_MAX, Contents, Listing};
+use catalog::served::folder_of;
 use store_client::mirror::Snapshot;
 
 use crate::decide::reload::Driver;
+use crate::decide::servers::{self, Mention, mentions};
 use crate::render::hash::ContentHash;
 use crate::render::instances::InstancesRead;
 
@@ -67,20 +69,10 @@ pub struct Files {
     pub(crate) unclaimed: Vec<PathBuf>,
 }
 
-/// How a file names an address. The last one wins if it does so in several ways.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Mention {
-    Other,
-    Server,
-    DisabledServer,
-}
-
 impl File {
     /// Whether it looks like a configuration of nginx or haproxy.
     pub(crate) fn is_for_proxy(&self) -> bool {
-        let text = String::from_utf8_lossy(&self.text);
-        let mut words = statements(&text).flat_map(str::split_whitespace);
-        words.any(|word| is_server(word) || ["upstream", "backend", "listen"].contains(&word))
+        servers::is_for_proxy(&self.text)
     }
 }
 
@@ -129,10 +121,10 @@ impl Files {
                 .open
                 .extend(waiting.map(|key| (key.clone(), 0)));
         }
-        let is_for_proxy =
-            || (self.running.iter().chain(&self.rendered)).any(|file| file.is_for_proxy());
-        listing.is_frozen_proxy = self.is_stuck && is_for_proxy();
-        if !self.waiting.is_empty() && is_for_proxy() {
+        listing.is_proxy =
+            (self.running.iter().chain(&self.rendered)).any(|file| file.is_for_proxy());
+        listing.is_frozen_proxy = self.is_stuck && listing.is_proxy;
+        if listing.is_proxy {
             listing.waiting.clone_from(&self.waiting);
         }
         let has_work = |file: &&Arc<File>| {
@@ -193,15 +185,25 @@ impl Files {
             return None;
         }
         let (mentions, mut contents) = (mentions(&running.text), Contents::default());
+        let protocols = servers::protocols(&running.text);
         for (key, instance) in running.read.records.iter() {
             let Some(address) = instance.address else {
                 contents.unusable.insert(key.clone());
                 continue;
             };
-            if instance.is_relayed {
+            let addresses = if instance.is_relayed {
                 contents.relayed.insert(key.clone());
-            } else if let Some(Mention::Server | Mention::Other) = mentions.get(&address) {
-                contents.addresses.insert(key.clone(), address);
+                &mut contents.relay_addresses
+            } else {
+                &mut contents.addresses
+            };
+            if let Some(Mention::Server | Mention::Other) = mentions.get(&address) {
+                addresses.insert(key.clone(), address);
+            }
+            if let Some(protocol) = protocols.get(&address) {
+                contents
+                    .protocols
+                    .insert(folder_of(key).to_owned(), *protocol);
             }
         }
         Some(contents)
@@ -220,41 +222,12 @@ impl Files {
     }
 }
 
-/// Whether a file that confd has not rendered gives addresses to a proxy.
-pub(crate) fn has_servers(on_disk: &[u8]) -> bool {
-    let mut mentions = mentions(on_disk).into_values();
-    mentions.any(|mention| mention == Mention::Server)
-}
-
-fn is_server(word: &str) -> bool {
-    word == "server" || word.ends_with("_pass")
-}
-
-/// The lines of haproxy and the directives of nginx, without comments.
-fn statements(text: &str) -> impl Iterator<Item = &str> {
-    let lines = text.lines().filter_map(|line| line.split('#').next());
-    lines.flat_map(|line| line.split([';', '{', '}']))
-}
-
-fn mentions(text: &[u8]) -> BTreeMap<SocketAddr, Mention> {
-    let mut found = BTreeMap::new();
-    for statement in statements(&String::from_utf8_lossy(text)) {
-        let words = Vec::from_iter(statement.split_whitespace());
-        let is_disabled =
-            |pair: &[&str]| matches!(pair, [_, "down" | "disabled"] | ["weight", "0"]);
-        let mention = match words.first().is_some_and(|word| is_server(word)) {
-            true if words.windows(2).any(is_disabled) => Mention::DisabledServer,
-            true => Mention::Server,
-            false => Mention::Other,
-        };
-        let parts =
-            statement.split(|char: char| !char.is_ascii_alphanumeric() && !".:[]".contains(char));
-        for address in parts.flat_map(str::parse) {
-            let known = found.entry(address).or_insert(mention);
-            *known = mention.max(*known);
-        }
-    }
-    found
+/// The servers that a file which confd has not rendered gives to a proxy.
+pub(crate) fn servers_of(on_disk: &[u8]) -> impl Iterator<Item = SocketAddr> {
+    let servers = mentions(on_disk)
+        .into_iter()
+        .filter(|(_, mention)| *mention == Mention::Server);
+    servers.map(|(address, _)| address).take(STUCK_MAX)
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ pub(crate) use self::exec::Running;
 pub(crate) use self::http::{inspect, start, status};
 pub(crate) use self::in_flight::{in_flight, relayed_in_flight};
 pub(crate) use self::includes::Includes;
-pub(crate) use self::peers::request_peers;
+pub(crate) use self::peers::{request_peers, sees_proxy};
 pub(crate) use self::process::{nginx_master, signal_number};
 use crate::decide::agent::{Fault, FaultKind};
 use crate::decide::reload::Driver;

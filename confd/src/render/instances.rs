@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use catalog::record::{Record, State};
+use catalog::served::folder_of;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct InstancesRead {
@@ -128,11 +129,6 @@ impl FromIterator<(String, Instance)> for Instances {
         }
         instances
     }
-}
-
-/// Includes the slash, so that folders sort like their keys.
-fn folder_of(key: &str) -> &str {
-    &key[..key.rfind('/').map_or(0, |slash| slash + 1)]
 }
 
 impl Instance {

@@ -117,7 +117,13 @@ impl Reach {
     }
 
     /// Returns a note for each host or network that it leaves out. `prefix` turns their paths into keys of the store.
-    pub(crate) fn mark(&mut self, found: &mut Vec<Registration>, prefix: &str) -> Vec<String> {
+    /// `is_named` says whether the template has asked for a record in particular.
+    pub(crate) fn mark(
+        &mut self,
+        found: &mut Vec<Registration>,
+        prefix: &str,
+        is_named: impl Fn(&Record) -> bool,
+    ) -> Vec<String> {
         let mut notes = Vec::new();
         let place = self.place().cloned();
         let fleet = self.fleet.clone();
@@ -132,7 +138,9 @@ impl Reach {
             let record = &mut one.record;
             let is_drained = matches!(record.state, State::Draining | State::Maintenance);
             let address = SocketAddr::new(record.address, record.port);
-            let is_hidden = path == Path::Direct && self.hides(record);
+            let is_hidden = path == Path::Direct
+                && self.hides(record)
+                && !(is_named(record) && self.is_here(record));
             if is_hidden {
                 let is_other = fleet.is_some_and(|fleet| fleet.is_other(&record.node, 0));
                 closed.extend(self.closed_note(record).filter(|_| is_other));
@@ -164,21 +172,21 @@ impl Reach {
                     }
                 }
             }
-            if !self.way.is_built_in() {
+            let key = [prefix, &one.key].concat();
+            // An earlier call may have named it.
+            if !self.way.is_built_in() && !(is_hidden && self.instances.records.get(&key).is_some())
+            {
                 let instance = Instance {
                     address: (path != Path::Closed)
                         .then(|| SocketAddr::new(record.address, record.port)),
                     is_drained,
                     is_relayed: matches!(path, Path::Relay(_)),
                 };
-                self.instances
-                    .records
-                    .insert([prefix, &one.key].concat(), instance);
+                self.instances.records.insert(key.clone(), instance);
             }
             if is_drained {
                 *self.drained.entry(address).or_default() |= path == Path::Direct;
                 if let Some(relayed) = &mut self.relayed {
-                    let key = format!("{prefix}{}", one.key);
                     relayed.read.drained.insert(key, Drained { address, path });
                 }
             }
@@ -246,6 +254,22 @@ impl Reach {
     /// Whether a record that the relay does not lead to is skipped, as if the port had not been registered.
     fn hides(&self, record: &Record) -> bool {
         record.is_unpublished() && !self.relayed.as_ref().is_some_and(|one| one.is_own(record))
+    }
+
+    /// Whether a record is of this host, whose name in records may differ from the kernel's.
+    fn is_here(&self, record: &Record) -> bool {
+        let is_other = (self.fleet.as_ref()).is_some_and(|fleet| fleet.is_other(&record.node, 0));
+        self.place().is_some_and(|place| match &place.granted_on {
+            Some(host) => *host == record.node,
+            None => {
+                !is_other
+                    && place.is_elsewhere(
+                        Source::of(record),
+                        record.address,
+                        || &self.networks()[..],
+                    ) == Some(false)
+            }
+        })
     }
 
     /// The node of a record whose port is not published, and the end of the note; `None` if another note has the reason.

@@ -99,7 +99,10 @@ pub struct Registrator {
     /// The host addresses used to register published ports.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub addresses: Vec<IpAddr>,
-    /// Whether it also registers the ports that are not published; see [`crate::record::Origin::unpublished`].
+    /// Whether it registers the unpublished ports that this host's templates ask for.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub on_demand: bool,
+    /// Whether it does so for the relay too; see [`crate::record::Origin::unpublished`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unpublished: bool,
     /// Only written, and as true: `muster deploy` of version 0.7 refuses to run without it.
@@ -241,6 +244,15 @@ pub struct Listing {
     /// Present while the file cannot be updated soon: the enabled servers of a proxy that runs on it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stuck: Option<BTreeSet<String>>,
+    /// The file configures nginx or haproxy; see [`crate::served`].
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_proxy: bool,
+    /// confd has seen that proxy run, and no longer does.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_proxy_gone: bool,
+    /// The servers in a stuck file from before confd's start, of which confd does not know the records.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub old_servers: BTreeSet<SocketAddr>,
     /// The last pass has left an older file in use, and that file configures a proxy.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_frozen_proxy: bool,
@@ -268,6 +280,32 @@ pub struct Contents {
     /// This host does not connect to their addresses.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unusable: BTreeSet<String>,
+    /// The addresses of those of `relayed` that the file has, and not as disabled servers.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub relay_addresses: BTreeMap<String, SocketAddr>,
+    /// By the prefix of a service's records, if the file says.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub protocols: BTreeMap<String, Protocol>,
+}
+
+impl Contents {
+    /// The keys of the records that the file has.
+    pub fn listed(&self) -> impl Iterator<Item = &String> {
+        self.addresses.keys().chain(self.relay_addresses.keys())
+    }
+}
+
+/// What a proxy speaks to a server. Where files differ, the first counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Protocol {
+    Http,
+    Https,
+    /// The proxy only copies bytes.
+    Tcp,
+    /// Such as FastCGI or gRPC, or unknown.
+    #[serde(other)]
+    Other,
 }
 
 /// Status of one confd resource.

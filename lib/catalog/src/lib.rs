@@ -1,11 +1,12 @@
 //! The registry's data formats: the record, its keys and values, and the layouts. A type belongs here if writers and
 //! readers of the registry must agree on it. All functions are pure: no Docker, no store, no clock.
 //!
-//! Each module imports only from those before it: `text`, `hash`, `timestamp`, `instance`, `domain`, `change`, `route`, `certificate`, `record`, `stand_in`, `merged`, `table`, `layout`, `prometheus`, `unconfirmed`, `single`, `overrides`, `fleet`, `reach`, `grant`, `relay`, `report`, `agent`, `expected`, `usage`, `drain`, `traffic`.
+//! Each module imports only from those before it: `text`, `hash`, `timestamp`, `instance`, `domain`, `change`, `route`, `certificate`, `record`, `stand_in`, `merged`, `table`, `layout`, `prometheus`, `unconfirmed`, `single`, `overrides`, `fleet`, `reach`, `grant`, `relay`, `report`, `agent`, `expected`, `usage`, `served`, `connection`, `drain`, `traffic`.
 
 pub mod agent;
 pub mod certificate;
 pub mod change;
+pub mod connection;
 mod domain;
 pub mod drain;
 pub mod expected;
@@ -22,6 +23,7 @@ pub mod record;
 pub mod relay;
 pub mod report;
 pub mod route;
+pub mod served;
 pub mod single;
 pub mod stand_in;
 pub mod table;

@@ -10,9 +10,9 @@ use crate::record::{Proto, Record, State};
 
 /// Labels with this prefix are for relabelling; Prometheus drops them afterwards.
 const META: &str = "__meta_muster_";
-/// Attributes with a meaning to Prometheus: `SERVICE_METRICS_PATH` and `SERVICE_METRICS_SCHEME`.
-const PATH: &str = "metrics_path";
-/// See [`PATH`].
+/// The attribute with which a container asks to be scraped, and names its path.
+pub const PATH: &str = "metrics_path";
+/// `http` or `https`.
 const SCHEME: &str = "metrics_scheme";
 
 #[derive(Serialize)]
@@ -44,6 +44,16 @@ pub fn targets<'a>(records: impl IntoIterator<Item = &'a Record>) -> String {
         .collect();
     // Serialising strings and string-keyed maps cannot fail.
     serde_json::to_string(&groups).unwrap_or_else(|_| "[]".to_owned())
+}
+
+/// Whether the record's container asks to be scraped at this port.
+#[must_use]
+pub fn is_scraped(record: &Record) -> bool {
+    let has_path = record
+        .meta
+        .get(PATH)
+        .is_some_and(|path| path.starts_with('/'));
+    has_path && record.proto == Proto::Tcp && !record.is_stand_in() && !record.is_secondary()
 }
 
 fn is_target(record: &Record) -> bool {

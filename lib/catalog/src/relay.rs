@@ -211,6 +211,14 @@ impl Target {
     }
 }
 
+/// Whether [`Target::loopback`] may have given this address.
+#[must_use]
+pub fn is_loopback(address: SocketAddr) -> bool {
+    let is_in_range =
+        matches!(address, SocketAddr::V4(v4) if matches!(v4.ip().octets(), [127, 128..=255, ..]));
+    is_in_range && address.port() >= LOOPBACK_PORT_MIN
+}
+
 /// The name by which a relay asks for an instance. A container keeps it over a restart, which may change its address.
 /// A new container of the same name gets another.
 #[must_use]

@@ -1,6 +1,7 @@
 //! Finds out where this process runs: on which host, and beside which container networks. `catalog::reach` decides what
 //! follows from that. `container.rs` covers a process in a container, which sees none of its host's bridges.
 
+pub mod connections;
 mod container;
 pub mod grant;
 mod link;

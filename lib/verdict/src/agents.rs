@@ -73,6 +73,9 @@ fn failing_file(
     }
     let mut note = note(&format!("{name} fails to {step}: {message}"));
     let mut hint = "the proxy keeps its old addresses until you fix that error";
+    if resource.reload_due {
+        hint = crate::own_proxies::STOPPED_HINT;
+    }
     if step == "load" && resource.state == "current" {
         hint = "fix that error before confd restarts, which would freeze the file";
     }

@@ -43,6 +43,8 @@ pub enum Kind {
     Label,
     /// A service that its callers do not reach.
     Call,
+    /// A service that the user's own proxy reads, and that has no instance for it.
+    Unserved,
     /// A single service with a second copy, or without a holder.
     Single,
     /// `HOST/PROJECT:SERVICE` of an unfinished update.
@@ -156,7 +158,7 @@ impl Kind {
             Self::Call => "calls",
             Self::Single => "single",
             Self::Update => "updates",
-            Self::Doubt => "services",
+            Self::Doubt | Self::Unserved => "services",
             Self::Drain => "drain",
             Self::Agent | Self::File => "agents",
             Self::Other(name) => name,
@@ -193,7 +195,7 @@ impl From<Kind> for &'static str {
             Kind::Call => "call",
             Kind::Single => "single",
             Kind::Update => "update",
-            Kind::Doubt => "service",
+            Kind::Doubt | Kind::Unserved => "service",
             Kind::Drain => "drain",
             Kind::Agent => "agent",
             Kind::File => "file",

@@ -12,6 +12,7 @@ use catalog::grant::service::Places;
 use catalog::grant::{self, Grant, RECORDS, RIGHTS_PREFIX, USAGE_PREFIX};
 use catalog::record::Record;
 use catalog::route::{Route, lock};
+use catalog::served::Served;
 use catalog::single;
 use catalog::table::{Claim, Table};
 use catalog::traffic::Summary;
@@ -43,6 +44,7 @@ pub struct Keys {
     pub held_by: BTreeMap<String, lock::HeldBy>,
     /// Includes those of workers, which take no clients.
     pub proxies: Vec<FrontEnd>,
+    pub served: Served,
     /// By host.
     pub statuses: BTreeMap<String, HostStatus>,
     /// The clients' requests, if the view has asked for them.
@@ -108,6 +110,9 @@ impl Keys {
             self.places.holders.insert(service, holder);
         } else if key.starts_with(CONFD_PREFIX) {
             self.expects_proxy |= key == expected::proxy_key(self.registry());
+            if let Some(Agent::Confd(confd)) = Agent::from_json(value) {
+                self.served.add(&confd);
+            }
             self.add_status(key, value);
             self.proxies
                 .extend(FrontEnd::from_status(value, self.registry()));

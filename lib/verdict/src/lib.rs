@@ -12,6 +12,7 @@ pub mod hosts;
 mod keys;
 mod lost_hosts;
 mod outages;
+mod own_proxies;
 mod protections;
 mod routes;
 mod services;
@@ -86,6 +87,7 @@ pub fn judge(keys: &Keys) -> Verdict<'_> {
     );
     all.extend(verdict.silent_hosts(&all));
     all.extend(containers);
+    all.extend(verdict.own_proxy_findings());
     all.extend(verdict.finished_servers());
     all.extend(
         verdict

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::{Evidence, Graph, Keys};
 use crate::trace::Trace;
 
-fn record(name: &str, node: &str, image: &str) -> (String, Value) {
+pub(crate) fn record(name: &str, node: &str, image: &str) -> (String, Value) {
     let container = json!({"id": name, "name": format!("{name}-1"), "image": image, "port": 80, "project": "shop", "service": name,
         "started_at": format!("2026-01-01T00:00:0{}Z", name.len() % 10)});
     let value = json!({"version": 1, "id": name, "instance": node, "name": name, "node": node, "address": "10.0.0.1",

@@ -30,6 +30,9 @@ pub struct Status {
     /// See [`catalog::agent::Registrator::unpublished`].
     #[serde(skip)]
     pub unpublished: bool,
+    /// See [`catalog::agent::Registrator::on_demand`].
+    #[serde(skip)]
+    pub on_demand: bool,
     /// See [`catalog::agent::Registrator::stand_ins`].
     #[serde(skip)]
     pub has_stand_ins: bool,

@@ -109,6 +109,7 @@ fn registrator(status: &Status, since: &str, revision: i64) -> Registrator {
             .map(|fault| agent::line(&format!("{}: {}", fault.subject, fault.text))),
         addresses: status.addresses.clone(),
         unpublished: status.unpublished,
+        on_demand: status.on_demand,
         stages: true,
         stand_ins: status.has_stand_ins,
         withheld: withheld.into_iter().cloned().collect(),

@@ -55,7 +55,7 @@ pub struct Rules {
     pub node: String,
     /// Register container addresses and container ports instead of published ones.
     pub internal: bool,
-    /// Present if a relay runs on this host. Without `internal`, the unpublished ports that it asks for are registered too.
+    /// Present under `muster up` without a proxy. Without `internal`, the unpublished ports that it asks for are registered too.
     pub unpublished: Option<Demand>,
     /// Whether a proxy on this host serves the routes.
     pub has_proxy: bool,
@@ -99,6 +99,13 @@ pub struct Rules {
 }
 
 impl Rules {
+    /// Whether other hosts may ask for this host's unpublished ports.
+    pub(crate) fn has_relay(&self) -> bool {
+        self.unpublished
+            .as_ref()
+            .is_some_and(|demand| !demand.is_local)
+    }
+
     /// Returns the default rules for a host named `node` that writes `layouts`.
     #[must_use]
     pub fn new(node: &str, layouts: Vec<Layout>) -> Self {
@@ -195,7 +202,7 @@ pub fn evaluate_with_routes(
 pub(crate) fn evaluate_as_reachable(container: &Container, rules: &Rules) -> Evaluation {
     let actual = evaluate(container, rules, State::Up, "");
     // The relay may still ask for an unpublished port, under another name.
-    if unrouted::has_route(&actual) || (rules.unpublished.is_some() && !rules.internal) {
+    if unrouted::has_route(&actual) || (rules.has_relay() && !rules.internal) {
         return actual;
     }
     let conditions = Conditions {

@@ -1,6 +1,6 @@
-//! Tells the registrator of a host without a proxy which unpublished ports the users of the relay ask for.
+//! Tells the registrator of a host without a proxy which unpublished ports are asked for.
 //! A demand lasts until `muster up` ends, so that a front end's restart removes no record. A file holds it for the next
-//! start, until the store has answered.
+//! start, until the store has answered, and its names for good.
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -14,9 +14,10 @@ use crate::relay::RelaySettings;
 
 const SAVED_FILE: &str = "unpublished.json";
 
-/// The value is `None` until `has_relay` is true. The task ends with the last receiver.
+/// The task ends with the last receiver.
 pub(super) fn follow(
     settings: &RelaySettings,
+    serves_dns: bool,
     mut has_relay: watch::Receiver<bool>,
 ) -> watch::Receiver<Option<Demand>> {
     let (file, store) = (settings.data_dir.join(SAVED_FILE), settings.store.clone());
@@ -27,15 +28,22 @@ pub(super) fn follow(
     let keeps_all =
         saved.is_none() && relay.exists() && !relay.join(catalog::relay::STAND_INS_FILE).exists();
     let mut saved = saved.unwrap_or_default();
-    saved.all |= keeps_all;
-    let first = has_relay.borrow().then(|| saved.clone());
-    let (sender, receiver) = watch::channel(first);
+    // A DNS query cannot wait for a record.
+    saved.all |= keeps_all || serves_dns;
+    saved.is_local = !*has_relay.borrow();
+    let (sender, receiver) = watch::channel(Some(saved));
     tokio::spawn(async move {
-        let work = async {
+        let relay = async {
             if has_relay.wait_for(|has| *has).await.is_ok() {
-                sender.send_replace(Some(saved));
-                read(store, file, keeps_all, &sender).await;
+                sender.send_if_modified(|demand| {
+                    demand
+                        .as_mut()
+                        .is_some_and(|demand| std::mem::take(&mut demand.is_local))
+                });
             }
+        };
+        let work = async {
+            tokio::join!(relay, read(store, file, keeps_all || serves_dns, &sender));
         };
         tokio::select! {
             // Both are safe to cancel: they only observe.
@@ -62,7 +70,15 @@ async fn read(
         ranges: ranges.into(),
         seed: std::process::id().into(),
     });
-    let (mut demand, mut last) = (Demand::default(), None);
+    // This host's confd names its services only after its first render, which needs their records.
+    let names = saved(&file).unwrap_or_default().names;
+    let (mut demand, mut last) = (
+        Demand {
+            names,
+            ..Demand::default()
+        },
+        None,
+    );
     while !demand.all
         && let Some(event) = feed.next().await
     {
@@ -74,7 +90,13 @@ async fn read(
         if last.as_ref() != Some(&demand) {
             last = Some(demand.clone());
             if !keeps_all {
-                sender.send_replace(last.clone());
+                sender.send_modify(|sent| {
+                    let is_local = sent.as_ref().is_some_and(|sent| sent.is_local);
+                    *sent = Some(Demand {
+                        is_local,
+                        ..demand.clone()
+                    });
+                });
             }
             let json = serde_json::to_vec(&demand).unwrap_or_default();
             if let Err(error) = agent::private_file::replace(&file, &json, SystemTime::now()) {

@@ -143,8 +143,11 @@ impl Parts {
                 if let (Some(grants), Some(relay)) = (&grants, &settings.relay)
                     && !config.rules.has_proxy
                 {
-                    config.unpublished =
-                        super::demand::follow(relay, grants.unpublished.subscribe());
+                    config.unpublished = super::demand::follow(
+                        relay,
+                        settings.dns.is_some(),
+                        grants.unpublished.subscribe(),
+                    );
                 }
             }
             let agent = Registrator::start(config)

@@ -263,7 +263,14 @@ impl Settings {
             .registrator
             .as_ref()
             .is_some_and(|one| one.rules.internal);
+        let is_opt_in = self
+            .registrator
+            .as_ref()
+            .is_some_and(|one| one.rules.admission.opt_in);
         match (self.front_port(), is_internal) {
+            _ if is_opt_in => {
+                "docker run -d --label muster.enable=true --label muster.name=web nginx (--opt-in needs the first label)"
+            }
             (Some(_), _) => "docker run -d --label muster.route=hello.localhost nginx",
             (None, true) => "docker run -d nginx",
             (None, false) => "docker run -d -p 8000:80 nginx",

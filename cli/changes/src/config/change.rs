@@ -22,6 +22,7 @@ use super::decide::proposal::{Proposal, TxnOutcome};
 use super::decide::rollout::{Pace, Rollout};
 use super::decide::traffic::Traffic;
 use super::history;
+use super::probes::Probes;
 use super::report::{Outcome, Report, UNKNOWN};
 use super::store::Store;
 use super::survey::Survey;
@@ -137,9 +138,10 @@ impl Change<'_> {
             Survey::start(self.store, self.proposal.entry.keys.clone(), report),
         );
         let mut survey = survey.await.map_err(|_| lost())??;
-        let mut traffic = None;
+        let (mut traffic, mut probes) = (None, None);
         if !manner.dry_run && manner.watch > SETTLE {
             traffic = self.baseline(&survey, report).await.map(Traffic::new);
+            probes = Some(Probes::start(survey.served(), &survey.observation.records).await);
         }
         let started = Instant::now();
         let (mut verified_at, mut counted_at) = (started, started);
@@ -156,6 +158,15 @@ impl Change<'_> {
                     rollout.abort(started.elapsed(), failure);
                 }
             }
+            let watched = rollout
+                .watched_since()
+                .map(|since| started.elapsed().saturating_sub(since));
+            if let Some(failure) = probes
+                .as_mut()
+                .and_then(|probes| probes.evaluate(&survey.observation.records, watched))
+            {
+                rollout.abort(started.elapsed(), failure);
+            }
             let verdict = rollout.step(started.elapsed(), &survey.observation);
             for line in rollout.progress.drain(..) {
                 report.progress(line);
@@ -166,7 +177,7 @@ impl Change<'_> {
                 Some(Ok(())) if manner.dry_run => return Ok(Outcome::Checked),
                 Some(Ok(())) => match self.commit().await? {
                     Ok(outcome) => {
-                        tell_unwatched(&rollout, report);
+                        tell_unwatched(&rollout, probes.as_ref(), report);
                         return Ok(outcome);
                     }
                     Err(failure) => Err(failure),
@@ -310,8 +321,9 @@ impl Change<'_> {
     }
 }
 
-fn tell_unwatched(rollout: &Rollout, report: &mut Report) {
-    let names = Vec::from_iter(rollout.unrouted());
+fn tell_unwatched(rollout: &Rollout, probes: Option<&Probes>, report: &mut Report) {
+    let is_probed = |key: &str| probes.is_some_and(|probes| probes.covers(key));
+    let names: Vec<String> = rollout.unwatched(is_probed).collect();
     if !names.is_empty() {
         report.note(format!(
             "not watched: whether the program behind {} works with the values. No route is known to lead to it, so only its \

@@ -8,6 +8,7 @@ use catalog::agent::{Agent, CONFD_PREFIX, FrontEnd};
 use catalog::fleet::{HOSTS_PREFIX, Host, Role};
 use catalog::grant::{Grants, RECORDS, RIGHTS_PREFIX};
 use catalog::record::{Record, State};
+use catalog::served::Served;
 use catalog::usage;
 use registrator::node::{drain_waits, reports};
 use store_client::mirror::{Event, Follow, KeyRange, Snapshot};
@@ -105,6 +106,10 @@ impl Survey {
             }
         }
         self.observation.idle = out.keys().filter(|_| is_idle).cloned().collect();
+    }
+
+    pub(super) fn served(&self) -> Served {
+        Served::from_statuses(self.latest.values().map(|(_, status)| status))
     }
 
     pub(super) fn has_front_end(&self) -> bool {

@@ -74,7 +74,7 @@ pub struct Args {
     /// How long a request may wait while its only container is replaced; 0 turns waiting off [default: 30s, plus a given --drain-timeout or --link-wait]
     #[arg(long, value_name = "DURATION",  value_parser = syntax::duration::parse)]
     pub(crate) gap_wait: Option<Duration>,
-    /// Accept a new version that lacks a route of the old one
+    /// Accept a new version that lacks a route of the old one, or a service that your own proxy reads
     #[arg(long)]
     pub(crate) drop_routes: bool,
     /// Container engine [default: unix:///var/run/docker.sock]

@@ -60,6 +60,8 @@ pub async fn run(args: &Args) -> Result<ExitCode, Failure> {
         started: std::time::Instant::now(),
         project,
         interrupt: terminal::listen()?,
+        served: Default::default(),
+        proxied: Default::default(),
     };
     let has_passed = match (registry, abandoned) {
         (None, _) => Box::pin(dry_run(&mut context, &names)).await?,
@@ -104,8 +106,8 @@ async fn connect(args: &Args, mut node: Node) -> Result<(Node, Registry), Failur
 async fn dry_run(context: &mut Context<'_>, names: &[&str]) -> Result<bool, Failure> {
     let opened = timeout(plan::NOTE_TIMEOUT, Box::pin(Registry::open(&context.node))).await;
     let registry = opened.ok().and_then(Result::ok);
-    match registry {
-        Some(_) => context.node.refresh().await.map_err(Failure::new)?,
+    match &registry {
+        Some(registry) => Box::pin(context.refresh(registry)).await?,
         None => say(
             &context.project.name,
             "this host's muster does not answer, so labels are checked without its policies",
@@ -138,7 +140,7 @@ async fn roll_back(
     names: &[&str],
     claim: &Claim,
 ) -> Result<bool, Failure> {
-    context.node.refresh().await.map_err(Failure::new)?;
+    Box::pin(context.refresh(&claim.registry)).await?;
     for name in names {
         Box::pin(Deployer { context, claim }.roll_back_by_hand(name)).await?;
     }
@@ -146,7 +148,7 @@ async fn roll_back(
 }
 
 async fn recover(context: &mut Context<'_>, names: &[&str], claim: &Claim) -> Result<(), Failure> {
-    context.node.refresh().await.map_err(Failure::new)?;
+    Box::pin(context.refresh(&claim.registry)).await?;
     for name in names.iter().rev() {
         let recovered = Box::pin(Deployer { context, claim }.recover(name)).await;
         recovered.map_err(|failure| unfinished(name, failure))?;

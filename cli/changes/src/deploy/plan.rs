@@ -162,6 +162,24 @@ async fn check(
             .hint("undo that change, or stop that container first"));
         }
     }
+    if matches!(step.action, Action::Update(_) | Action::Restart) {
+        for container in step.old.iter().chain(&step.kept) {
+            let files = Box::pin(context.files_of(container)).await?;
+            if let Some(file) = files.into_iter().find(|file| file.is_frozen()) {
+                let error = file
+                    .error
+                    .as_deref()
+                    .unwrap_or("`muster agents` shows its error");
+                return Err(Failure::new(format!(
+                    "the file of {} cannot follow its containers: {error}",
+                    file.name
+                ))
+                .hint(
+                    "fix that error, and deploy again; that proxy would keep the old addresses",
+                ));
+            }
+        }
+    }
     if step.action == Action::Start {
         check_ports(context, &step.name, &lint.front_ends).await?;
     }
@@ -271,7 +289,7 @@ async fn find_orphans(
     }
     for one in &orphans {
         let name = names(std::slice::from_ref(one));
-        let line = match (removes, one.is_running() && context.wants_route(one)) {
+        let line = match (removes, one.is_running() && context.is_served(one)) {
             (true, true) if one.holds_resources() => {
                 format!("remove the orphan {name} first, with a gap")
             }
@@ -320,8 +338,8 @@ impl Context<'_> {
             Action::Update(Order::StopFirst) | Action::Restart
         ) {
             let wait = self.gap_wait(registry).await?;
-            let has_route = |name: &str| self.has_route(name, containers);
-            if let Some(line) = downtime::describe(self.project, &step.name, has_route, wait) {
+            let is_served = |name: &str| self.is_service_served(name, containers);
+            if let Some(line) = downtime::describe(self.project, &step.name, is_served, wait) {
                 say(&step.name, &line);
             }
             // Nothing calls a worker.
@@ -332,7 +350,7 @@ impl Context<'_> {
             if wait.is_ok()
                 && step.old.iter().chain(&step.kept).any(may_be_called)
                 && let Some(line) =
-                    downtime::undeclared_callers(self.project, &step.name, has_route)
+                    downtime::undeclared_callers(self.project, &step.name, is_served)
             {
                 say(&step.name, &line);
             }

@@ -19,7 +19,6 @@ use tokio::time::Instant;
 
 use self::updates::{Pending, Update};
 use crate::deploy::access::context::{Context, Deployer};
-use crate::deploy::access::prober::measure;
 use crate::deploy::access::restore_point::age;
 use crate::deploy::access::store::Claim;
 use crate::deploy::access::watchdog::Watchdog;
@@ -30,11 +29,12 @@ use crate::deploy::decide::plan::steps::{Action, Step};
 use crate::deploy::decide::update::baseline::{Answers, Baseline};
 
 use crate::deploy::decide::update::machine::with_outcome;
-use crate::deploy::decide::update::probe::Response;
 use crate::deploy::plan::dry_run::facts;
 use crate::deploy::plan::images::new_image;
 use crate::deploy::plan::{Plan, not_updated};
 use crate::deploy::terminal::{report, say};
+use crate::probe::Response;
+use crate::prober::measure;
 
 pub(crate) struct Run<'a, 'c> {
     context: &'a mut Context<'c>,
@@ -126,7 +126,7 @@ impl<'a, 'c> Run<'a, 'c> {
         let is_monitored = |name: &str| project.services[name].is_monitored();
         self.responses = measure(self.deployer().routes_of(is_monitored).await?.targets).await;
         // A routed orphan keeps serving until its successor does, unless that needs its port or its data.
-        let is_late = |one: &Container| self.context.wants_route(one) && !one.holds_resources();
+        let is_late = |one: &Container| self.context.is_served(one) && !one.holds_resources();
         let (late, early): (Vec<_>, Vec<_>) = plan.orphans.iter().cloned().partition(is_late);
         self.retire(&project.name, &early).await?;
         let stopped = plan
@@ -269,13 +269,13 @@ impl<'a, 'c> Run<'a, 'c> {
                 say(name, "restarting");
                 let (containers, group) =
                     (context.of_group(name).await?, context.project.group(name));
-                if step.has_route {
+                if step.is_served {
                     Box::pin(self.deployer().open_queue(name, &containers)).await?;
                 }
                 let watchdog = Watchdog::for_restart(&containers);
                 // Unlike `compose restart`, this runs the hooks that `up` would run.
                 context.engine().stop(&containers).await?;
-                if step.has_route {
+                if step.is_served {
                     self.deployer().hold_successors(name, &[]).await?;
                 }
                 let flags = ["--detach", "--no-recreate"];
@@ -287,7 +287,7 @@ impl<'a, 'c> Run<'a, 'c> {
             }
             _ => {
                 say(name, "starting");
-                if step.has_route && step.action == Action::Start {
+                if step.is_served && step.action == Action::Start {
                     self.deployer().hold_successors(name, &[]).await?;
                 }
                 let started = context
@@ -368,7 +368,7 @@ impl<'a, 'c> Run<'a, 'c> {
                 .iter()
                 .any(|one| is_crashing(one.restarts(), uptime(one)))
         {
-            let outcome = Box::pin(self.deployer().check_start(name, step.has_route)).await?;
+            let outcome = Box::pin(self.deployer().check_start(name, step.is_served)).await?;
             return Ok(Some(outcome.into_failure().map_or(Ok(Progress::Done), Err)));
         }
         // After a change, it may need time to recover. Otherwise its time began with its start.

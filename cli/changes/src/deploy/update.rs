@@ -131,11 +131,11 @@ impl Deployer<'_> {
     }
 
     /// Checks the start of a service that had no running container.
-    pub(crate) async fn check_start(self, name: &str, has_route: bool) -> Result<Outcome, Failure> {
+    pub(crate) async fn check_start(self, name: &str, is_served: bool) -> Result<Outcome, Failure> {
         let usual = self.context.options(name);
         let options = Options {
             is_first: true,
-            may_complete: !has_route,
+            may_complete: !is_served,
             monitor: usual.monitor.min(SETTLE),
             ..usual
         };

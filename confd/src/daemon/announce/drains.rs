@@ -4,7 +4,10 @@
 use std::collections::BTreeMap;
 
 use catalog::agent::Drains;
+use catalog::relay::Address;
 
+use super::listings::Listings;
+use super::sessions::are_idle;
 use crate::daemon::status::Status;
 use crate::decide::agent::Relaying;
 use crate::deliver::drivers;
@@ -16,7 +19,7 @@ pub(super) struct Counts(BTreeMap<String, (Relaying, Drains)>);
 
 impl Counts {
     /// Recounts the connections of each drained instance until the count reaches zero.
-    pub(super) async fn update(&mut self, relayings: Vec<(String, Relaying)>) {
+    pub(super) async fn update(&mut self, relayings: Vec<(String, Relaying)>, listings: &Listings) {
         let mut before = std::mem::take(&mut self.0);
         for (name, relaying) in relayings {
             let (read, driver) = (&relaying.read, relaying.driver.as_ref());
@@ -51,6 +54,18 @@ impl Counts {
                 let counts = drivers::relayed_in_flight(driver, addresses).await;
                 let counts = counts.unwrap_or_else(|_| vec![1; keys.len()]);
                 open.extend(keys.into_iter().zip(counts));
+            }
+            for (key, count) in open
+                .iter_mut()
+                .filter(|(key, _)| listings.is_tcp(&name, key))
+            {
+                let address = match &read.drained[key].path {
+                    Path::Relay(Address::Tcp(address)) => *address,
+                    _ => read.drained[key].address,
+                };
+                if are_idle(address, *count) {
+                    *count = 0;
+                }
             }
             let prefixes = read.prefixes.clone();
             self.0.insert(name, (relaying, Drains { prefixes, open }));

@@ -1,14 +1,16 @@
 //! The published state of drains for each of the user's resources that reads records.
 //! `decide/listing.rs` says which instances have left the file; this module counts their requests until none is left.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use catalog::agent::{CONTENTS_MAX, Listing};
+use catalog::agent::{CONTENTS_MAX, Listing, Protocol};
+use catalog::served::folder_of;
 
+use super::sessions::are_idle;
 use crate::daemon::status::Status;
-use crate::decide::listing::{Files, Reload, has_servers};
+use crate::decide::listing::{Files, Reload, servers_of};
 use crate::deliver::drivers;
 
 /// After a signal or a command, the old workers accept requests until the proxy has read its file. nginx needs about
@@ -26,6 +28,8 @@ struct Tracked {
     listing: Listing,
     /// By the key of the record.
     counts: BTreeMap<String, (SocketAddr, Count)>,
+    /// The folders of the services to which the proxy only copies bytes. The file no longer says so once it has no server of one.
+    tcp: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy)]
@@ -55,6 +59,22 @@ impl Listings {
         counts.any(|(_, count)| matches!(count, Count::DueAt(_) | Count::Open(1..)))
     }
 
+    /// Whether the proxy of this resource only copies bytes to the instance with this key.
+    pub(super) fn is_tcp(&self, name: &str, key: &str) -> bool {
+        self.0
+            .get(name)
+            .is_some_and(|tracked| tracked.tcp.contains(folder_of(key)))
+    }
+
+    /// The files of proxies, each with the way to its proxy.
+    pub(super) fn proxies(&self) -> impl Iterator<Item = (&String, &Reload)> {
+        let proxies = self
+            .0
+            .iter()
+            .filter(|(_, tracked)| tracked.listing.is_proxy);
+        proxies.map(|(name, tracked)| (name, &tracked.files.reload))
+    }
+
     pub(super) fn by_resource(&self) -> BTreeMap<String, Listing> {
         let (mut listings, mut room) = (BTreeMap::new(), CONTENTS_MAX);
         for (name, tracked) in &self.0 {
@@ -77,11 +97,28 @@ impl Tracked {
         let (listing, to_count) = files.listing();
         self.listing = listing;
         self.listing.contents = files.contents();
+        if let Some(contents) = &self.listing.contents {
+            let read: BTreeSet<&str> = files
+                .running
+                .iter()
+                .flat_map(|file| file.read.records.iter())
+                .map(|(key, _)| folder_of(key))
+                .collect();
+            self.tcp.retain(|folder| {
+                read.contains(folder.as_str()) && !contents.protocols.contains_key(folder)
+            });
+            let tcp = contents
+                .protocols
+                .iter()
+                .filter(|(_, protocol)| **protocol == Protocol::Tcp);
+            self.tcp.extend(tcp.map(|(folder, _)| folder.clone()));
+        }
         if files.is_stuck && !files.has_current_instances && files.running.is_none() {
             for path in files.unclaimed.iter().cloned().chain([dest.into()]) {
                 if let Ok(Ok(on_disk)) = tokio::task::spawn_blocking(|| std::fs::read(path)).await {
                     self.listing.gone = files.gone_from(&on_disk);
-                    self.listing.is_frozen_proxy |= has_servers(&on_disk);
+                    self.listing.old_servers.extend(servers_of(&on_disk));
+                    self.listing.is_frozen_proxy |= !self.listing.old_servers.is_empty();
                 }
             }
         }
@@ -105,19 +142,24 @@ impl Tracked {
     }
 
     async fn count(&mut self) {
-        let due = self.counts.values_mut().filter(|(_, count)| match count {
-            Count::DueAt(at) => *at <= Instant::now(),
-            other => matches!(other, Count::Open(1..)),
-        });
+        let due = self
+            .counts
+            .iter_mut()
+            .filter(|(_, (_, count))| match count {
+                Count::DueAt(at) => *at <= Instant::now(),
+                other => matches!(other, Count::Open(1..)),
+            });
         let due = Vec::from_iter(due);
         if due.is_empty() {
             return;
         }
         let peers = drivers::request_peers(&self.files.reload).await;
-        for (address, count) in due {
+        for (key, (address, count)) in due {
             match &peers {
                 Ok(Some(peers)) => {
-                    *count = Count::Open(peers.iter().filter(|peer| *peer == address).count());
+                    let open = peers.iter().filter(|peer| *peer == address).count();
+                    let is_idle = self.tcp.contains(folder_of(key)) && are_idle(*address, open);
+                    *count = Count::Open(if is_idle { 0 } else { open });
                 }
                 Ok(None) => *count = Count::Unknown,
                 // The proxy is reloading, or hangs.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use agent::process::{Stat, all_pids};
 use transport::socket_table::{self, Entry, OWN};
 
-use super::haproxy::{await_master, send_command};
+use super::haproxy::{await_master, is_absent, send_command};
 use super::in_flight::RECEIVING;
 use super::process::read_pid;
 use super::{fault, http};
@@ -23,12 +23,47 @@ const INSPECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// 8: a worker is a few generations below a container's first process.
 const ANCESTORS_MAX: usize = 8;
 
+/// How confd finds a proxy.
+enum Handle<'a> {
+    /// A socket of haproxy, and whether it is the master's.
+    Socket(&'a Path, bool),
+    /// The proxies at or below these processes; without any, those in confd's network.
+    Processes(Option<Vec<i32>>),
+}
+
 /// One address for each request or connection; `None` if confd sees no such proxy. An error may pass.
 pub(crate) async fn request_peers(reload: &Reload) -> Result<Option<Vec<SocketAddr>>, Fault> {
-    let named_in =
-        |pid_file: &Path| Vec::from_iter(read_pid(pid_file).map(|pid| pid.as_raw_nonzero().get()));
-    let roots = match reload {
-        Reload::None => return Ok(None),
+    match handle(reload).await {
+        None => Ok(None),
+        Some(Handle::Socket(socket, is_master)) => ask_haproxy(socket, is_master).await,
+        Some(Handle::Processes(roots)) => {
+            let found = tokio::task::spawn_blocking(move || connections(roots.as_deref())).await;
+            found.map_err(|error| fault(error.to_string()))
+        }
+    }
+}
+
+/// Whether the proxy runs, as far as confd can see.
+pub(crate) async fn sees_proxy(reload: &Reload) -> bool {
+    match handle(reload).await {
+        None => false,
+        Some(Handle::Socket(socket, _)) => !is_absent(socket).await,
+        Some(Handle::Processes(roots)) => {
+            let found = tokio::task::spawn_blocking(move || proxies(roots.as_deref())).await;
+            found.is_ok_and(|proxies| !proxies.is_empty())
+        }
+    }
+}
+
+async fn handle(reload: &Reload) -> Option<Handle<'_>> {
+    let named_in = |pid_file: &Path| {
+        read_pid(pid_file)
+            .map(|pid| pid.as_raw_nonzero().get())
+            .into_iter()
+            .collect()
+    };
+    Some(Handle::Processes(match reload {
+        Reload::None => return None,
         Reload::Command => None,
         Reload::Exec => Some(vec![std::process::id().cast_signed()]),
         Reload::Driver(driver) => match driver {
@@ -36,10 +71,8 @@ pub(crate) async fn request_peers(reload: &Reload) -> Result<Option<Vec<SocketAd
             | Driver::HaproxyRuntime {
                 master: Some(socket),
                 ..
-            } => {
-                return ask_haproxy(socket, true).await;
-            }
-            Driver::HaproxyRuntime { socket, .. } => return ask_haproxy(socket, false).await,
+            } => return Some(Handle::Socket(socket, true)),
+            Driver::HaproxyRuntime { socket, .. } => return Some(Handle::Socket(socket, false)),
             Driver::Nginx(settings) => Some(named_in(&settings.pid_file)),
             Driver::Signal { pid_file, .. } => Some(named_in(pid_file)),
             Driver::Docker { label, socket, .. } => {
@@ -56,9 +89,7 @@ pub(crate) async fn request_peers(reload: &Reload) -> Result<Option<Vec<SocketAd
             }
             Driver::Systemd { .. } | Driver::Http { .. } => None,
         },
-    };
-    let found = tokio::task::spawn_blocking(move || connections(roots.as_deref())).await;
-    found.map_err(|error| fault(error.to_string()))
+    }))
 }
 
 /// Asks each worker for its own servers, because a name such as `web1` may mean another address after a reload.
@@ -100,11 +131,10 @@ fn stream_peers(servers: &str, streams: &str) -> Vec<SocketAddr> {
     peers.collect()
 }
 
-/// The peers of the proxies at or below these processes; without any, of those in confd's network.
-fn connections(roots: Option<&[i32]>) -> Option<Vec<SocketAddr>> {
+/// The processes of [`Handle::Processes`], by a process that stands for their network.
+fn proxies(roots: Option<&[i32]>) -> BTreeMap<String, Vec<i32>> {
     let processes = BTreeMap::from_iter(all_pids().filter_map(|pid| Some((pid, Stat::of(pid)?))));
     let network = |pid: &str| fs::read_link(format!("/proc/{pid}/ns/net")).ok();
-    // By a process that stands for their network.
     let mut proxies = BTreeMap::<String, Vec<i32>>::new();
     for (&pid, stat) in &processes {
         if stat.has_ended || !["nginx", "openresty", "haproxy"].contains(&stat.name.as_str()) {
@@ -124,7 +154,12 @@ fn connections(roots: Option<&[i32]>) -> Option<Vec<SocketAddr>> {
             proxies.entry(root).or_default().push(pid);
         }
     }
-    let mut peers = Vec::new();
+    proxies
+}
+
+/// The peers of those processes.
+fn connections(roots: Option<&[i32]>) -> Option<Vec<SocketAddr>> {
+    let (proxies, mut peers) = (proxies(roots), Vec::new());
     for (root, pids) in &proxies {
         let files = open_files(pids);
         let is_held = |one: &Entry| {

@@ -403,15 +403,18 @@ fn services(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check(
         "services",
         &kwargs,
-        &["name", "state", "root", "protected", "ambiguous"],
+        &["name", "state", "root", "protected", "ambiguous", "scraped"],
     )?;
     let root: &str = kwargs.get("root")?.unwrap_or(SERVICES_ROOT);
     let name: Option<&str> = kwargs.get("name")?;
     let states = states(&kwargs)?;
     let protected: Option<bool> = kwargs.get("protected")?;
     let has_ambiguous: bool = kwargs.get("ambiguous")?.unwrap_or(false);
+    let wants_scraped: bool = kwargs.get("scraped")?.unwrap_or(false);
     let lists = with_frame(|frame| {
-        Ok(if has_ambiguous {
+        Ok(if wants_scraped {
+            frame.reader.scraped_lists(root, name)
+        } else if has_ambiguous {
             frame.reader.service_lists(root, name)
         } else {
             frame.reader.unambiguous_lists(root, name)
@@ -420,6 +423,7 @@ fn services(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     let mut values = Vec::with_capacity(lists.iter().map(|list| list.entries.len()).sum());
     for entry in lists.iter().flat_map(|list| &list.entries) {
         if states.contains(&entry.record().state.to_string().as_str())
+            && (!wants_scraped || catalog::prometheus::is_scraped(entry.record()))
             && routing::has_protection(entry.record(), protected)?
         {
             let value = if let Some(value) = entry.tera.get() {

@@ -4,6 +4,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use catalog::prometheus::is_scraped;
+use catalog::record::Record;
 use store_client::mirror::KeyState;
 
 use super::{Reader, Registration, clean};
@@ -32,6 +34,20 @@ impl Reader {
 
     /// The records of [`Reader::services`], in consecutive parts. With a name, there is at most one part.
     pub(crate) fn service_lists(&mut self, root: &str, name: Option<&str>) -> Vec<Arc<List>> {
+        self.lists(root, name, |_| name.is_some())
+    }
+
+    /// Like [`Reader::service_lists`], for a template that wants only the records with [`is_scraped`].
+    pub(crate) fn scraped_lists(&mut self, root: &str, name: Option<&str>) -> Vec<Arc<List>> {
+        self.lists(root, name, is_scraped)
+    }
+
+    fn lists(
+        &mut self,
+        root: &str,
+        name: Option<&str>,
+        is_named: impl Fn(&Record) -> bool,
+    ) -> Vec<Arc<List>> {
         self.fleet();
         let root = clean(root);
         let directory = format!("{root}{}", clean(name.unwrap_or_default()));
@@ -53,7 +69,7 @@ impl Reader {
         }
         let stored = folders.iter().flat_map(|folder| folder.registrations());
         let mut found = stored.cloned().collect();
-        let notes = self.reach.mark(&mut found, &self.scope.prefix);
+        let notes = self.reach.mark(&mut found, &self.scope.prefix, is_named);
         self.notes.extend(notes);
         // The marking drops some records, and keeps the order of the others.
         let mut entries = folders.iter().flat_map(|folder| folder.entries());

@@ -1,5 +1,5 @@
 //! The steps from a record to your own proxy, which need no route: the record, a connection to its address, and the files
-//! in which confd has written that address. Only a connection can fail, because a service may need no file.
+//! in which confd has written that address. A file cannot fail the trace, because a service may need none.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use catalog::agent::{Confd, Contents, Resource};
 use catalog::record::{Proto, Record};
+use catalog::served::Served;
 
 use super::{Mark, Trace, idle_hint};
 use crate::listed;
@@ -53,6 +54,15 @@ impl Instance {
     pub fn is_read_by(&self, confds: &[Confd]) -> bool {
         let mut listings = confds.iter().flat_map(|confd| confd.listings.values());
         listings.any(|listing| listing.drains.covers(&self.key))
+    }
+
+    /// Whether a frozen file may have it, although confd does not know what that file's template has read.
+    fn is_in_frozen(&self, served: &Served, name: &str) -> bool {
+        let mut files = self
+            .record
+            .iter()
+            .flat_map(|record| served.files_of(&self.key, record));
+        files.any(|file| file.name == name && file.is_frozen())
     }
 
     fn name(&self) -> &str {
@@ -176,18 +186,31 @@ impl Trace {
         if !instances.iter().any(|instance| instance.is_read_by(confds)) {
             return self.unread(confds);
         }
+        let mut served = Served::default();
+        confds.iter().for_each(|confd| served.add(confd));
         for confd in confds {
             for (name, listing) in &confd.listings {
-                let is_read = |instance: &&Instance| listing.drains.covers(&instance.key);
+                let full_name = format!("{}/{name}", confd.node);
+                let is_read = |instance: &&Instance| {
+                    listing.drains.covers(&instance.key)
+                        || instance.is_in_frozen(&served, &full_name)
+                };
                 let read: Vec<&Instance> = instances.iter().filter(is_read).collect();
                 if read.is_empty() {
                     continue;
                 }
                 let resource = (confd.resources.iter()).find(|resource| resource.name == *name);
                 let file = match resource {
-                    Some(resource) => format!("{} ({}/{name})", resource.dest, confd.node),
-                    None => format!("{}/{name}", confd.node),
+                    Some(resource) => format!("{} ({full_name})", resource.dest),
+                    None => full_name,
                 };
+                if listing.is_proxy_gone {
+                    self.fail::<()>(
+                        "proxy",
+                        format!("the proxy of {file} no longer runs"),
+                        crate::own_proxies::STOPPED_HINT,
+                    );
+                }
                 let is_stale = resource.is_some_and(|resource| self.stale_file(confd, resource));
                 match &listing.contents {
                     Some(contents) => self.contents(&file, contents, &read, is_stale),
@@ -218,7 +241,9 @@ impl Trace {
             }
             return false;
         };
-        let hint = if failure.instances_current {
+        let hint = if resource.reload_due {
+            crate::own_proxies::STOPPED_HINT
+        } else if failure.instances_current {
             "the file's instances are current, but one with a new service, route, tag or attribute waits until that is fixed"
         } else {
             "the file is not updated until that is fixed; confd's log has the whole error"
@@ -245,6 +270,10 @@ impl Trace {
                     "file",
                     format!("{file} lists {name} at {address}, which is not its record's address"),
                 ),
+                None if contents.relay_addresses.contains_key(key) => present.push(format!(
+                    "{name} at the relay's address {}",
+                    contents.relay_addresses[key]
+                )),
                 None if contents.relayed.contains(key) => relayed.push(described),
                 None if contents.unusable.contains(key) => unusable.push(described),
                 None => missing.push(described),

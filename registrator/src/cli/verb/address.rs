@@ -61,6 +61,10 @@ pub async fn explain(args: &Args, name: &str, report: &mut Report) -> Option<Exi
     if !name.contains(['.', '/', ':']) && name != "localhost" {
         return None;
     }
+    if name.parse().is_ok_and(catalog::relay::is_loopback) {
+        // `own_proxy.rs` finds the instance for which it stands.
+        return Some(ExitCode::SUCCESS);
+    }
     Some(match request(name) {
         Ok(requested) => {
             exit_code(Box::pin(explain_address(&config, &requested, None, report)).await)
@@ -252,6 +256,12 @@ async fn trace_route(
     if keys.unread.iter().any(|prefix| prefix == CONFD_PREFIX) {
         let hint = "grant the user read access to /muster/status/";
         return trace.fail("front end", format!("cannot read {CONFD_PREFIX}"), hint);
+    } else if keys.proxies.is_empty() && is_proxied(keys, served.service) {
+        trace.note(
+            "proxy",
+            "no proxy serves routes, but your own proxy's template reads this service",
+        );
+        return Some(());
     } else if keys.proxies.is_empty() {
         let hint = "start `muster confd --proxy` or `muster up --proxy`";
         return trace.fail(
@@ -313,6 +323,14 @@ async fn trace_route(
         trace.note("name", format!("not looked up; if clients cannot find {host}, point it to a proxy's host in DNS or /etc/hosts"));
     }
     Some(())
+}
+
+fn is_proxied(keys: &Keys, service: &str) -> bool {
+    let mut records = keys.records.iter().filter(|record| record.name == service);
+    records.any(|record| {
+        let key = format!("{}{service}/{}", keys.registry(), record.instance);
+        keys.served.files_of(&key, record).next().is_some()
+    })
 }
 
 /// Says what the store and the clients' requests show already, while the front ends keep the command waiting.

@@ -10,12 +10,14 @@ use catalog::agent::{Agent, CONFD_PREFIX, Confd, REGISTRATOR_PREFIX};
 use catalog::instance::{LABEL_BYTES_MAX, label};
 use catalog::layout::{Kind, Layout, ParsedInstance};
 use catalog::reach::{Place, Source, Standing};
+use catalog::relay::is_loopback;
+use catalog::served::Served;
 use futures::{StreamExt as _, stream};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use verdict::trace::Trace;
 use verdict::trace::instances::{Connection, Instance};
+use verdict::trace::{Trace, request};
 
 use super::inspector::{Inspector, override_store};
 use super::report::Report;
@@ -69,18 +71,25 @@ async fn trace(args: &Args, question: &Question<'_>) -> Option<Trace> {
     };
     // The engine would also match a short name such as `db` as an id prefix.
     let container = container.filter(|(_, found)| found.name == name || name.len() >= 12);
-    if container.is_none() && question.is_address {
-        if question.connect {
-            eprintln!(
-                "note: --connect applies to a container or a service; an address always gets a request"
-            );
-        }
-        return Some(trace);
-    }
+    let is_address = container.is_none() && question.is_address;
+    let relay_address = name.parse().ok().filter(|address| is_loopback(*address));
     let store = override_store(&config).await.ok()?;
     let config = running_agent::merge(args, config).await.0;
     let all = registered(&config, &*store).await?;
+    let statuses = store.read_prefix(CONFD_PREFIX).await.ok();
+    let confds = statuses.as_ref().map(confds);
+    let served = Served::from_statuses(
+        statuses
+            .iter()
+            .flatten()
+            .map(|(_, status)| status.as_slice()),
+    );
     let instances = match &container {
+        None if is_address => {
+            let mut instances = select(&all, |_| true);
+            instances.retain(|instance| stands_for(name, instance, &served));
+            instances
+        }
         Some((inspector, container)) => {
             // A plain entry has only its id, which usually names the host and the container.
             let node = config.node.as_ref().unwrap_or(&inspector.rules.node);
@@ -92,8 +101,24 @@ async fn trace(args: &Args, question: &Question<'_>) -> Option<Trace> {
         }
         None => select(&all, |found| is_service(&found.name, name)),
     };
-    let statuses = store.read_prefix(CONFD_PREFIX).await.ok();
-    let confds = statuses.as_ref().map(confds);
+    if is_address && instances.is_empty() {
+        if let Some(address) = relay_address {
+            let text =
+                format!("{address} is an address of the relay, and no proxy's file has it now");
+            trace.fail::<()>("relay", text, "its container was replaced, or has left traffic; `muster explain SERVICE` shows the present addresses");
+        } else if question.connect {
+            eprintln!(
+                "note: --connect applies to a container or a service; an address always gets a request"
+            );
+        }
+        return Some(trace);
+    }
+    if let Some(address) = relay_address {
+        trace.pass(
+            "relay",
+            format!("{address} is the relay's address for this instance on another host"),
+        );
+    }
     let is_read = |instance: &Instance| instance.is_read_by(confds.as_deref().unwrap_or_default());
     let has_route = |instance: &Instance| {
         (instance.record.as_ref()).is_some_and(|record| !record.routes.is_empty())
@@ -111,7 +136,7 @@ async fn trace(args: &Args, question: &Question<'_>) -> Option<Trace> {
     let services: BTreeSet<&str> = own.map(|record| record.name.as_str()).collect();
     let records = all.values().filter_map(|found| found.record.as_deref());
     trace.shared_names(records.filter(|record| services.contains(record.name.as_str())));
-    if container.is_none() {
+    if container.is_none() && !is_address {
         trace_withheld(&mut trace, &*store, name).await;
         if instances.is_empty() {
             trace_container_name(&mut trace, &all, name);
@@ -128,7 +153,7 @@ async fn trace(args: &Args, question: &Question<'_>) -> Option<Trace> {
         return Some(trace);
     }
     if question.connect {
-        trace_connections(&mut trace, &instances, &place::here(question.node)).await;
+        trace_connections(&mut trace, &instances, &served, &place::here(question.node)).await;
     } else {
         let text = "not checked: add --connect, and run this where your proxy runs";
         trace.note("connection", text);
@@ -182,6 +207,25 @@ fn select(
         .collect()
 }
 
+/// Whether an address is the relay's for an instance, or that of a route to an instance that the user's own proxy reads.
+fn stands_for(address: &str, instance: &Instance, served: &Served) -> bool {
+    let Some(record) = instance.record.as_deref() else {
+        return false;
+    };
+    let is_routed = request(address).is_ok_and(|requested| {
+        record
+            .routes
+            .iter()
+            .any(|route| route.matches(&requested.host, &requested.path))
+    });
+    served
+        .relay_addresses(&instance.key)
+        .any(|(_, relay)| relay.to_string() == address)
+        || (is_routed
+            && !address.parse().is_ok_and(is_loopback)
+            && served.files_of(&instance.key, record).next().is_some())
+}
+
 /// The id and the name.
 fn container_of(found: &ParsedInstance) -> Option<(&str, &str)> {
     let container = found.record.as_ref()?.container.as_ref()?;
@@ -229,7 +273,12 @@ fn trace_container_name(trace: &mut Trace, all: &BTreeMap<String, ParsedInstance
     }
 }
 
-async fn trace_connections(trace: &mut Trace, instances: &[Instance], here: &Place) {
+async fn trace_connections(
+    trace: &mut Trace,
+    instances: &[Instance],
+    served: &Served,
+    here: &Place,
+) {
     let networks = place::networks();
     let attempt = async |instance: &Instance| {
         let refusal = instance.record.as_deref().and_then(|record| {
@@ -237,8 +286,13 @@ async fn trace_connections(trace: &mut Trace, instances: &[Instance], here: &Pla
                 &networks[..]
             })
         });
+        let relay = served
+            .relay_addresses(&instance.key)
+            .find(|(node, _)| *node == here.node);
         if !instance.is_tcp() {
             Connection::NotTcp
+        } else if let Some((_, address)) = relay {
+            connect(address).await
         } else if refusal.is_some() {
             Connection::OfAnotherHost
         } else {

@@ -147,8 +147,9 @@ async fn agent_config(args: &Args, config: &Config) -> Option<(Config, Vec<Strin
     let mut with_agent_settings = Config::resolve(&args).ok()?;
     // The agent lists its address in a fleet first. Without a fleet, this is the default route's anyway.
     with_agent_settings.fleet_address = watch::channel(stored.addresses.first().copied()).1;
-    if stored.unpublished {
-        let demand = demand(config, &stored.node).await.unwrap_or_default();
+    if stored.unpublished || stored.on_demand {
+        let mut demand = demand(config, &stored.node).await.unwrap_or_default();
+        demand.is_local = !stored.unpublished;
         with_agent_settings.unpublished = watch::channel(Some(demand)).1;
     } else if with_agent_settings.rules.internal {
         with_agent_settings.rules.has_proxy = has_proxy(config, &stored.node).await == Some(true);

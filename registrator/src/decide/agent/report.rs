@@ -36,7 +36,8 @@ impl Agent {
         let mut status = Status {
             node: self.rules.node.clone(),
             addresses: self.rules.host.host_addresses().to_vec(),
-            unpublished: self.rules.unpublished.is_some(),
+            unpublished: self.rules.has_relay(),
+            on_demand: self.rules.unpublished.is_some(),
             has_stand_ins: self.rules.has_stand_ins,
             is_updating: self.rules.overrides.has_update(&self.rules.node),
             engine: Link {

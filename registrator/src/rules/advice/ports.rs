@@ -131,7 +131,7 @@ fn unregistered(subject: &Subject<'_>) -> Option<String> {
     // The agent reports a missing route as an error, and a fleet registers unpublished ports on demand.
     if !subject.is_configured
         || evaluation.unrouted.is_some()
-        || rules.unpublished.is_some()
+        || (rules.has_relay() && rules.admission.admits(container, &rules.node))
         || subject.scheme.enable == Some(false)
     {
         return None;

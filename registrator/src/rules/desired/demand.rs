@@ -1,4 +1,4 @@
-//! Which containers the users of the relay ask for. Only those get records for their unpublished ports, because any
+//! Which containers the templates, the DNS server and the users of the relay ask for. Only those get records for their unpublished ports, because any
 //! other client of the store would take such an address for one that it can reach.
 
 use std::collections::BTreeSet;
@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use catalog::agent::{Agent, CONFD_PREFIX, Confd};
 use catalog::grant::{Grant, RECORDS, RIGHTS_PREFIX, USAGE_PREFIX};
 use catalog::record::Record;
+use catalog::served::named_service;
 use catalog::usage::Usage;
 use serde::{Deserialize, Serialize};
 
@@ -14,13 +15,16 @@ use crate::rules::container::Container;
 /// With more names, all containers count.
 const NAMES_MAX: usize = 4096;
 
-/// A container with a route always counts.
+/// A container that asks to be scraped always counts. With a relay, so does one with a route, and otherwise one with `muster.name`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Demand {
-    /// A template has `reach: fleet`, or a grant or link names a service. `muster grant` checks names against all records.
+    /// No relay runs, so only this host reads the records.
+    #[serde(skip)]
+    pub is_local: bool,
+    /// The host serves DNS, a template has `reach: fleet`, or a grant or link names a service. `muster grant` checks names against all records.
     pub all: bool,
-    /// The login services of routes, in lower case.
+    /// The services that templates name, and the login services of routes, in lower case.
     pub names: BTreeSet<String>,
 }
 
@@ -37,7 +41,16 @@ impl Demand {
             let usage = serde_json::from_slice::<Usage>(value).unwrap_or_default();
             self.all |= usage.template || usage.grants.values().any(|one| !one.services.is_empty());
         } else if key.starts_with(CONFD_PREFIX) {
-            self.all |= matches!(Agent::from_json(value), Some(Agent::Confd(confd)) if reaches_fleet(&confd));
+            if let Some(Agent::Confd(confd)) = Agent::from_json(value) {
+                self.all |= reaches_fleet(&confd);
+                let prefixes = confd
+                    .listings
+                    .values()
+                    .flat_map(|listing| &listing.drains.prefixes);
+                for name in prefixes.filter_map(|prefix| named_service(prefix, RECORDS)) {
+                    self.add_name(name);
+                }
+            }
         } else if str::from_utf8(value).is_ok_and(|text| text.contains("\"forward_auth\""))
             && let Ok(record) = Record::from_json(value)
         {

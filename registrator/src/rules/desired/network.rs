@@ -10,7 +10,7 @@ use crate::rules::scheme::Source;
 /// The network of a container's own address, unless a `muster.*` label selects that.
 pub(super) fn own_source(container: &Container, rules: &Rules, claims: &mut Claims) -> Source {
     // Without `internal`, the address is only for the relay.
-    let is_served_here = rules.has_proxy || rules.unpublished.is_some();
+    let is_served_here = rules.has_proxy || rules.has_relay();
     let unlabelled = match is_served_here && (claims.wants_route || !rules.internal) {
         true => source_for_routes(container, &rules.preference),
         false => Source::Container,

@@ -1,8 +1,8 @@
-//! Adds the ports that are not published to an evaluation, so that the relay of a fleet can deliver to them. The records
+//! Adds the ports that are not published to an evaluation, for the relay, the DNS server and templates. The records
 //! of published ports stay exactly as they are, and only the native layout gets the others.
 //!
 //! A single evaluation would rename services with several ports. The added records are marked, and only readers that
-//! use the relay show them. Other clients of the store know no mark, so `demand.rs` limits the containers.
+//! use the relay or ask by name show them. Other clients of the store know no mark, so `demand.rs` limits the containers.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -63,7 +63,7 @@ pub(super) fn add(
             };
             verdict.keys = keys;
             verdict.reasons.push(
-                "not published: only the built-in proxies and resources with `reach: fleet` get it"
+                "not published: only the built-in proxies, resources with `reach: fleet`, and templates and DNS queries that name it on this host get it"
                     .to_owned(),
             );
             verdict.outcome = Outcome::Registered(Arc::new(found));
@@ -119,12 +119,23 @@ fn is_asked_for(
         // An invalid label hides the name and the routes, and must keep the stored record.
         let is_invalid =
             |one: &Verdict| matches!(&one.outcome, Outcome::Skipped(why) if why.is_invalid());
-        inside.unrouted.is_some()
+        let is_labelled = if demand.is_local {
+            // A template must find such a service at its first render.
+            container.labels.contains_key("muster.name")
+        } else {
             // The first copy must become the holder, also before a grant names the service.
-            || scheme::single(&container.labels) == Some(true)
-            || inside.verdicts.iter().any(is_invalid)
-            || all
-                .any(|(name, routes)| routes.iter().any(&is_new) || demand.covers(container, name))
+            inside.unrouted.is_some() || scheme::single(&container.labels) == Some(true)
+        };
+        let may_have_record = !demand.is_local || demand.all || !demand.names.is_empty();
+        is_labelled
+            || container
+                .labels
+                .keys()
+                .any(|label| label.ends_with(catalog::prometheus::PATH))
+            || (may_have_record && inside.verdicts.iter().any(is_invalid))
+            || all.any(|(name, routes)| {
+                (!demand.is_local && routes.iter().any(&is_new)) || demand.covers(container, name)
+            })
     })
 }
 

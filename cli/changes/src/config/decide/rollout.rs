@@ -483,16 +483,15 @@ impl Rollout {
         }
     }
 
-    /// The agents that have applied the values, and have no instance with a route.
-    pub(crate) fn unrouted(&self) -> impl Iterator<Item = String> {
-        let passed = self
-            .agents
-            .values()
-            .filter(|one| one.state == State::Passed);
-        let unrouted = passed.filter(|one| {
-            one.instances
-                .values()
-                .all(|record| record.routes.is_empty())
+    /// The agents that have applied the values, and have no instance with a route or with test requests.
+    pub(crate) fn unwatched(
+        &self,
+        is_probed: impl Fn(&str) -> bool,
+    ) -> impl Iterator<Item = String> {
+        let unrouted = self.agents.values().filter(move |one| {
+            let mut instances = one.instances.iter();
+            one.state == State::Passed
+                && instances.all(|(key, record)| record.routes.is_empty() && !is_probed(key))
         });
         unrouted.map(|one| format!("{} ({})", one.status.host, one.status.confdir))
     }

@@ -7,7 +7,7 @@ use agent::Failure;
 
 use crate::errors::{Routed, SETTLE};
 
-const HINT: &str = "no key was changed; if those errors have another cause, run the command again, and if you intend them, add --now";
+pub(crate) const HINT: &str = "no key was changed; if those errors have another cause, run the command again, and if you intend them, add --now";
 
 pub(crate) struct Traffic {
     /// From before any agent had the values.

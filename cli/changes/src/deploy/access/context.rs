@@ -1,9 +1,12 @@
 //! What every part of a run works with: the flags, the project, Compose, the engine and the store.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use agent::Failure;
+use catalog::agent::CONFD_PREFIX;
 use catalog::grant::RECORDS;
+use catalog::served::{ProxyFile, Served};
 
 use registrator::node::Node;
 
@@ -30,6 +33,10 @@ pub(crate) struct Context<'a> {
     pub(crate) started: std::time::Instant,
     pub(crate) project: &'a Project,
     pub(crate) interrupt: Interrupt,
+    /// The files of the user's own proxies when the run began. A file may drop a service while it has no instance.
+    pub(crate) served: Served,
+    /// The project's services that those files read.
+    pub(crate) proxied: BTreeSet<String>,
 }
 
 /// A context with the right to change the project.
@@ -81,17 +88,50 @@ impl Context<'_> {
         }
     }
 
-    pub(crate) fn wants_route(&self, container: &Container) -> bool {
-        self.node.wants_route(&container.labels(), &container.env())
+    /// Reads the host's policies and the proxies' files.
+    pub(crate) async fn refresh(&mut self, registry: &Registry) -> Result<(), Failure> {
+        self.node.refresh().await.map_err(Failure::new)?;
+        let statuses = patiently(async || registry.below(CONFD_PREFIX).await).await?;
+        self.served = Served::from_statuses(statuses.values().map(Vec::as_slice));
+        for container in self.containers().await? {
+            if !self.files_of(&container).await?.is_empty() {
+                self.proxied.insert(container.service().to_owned());
+            }
+        }
+        Ok(())
     }
 
-    /// Whether the file or a present container asks for a route.
-    pub(crate) fn has_route(&self, name: &str, containers: &[Container]) -> bool {
+    /// The proxies' files that read a service of this container.
+    pub(crate) async fn files_of(&self, container: &Container) -> Result<Vec<&ProxyFile>, Failure> {
+        if self.served.files.is_empty() {
+            return Ok(Vec::new());
+        }
+        let forecast = self
+            .node
+            .forecast(container.id())
+            .await
+            .map_err(Failure::new)?;
+        let records = forecast
+            .map(|forecast| forecast.records)
+            .unwrap_or_default();
+        let is_reader =
+            |file: &&ProxyFile| records.iter().any(|(key, record)| file.reads(key, record));
+        Ok(self.served.files.iter().filter(is_reader).collect())
+    }
+
+    /// Whether the container asks for a route, or the user's own proxy reads its service.
+    pub(crate) fn is_served(&self, container: &Container) -> bool {
+        self.proxied.contains(container.service())
+            || self.node.wants_route(&container.labels(), &container.env())
+    }
+
+    /// The same for a service, according to the file or a present container.
+    pub(crate) fn is_service_served(&self, name: &str, containers: &[Container]) -> bool {
         let service = &self.project.services[name];
         self.node.wants_route(&service.labels, &service.env())
             || containers
                 .iter()
-                .any(|one| one.service() == name && self.wants_route(one))
+                .any(|one| one.service() == name && self.is_served(one))
     }
 
     /// The inner error says why no request can wait.
@@ -123,7 +163,7 @@ impl Context<'_> {
             project: self.project,
             name,
             containers,
-            has_route: self.has_route(name, containers),
+            is_served: self.is_service_served(name, containers),
         }
     }
 

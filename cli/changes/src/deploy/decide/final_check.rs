@@ -12,8 +12,8 @@ use std::time::Duration;
 use agent::Failure;
 use catalog::traffic::Tally;
 
-use super::update::probe::Response;
 use crate::errors::{InstanceKey, SETTLE, is_failing, is_shared};
+use crate::probe::Response;
 use crate::store::POLL_INTERVAL;
 
 /// For a renamed service to get its routes, and for the proxies to report again.

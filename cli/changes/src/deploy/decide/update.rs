@@ -10,8 +10,8 @@ pub(crate) mod effect;
 pub(crate) mod machine;
 pub(crate) mod observation;
 pub(crate) mod options;
-pub(crate) mod probe;
 pub(crate) mod readiness;
+pub(crate) mod targets;
 
 #[cfg(test)]
 mod readiness_tests;

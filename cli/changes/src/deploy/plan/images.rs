@@ -171,10 +171,10 @@ impl<'a> Images<'a> {
                 && (has_state || !project.services[name].writable_volumes().is_empty())
         };
         let is_database = |name: &str| {
-            let has_route = self.context.has_route(name, subject.containers);
+            let is_served = self.context.is_service_served(name, subject.containers);
             let named = Subject {
                 name,
-                has_route,
+                is_served,
                 ..subject
             };
             is_lasting(name) && (named.order().is_err() || named.is_only_writer())

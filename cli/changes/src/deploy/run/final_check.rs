@@ -7,11 +7,11 @@ use tokio::time::{Instant, sleep};
 
 use super::Run;
 use crate::baseline;
-use crate::deploy::access::prober::measure;
 use crate::deploy::decide::final_check::{Effect, Facts, FinalCheck, Input};
 use crate::deploy::decide::update::observation::Observation;
 use crate::deploy::terminal::{report, say};
 use crate::errors::{InstanceKey, Requests, Routed};
+use crate::prober::measure;
 
 impl Run<'_, '_> {
     pub(super) async fn check_project(&mut self) -> Result<(), Failure> {

@@ -46,8 +46,8 @@ impl<'a> Run<'a, '_> {
             all.push(Candidate {
                 name,
                 goes_alone: !is_proven,
-                has_route: step.has_route,
-                is_backend: listens && !step.has_route,
+                is_served: step.is_served,
+                is_backend: listens && !step.is_served,
             });
         }
         Ok(together(self.context.project, &all))
@@ -62,7 +62,7 @@ impl<'a> Run<'a, '_> {
         for Update { name, step, .. } in &updates {
             // The name may mean the old image again after a failure.
             let image = new_image(self.context, step).await?;
-            let may_wait = !step.has_route && self.context.project.services[*name].rolls_back();
+            let may_wait = !step.is_served && self.context.project.services[*name].rolls_back();
             let is_shared = may_wait && self.is_still_needed(image.as_ref(), name).await?;
             images.push((image, is_shared));
         }

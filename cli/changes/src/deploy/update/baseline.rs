@@ -8,12 +8,12 @@ use super::change::Others;
 use super::observer::Callers;
 use crate::baseline;
 use crate::deploy::access::context::Deployer;
-use crate::deploy::access::prober::measure;
 use crate::deploy::decide::container::Container;
 use crate::deploy::decide::update::baseline::{Answers, Baseline};
 use crate::deploy::decide::update::clients::Responses;
 use crate::deploy::decide::update::observation::responses;
 use crate::deploy::terminal::say;
+use crate::prober::measure;
 use crate::store::patiently;
 
 impl Deployer<'_> {

@@ -12,7 +12,6 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use crate::deploy::access::context::Deployer;
-use crate::deploy::access::prober::Prober;
 use crate::deploy::access::watchdog::Watchdog;
 use crate::deploy::decide::container::Container;
 use crate::deploy::decide::update::baseline::{Answers, Baseline};
@@ -20,10 +19,11 @@ use crate::deploy::decide::update::callers::{Callee, Fleet, failing, nginx_reloa
 use crate::deploy::decide::update::clients::LastServed;
 use crate::deploy::decide::update::machine::STEADY;
 use crate::deploy::decide::update::options::Peer;
-use crate::deploy::decide::update::probe::Target;
 use crate::deploy::terminal::say;
 use crate::deploy::update::observer::Callers;
 use crate::errors::{InstanceKey, Routed};
+use crate::probe::Target;
+use crate::prober::Prober;
 use crate::store::POLL_INTERVAL;
 
 /// The running, routed containers of some services.
@@ -50,7 +50,7 @@ impl Deployer<'_> {
             if !is_active
                 || !is_wanted(one.service())
                 || !one.is_running()
-                || !context.wants_route(&one)
+                || !context.is_served(&one)
             {
                 continue;
             }
@@ -64,7 +64,7 @@ impl Deployer<'_> {
             };
             routes
                 .targets
-                .extend(Target::all_of(&one, forecast.records.values()));
+                .extend(Target::all_of(&one, &forecast.records, &context.served));
             for record in forecast.records.into_values() {
                 let instance = InstanceKey::new(one.name(), &record.node);
                 instances
@@ -179,7 +179,7 @@ impl Deployer<'_> {
         let callee = Callee {
             project: context.project,
             name,
-            has_route: context.has_route(name, &containers),
+            is_served: context.is_service_served(name, &containers),
         };
         let own = containers.iter().filter(|one| one.service() == name);
         let networks = BTreeSet::from_iter(

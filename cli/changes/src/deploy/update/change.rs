@@ -7,14 +7,14 @@ use tokio::sync::Mutex;
 
 use super::callers::Routes;
 use super::health_checks::HealthChecks;
-use crate::deploy::access::prober::Prober;
 use crate::deploy::access::restore_point::RestorePoint;
 use crate::deploy::access::watchdog::Watchdog;
 use crate::deploy::decide::container::Container;
 use crate::deploy::decide::update::baseline::Baseline;
 use crate::deploy::decide::update::machine::Update;
 use crate::deploy::decide::update::options::Options;
-use crate::deploy::decide::update::probe::Target;
+use crate::probe::Target;
+use crate::prober::Prober;
 
 /// The other services of a run.
 #[derive(Default)]

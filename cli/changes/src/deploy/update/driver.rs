@@ -5,9 +5,9 @@ use tokio::time::sleep;
 
 use super::change::{Change, Others};
 use crate::deploy::access::context::Deployer;
-use crate::deploy::access::prober::Prober;
 use crate::deploy::decide::update::effect::{Effect, Input, Outcome};
 use crate::deploy::terminal::say;
+use crate::prober::Prober;
 use crate::store::patiently;
 
 impl Deployer<'_> {

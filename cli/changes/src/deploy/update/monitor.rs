@@ -29,7 +29,7 @@ impl Deployer<'_> {
         let callee = Callee {
             project: context.project,
             name,
-            has_route: context.has_route(name, &new),
+            is_served: context.is_service_served(name, &new),
         };
         for peer in &mut peers {
             callee.classify(

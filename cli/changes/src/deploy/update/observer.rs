@@ -7,13 +7,13 @@ use agent::Failure;
 use catalog::drain::{Reports, Wait};
 use catalog::overrides::Stage;
 use catalog::record::{Record, State};
+use catalog::served::Served;
 use catalog::traffic::{STEP_SECONDS, Tally};
 use catalog::usage;
 use registrator::node::{drain_waits, reports};
 use tokio::time::{Instant, sleep};
 
 use crate::deploy::access::context::Deployer;
-use crate::deploy::access::prober::Prober;
 use crate::deploy::access::sockets;
 use crate::deploy::decide::container::Container;
 use crate::deploy::decide::update::baseline::Baseline;
@@ -21,11 +21,12 @@ use crate::deploy::decide::update::clients::Counts;
 use crate::deploy::decide::update::drain::{Drain, Progress};
 use crate::deploy::decide::update::observation::{ContainerState, Observation};
 use crate::deploy::decide::update::options::Options;
-use crate::deploy::decide::update::probe::Target;
 use crate::deploy::decide::update::readiness::Startup;
 use crate::deploy::terminal::say;
 
 use crate::errors::{InstanceKey, Requests, Routed, SETTLE};
+use crate::probe::Target;
+use crate::prober::Prober;
 use crate::store::{POLL_INTERVAL, patiently};
 
 /// The routed containers whose requests an observation counts beside the service's own.
@@ -41,6 +42,8 @@ pub(crate) struct Callers {
 /// What one observation has read from the store.
 struct Stored {
     reports: Reports,
+    /// The proxies' files as they are now.
+    served: Served,
     services: BTreeSet<String>,
     /// All records of those services, by key.
     records: BTreeMap<String, Record>,
@@ -154,8 +157,10 @@ impl Deployer<'_> {
     ) -> Result<Observation, Failure> {
         let registry = &self.claim.registry;
         let below = async |prefix: &str| registry.below(prefix).await;
+        let reports = reports(&self.context.node.registry, &below).await?;
         let mut stored = Stored {
-            reports: reports(&self.context.node.registry, &below).await?,
+            served: Served::from_statuses(reports.statuses.values().map(Vec::as_slice)),
+            reports,
             services: BTreeSet::new(),
             records: BTreeMap::new(),
         };
@@ -232,6 +237,7 @@ impl Deployer<'_> {
         container: &Container,
         stored: &mut Stored,
     ) -> Result<ContainerState, Failure> {
+        let served = &self.context.served;
         let mut state = ContainerState {
             name: container.name().to_owned(),
             check_time: container.check_time(),
@@ -245,7 +251,7 @@ impl Deployer<'_> {
             .await
             .map_err(Failure::new)?;
         if let Some(forecast) = forecast {
-            state.targets = Target::all_of(container, forecast.records.values());
+            state.targets = Target::all_of(container, &forecast.records, served);
             for (key, record) in forecast.records {
                 self.read_service(&key, &record.name, stored).await?;
                 let mut usages = stored.reports.usages.values();
@@ -268,7 +274,31 @@ impl Deployer<'_> {
                         .absent_owners
                         .extend(records.is_empty().then(|| owner.clone()));
                 }
-                let port = record.container.map_or(record.port, |one| one.port);
+                let port = record
+                    .container
+                    .as_ref()
+                    .map_or(record.port, |one| one.port);
+                if served.contains(&key, &record) {
+                    state
+                        .served
+                        .insert(port, (record.address, record.port).into());
+                }
+                let protocol = served.protocol(&key, &record);
+                state
+                    .proxied
+                    .extend(protocol.map(|protocol| (record.name.clone(), protocol)));
+                state.services.insert(
+                    record.name.clone(),
+                    format!("{:?} {:?}", record.tags, record.meta),
+                );
+                for file in &stored.served.files {
+                    if let Some(is_listed) = file.lists(&key).filter(|_| protocol.is_some()) {
+                        *state
+                            .listed
+                            .entry((record.name.clone(), file.name.clone()))
+                            .or_default() |= is_listed;
+                    }
+                }
                 state.ports.entry(port).or_default().extend(record.routes);
             }
             (state.is_called, state.check_time) = (

@@ -42,7 +42,7 @@ impl Deployer<'_> {
         let dependents = downtime::dependents(context.project, name);
         let mut callers = context.containers().await?;
         callers.retain(|one| {
-            dependents.contains(&one.service()) && one.is_running() && context.wants_route(one)
+            dependents.contains(&one.service()) && one.is_running() && context.is_served(one)
         });
         let drained = [serving, &callers].concat();
         let (leaving, others) = Box::pin(self.split_records(name, &drained, &dependents)).await?;
@@ -128,14 +128,15 @@ impl Deployer<'_> {
         dependents: &[&str],
     ) -> Result<(Vec<Record>, Vec<Record>), Failure> {
         let usages = patiently(async || self.claim.registry.below(USAGE_PREFIX).await).await?;
-        let (mut own, others): (Vec<_>, Vec<_>) =
-            self.records().await?.into_values().partition(|record| {
+        let (mut own, others): (Records, Records) =
+            self.records().await?.into_iter().partition(|(_, record)| {
                 let id = record.container.as_ref().map(|one| one.id.as_str());
                 drained.iter().any(|one| Some(one.id()) == id)
             });
-        own.retain(|one| {
+        own.retain(|key, one| {
             downtime::serves(one)
-                && (!one.routes.is_empty() || usages.values().any(|usage| has_link_to(usage, one)))
+                && (self.context.served.contains(key, one)
+                    || usages.values().any(|usage| has_link_to(usage, one)))
         });
         let mut leaving = Vec::new();
         for (service, earlier) in &*self.claim.downtimes.borrow() {
@@ -148,8 +149,8 @@ impl Deployer<'_> {
             };
             leaving.extend(earlier.leaving.iter().filter(applies).cloned());
         }
-        leaving.extend(own);
-        Ok((leaving, others))
+        leaving.extend(own.into_values());
+        Ok((leaving, others.into_values().collect()))
     }
 
     /// Returns queues that take connections. Open ones stay, unless one has passed its limit.

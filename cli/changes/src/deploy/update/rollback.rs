@@ -6,10 +6,10 @@ use catalog::overrides::Stage;
 use super::change::Change;
 use super::health_checks::HealthChecks;
 use crate::deploy::access::context::Deployer;
-use crate::deploy::access::prober::Prober;
 use crate::deploy::decide::container::Container;
 use crate::deploy::decide::update::effect::Input;
 use crate::deploy::terminal::say;
+use crate::prober::Prober;
 
 impl Deployer<'_> {
     pub(super) async fn restart_old(

@@ -24,7 +24,7 @@ pub(crate) struct Subject<'a> {
     pub(crate) name: &'a str,
     /// Those of the whole project.
     pub(crate) containers: &'a [Container],
-    pub(crate) has_route: bool,
+    pub(crate) is_served: bool,
 }
 
 impl<'a> Subject<'a> {
@@ -88,7 +88,7 @@ impl<'a> Subject<'a> {
                 };
                 reasons.push(format!("it has the writable volume {path}{also}"));
             }
-            if !self.has_route && reasons.is_empty() {
+            if !self.is_served && reasons.is_empty() {
                 reasons.push(
                     "it has no route, so muster cannot tell whether two copies may run at once"
                         .to_owned(),
@@ -158,7 +158,7 @@ impl<'a> Subject<'a> {
     fn unshared_volumes(self) -> Vec<String> {
         let volumes = self.project.services[self.name].writable_volumes();
         let unshared = volumes.into_iter().filter(|(source, _)| {
-            !self.has_route || source.is_none_or(|source| !self.is_shared(source))
+            !self.is_served || source.is_none_or(|source| !self.is_shared(source))
         });
         let mut paths = Vec::from_iter(unshared.map(|(_, path)| path));
         let containers = self.containers_of(self.name);

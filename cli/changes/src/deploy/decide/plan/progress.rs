@@ -31,7 +31,7 @@ pub(crate) struct Candidate<'a> {
     pub(crate) name: &'a str,
     /// As for an update to an image with which no service has passed yet.
     pub(crate) goes_alone: bool,
-    pub(crate) has_route: bool,
+    pub(crate) is_served: bool,
     /// It listens and has no route, so the routed services show whether it works.
     pub(crate) is_backend: bool,
 }
@@ -62,8 +62,8 @@ pub(crate) fn together<'a>(project: &Project, left: &[Candidate<'a>]) -> Vec<&'a
         );
         let comes_first = |other: &Candidate<'_>| {
             needs.contains(&other.name)
-                || (one.has_route && other.is_backend)
-                || (one.is_backend && other.has_route)
+                || (one.is_served && other.is_backend)
+                || (one.is_backend && other.is_served)
         };
         *place == 0
             || !(left[0].goes_alone || one.goes_alone || left[..*place].iter().any(comes_first))
@@ -95,7 +95,7 @@ mod tests {
             let candidate = |name| Candidate {
                 name,
                 goes_alone: name == "unproven",
-                has_route: name == "web",
+                is_served: name == "web",
                 is_backend: name == "api",
             };
             assert_eq!(

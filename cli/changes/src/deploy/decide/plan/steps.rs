@@ -31,7 +31,7 @@ pub(crate) enum Action {
 pub(crate) struct Step {
     pub(crate) name: String,
     pub(crate) action: Action,
-    pub(crate) has_route: bool,
+    pub(crate) is_served: bool,
     /// Running containers that already match the file.
     pub(crate) kept: Vec<Container>,
     /// The other running containers.
@@ -156,7 +156,7 @@ impl Facts<'_> {
         let Subject {
             project,
             name,
-            has_route,
+            is_served,
             ..
         } = self.subject;
         let replicas = project.services[name].replicas();
@@ -177,7 +177,7 @@ impl Facts<'_> {
         Step {
             name: name.to_owned(),
             action: Action::Keep,
-            has_route,
+            is_served,
             missing: replicas - kept.len(),
             is_recreated: kept.is_empty() && old.iter().chain(&stopped).all(is_stale),
             kept,
@@ -307,7 +307,7 @@ pub(crate) fn schedule(project: &Project, steps: Vec<Step>) -> Vec<Step> {
             Action::Start if !needs.any(|need| need.awaits_health()) => 1,
             Action::Start => 2,
             Action::Run | Action::Await => 3,
-            Action::Update(_) | Action::Restart if !steps[name].has_route => 4,
+            Action::Update(_) | Action::Restart if !steps[name].is_served => 4,
             Action::Update(_) | Action::Restart => 5,
             Action::Remove => 6,
         }

@@ -27,12 +27,12 @@ fn of_service(service: &str, name: &str, status: &str) -> Container {
 fn steps(services: &Value, containers: &[Container], dry_run: &str) -> Result<Vec<Step>, String> {
     let (project, mut steps) = (&project(services), Vec::new());
     for name in project.in_order(project.services.keys().map(String::as_str).collect(), |_| 0) {
-        let has_route = services[name]["routed"] != false;
+        let is_served = services[name]["routed"] != false;
         let subject = Subject {
             project,
             name,
             containers,
-            has_route,
+            is_served,
         };
         let facts = Facts {
             subject,
@@ -135,7 +135,7 @@ fn a_database_is_advised_only_to_stop_first() {
         project,
         name: "db",
         containers: &[],
-        has_route: false,
+        is_served: false,
     };
     let hint = subject.order().unwrap_err().hint.unwrap();
     assert_eq!(
@@ -328,7 +328,7 @@ fn a_dry_run_of_all_services_counts_unless_another_service_may_have_caused_its_e
                 project,
                 name,
                 containers,
-                has_route: true,
+                is_served: true,
             };
             Facts {
                 subject,
@@ -373,7 +373,7 @@ fn the_order_of_later_updates_is_known_before_the_first_start() {
             project,
             name: "web",
             containers,
-            has_route: true,
+            is_served: true,
         }
         .outlook(true);
         assert!(found.ends_with(expected), "{web}: {found}");

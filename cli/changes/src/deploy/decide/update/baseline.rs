@@ -10,13 +10,19 @@ use serde_json::Value;
 
 use super::clients::Responses;
 use super::observation::{ContainerState, Observation, sum};
-use super::probe::{Response, Target};
 use crate::errors::{InstanceKey, Routed};
+use crate::probe::{Response, Target};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Baseline {
     /// The routes of the old containers.
     pub(crate) routes: Vec<Route>,
+    /// Their services that the user's own proxies read.
+    #[serde(default)]
+    pub(crate) proxied: BTreeSet<String>,
+    /// Each such service with each file that had an old container.
+    #[serde(default)]
+    pub(crate) listed: BTreeSet<(String, String)>,
     /// The registered ports on which the old containers listened.
     pub(crate) open_ports: BTreeSet<u16>,
     /// All fixed ports on which the old containers listened, registered or not.
@@ -58,6 +64,14 @@ impl Baseline {
                 .iter()
                 .flat_map(ContainerState::routes)
                 .cloned()
+                .collect(),
+            proxied: old
+                .iter()
+                .flat_map(|state| state.proxied.keys().cloned())
+                .collect(),
+            listed: (old.iter().flat_map(|state| &state.listed))
+                .filter(|(_, is_listed)| **is_listed)
+                .map(|(pair, _)| pair.clone())
                 .collect(),
             open_ports: old.iter().flat_map(|one| one.open_ports.clone()).collect(),
             listening: old.iter().flat_map(|one| one.listening.clone()).collect(),
@@ -112,11 +126,10 @@ impl Answers {
         Self::passing(responses, |(target, result)| target.fault(result).is_none())
     }
 
-    /// Records which targets answered with a status below 400. A route with a wildcard never counts, because the command invents
-    /// the `Host` for such a route, and a good version may reject that name.
+    /// Records which targets answered with a status below 400. One with an invented `Host` never counts.
     pub(crate) fn successes(responses: &[Response]) -> Self {
         Self::passing(responses, |(target, result)| {
-            matches!(result, Ok(..400)) && !target.name.contains('*')
+            matches!(result, Ok(..400)) && !target.has_invented_host()
         })
     }
 

@@ -8,8 +8,9 @@ use catalog::agent::FrontEnd;
 use catalog::record::{Record, State};
 
 use super::options::Peer;
-use super::probe::{Probe, Target, host_of};
+use super::targets::host_of;
 use crate::deploy::decide::project::Project;
+use crate::probe::{Probe, Target};
 
 /// The limit for tested routes outside the project. Each route costs a proxy two requests a second.
 const DISTANT_ROUTES_MAX: usize = 16;
@@ -19,7 +20,7 @@ const DISTANT_ROUTES_MAX: usize = 16;
 pub(crate) struct Callee<'a> {
     pub(crate) project: &'a Project,
     pub(crate) name: &'a str,
-    pub(crate) has_route: bool,
+    pub(crate) is_served: bool,
 }
 
 /// What the store knows about the routes outside the project.
@@ -41,7 +42,7 @@ impl Callee<'_> {
         is_linked: bool,
         pending: &BTreeSet<&str>,
     ) {
-        let is_called = !self.has_route || self.project.has_dependents(self.name) || has_downtime;
+        let is_called = !self.is_served || self.project.has_dependents(self.name) || has_downtime;
         peer.is_dependent = self.project.needs(&peer.service).contains(self.name);
         // A link finds the new containers without a restart of the caller. A restart would only delay the rollback of a bad version.
         peer.is_direct_caller = peer.is_dependent || (is_called && !is_linked);
@@ -54,11 +55,11 @@ impl Callee<'_> {
         let Self {
             project,
             name,
-            has_route,
+            is_served,
         } = self;
         !project.group(name).contains(&other)
             && (project.needs(other).contains(name)
-                || (!has_route && !project.needs(name).contains(other)))
+                || (!is_served && !project.needs(name).contains(other)))
     }
 }
 
@@ -201,7 +202,7 @@ mod tests {
             let callee = Callee {
                 project,
                 name,
-                has_route: name == "web",
+                is_served: name == "web",
             };
             let mut peer = Peer {
                 service: other.to_owned(),

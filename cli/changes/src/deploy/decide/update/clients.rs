@@ -7,8 +7,8 @@ use std::time::Duration;
 use catalog::traffic::{Instance, InstanceSummary, Summary};
 use serde::{Deserialize, Serialize};
 
-use super::probe::Probe;
 use crate::errors::ERRORS_MIN;
+use crate::probe::Probe;
 
 /// The name of a container's request queue is the container's name with this suffix.
 const QUEUE_SUFFIX: &str = "-stand-in";

@@ -108,14 +108,14 @@ impl WaitFlags {
 pub(crate) fn undeclared_callers(
     project: &Project,
     name: &str,
-    has_route: impl Fn(&str) -> bool,
+    is_served: impl Fn(&str) -> bool,
 ) -> Option<String> {
-    if has_route(name) || dependents(project, name).into_iter().any(&has_route) {
+    if is_served(name) || dependents(project, name).into_iter().any(&is_served) {
         return None;
     }
     let (group, needs) = (project.group(name), project.needs(name));
     let may_call =
-        |other: &&str| has_route(other) && !group.contains(other) && !needs.contains(other);
+        |other: &&str| is_served(other) && !group.contains(other) && !needs.contains(other);
     let callers: Vec<_> = project
         .services
         .keys()
@@ -132,12 +132,12 @@ pub(crate) fn undeclared_callers(
 pub(crate) fn describe(
     project: &Project,
     name: &str,
-    has_route: impl Fn(&str) -> bool,
+    is_served: impl Fn(&str) -> bool,
     wait: Result<Duration, &str>,
 ) -> Option<String> {
     let group = project.group(name);
     let mut routed = [group.clone(), dependents(project, name)].concat();
-    routed.retain(|one| has_route(one));
+    routed.retain(|one| is_served(one));
     let members = group.iter().map(|member| &project.services[*member]);
     let mut waiting = Vec::new();
     if !routed.is_empty() {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use catalog::agent::Protocol;
 use catalog::drain::Wait;
 use catalog::record::State;
 
@@ -9,9 +10,6 @@ use super::observation::{ContainerState, Observation};
 
 /// 90 s, as for `muster drain`. The status of a dead proxy expires within that time.
 pub(crate) const DRAIN_DEFAULT: Duration = Duration::from_secs(90);
-
-/// A response that has paused for this long counts as an idle stream. Links use the same limit.
-const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Limits {
@@ -30,20 +28,6 @@ pub(crate) struct Drain {
     limits: Limits,
     /// When the drain was confirmed. No proxy has sent a new request since then.
     confirmed_at: Option<Duration>,
-}
-
-/// A proxy's connection to a container, as the kernel describes it.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Connection {
-    /// How long ago the proxy last sent data.
-    pub(crate) sent: Duration,
-    /// How long ago the container last sent data. `None` if the container has sent nothing.
-    pub(crate) received: Option<Duration>,
-    /// Whether the proxy has sent only a single piece of data. Any data from the container is then a response, even if the
-    /// kernel's times are too coarse to order the request and a quick response.
-    pub(crate) has_sent_once: bool,
-    /// Whether data waits for a slow reader, in either direction.
-    pub(crate) has_backlog: bool,
 }
 
 /// The state of a drain. Each text says what is unfinished.
@@ -66,18 +50,6 @@ impl Limits {
             calls: link_wait.unwrap_or(requests),
             idle: link_wait.unwrap_or_default(),
         }
-    }
-}
-
-impl Connection {
-    /// Whether the connection is a WebSocket or an event stream on which nothing happens. During a slow request, in contrast, the
-    /// proxy was the last to send. The proxy is also the last to send when a client replies to a ping. But data that follows a
-    /// ping during the confirmed drain (`drained_for`) cannot be a new request.
-    fn is_idle_stream(self, drained_for: Duration) -> bool {
-        self.received.is_some_and(|received| {
-            let is_answered = received < self.sent || self.has_sent_once || received < drained_for;
-            is_answered && received.min(self.sent) >= PAUSE_MAX && !self.has_backlog
-        })
     }
 }
 
@@ -153,61 +125,14 @@ fn has_only_idle_streams(observation: &Observation, drained_for: Duration) -> bo
     // With TLS or HTTP/2, a container also sends protocol data while a request waits, so a slow request would look like a stream.
     let mut routes = observation.old.iter().flat_map(ContainerState::routes);
     let connections = &observation.connections;
+    let mut protocols = observation
+        .old
+        .iter()
+        .flat_map(|state| state.proxied.values());
     routes.all(|route| !route.options.https && !route.options.http2)
+        && protocols.all(|protocol| matches!(protocol, Protocol::Http | Protocol::Tcp))
         && !connections.is_empty()
         && connections
             .iter()
             .all(|connection| connection.is_idle_stream(drained_for))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_idle_stream_differs_from_a_slow_request_and_a_download() {
-        for (case, sent, received, has_sent_once, has_backlog, is_idle) in [
-            ("a silent WebSocket", 40, Some(40), true, false, true),
-            ("a heartbeat", 40, Some(9), false, false, true),
-            (
-                "a ping and its reply during the drain",
-                6,
-                Some(6),
-                false,
-                false,
-                true,
-            ),
-            ("a slow request", 40, None, true, false, false),
-            (
-                "a slow request after a response",
-                40,
-                Some(40),
-                false,
-                false,
-                false,
-            ),
-            ("an upload", 0, Some(40), false, false, false),
-            ("a download", 40, Some(1), true, false, false),
-            (
-                "a download to a slow client",
-                40,
-                Some(20),
-                true,
-                true,
-                false,
-            ),
-        ] {
-            let connection = Connection {
-                sent: Duration::from_secs(sent),
-                received: received.map(Duration::from_secs),
-                has_sent_once,
-                has_backlog,
-            };
-            assert_eq!(
-                connection.is_idle_stream(Duration::from_secs(10)),
-                is_idle,
-                "{case}"
-            );
-        }
-    }
 }

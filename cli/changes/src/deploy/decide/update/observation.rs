@@ -2,9 +2,11 @@
 //! `machine.rs` decides how to react to these failures.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use agent::Failure;
+use catalog::agent::Protocol;
 use catalog::drain::{Caveat, Wait};
 use catalog::record::State;
 use catalog::route::{Route, lock};
@@ -13,9 +15,9 @@ use catalog::traffic::Tally;
 use super::activity::Activity;
 use super::baseline::Baseline;
 use super::clients::Responses;
-use super::drain::Connection;
-use super::probe::{Probe, Target};
 use crate::errors::{ERRORS_MIN, InstanceKey, Requests, Routed, is_worse};
+use crate::probe::{Probe, Target};
+use catalog::connection::Connection;
 
 /// How long a container may take to become ready, unless a health check needs more time.
 const READY_DEFAULT: Duration = Duration::from_secs(60);
@@ -35,6 +37,14 @@ pub(crate) struct ContainerState {
     pub(crate) check_time: Duration,
     /// Each registered port with its routes.
     pub(crate) ports: BTreeMap<u16, Vec<Route>>,
+    /// The registered address of each port that has a route, or that the user's own proxy reads.
+    pub(crate) served: BTreeMap<u16, SocketAddr>,
+    /// The container's services that such a proxy reads.
+    pub(crate) proxied: BTreeMap<String, Protocol>,
+    /// All its services, each with the attributes by which a template may select an instance.
+    pub(crate) services: BTreeMap<String, String>,
+    /// For each service and each proxy's file that follows the instances, whether the file has this container.
+    pub(crate) listed: BTreeMap<(String, String), bool>,
     pub(crate) open_ports: BTreeSet<u16>,
     /// All fixed ports on which the container listens, registered or not.
     pub(crate) listening: BTreeSet<u16>,
@@ -210,8 +220,58 @@ impl Observation {
         delays.max().unwrap_or_default()
     }
 
-    /// Returns a failure if the old version serves a route that the new version would not serve.
-    pub(crate) fn lost_route(&self, before: &Baseline, may_drop: bool) -> Option<Failure> {
+    /// Returns a failure if the old version serves a route or a proxied service that the new version would not serve.
+    pub(crate) fn loss(&self, before: &Baseline, may_drop: bool) -> Option<Failure> {
+        self.lost_route(before, may_drop)
+            .or_else(|| self.lost_service(before).filter(|_| !may_drop))
+    }
+
+    fn lost_service(&self, before: &Baseline) -> Option<Failure> {
+        let names: BTreeSet<&String> = self
+            .new
+            .iter()
+            .flat_map(|state| state.services.keys())
+            .collect();
+        let lost = before.proxied.iter().find(|name| !names.contains(name))?;
+        let instead = if names.is_empty() {
+            "is not registered".to_owned()
+        } else {
+            format!("is registered as {}", verdict::listed(names))
+        };
+        let text = format!(
+            "{} {instead}, but your proxy's template reads the service {lost}",
+            self.new.first()?.name
+        );
+        Some(Failure::new(text).hint(format!(
+            "check its labels, such as muster.name={lost} and muster.enable; if you mean that, pass --drop-routes"
+        )))
+    }
+
+    /// Describes a proxy's file that had the old version, and lacks the new one. The flag says whether the versions have the same
+    /// attributes, so that the template probably lists only one instance.
+    pub(crate) fn unlisted(&self, before: &Baseline) -> Option<(String, bool)> {
+        let missing = before.listed.iter().filter(|pair| {
+            self.new
+                .iter()
+                .filter_map(|state| state.listed.get(pair))
+                .max()
+                == Some(&false)
+        });
+        let described = missing.map(|(service, file)| {
+            let attributes = |states: &[ContainerState]| {
+                states
+                    .iter()
+                    .find_map(|state| state.services.get(service).cloned())
+            };
+            (
+                format!("the file of {file} lists no new instance of {service}"),
+                attributes(&self.old) == attributes(&self.new),
+            )
+        });
+        described.min_by_key(|(_, is_alike)| *is_alike)
+    }
+
+    fn lost_route(&self, before: &Baseline, may_drop: bool) -> Option<Failure> {
         let mut served = (before.routes.iter())
             .filter(|route| !route.options.is_closed() && route.owned_by.is_none());
         served.find_map(|route| {

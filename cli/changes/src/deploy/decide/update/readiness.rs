@@ -11,7 +11,7 @@ use super::activity::Activity;
 use super::baseline::Baseline;
 use super::observation::{ContainerState, Observation};
 use super::options::Options;
-use super::probe::Probe;
+use crate::probe::Probe;
 
 /// The limit for an error that waiting rarely fixes. With 15 s, the old version is back before the queued requests time out.
 const FAULT_LIMIT: Duration = Duration::from_secs(15);
@@ -38,6 +38,8 @@ pub(crate) enum Kind {
     /// purpose.
     FormerPort,
     NoRoute,
+    /// A proxy's file lacks the new version.
+    Unlisted,
     /// The application runs, and itself answers with an error. Some applications do so while starting.
     Error,
     /// The new version answers 400 where the old version succeeded.
@@ -265,6 +267,7 @@ impl Startup {
             Kind::Slow => failure.hint("--timeout gives a slow start more time"),
             Kind::NewPort => failure.hint("--timeout gives a slow start more time; if it serves no requests, label it with muster.route=none"),
             Kind::NoRoute => failure.hint("correct its labels; if it serves no requests, label it with muster.route=none"),
+            Kind::Unlisted => failure.hint("compare its tags and metadata with those that the template selects; if you mean that, pass --drop-routes"),
             Kind::Error if is_hopeless => failure.hint("correct the image or the file; pass --timeout only if it answers so while it starts"),
             Kind::Error => failure,
             Kind::BadRequest => failure.hint(format!("the old version accepted that request, so check the host names that the application allows; {ACCEPT_4XX}")),

@@ -7,8 +7,8 @@ use catalog::record::State;
 use super::activity::Activity;
 use super::observation::Observation;
 use super::options::{Options, Peer};
-use super::probe::Probe;
 use super::tests::{check, check_with, options, probe};
+use crate::probe::Probe;
 
 #[test]
 fn work_on_a_volume_is_awaited_and_never_stopped() {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use catalog::connection::Connection;
 use catalog::drain::Wait;
 use catalog::overrides::Stage;
 use catalog::record::State;
@@ -10,13 +11,13 @@ use catalog::route::{Auth, Route};
 use catalog::traffic::Tally;
 
 use super::baseline::{Answers, Baseline};
-use super::drain::{Connection, DRAIN_DEFAULT, Limits};
+use super::drain::{DRAIN_DEFAULT, Limits};
 use super::effect::{Effect, Input, Outcome};
 use super::machine::Update;
 use super::observation::{ContainerState, Observation, regression};
 use super::options::{Options, Peer};
-use super::probe::{Probe, Target};
 use crate::errors::{InstanceKey, Requests, Routed};
+use crate::probe::{Probe, Target};
 
 pub(super) fn state(name: &str, stage: Stage) -> ContainerState {
     let record = match stage {

@@ -13,9 +13,9 @@ use crate::deploy::decide::update::effect::Effect;
 use crate::deploy::decide::update::observation::{
     ContainerState, Observation, regression, responses, sum,
 };
-use crate::deploy::decide::update::probe::Probe;
 use crate::deploy::decide::update::readiness::{ACCEPT_4XX, is_own_answer};
 use crate::errors::{SETTLE, difference, is_shared};
+use crate::probe::Probe;
 
 /// The callers' errors do not count for this long after the old version's stop, because the stop may have cut off some requests.
 const STOP_GRACE: Duration = Duration::from_secs(1);
@@ -265,9 +265,15 @@ impl Update {
         }
         let uncounted = (observation.uncounted.as_ref())
             .map(|reason| format!("5xx responses may have gone unseen: {reason}"));
-        let checked = match observation.probes.is_empty() {
-            true => "exits and health",
-            false => "its own requests to the routes, exits and health",
+        let is_proxied = observation
+            .new
+            .iter()
+            .any(|state| !state.proxied.is_empty());
+        let checked = match (observation.probes.is_empty(), is_proxied) {
+            (true, true) => "its ports, exits and health",
+            (true, false) => "exits and health",
+            (false, true) => "its test requests, exits and health",
+            (false, false) => "its own requests to the routes, exits and health",
         };
         let Tally { requests, errors } = difference(sum(&observation.new), self.unready);
         let requests = requests
@@ -285,6 +291,7 @@ impl Update {
             .harm_to_callers(observation)
             .filter(|_| self.options.is_stop_first || !has_route);
         let line = match (has_route, requests, self.was_called) {
+            (_, 0, false) if is_proxied && !self.options.is_first => Some(format!("muster does not see the responses of your own proxy, so it checked {checked}")),
             (true, 0, _) if uncounted.is_some() => None,
             (true, 0, _) => Some(format!("no request came during the watch, so muster checked only {checked}")),
             (true, ..) => Some(format!("the new version answered {requests} requests, {errors} of them with 5xx{refused}")),
@@ -294,7 +301,8 @@ impl Update {
             (false, _, true) => Some("it has no route, so muster watched those of its callers; their share of 5xx did not rise during the watch".to_owned()),
             (false, _, false) => Some(format!("muster saw none of its responses, and checked only {checked}")),
         };
-        let uncounted = uncounted.filter(|_| has_route || self.was_called);
+        let uncounted =
+            uncounted.filter(|_| (has_route && !is_proxied) || requests > 0 || self.was_called);
         self.effects.extend(
             [line, harm, uncounted]
                 .into_iter()

@@ -9,8 +9,8 @@ use catalog::traffic::Tally;
 use super::{Decision, Phase, Update};
 use crate::deploy::decide::update::observation::Observation;
 use crate::deploy::decide::update::options::Peer;
-use crate::deploy::decide::update::probe::{Probe, Target};
 use crate::errors::{InstanceKey, SETTLE, is_worse};
+use crate::probe::{Probe, Target};
 
 const CALLER_HINT: &str = "if that has another cause, deploy again; deploy.update_config.monitor: 1ms accepts a version unwatched";
 

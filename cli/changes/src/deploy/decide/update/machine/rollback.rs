@@ -291,8 +291,11 @@ impl Update {
             limits.requests = STEADY;
         }
         self.span = SETTLE;
-        self.rollback.is_only_linked =
-            observation.is_linked() && observation.new_routes().next().is_none();
+        self.rollback.is_only_linked = observation.is_linked()
+            && observation
+                .new
+                .iter()
+                .all(|state| state.routes().next().is_none() && state.proxied.is_empty());
         if self.rollback.is_only_linked {
             (limits.confirmation, self.span) = (SETTLE / 2, Duration::ZERO);
         }

@@ -9,8 +9,11 @@ use syntax::duration::format;
 use super::{Decision, Phase, STEADY, Update};
 use crate::deploy::decide::update::effect::{Effect, Outcome};
 use crate::deploy::decide::update::observation::{ContainerState, Observation, responses, sum};
-use crate::deploy::decide::update::probe::Probe;
 use crate::deploy::decide::update::readiness::{Kind, Obstacle, Patience};
+use crate::probe::Probe;
+
+/// Time for a quiet period, a reload and confd's status. A template that lists only one instance takes the new one at the drain.
+const LISTING_WAIT: Duration = Duration::from_secs(10);
 
 impl Update {
     pub(super) fn start(&mut self) {
@@ -88,7 +91,7 @@ impl Update {
         observation: &Observation,
     ) -> Result<Option<Decision>, Failure> {
         if Obstacle::of_containers(observation, &self.before).is_none()
-            && let Some(fault) = observation.lost_route(&self.before, self.options.may_drop_routes)
+            && let Some(fault) = observation.loss(&self.before, self.options.may_drop_routes)
         {
             return Err(fault);
         }
@@ -122,6 +125,11 @@ impl Update {
             .find_map(ContainerState::unregistered)
         {
             return self.await_ready(now, observation, reason);
+        }
+        if let Some((reason, is_alike)) = observation.unlisted(&self.before)
+            && (now - self.since < LISTING_WAIT || !(is_alike || self.options.may_drop_routes))
+        {
+            return self.await_end_of(now, observation, Obstacle(Kind::Unlisted, reason));
         }
         (self.serves_since, self.old_requests) = (now, sum(&observation.old).requests);
         if observation.has_clients(&self.before) {

@@ -15,8 +15,8 @@ use crate::deploy::decide::update::effect::{Effect, Focus, Input, Outcome};
 use crate::deploy::decide::update::machine::Update;
 use crate::deploy::decide::update::observation::{ContainerState, Observation};
 use crate::deploy::decide::update::options::Options;
-use crate::deploy::decide::update::probe::{Probe, Target};
 use crate::deploy::decide::update::tests::{options, probe, state};
+use crate::probe::{Probe, Target};
 
 const TICK_MS: u64 = 50;
 const PROBE_TIMEOUT_MS: u64 = 5_000;

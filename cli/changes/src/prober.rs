@@ -1,14 +1,13 @@
 //! Sends the command's own requests in the background, so that a slow response does not delay an observation.
-//! `decide/update/probe.rs` chooses the targets and reads the results.
+//! `probe.rs` reads the results.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::probe::{Probe, Response, Target};
 use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
-
-use crate::deploy::decide::update::probe::{Probe, Response, Target};
 
 /// For a first measurement. A slower route is not checked by these requests.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(3);

@@ -1,0 +1,182 @@
+//! Pure: Finds the servers in a configuration of nginx or haproxy, and what the proxy speaks to them.
+//! It needs no full parser: a miss only leaves an instance without the guards of `catalog::served`.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use catalog::agent::Protocol;
+
+/// How a file names an address. The last one wins if it does so in several ways.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Mention {
+    Other,
+    Server,
+    DisabledServer,
+}
+
+/// Whether it looks like a configuration of nginx or haproxy.
+pub(crate) fn is_for_proxy(text: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(text);
+    let mut directives =
+        statements(&text).filter_map(|statement| statement.split_whitespace().next());
+    directives.any(|word| is_server(word) || ["upstream", "backend", "listen"].contains(&word))
+}
+
+pub(crate) fn mentions(text: &[u8]) -> BTreeMap<SocketAddr, Mention> {
+    let mut found = BTreeMap::new();
+    for statement in statements(&String::from_utf8_lossy(text)) {
+        let words: Vec<&str> = statement.split_whitespace().collect();
+        let is_disabled =
+            |pair: &[&str]| matches!(pair, [_, "down" | "disabled"] | ["weight", "0"]);
+        let mention = match words.first().is_some_and(|word| is_server(word)) {
+            true if words.windows(2).any(is_disabled) => Mention::DisabledServer,
+            true => Mention::Server,
+            false => Mention::Other,
+        };
+        for address in addresses(statement) {
+            let known = found.entry(address).or_insert(mention);
+            *known = mention.max(*known);
+        }
+    }
+    found
+}
+
+/// The protocol of each server for which the file states one.
+pub(crate) fn protocols(text: &[u8]) -> BTreeMap<SocketAddr, Protocol> {
+    let text = String::from_utf8_lossy(text);
+    // By upstream of nginx, or section of haproxy.
+    let (mut servers, mut stated) = (Vec::new(), BTreeMap::new());
+    let (mut section, mut found) = (("", ""), BTreeMap::new());
+    for statement in statements(&text) {
+        let words: Vec<&str> = statement.split_whitespace().collect();
+        match words[..] {
+            ["defaults", ..] => section = ("defaults", ""),
+            ["upstream", name] => section = ("upstream", name),
+            [kind @ ("backend" | "frontend" | "listen"), name, ..] => {
+                section = (kind, name);
+                let inherited = stated.get(&("defaults", "")).copied();
+                stated.extend(inherited.map(|protocol| (section, protocol)));
+            }
+            ["mode", "http"] => drop(stated.insert(section, Protocol::Http)),
+            ["mode", _] => drop(stated.insert(section, Protocol::Tcp)),
+            ["server", ref options @ ..] => {
+                servers.extend(
+                    addresses(statement).map(|address| (address, section, options.to_vec())),
+                );
+            }
+            [directive, target] if is_server(directive) => {
+                let (protocol, target) = match (directive, target.split_once("://")) {
+                    ("proxy_pass", Some(("http", rest))) => (Protocol::Http, rest),
+                    ("proxy_pass", Some(("https", rest))) => (Protocol::Https, rest),
+                    ("proxy_pass", _) => (Protocol::Tcp, target),
+                    (_, scheme) => (Protocol::Other, scheme.map_or(target, |(_, rest)| rest)),
+                };
+                let name = target.split(['/', '$']).next().unwrap_or_default();
+                stated.insert(("upstream", name), protocol);
+                found.extend(name.parse().map(|address| (address, protocol)));
+            }
+            _ => {}
+        }
+    }
+    for (address, section, options) in servers {
+        let protocol = stated.get(&section).map(|protocol| match protocol {
+            Protocol::Http
+                if options.contains(&"proto")
+                    || options.iter().any(|word| word.starts_with("send-proxy")) =>
+            {
+                Protocol::Other
+            }
+            Protocol::Http if options.contains(&"ssl") => Protocol::Https,
+            other => *other,
+        });
+        found.extend(protocol.map(|protocol| (address, protocol)));
+    }
+    found
+}
+
+fn is_server(word: &str) -> bool {
+    word == "server" || word.ends_with("_pass")
+}
+
+/// The lines of haproxy and the directives of nginx, without comments.
+fn statements(text: &str) -> impl Iterator<Item = &str> {
+    let lines = text.lines().filter_map(|line| line.split('#').next());
+    lines.flat_map(|line| line.split([';', '{', '}']))
+}
+
+fn addresses(statement: &str) -> impl Iterator<Item = SocketAddr> {
+    let parts =
+        statement.split(|char: char| !char.is_ascii_alphanumeric() && !".:[]".contains(char));
+    parts.flat_map(str::parse)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_of_hosts_or_targets_configures_no_proxy() {
+        for (text, expected) in [
+            ("upstream web {\n}", true),
+            ("backend web\n", true),
+            ("location / { proxy_pass http://web; }", true),
+            ("10.0.0.1 backend server\n", false),
+            (
+                r#"[{"targets": ["10.0.0.1:80"], "labels": {"job": "server"}}]"#,
+                false,
+            ),
+        ] {
+            assert_eq!(is_for_proxy(text.as_bytes()), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_protocol_of_a_server_follows_from_its_upstream_or_section() {
+        use Protocol::{Http, Https, Other, Tcp};
+        for (text, expected) in [
+            ("upstream a { server AT; }", None),
+            (
+                "upstream a { server AT; } server { listen 80; location / { proxy_pass http://a/; } }",
+                Some(Http),
+            ),
+            (
+                "server { listen 80; proxy_pass https://a$uri; } upstream a { server AT; }",
+                Some(Https),
+            ),
+            (
+                "upstream a { server AT; } upstream b { } server { proxy_pass http://b; }",
+                None,
+            ),
+            (
+                "upstream a { server AT; } server { listen 5432; proxy_pass a; }",
+                Some(Tcp),
+            ),
+            (
+                "upstream a { server AT; } location / { fastcgi_pass a; }",
+                Some(Other),
+            ),
+            (
+                "upstream a { server AT; } location / { grpc_pass grpc://a; }",
+                Some(Other),
+            ),
+            ("location / { proxy_pass http://AT; }", Some(Http)),
+            ("backend a\n server s AT", None),
+            ("listen a\n server s AT check\n mode http", Some(Http)),
+            (
+                "defaults\n mode http\nbackend a\n server s AT ssl",
+                Some(Https),
+            ),
+            (
+                "defaults\n mode http\nbackend a\n server s AT proto h2",
+                Some(Other),
+            ),
+            (
+                "defaults\n mode http\nlisten a\n mode tcp\n server s AT\nbackend b",
+                Some(Tcp),
+            ),
+        ] {
+            let found = protocols(text.replace("AT", "10.0.0.1:80").as_bytes());
+            assert_eq!(found.into_values().next(), expected, "{text}");
+        }
+    }
+}
