@@ -3,19 +3,24 @@
 
 mod tunnel;
 
+use std::error::Error;
+use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use agent::chain;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
-use hyper::client::conn::http1::{SendRequest, handshake};
+use hyper::client::conn::http1::handshake;
 use hyper::header::{HeaderMap, RETRY_AFTER};
-use hyper::{Method, Request};
-use hyper_util::rt::TokioIo;
+use hyper::{Method, Request, Uri};
+use hyper_util::client::legacy;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tower::util::BoxCloneSyncService;
+use transport::Stream;
 use transport::dial::{self, Destination, Target};
 use transport::tls::rustls::ClientConfig;
 use transport::tls::{CertificateFiles, Material, Settings};
@@ -31,6 +36,8 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest excerpt of a body in a message.
 const EXCERPT_CHARS_MAX: usize = 200;
 
+type Pool = legacy::Client<BoxCloneSyncService<Uri, TokioIo<Stream>, io::Error>, Full<Bytes>>;
+
 /// PEM files for `https` and `unixs` targets.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TlsFiles {
@@ -45,17 +52,30 @@ pub struct TlsFiles {
 pub enum RequestError {
     #[error(transparent)]
     Invalid(#[from] hyper::http::Error),
-    #[error(transparent)]
-    Connect(#[from] std::io::Error),
-    #[error(transparent)]
-    Protocol(#[from] hyper::Error),
+    /// No connection was opened, so the server has not seen the request.
+    #[error("{0}")]
+    Connect(String),
+    #[error("{0}")]
+    Protocol(String),
     /// The body was cut off or is too large.
     #[error(transparent)]
-    Body(Box<dyn std::error::Error + Send + Sync>),
+    Body(Box<dyn Error + Send + Sync>),
     #[error("response body not complete within {BODY_TIMEOUT:?}")]
     BodyTimeout,
     #[error("no response within {0:?}")]
     Timeout(Duration),
+}
+
+impl From<legacy::Error> for RequestError {
+    fn from(error: legacy::Error) -> Self {
+        // The outermost text is only "client error (Connect)" or the like.
+        let cause = chain(error.source().unwrap_or(&error));
+        if error.is_connect() {
+            Self::Connect(cause)
+        } else {
+            Self::Protocol(cause)
+        }
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -139,26 +159,39 @@ pub async fn send_once(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     request: Request<Full<Bytes>>,
 ) -> hyper::Result<hyper::Response<Incoming>> {
-    sender(stream).await?.send_request(request).await
+    let (mut sender, connection) = handshake(TokioIo::new(stream)).await?;
+    // Ends with the response, or when the server closes. Errors surface in the request.
+    tokio::spawn(connection);
+    sender.send_request(request).await
 }
 
-async fn sender(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-) -> hyper::Result<SendRequest<Full<Bytes>>> {
-    let (sender, connection) = handshake(TokioIo::new(stream)).await?;
-    // Ends when the sender is dropped or the server closes. Errors surface in the request.
-    tokio::spawn(connection);
-    Ok(sender)
+/// All connections of the pool lead to `destination`, whatever a request's URI says.
+fn pool(destination: Destination, tls: Option<Arc<ClientConfig>>, tunnel: Option<Tunnel>) -> Pool {
+    let connector = tower::service_fn(move |_| {
+        let (destination, tls, tunnel) = (destination.clone(), tls.clone(), tunnel.clone());
+        async move {
+            let stream = match (tunnel, &destination, tls) {
+                (Some(tunnel), Destination::Host(host, port), Some(tls)) => {
+                    dial::handshake(tunnel.open(host, *port).await?, host, tls).await
+                }
+                (_, _, tls) => dial::open(&destination, tls).await,
+            };
+            stream.map(TokioIo::new)
+        }
+    });
+    legacy::Client::builder(TokioExecutor::new())
+        .pool_idle_timeout(None)
+        .pool_max_idle_per_host(IDLE_MAX)
+        .build(BoxCloneSyncService::new(connector))
 }
 
 /// A client for one server.
 pub struct Client {
     target: Target,
     tls: Option<Arc<ClientConfig>>,
-    tunnel: Option<Tunnel>,
     /// Sent with every request.
     headers: HeaderMap,
-    idle: Mutex<Vec<SendRequest<Full<Bytes>>>>,
+    pool: Pool,
 }
 
 impl Client {
@@ -190,18 +223,18 @@ impl Client {
     #[must_use]
     pub fn with_tls(target: Target, tls: Option<Arc<ClientConfig>>) -> Self {
         Self {
+            pool: pool(target.destination.clone(), tls.clone(), None),
             target,
             tls,
-            tunnel: None,
             headers: HeaderMap::new(),
-            idle: Mutex::default(),
         }
     }
 
     /// Sends TLS connections to a host through this proxy.
     #[must_use]
     pub fn through(self, tunnel: Option<Tunnel>) -> Self {
-        Self { tunnel, ..self }
+        let pool = pool(self.target.destination.clone(), self.tls.clone(), tunnel);
+        Self { pool, ..self }
     }
 
     /// Sends a GET. The timeout includes connecting.
@@ -244,78 +277,105 @@ impl Client {
         headers: &HeaderMap,
         body: Bytes,
     ) -> Result<Response, RequestError> {
-        loop {
-            let idle = self.lock().pop();
-            let used = idle.is_some();
-            let mut sender = match idle {
-                Some(sender) if sender.is_closed() => continue,
-                Some(sender) => sender,
-                None => self.connect().await?,
-            };
-            let request = self.request(method.clone(), path, headers, body.clone())?;
-            let response = match sender.try_send_request(request).await {
-                Ok(response) => response,
-                // The server closed an idle connection before the request was sent, so a retry is safe.
-                Err(error) if used && error.message().is_some() => continue,
-                Err(error) => return Err(error.into_error().into()),
-            };
-            let (head, body) = response.into_parts();
-            let last = head.headers.get(hyper::header::CONNECTION);
-            let last = last.is_some_and(|word| word.as_bytes().eq_ignore_ascii_case(b"close"));
-            let body = Limited::new(body, BODY_BYTES_MAX).collect();
-            let body = tokio::time::timeout(BODY_TIMEOUT, body).await;
-            let body = body.map_err(|_| RequestError::BodyTimeout)?;
-            let body = body.map_err(RequestError::Body)?.to_bytes();
-            let mut idle = self.lock();
-            if idle.len() < IDLE_MAX && !last {
-                idle.push(sender);
-            }
-            return Ok(Response {
-                status: head.status.as_u16(),
-                headers: head.headers,
-                body,
-            });
-        }
-    }
-
-    fn request(
-        &self,
-        method: Method,
-        path: &str,
-        headers: &HeaderMap,
-        body: Bytes,
-    ) -> Result<Request<Full<Bytes>>, RequestError> {
+        // The authority is only the pool's key. The server sees the `Host` header.
+        let uri = Uri::builder().scheme("http").authority("server");
         let mut request = Request::builder()
             .method(method)
-            .uri(path)
+            .uri(uri.path_and_query(path).build()?)
             .header(hyper::header::HOST, &self.target.authority)
             .body(Full::new(body))?;
         for (name, value) in self.headers.iter().chain(headers) {
             request.headers_mut().insert(name.clone(), value.clone());
         }
-        Ok(request)
-    }
-
-    async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, RequestError> {
-        let stream = match (&self.tunnel, &self.target.destination, self.tls.clone()) {
-            // Boxed, so that the futures of all other callers stay small.
-            (Some(tunnel), Destination::Host(host, port), Some(tls)) => {
-                let socket = Box::pin(tunnel.open(host, *port)).await?;
-                Box::pin(dial::handshake(socket, host, tls)).await?
-            }
-            (_, destination, tls) => dial::open(destination, tls).await?,
-        };
-        Ok(sender(stream).await?)
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<SendRequest<Full<Bytes>>>> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+        let (head, body) = self.pool.request(request).await?.into_parts();
+        let body = Limited::new(body, BODY_BYTES_MAX).collect();
+        let body = tokio::time::timeout(BODY_TIMEOUT, body).await;
+        let body = body.map_err(|_| RequestError::BodyTimeout)?;
+        Ok(Response {
+            status: head.status.as_u16(),
+            headers: head.headers,
+            body: body.map_err(RequestError::Body)?.to_bytes(),
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::{TcpListener, TcpSocket, TcpStream};
+
     use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(20);
+
+    async fn listen() -> (TcpListener, Target) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        (listener, target(&address, "http", 80).unwrap())
+    }
+
+    /// Answers the first request of the next connection, and returns the request's head.
+    async fn answer(listener: &TcpListener, response: &str) -> (String, TcpStream) {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            head.push(stream.read_u8().await.unwrap().into());
+        }
+        stream.write_all(response.as_bytes()).await.unwrap();
+        (head, stream)
+    }
+
+    #[tokio::test]
+    async fn a_request_names_the_target_and_a_closed_connection_is_replaced() {
+        let (listener, target) = listen().await;
+        let expected = format!("GET /a?b HTTP/1.1\r\nhost: {}\r\n\r\n", target.authority);
+        let client = Client::with_tls(target, None);
+        let last = "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 2\r\n\r\nok";
+        for _ in 0..2 {
+            let (response, (head, _)) =
+                tokio::join!(client.get("/a?b", TIMEOUT), answer(&listener, last));
+            assert_eq!(response.unwrap().body, "ok");
+            assert_eq!(head, expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_refused_connection_is_reported_with_its_cause() {
+        let closed = TcpSocket::new_v4().unwrap();
+        closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let target = target(&closed.local_addr().unwrap().to_string(), "http", 80).unwrap();
+        let error = Client::with_tls(target, None)
+            .get("/", TIMEOUT)
+            .await
+            .unwrap_err();
+        assert!(matches!(error, RequestError::Connect(_)), "{error:?}");
+        assert_eq!(chain(&error), "Connection refused (os error 111)");
+    }
+
+    #[tokio::test]
+    async fn a_tunnel_opens_or_reports_the_status_of_the_proxy() {
+        let (listener, proxy) = listen().await;
+        let refusal = format!(
+            "the proxy {}: it answered \"HTTP/1.1 403 Forbidden\"",
+            proxy.authority
+        );
+        let tunnel = Tunnel {
+            proxy,
+            authorization: None,
+        };
+        let forbidden = answer(&listener, "HTTP/1.1 403 Forbidden\r\n\r\n");
+        let (socket, _) = tokio::join!(tunnel.open("ca.test", 443), forbidden);
+        assert_eq!(socket.unwrap_err().to_string(), refusal);
+
+        let established = answer(&listener, "HTTP/1.0 200 Connection established\r\n\r\n");
+        let (socket, (head, mut server)) = tokio::join!(tunnel.open("fd00::1", 443), established);
+        assert_eq!(
+            head,
+            "CONNECT [fd00::1]:443 HTTP/1.1\r\nHost: [fd00::1]:443\r\n\r\n"
+        );
+        socket.unwrap().write_u8(7).await.unwrap();
+        assert_eq!(server.read_u8().await.unwrap(), 7);
+    }
 
     #[test]
     fn retry_after_is_parsed_as_seconds_or_a_date() {

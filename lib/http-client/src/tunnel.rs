@@ -1,20 +1,22 @@
 //! Reaches a server through a forward proxy, with `CONNECT` (RFC 9110, section 9.3.6).
+//! hyper-util's `Tunnel` would hide the proxy's status, which tells a forbidden server from an unreachable one.
 
+use std::error::Error;
 use std::io;
 use std::net::Ipv6Addr;
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use hyper::Request;
+use hyper::client::conn::http1;
+use hyper::header::{HOST, PROXY_AUTHORIZATION};
+use hyper_util::rt::TokioIo;
 use transport::Socket;
 use transport::dial::{self, Target};
-
-/// Proxies answer with a few short headers.
-const HEAD_BYTES_MAX: usize = 16 << 10;
 
 /// A forward proxy that speaks plain HTTP.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Tunnel {
     pub proxy: Target,
-    /// The value of `Proxy-Authorization`. It must have no line break.
+    /// The value of `Proxy-Authorization`.
     pub authorization: Option<String>,
 }
 
@@ -22,40 +24,32 @@ impl Tunnel {
     /// The proxy resolves `host`. The error names the proxy, without its credentials.
     pub(crate) async fn open(&self, host: &str, port: u16) -> io::Result<Socket> {
         self.request(host, port).await.map_err(|error| {
-            let text = format!("the proxy {}: {error}", self.proxy.authority);
-            io::Error::new(error.kind(), text)
+            let cause = agent::chain(&*error);
+            io::Error::other(format!("the proxy {}: {cause}", self.proxy.authority))
         })
     }
 
-    async fn request(&self, host: &str, port: u16) -> io::Result<Socket> {
+    async fn request(&self, host: &str, port: u16) -> Result<Socket, Box<dyn Error + Send + Sync>> {
         let server = match host.parse::<Ipv6Addr>() {
             Ok(_) => format!("[{host}]:{port}"),
             Err(_) => format!("{host}:{port}"),
         };
-        let login = self.authorization.as_ref();
-        let login = login.map_or_else(String::new, |value| {
-            format!("Proxy-Authorization: {value}\r\n")
-        });
-        let request = format!("CONNECT {server} HTTP/1.1\r\nHost: {server}\r\n{login}\r\n");
-        let mut socket = dial::plain(&self.proxy.destination, None).await?;
-        socket.write_all(request.as_bytes()).await?;
-        let mut head = Vec::new();
-        // Single bytes, because all that follows the head belongs to the server.
-        while !head.ends_with(b"\r\n\r\n") {
-            if head.len() >= HEAD_BYTES_MAX {
-                return Err(io::Error::other("its response has no end"));
-            }
-            head.push(socket.read_u8().await?);
+        let mut request = Request::connect(&server).header(HOST, &server);
+        if let Some(login) = &self.authorization {
+            request = request.header(PROXY_AUTHORIZATION, login);
         }
-        let head = String::from_utf8_lossy(&head);
-        let line = head.lines().next().unwrap_or_default();
-        match line
-            .split(' ')
-            .nth(1)
-            .and_then(|status| status.parse::<u16>().ok())
-        {
-            Some(200..=299) => Ok(socket),
-            _ => Err(io::Error::other(format!("it answered {line:?}"))),
+        let socket = TokioIo::new(dial::plain(&self.proxy.destination, None).await?);
+        let mut builder = http1::Builder::new();
+        let (mut sender, connection) = builder.title_case_headers(true).handshake(socket).await?;
+        tokio::spawn(connection.with_upgrades());
+        let response = sender.send_request(request.body(String::new())?).await?;
+        let (version, status) = (response.version(), response.status());
+        if !status.is_success() {
+            return Err(format!("it answered \"{version:?} {status}\"").into());
         }
+        // hyper has buffered nothing of the server's, because a TLS client speaks first.
+        let parts = hyper::upgrade::on(response).await?.downcast();
+        let socket: TokioIo<Socket> = parts.map_err(|_| "the tunnel is not a socket")?.io;
+        Ok(socket.into_inner())
     }
 }

@@ -5,6 +5,7 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use hyper_util::client::legacy::connect::{Connected, Connection};
 use rustix::net::{RecvFlags, recv};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
@@ -53,6 +54,13 @@ pub enum Stream {
 impl From<Socket> for Stream {
     fn from(socket: Socket) -> Self {
         Self::Plain(socket)
+    }
+}
+
+/// Lets hyper-util's client pool a stream.
+impl Connection for Stream {
+    fn connected(&self) -> Connected {
+        Connected::new()
     }
 }
 

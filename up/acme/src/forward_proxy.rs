@@ -1,13 +1,13 @@
 //! Reads `HTTPS_PROXY` and `NO_PROXY`, which decide how the CA and the DNS provider are reached.
 
-use std::net::IpAddr;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use catalog::certificate::is_within;
+use http::Uri;
 use http_client::Tunnel;
-use ipnet::IpNet;
+use hyper_util::client::proxy::matcher::Matcher;
 use percent_encoding::percent_decode_str;
+
+const LOOPBACK: &str = "localhost,127.0.0.0/8,::1";
 
 /// The text does not repeat the value, which may contain a password.
 #[derive(Debug, thiserror::Error)]
@@ -16,8 +16,8 @@ pub(crate) struct BadProxy;
 
 pub(crate) struct ForwardProxy {
     tunnel: Tunnel,
-    /// The entries of `NO_PROXY`, in lower case.
-    exceptions: Vec<String>,
+    /// The entries of `NO_PROXY`, and loopback.
+    exceptions: String,
 }
 
 impl ForwardProxy {
@@ -33,6 +33,7 @@ impl ForwardProxy {
         let Some(url) = setting("HTTPS_PROXY") else {
             return Ok(None);
         };
+        // `Matcher` would misread a password with an unescaped `@`, `/` or `#`.
         let rest = match url.trim().split_once("://") {
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => rest,
             Some(_) => return Err(BadProxy),
@@ -44,44 +45,33 @@ impl ForwardProxy {
             let login = Vec::from_iter(percent_decode_str(login).chain(end.bytes()));
             format!("Basic {}", STANDARD.encode(login))
         };
-        let exceptions = setting("NO_PROXY").unwrap_or_default().to_lowercase();
+        let exceptions = setting("NO_PROXY").unwrap_or_default();
         Ok(Some(Self {
             tunnel: Tunnel {
                 proxy: http_client::target(address.unwrap_or(rest), "http", 80)
                     .map_err(|_| BadProxy)?,
                 authorization: login.map(basic),
             },
-            exceptions: exceptions
-                .split([',', ' '])
-                .filter(|entry| !entry.is_empty())
-                .map(str::to_owned)
-                .collect(),
+            exceptions: format!("{exceptions},{LOOPBACK}"),
         }))
     }
 
-    /// `None` for loopback and for the hosts of `NO_PROXY`.
-    pub(crate) fn tunnel(&self, host: &str, port: u16) -> Option<Tunnel> {
-        let (host, port) = (host.to_lowercase(), format!(":{port}"));
-        let address = host.parse::<IpAddr>().ok();
-        let matches = |entry: &str| {
-            let entry = entry.trim_matches(['[', ']']);
-            match address {
-                Some(address) => {
-                    entry.parse() == Ok(address)
-                        || entry
-                            .parse::<IpNet>()
-                            .is_ok_and(|net| net.contains(&address))
-                }
-                None => is_within(&host, entry.trim_start_matches(['*', '.'])),
+    /// `None` for plain HTTP, for loopback and for the hosts of `NO_PROXY`.
+    pub(crate) fn tunnel(&self, url: &Uri) -> Option<Tunnel> {
+        let port = format!(":{}", url.port_u16().unwrap_or(443));
+        // `Matcher` knows no ports, brackets or `*.corp`, and its `*` covers only names.
+        let entries = self.exceptions.split([',', ' ']).map(|entry| {
+            match entry.strip_suffix(&port).unwrap_or(entry) {
+                // The end of an IPv6 address is not a port.
+                host if host.contains(':') && !host.starts_with('[') => entry,
+                "*" => "*,0.0.0.0/0,::/0",
+                host => host.trim_matches(['[', ']', '*']),
             }
-        };
-        let is_exception = |entry: &String| {
-            entry == "*" || matches(entry) || entry.strip_suffix(&port).is_some_and(matches)
-        };
-        let is_direct = is_within(&host, "localhost")
-            || address.is_some_and(|address| address.is_loopback())
-            || self.exceptions.iter().any(is_exception);
-        (!is_direct).then(|| self.tunnel.clone())
+        });
+        let matcher = Matcher::builder()
+            .https(&self.tunnel.proxy.authority)
+            .no(entries.collect::<Vec<_>>().join(","));
+        matcher.build().intercept(url).map(|_| self.tunnel.clone())
     }
 }
 
@@ -103,6 +93,7 @@ mod tests {
             ("proxy:3128", "proxy:3128", None),
             ("http://proxy/", "proxy:80", None),
             ("http://a:b%40c@[::1]:1", "[::1]:1", Some("Basic YTpiQGM=")),
+            ("http://a:b@c@proxy:1", "proxy:1", Some("Basic YTpiQGM=")),
         ] {
             let tunnel = read(url, "").unwrap().unwrap().tunnel;
             assert_eq!(
@@ -120,18 +111,23 @@ mod tests {
             ("", "ca.corp", false),
             ("", "localhost", true),
             ("", "127.0.0.2", true),
+            ("", "[::1]", true),
             ("*", "ca.corp", true),
+            ("*", "10.1.2.3", true),
+            ("a.test *.corp", "ca.corp", true),
             ("a.test, .CORP", "ca.corp", true),
             ("corp", "ca.acorp", false),
             ("ca.corp:443", "ca.corp", true),
             ("ca.corp:9000", "ca.corp", false),
             ("10.0.0.0/8", "10.1.2.3", true),
             ("2.3", "10.1.2.3", false),
-            ("[fd00::1]:443", "fd00::1", true),
+            ("[fd00::1]:443", "[fd00::1]", true),
+            ("fd00::443", "[fd00::443]", true),
         ] {
             let proxy = read("proxy:3128", exceptions).unwrap().unwrap();
+            let url = format!("https://{host}/").parse().unwrap();
             assert_eq!(
-                proxy.tunnel(host, 443).is_none(),
+                proxy.tunnel(&url).is_none(),
                 is_direct,
                 "{exceptions} {host}"
             );

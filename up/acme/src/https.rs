@@ -3,15 +3,15 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::USER_AGENT;
 use http::{HeaderMap, HeaderValue, Request};
 use http_client::{Client, RequestError, Response, TlsFiles};
-use transport::dial::Destination;
+use parking_lot::Mutex;
 
 use crate::forward_proxy::ForwardProxy;
 
@@ -95,7 +95,7 @@ impl Https {
             _ => ("https", 443),
         };
         let server = format!("{scheme}://{authority}");
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.lock();
         if let Some(client) = clients.get(&server) {
             return Ok(client.clone());
         }
@@ -103,10 +103,7 @@ impl Https {
             http_client::target(&server, scheme, port).map_err(|error| error.to_string())?;
         // A CA compares the signed URL with the `Host` header, so the default port must not appear there.
         authority.clone_into(&mut target.authority);
-        let tunnel = match (&self.proxy, &target.destination) {
-            (Some(proxy), Destination::Host(host, port)) => proxy.tunnel(host, *port),
-            _ => None,
-        };
+        let tunnel = self.proxy.as_ref().and_then(|proxy| proxy.tunnel(url));
         let new = || Client::new(target.clone(), &self.files, HeaderMap::new());
         let client = Arc::new(Server {
             direct: new()?,
