@@ -90,8 +90,8 @@ pub(super) fn redirect(response: &Response, is_secure: bool) -> Option<String> {
     let location = response
         .header("location")
         .filter(|_| matches!(response.status, 307 | 308))?;
-    let (scheme, rest) = location.split_once("://")?;
-    let host = rest.split('/').next().filter(|host| !host.is_empty())?;
+    let url: hyper::Uri = location.parse().ok()?;
+    let (scheme, host) = (url.scheme_str()?, url.authority()?);
     let is_allowed = scheme == "https" || (scheme == "http" && !is_secure);
     is_allowed.then(|| format!("{scheme}://{host}"))
 }
