@@ -4,6 +4,10 @@
 //! A [`Client`] is one session, which survives lost connections: requests in flight fail with
 //! [`Error::ConnectionLoss`], later ones wait for the reconnect, and watches end. The session ends when the servers
 //! expire it or stay unreachable beyond its timeout.
+//!
+//! The crate `zookeeper-client` 0.11 cannot replace this one. It queues a watch's events without a bound, limits neither
+//! a frame's length nor a list's allocation, and does not report why a connection failed. Its sockets and timers run on
+//! `async-io`'s thread even under tokio, and it adds 47 packages.
 
 mod client;
 mod error;

@@ -7,11 +7,12 @@
 mod override_store;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::mpsc::Sender;
 use tokio::time::timeout;
 use zookeeper::{Acl, Client, CreateMode, Error, Stat, State};
@@ -289,10 +290,6 @@ impl ZooKeeperSession {
         }
     }
 
-    fn nodes(&self) -> std::sync::MutexGuard<'_, BTreeSet<String>> {
-        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Applies the writes atomically. With `presence_version`, only if the presence node has that version.
     async fn transact(
         &self,
@@ -384,8 +381,8 @@ impl ZooKeeperSession {
             Ok(TxnOutcome::Committed(revision)) => {
                 for write in &txn.writes {
                     match write.value {
-                        Some(_) => self.nodes().insert(write.key.clone()),
-                        None => self.nodes().remove(&write.key),
+                        Some(_) => self.nodes.lock().insert(write.key.clone()),
+                        None => self.nodes.lock().remove(&write.key),
                     };
                 }
                 self.remove_parents(&txn.writes).await;
@@ -436,7 +433,7 @@ impl ZooKeeperSession {
 
     /// Reads the session's nodes that still exist.
     async fn read_owned(&self) -> Result<Vec<(String, StoredKey)>, Error> {
-        let nodes = self.nodes().clone();
+        let nodes = self.nodes.lock().clone();
         let mut found = Vec::with_capacity(nodes.len());
         for key in nodes {
             if let Some(stored) = self.stored_key(&key).await?.filter(|stored| stored.leased) {
