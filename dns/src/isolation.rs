@@ -4,11 +4,11 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use engine_client::{Client, within};
 use ipnet::IpNet;
-use serde_json::Value;
+use parking_lot::Mutex;
 
 use crate::host::{Bridge, Host};
 
@@ -42,13 +42,9 @@ impl Isolation {
         }
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Applies the host's current bridges.
     pub(crate) fn update(&self, host: &Host) {
-        let mut known = self.known();
+        let mut known = self.known.lock();
         known.bridges.clone_from(&host.bridges);
         known
             .is_closed
@@ -60,7 +56,7 @@ impl Isolation {
         let Some(bridge) = self.bridge_of(client) else {
             return false;
         };
-        let verdict = || self.known().is_closed.get(&bridge.index).copied();
+        let verdict = || self.known.lock().is_closed.get(&bridge.index).copied();
         if let Some(is_closed) = verdict() {
             return is_closed;
         }
@@ -97,13 +93,14 @@ impl Isolation {
                 bridge.network
             );
         }
-        self.known().is_closed.insert(bridge.index, is_closed);
+        self.known.lock().is_closed.insert(bridge.index, is_closed);
     }
 
     /// The bridge of a container. A network may have been replaced by one with the same addresses since the last poll.
     fn bridge_of(&self, client: IpAddr) -> Option<Bridge> {
         let find = || {
-            self.known()
+            self.known
+                .lock()
                 .bridges
                 .iter()
                 .find(|bridge| bridge.network.contains(&client))
@@ -121,20 +118,18 @@ impl Isolation {
     async fn internal_networks(&self) -> Result<Vec<(IpNet, bool)>, String> {
         let address = self.engine.replacen("tcp://", "http://", 1);
         let target = http_client::target(&address, "http", 2375).map_err(|error| error.problem)?;
-        let response = http_client::Client::with_tls(target, None)
-            .get("/networks", ENGINE_TIMEOUT)
-            .await;
-        let response = response.map_err(|error| agent::chain(&error).to_string())?;
-        let networks: Vec<Value> =
-            serde_json::from_slice(&response.body).map_err(|_| response.excerpt())?;
-        let subnets = networks.iter().flat_map(|network| {
-            let configs = network["IPAM"]["Config"].as_array().into_iter().flatten();
-            configs.filter_map(|config| {
-                Some((
-                    config["Subnet"].as_str()?.parse().ok()?,
-                    network["Internal"] == true,
-                ))
-            })
+        let client = Client::plain(&target);
+        let listed = within(ENGINE_TIMEOUT, client.library.list_networks(None)).await;
+        let networks = listed.map_err(|error| engine_client::reason(&error))?;
+        let subnets = networks.into_iter().flat_map(|network| {
+            let is_internal = network.internal == Some(true);
+            let configs = network
+                .ipam
+                .and_then(|ipam| ipam.config)
+                .unwrap_or_default();
+            configs
+                .into_iter()
+                .filter_map(move |config| Some((config.subnet?.parse().ok()?, is_internal)))
         });
         Ok(subnets.collect())
     }

@@ -23,7 +23,6 @@ pub use cli::verb::with_etcdctl_env as with_client_variables;
 pub use cli::verb::{own_proxy, report};
 pub use daemon::run::{Agent, StartError};
 pub use decide::status::Status;
-pub use observe::docker::query::{QueryError, query as query_engine};
 pub use observe::hung_proxy::is_hung as is_proxy_hung;
 pub use observe::probe::run_http as probe_http;
 pub use registry::survey;

@@ -1,4 +1,4 @@
-//! Observes containers: `docker` is the client for the engine,
+//! Observes containers: `docker` follows the engine,
 //! `probe` runs health checks, `ports` looks for listeners, and `hung_proxy` checks a proxy's workers.
 
 pub(crate) mod docker;

@@ -79,6 +79,7 @@ fn imports_inside_large_crates_point_one_way() {
         "cli/changes/src/",
         "confd/src/",
         "lib/catalog/src/",
+        "lib/engine/src/",
         "registrator/src/",
         "store/ctl/src/",
         "store/server/src/",

@@ -4,6 +4,7 @@
 
 mod container_signal;
 mod containers;
+mod docker;
 mod exec;
 mod handlers;
 mod haproxy;
@@ -20,8 +21,9 @@ use std::time::Duration;
 use rustix::process::Signal;
 
 pub(crate) use self::containers::container_warnings;
+pub(crate) use self::docker::{inspect, start};
 pub(crate) use self::exec::Running;
-pub(crate) use self::http::{inspect, start, status};
+pub(crate) use self::http::status;
 pub(crate) use self::in_flight::{in_flight, relayed_in_flight};
 pub(crate) use self::includes::Includes;
 pub(crate) use self::peers::{request_peers, sees_proxy};
@@ -75,7 +77,7 @@ pub(crate) async fn await_service(driver: Driver) -> Option<Duration> {
             Driver::Systemd { unit, .. } if !systemd::is_absent(unit, BUSY_MAX).await => {
                 return None;
             }
-            Driver::Docker { label, socket, .. } if !http::has_paused(label, socket).await => {
+            Driver::Docker { label, socket, .. } if !docker::has_paused(label, socket).await => {
                 return None;
             }
             _ => {}
@@ -100,7 +102,7 @@ async fn perform(
             label,
             action,
             socket,
-        } => http::docker(label, action, socket, limit).await,
+        } => docker::reload(label, action, socket, limit).await,
         Driver::Http { url, method } => http::request(method, url).await.map(drop),
         Driver::Nginx(settings) => process::nginx(settings, resource).await,
         Driver::HaproxyMaster {

@@ -1,47 +1,43 @@
-//! The client for the container engine: follows the event stream, lists and inspects containers, and reconnects.
+//! Observes the container engine: follows the event stream, lists and inspects containers, and reconnects.
 //!
 //! No change is missed: the stream is opened with `since` shortly before the last event seen, and containers are listed
 //! only afterwards. The listing covers events that fell out of the engine's ring of 256.
 
-mod client;
-mod dialer;
-mod errors;
 mod history;
 mod inspect;
 mod isolation;
 mod location;
 mod networks;
 mod project;
-pub(crate) mod query;
 mod removal;
-mod socket;
-mod transport;
 mod wire;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use bollard::exec::StartExecResults;
-use bollard::models::ExecConfig;
-use bollard::query_parameters::StopContainerOptionsBuilder;
+use agent::clock::unix_nanos;
+use engine_client::exec::StartExecResults;
+use engine_client::models::ExecConfig;
+use engine_client::query_parameters::{InspectImageOptions, StopContainerOptionsBuilder};
+use engine_client::{Client, Dialer, Error, PING_TIMEOUT, is_not_found, version_warning};
 use futures::StreamExt;
+use parking_lot::Mutex;
+use serde::de::IgnoredAny;
 use store_client::backoff::Backoff;
 use syntax::percent;
 use tokio::sync::mpsc::Sender;
 use tokio::time::{sleep, timeout};
 
-use self::client::Client;
-use self::dialer::{Dialer, PING_TIMEOUT};
-use self::wire::{EventMessage, Image, Info, Inspection, ListEntry};
+use self::wire::{EventMessage, Info, Inspection, ListEntry};
 use crate::decide::agent::{Input, Inspected, Summary, Token};
 use crate::rules::container::{Container, NetworkMode};
 use crate::rules::desired::{Preference, Rules};
 use crate::rules::go_tags::{self, GoTags};
 use crate::rules::services::Services;
-use crate::settings::config::Config;
-use crate::system::clock::{rand_seed, wall_nanos};
+use crate::settings::config::{Config, default_host};
+use crate::system::clock::rand_seed;
 use crate::system::{container_process, listening};
 
 /// 5 s of events are replayed on every reconnect: more than an event's delivery lags behind its timestamp.
@@ -122,7 +118,12 @@ impl Engine {
             is_local: config.docker_host.starts_with("unix:") || config.node.is_none(),
             has_configured_address: !config.rules.host.configured.is_empty(),
             remote: Arc::default(),
-            dialer: Arc::new(Dialer::new(config)),
+            dialer: Arc::new(Dialer::new(
+                (!config.searches_engine).then(|| config.docker_host.clone()),
+                default_host,
+                config.docker_tls.clone(),
+                config.docker_ssh_config.clone(),
+            )),
             client: Arc::new(Mutex::new(None)),
             services: config.services.clone().map(|path| {
                 // The host's name may not be known yet, and any valid one will do.
@@ -148,10 +149,7 @@ impl Engine {
             return Vec::new();
         };
         let text = std::fs::read(path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
-        let mut known = self
-            .static_services
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.static_services.lock();
         let faults = match text {
             Ok(text) => known.services.update(&text, rules),
             Err(error) => vec![error.to_string()],
@@ -166,7 +164,7 @@ impl Engine {
     /// Fails if the last read of the static services found errors.
     pub(crate) fn check_services(&self) -> Result<(), String> {
         let known = self.static_services.lock();
-        let faults = &known.unwrap_or_else(PoisonError::into_inner).faults;
+        let faults = &known.faults;
         match self.services.as_deref() {
             Some((path, _)) if !faults.is_empty() => {
                 Err(format!("{}: {}", path.display(), faults.join("; ")))
@@ -182,10 +180,7 @@ impl Engine {
 
     /// The service from the file with this id or name.
     fn service(&self, name: &str) -> Option<Container> {
-        let known = self
-            .static_services
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let known = self.static_services.lock();
         known.services.find(name).cloned()
     }
 
@@ -196,7 +191,7 @@ impl Engine {
             return std::future::pending().await;
         }
         let mut backoff = Backoff::new(RETRY_MIN, RETRY_MAX, rand_seed());
-        let mut last_nanos = wall_nanos() - STARTUP_REPLAY_NANOS + OVERLAP_NANOS;
+        let mut last_nanos = unix_nanos() - STARTUP_REPLAY_NANOS + OVERLAP_NANOS;
         loop {
             let reason = match self.connect().await {
                 Ok(client) => {
@@ -209,7 +204,7 @@ impl Engine {
                 }
                 Err(reason) => reason,
             };
-            *self.client.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            *self.client.lock() = None;
             self.send(Input::EngineDown { reason }).await;
             sleep(backoff.delay()).await;
         }
@@ -230,7 +225,9 @@ impl Engine {
                         Some(name) => return name,
                         None => "the engine does not know the name of its host".to_owned(),
                     },
-                    Ok(Err(error)) => one_line(&error) + "; with --node, /info is not needed",
+                    Ok(Err(error)) => {
+                        engine_client::reason(&error) + "; with --node, /info is not needed"
+                    }
                     Err(_) => format!("no answer within {PING_TIMEOUT:?}"),
                 },
                 Err(reason) => reason,
@@ -248,7 +245,7 @@ impl Engine {
         }
         let client = self.connect().await?;
         let info = timeout(PING_TIMEOUT, client.json::<Info>("/info")).await;
-        *self.client.lock().unwrap_or_else(PoisonError::into_inner) = Some(client);
+        *self.client.lock() = Some(client);
         match info {
             Ok(Ok(info)) => Ok(info.name.filter(|name| !name.is_empty())),
             // A socket proxy may forbid it; the name can be set by hand.
@@ -260,7 +257,7 @@ impl Engine {
     /// Returns the engine's version. A version older than the oldest tested one is an error.
     pub(crate) async fn version(&self) -> Result<String, String> {
         let (version, api) = version(&self.connect().await?).await?;
-        match errors::version_warning(&api) {
+        match version_warning(&api) {
             None => Ok(format!("version {version}, API {api}")),
             Some(reason) => Err(format!("version {version} {reason}")),
         }
@@ -274,7 +271,7 @@ impl Engine {
         let stopped = client.library.stop_container(name, Some(options)).await;
         stopped
             .map(drop)
-            .map_err(|error| format!("stop {name}: {}", one_line(&error)))
+            .map_err(|error| format!("stop {name}: {}", engine_client::reason(&error)))
     }
 
     /// Runs a shell command in a container. Fails unless it exits with 0.
@@ -375,15 +372,17 @@ impl Engine {
         let mut found: Inspection =
             serde_json::from_slice(&body).map_err(|error| error.to_string())?;
         if let Some(image) = inspect::image_of_pod_member(&found) {
-            let path = format!("/images/{image}/json");
-            let response = self.call(async |client| client.json::<Image>(&path).await);
+            let options = None::<InspectImageOptions>;
+            let response =
+                self.call(async |client| client.library.inspect_image(&image, options).await);
             let declared = match response.await {
                 Ok(image) => image.config.and_then(|config| config.exposed_ports),
                 Err(failure) if failure.not_found => None,
                 Err(failure) => return Err(failure.reason),
             };
             if let Some(config) = &mut found.config {
-                config.exposed_ports = declared;
+                let ports = declared.into_iter().flatten();
+                config.exposed_ports = Some(ports.map(|port| (port, IgnoredAny)).collect());
             }
         }
         let pid = found.state.as_ref().and_then(|state| state.pid);
@@ -446,23 +445,22 @@ impl Engine {
         });
     }
 
+    /// The client, while the engine is connected.
+    pub(crate) fn client(&self) -> Result<Client, String> {
+        let client = self.client.lock().clone();
+        client.ok_or_else(|| "not connected".to_owned())
+    }
+
     async fn call<T>(
         &self,
-        call: impl AsyncFnOnce(&Client) -> Result<T, bollard::errors::Error>,
+        call: impl AsyncFnOnce(&Client) -> Result<T, Error>,
     ) -> Result<T, EngineError> {
-        let client = self
-            .client
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone();
-        let Some(client) = client else {
-            return Err(EngineError::new("not connected".to_owned()));
-        };
+        let client = self.client().map_err(EngineError::new)?;
         match timeout(CALL_TIMEOUT, call(&client)).await {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(error)) => Err(EngineError {
-                not_found: errors::is_not_found(&error),
-                reason: errors::reason(&error),
+                not_found: is_not_found(&error),
+                reason: engine_client::reason(&error),
             }),
             Err(_) => Err(EngineError::new(format!(
                 "no answer within {CALL_TIMEOUT:?}"
@@ -487,18 +485,20 @@ impl Engine {
         // The request goes out with the first poll, and a refusal comes back at once.
         let first = match timeout(STREAM_ACCEPT_WAIT, stream.next()).await {
             Ok(Some(Ok(message))) => Some(message),
-            Ok(Some(Err(error))) => return format!("event stream: {}", one_line(&error)),
+            Ok(Some(Err(error))) => {
+                return format!("event stream: {}", engine_client::reason(&error));
+            }
             Ok(None) => return "event stream: the engine closed it".to_owned(),
             Err(_) => None,
         };
-        *self.client.lock().unwrap_or_else(PoisonError::into_inner) = Some(client.clone());
+        *self.client.lock() = Some(client.clone());
         self.send(Input::EngineUp).await;
         self.report_isolation();
         let request_client = client.clone();
         // In a separate task, because a socket proxy may delay or forbid this request.
         tokio::spawn(async move {
             if let Ok(Ok((version, api))) = timeout(PING_TIMEOUT, version(&request_client)).await
-                && let Some(reason) = errors::version_warning(&api)
+                && let Some(reason) = version_warning(&api)
             {
                 tracing::warn!("the engine's version {version} {reason}");
             }
@@ -513,7 +513,7 @@ impl Engine {
                 // Safe to cancel: `next` loses no item.
                 message = stream.next() => match message {
                     Some(Ok(message)) => self.send_event(message, last_nanos).await,
-                    Some(Err(error)) => return format!("event stream: {}", one_line(&error)),
+                    Some(Err(error)) => return format!("event stream: {}", engine_client::reason(&error)),
                     None => return "event stream: the engine closed it".to_owned(),
                 },
                 // Safe to cancel: the ping is pinned outside the loop.
@@ -544,8 +544,9 @@ impl Engine {
 
 /// The kernel's host name, used when there is no engine.
 fn kernel_hostname() -> Option<String> {
-    let text = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
-    Some(text.trim().to_owned()).filter(|name| !name.is_empty())
+    let system = rustix::system::uname();
+    let name = system.nodename().to_str().ok()?.trim();
+    (!name.is_empty()).then(|| name.to_owned())
 }
 
 struct EngineError {
@@ -568,7 +569,7 @@ async fn version(client: &Client) -> Result<(String, String), String> {
         .library
         .version()
         .await
-        .map_err(|error| one_line(&error))?;
+        .map_err(|error| engine_client::reason(&error))?;
     Ok((
         found.version.unwrap_or_default(),
         found.api_version.unwrap_or_default(),
@@ -581,9 +582,4 @@ async fn poll_some<F: Future>(future: std::pin::Pin<&mut Option<F>>) -> F::Outpu
         Some(future) => future.await,
         None => std::future::pending().await,
     }
-}
-
-/// Formats an error and its causes on one line.
-fn one_line(error: &dyn std::error::Error) -> String {
-    agent::chain(error).replace('\n', " ")
 }

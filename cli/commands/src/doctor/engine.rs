@@ -5,8 +5,8 @@ use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use engine_client::{API_MIN, QueryError, query as query_engine};
 use registrator::settings::config::{DOCKER_HOST_DEFAULT, default_host};
-use registrator::{QueryError, query_engine};
 use serde_json::Value;
 use store_ctl::flags::Globals;
 use verdict::Finding;
@@ -15,9 +15,6 @@ use verdict::Keys;
 const CHECK: &str = "engine";
 /// Exists where Docker has run.
 const DATA_FOLDER: &str = "/var/lib/docker";
-
-/// 1.41: Docker 20.10, the oldest engine that is tested.
-const API_MIN: (u32, u32) = (1, 41);
 
 /// The engine that the registrator would use, such as Podman on a host without Docker. `host` is the value of `--docker-host`.
 pub(super) async fn find(host: &str) -> String {

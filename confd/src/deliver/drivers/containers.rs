@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::http;
+use super::docker;
 use crate::decide::reload::{DockerAction, Driver};
 
 /// The answer only serves warnings, so a slow engine must not hold up the pass.
@@ -32,7 +32,7 @@ pub(crate) async fn container_warnings(
         return Vec::new();
     }
     let mut found = Vec::new();
-    for container in http::inspect(label, socket, INSPECT_TIMEOUT)
+    for container in docker::inspect(label, socket, INSPECT_TIMEOUT)
         .await
         .unwrap_or_default()
     {

@@ -1,7 +1,7 @@
 //! Finds the user's nginx or haproxy that reads a resource's file, and the addresses to which it has requests in flight.
 //! Unlike `in_flight.rs`, it relies on no names of servers, and follows a proxy into a network namespace of its own.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -11,9 +11,9 @@ use agent::process::{Stat, all_pids};
 use transport::socket_table::{self, Entry, OWN};
 
 use super::haproxy::{await_master, is_absent, send_command};
-use super::in_flight::RECEIVING;
+use super::in_flight::{RECEIVING, sockets_of};
 use super::process::read_pid;
-use super::{fault, http};
+use super::{docker, fault};
 use crate::decide::agent::Fault;
 use crate::decide::listing::Reload;
 use crate::decide::reload::Driver;
@@ -76,7 +76,7 @@ async fn handle(reload: &Reload) -> Option<Handle<'_>> {
             Driver::Nginx(settings) => Some(named_in(&settings.pid_file)),
             Driver::Signal { pid_file, .. } => Some(named_in(pid_file)),
             Driver::Docker { label, socket, .. } => {
-                let containers = http::inspect(label, socket, INSPECT_TIMEOUT).await;
+                let containers = docker::inspect(label, socket, INSPECT_TIMEOUT).await;
                 let pids = containers
                     .iter()
                     .flatten()
@@ -161,11 +161,11 @@ fn proxies(roots: Option<&[i32]>) -> BTreeMap<String, Vec<i32>> {
 fn connections(roots: Option<&[i32]>) -> Option<Vec<SocketAddr>> {
     let (proxies, mut peers) = (proxies(roots), Vec::new());
     for (root, pids) in &proxies {
-        let files = open_files(pids);
+        let files = sockets_of(pids.iter().copied());
         let is_held = |one: &Entry| {
             one.inode != 0
                 && RECEIVING.contains(&one.state)
-                && files.as_ref().is_none_or(|all| all.contains(&one.link()))
+                && files.as_ref().is_none_or(|all| all.contains(&one.inode))
         };
         peers.extend(
             socket_table::tcp(root, is_held)
@@ -175,23 +175,4 @@ fn connections(roots: Option<&[i32]>) -> Option<Vec<SocketAddr>> {
         );
     }
     (!proxies.is_empty()).then_some(peers)
-}
-
-/// `None` if those of a process that may have old requests are not readable. In a container, even root cannot read
-/// another user's.
-fn open_files(pids: &[i32]) -> Option<BTreeSet<String>> {
-    let mut all = BTreeSet::new();
-    for pid in pids {
-        let files = fs::read_dir(format!("/proc/{pid}/fd"))
-            .into_iter()
-            .flatten()
-            .flatten();
-        let targets = Vec::from_iter(files.flat_map(|file| fs::read_link(file.path())));
-        let title = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        if targets.is_empty() && (title.contains("shutting down") || title.contains("haproxy")) {
-            return None;
-        }
-        all.extend(targets.iter().map(|target| target.display().to_string()));
-    }
-    Some(all)
 }

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use agent::Failure;
+use agent::clock::unix_nanos;
 use catalog::record::{Proto, Record, State};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -21,7 +22,6 @@ use crate::rules::container::{Container, Health, NetworkMode};
 use crate::rules::routes::Claims;
 use crate::rules::scheme::Scheme;
 use crate::settings::config::{Args, Config};
-use crate::system::clock::wall_nanos;
 use crate::system::listening::{self, tcp_listeners};
 
 /// 500 ms: a container on this host accepts or refuses at once.
@@ -85,14 +85,9 @@ impl Node {
         &self.inspector.rules.node
     }
 
-    /// Sends a request to the engine, without a timeout. `None` if the engine does not know the object.
-    pub async fn request(
-        &self,
-        method: &str,
-        path: &str,
-        body: Vec<u8>,
-    ) -> Result<Option<Vec<u8>>, String> {
-        self.inspector.engine.request(method, path, body).await
+    /// The client for this host's engine.
+    pub fn engine(&self) -> Result<engine_client::Client, String> {
+        self.inspector.engine.client()
     }
 
     /// Whether these labels or variables ask for a route.
@@ -133,7 +128,7 @@ impl Node {
             .inspector
             .rules
             .gate
-            .evaluate(&container, wall_nanos())
+            .evaluate(&container, unix_nanos())
             .state;
         if health == State::Starting {
             container.health = Some(Health::Healthy);

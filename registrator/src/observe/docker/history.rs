@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use agent::clock::unix_nanos;
 use futures::StreamExt as _;
 use syntax::percent;
 
 use super::wire::EventMessage;
 use super::{Engine, inspect};
 use crate::decide::agent::Event;
-use crate::system::clock::wall_nanos;
 
 /// Docker answers from memory. Podman searches a log, and may keep the stream open afterwards.
 const PAST_EVENTS_TIMEOUT: Duration = Duration::from_secs(3);
@@ -27,7 +27,7 @@ impl Engine {
             filters["container"] = ids.into();
         }
         let filters = percent::component(&filters.to_string());
-        let now = wall_nanos();
+        let now = unix_nanos();
         let until = format!("{}.{:09}", now / 1_000_000_000, now % 1_000_000_000);
         let path = format!("/events?since=1&until={until}&filters={filters}");
         let messages = client.json_lines::<EventMessage>(&path);

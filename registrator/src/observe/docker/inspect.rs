@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use catalog::timestamp;
+use engine_client::models;
 
 use super::wire::{Endpoint, EventMessage, Info, Inspection, ListEntry, PortBinding, State};
 use crate::decide::agent::{Action, Event, Summary};
@@ -277,7 +278,7 @@ fn networks(all: impl IntoIterator<Item = (String, Endpoint)>) -> Vec<Network> {
 }
 
 /// The value for [`Network::driver`]. The options are those of Docker's "Bridge network driver".
-pub(super) fn driver(listed: &super::wire::ListedNetwork, network: &Network) -> Option<String> {
+pub(super) fn driver(listed: &models::Network, network: &Network) -> Option<String> {
     let option = |name: &str| {
         let name = format!("com.docker.network.bridge.{name}");
         listed.options.as_ref()?.get(&name).map(String::as_str)

@@ -2,20 +2,18 @@
 //! one of its containers is a tunnel or a socket proxy, and does not tell.
 
 use std::net::IpAddr;
-use std::sync::PoisonError;
 
 use catalog::reach::{Network, local_network};
+use engine_client::PING_TIMEOUT;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use super::Engine;
-use super::dialer::PING_TIMEOUT;
 
 impl Engine {
     /// The addresses of the engine's host at the last connection; `None` if that is this host.
     pub(crate) fn remote_addresses(&self) -> Option<Vec<IpAddr>> {
-        let remote = self.remote.lock();
-        remote.unwrap_or_else(PoisonError::into_inner).clone()
+        self.remote.lock().clone()
     }
 
     /// Looks the engine's host up, unless `--ip` names its address.
@@ -36,7 +34,7 @@ impl Engine {
             }
             _ => return Err(format!("cannot look up the address of {name}")),
         };
-        *self.remote.lock().unwrap_or_else(PoisonError::into_inner) = remote;
+        *self.remote.lock() = remote;
         Ok(())
     }
 }

@@ -14,6 +14,7 @@ const SERVICE: &str = "com.docker.compose.service";
 /// Parts of the names of the labels that can give a route forward auth.
 const LABELS: [&str; 4] = ["forward-auth", ".policy", "traefik.", "caddy"];
 
+/// Not `bollard`'s type, for the reason at [`super::wire::ListEntry`].
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Entry {

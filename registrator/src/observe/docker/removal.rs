@@ -1,31 +1,16 @@
-//! Changes containers for `drain --then remove` and `muster deploy`. The agent itself never changes one.
+//! Removes a container for `drain --then remove`.
+//! The agent itself never changes one.
 
-use bollard::query_parameters::RemoveContainerOptions;
+use engine_client::query_parameters::RemoveContainerOptions;
 use tokio::time::sleep;
 
-use super::{Engine, RETRY_MIN, errors, one_line};
+use super::{Engine, RETRY_MIN};
 use crate::rules::container::Container;
 
 /// 100 polls, 10 s: a removal takes less than a second, unless the container has written many files.
 const REMOVAL_POLLS: usize = 100;
 
 impl Engine {
-    /// Sends any request, without a timeout. `None` if the engine does not know the object.
-    pub(crate) async fn request(
-        &self,
-        method: &str,
-        path: &str,
-        body: Vec<u8>,
-    ) -> Result<Option<Vec<u8>>, String> {
-        let client = self.call(async |client| Ok(client.clone())).await;
-        let client = client.map_err(|failure| failure.reason)?;
-        match client.request(method, path, body.into()).await {
-            Ok(body) => Ok(Some(body.into())),
-            Err(error) if errors::is_not_found(&error) => Ok(None),
-            Err(error) => Err(one_line(&error)),
-        }
-    }
-
     /// Removes a stopped container, and keeps its volumes.
     pub(crate) async fn remove_now(&self, container: &Container) -> Result<(), String> {
         let client = self.connect().await?;
@@ -41,6 +26,10 @@ impl Engine {
             }
             sleep(RETRY_MIN).await;
         }
-        Err(format!("remove {}: {}", container.name, one_line(&error)))
+        Err(format!(
+            "remove {}: {}",
+            container.name,
+            engine_client::reason(&error)
+        ))
     }
 }

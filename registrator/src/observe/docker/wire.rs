@@ -1,12 +1,12 @@
-//! [pure] The fields that the agent reads in the engine's responses. Each is optional, and states and kinds are plain text:
-//! engines add new ones. `inspect.rs` interprets them.
+//! [pure] The fields that the agent reads in those responses that `bollard`'s types reject or lose data of. Each is optional,
+//! and states and kinds are plain text: engines add new ones. `inspect.rs` interprets them.
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-/// `GET /containers/{id}/json`.
+/// `GET /containers/{id}/json`. `bollard` rejects Podman's health states `reset` and `stopped`, and drops fields that Go tags read.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Inspection {
@@ -120,7 +120,8 @@ pub(super) struct Endpoint {
     pub(super) gw_priority: Option<i64>,
 }
 
-/// An element of `GET /containers/json`.
+/// An element of `GET /containers/json`. `bollard` rejects the whole list for one container in a state that it does not know, such
+/// as Podman's `unknown`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct ListEntry {
@@ -149,7 +150,8 @@ pub(super) struct ListedPort {
     pub(super) kind: Option<String>,
 }
 
-/// A line of `GET /events`.
+/// A line of `GET /events`. `bollard` ends the stream at an event that it rejects, such as Podman's of the type `system`, and each
+/// reconnect would replay that event.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct EventMessage {
@@ -171,29 +173,7 @@ pub(super) struct Actor {
     pub(super) attributes: Option<BTreeMap<String, String>>,
 }
 
-/// `GET /images/{name}/json`.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct Image {
-    pub(super) config: Option<ImageConfig>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct ImageConfig {
-    pub(super) exposed_ports: Option<BTreeMap<String, IgnoredAny>>,
-}
-
-/// An element of `GET /networks`.
-#[derive(Debug, Default, Deserialize)]
-#[serde(rename_all = "PascalCase")]
-pub(super) struct ListedNetwork {
-    pub(super) name: Option<String>,
-    pub(super) driver: Option<String>,
-    pub(super) options: Option<BTreeMap<String, String>>,
-}
-
-/// `GET /info`.
+/// `GET /info`. `bollard` drops Podman's `Rootless`.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct Info {

@@ -1,5 +1,5 @@
-//! Parses `--docker-host` into engines and their node names, finds the default socket, and locates certificates as
-//! Docker's tools do. Never connects.
+//! Parses `--docker-host` into engines and their node names, and finds the default socket.
+//! Never connects.
 
 use std::path::{Path, PathBuf};
 
@@ -12,27 +12,6 @@ pub struct EngineEndpoint {
     pub host: String,
     /// Name of its host in keys and records; `None` asks the engine.
     pub node: Option<String>,
-}
-
-/// PEM files for connecting to engines.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct EngineTls {
-    /// CA certificates; `None` uses the system's.
-    pub ca_file: Option<PathBuf>,
-    /// Client certificate and key.
-    pub identity: Option<(PathBuf, PathBuf)>,
-}
-
-impl EngineTls {
-    /// Uses those of `ca.pem`, `cert.pem` and `key.pem` that exist in `folder`.
-    #[must_use]
-    pub fn in_folder(folder: &Path) -> Self {
-        let file = |name| Some(folder.join(name)).filter(|path| path.is_file());
-        Self {
-            ca_file: file("ca.pem"),
-            identity: file("cert.pem").zip(file("key.pem")),
-        }
-    }
 }
 
 pub const DOCKER_HOST_DEFAULT: &str = "unix:///var/run/docker.sock";

@@ -5,8 +5,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use agent::Failure;
+use engine_client::exec::StartExecOptions;
+use engine_client::models::{
+    ContainerCreateResponse, ExecConfig, NetworkConnectRequest, NetworkDisconnectRequest,
+};
+use engine_client::query_parameters::{
+    ListImagesOptionsBuilder, RemoveContainerOptionsBuilder, RemoveImageOptionsBuilder,
+    RenameContainerOptionsBuilder, StatsOptions, StopContainerOptionsBuilder,
+    TagImageOptionsBuilder,
+};
+use engine_client::{Client, Error};
+use futures::TryStreamExt as _;
 use registrator::node::Node;
-use serde_json::{Value, json};
+use serde_json::Value;
 use syntax::percent::component;
 use tokio::time::timeout;
 
@@ -43,33 +54,27 @@ impl Engine<'_> {
 
     /// The containers with all these labels, oldest first.
     pub(crate) async fn labelled(self, labels: &[String]) -> Result<Vec<Container>, Failure> {
-        let filters = json!({"label": labels}).to_string();
         let listed = self
-            .get(&format!(
-                "/containers/json?all=true&filters={}",
-                component(&filters)
-            ))
+            .find(async |client| client.labelled(labels, true).await)
             .await?;
-        let Some(Value::Array(listed)) = listed else {
-            return Err(Failure::new("the engine does not list its containers"));
-        };
+        let listed =
+            listed.ok_or_else(|| Failure::new("the engine does not list its containers"))?;
         let mut all = Vec::new();
         for entry in listed.into_iter().rev() {
-            all.extend(self.inspect(Container(entry).id()).await?);
+            all.extend(self.inspect(&entry.id.unwrap_or_default()).await?);
         }
         Ok(all)
     }
 
     pub(crate) async fn inspect(self, id: &str) -> Result<Option<Container>, Failure> {
-        Ok(self
-            .get(&format!("/containers/{id}/json"))
-            .await?
-            .map(Container))
+        let found = self.find(async |client| client.inspect(id).await).await?;
+        Ok(found.map(Container))
     }
 
+    /// Plain JSON, because `bollard` drops `Parent`, which tells an image that was built here.
     pub(crate) async fn image(self, name: &str) -> Result<Option<Value>, Failure> {
-        self.get(&format!("/images/{}/json", image_path(name)))
-            .await
+        let path = format!("/images/{}/json", image_path(name));
+        self.find(async |client| client.json(&path).await).await
     }
 
     /// The id of a container's image. If that is gone, the id of one with the same manifest.
@@ -84,60 +89,57 @@ impl Engine<'_> {
             "/Config/Labels/com.docker.compose.image",
         ]
         .map(|pointer| container.text(pointer));
-        let all = self.get("/images/json?manifests=true").await?;
-        let found = all
-            .iter()
-            .filter_map(Value::as_array)
-            .flatten()
-            .find(|image| {
-                let mut manifests = image["Manifests"].as_array().into_iter().flatten();
-                manifests.any(|one| {
-                    one["Available"] == true && digests.iter().any(|digest| one["ID"] == *digest)
-                })
-            });
-        Ok(found
-            .and_then(|image| image["Id"].as_str())
-            .map(str::to_owned))
+        let options = ListImagesOptionsBuilder::new().manifests(true).build();
+        let all = self
+            .find(async |client| client.library.list_images(Some(options)).await)
+            .await?;
+        let found = all.into_iter().flatten().find(|image| {
+            let mut manifests = image.manifests.iter().flatten();
+            manifests.any(|manifest| manifest.available && digests.contains(&manifest.id.as_str()))
+        });
+        Ok(found.map(|image| image.id))
     }
 
     pub(crate) async fn tag(self, id: &str, name: &str) -> Result<(), Failure> {
         let (repository, tag) = split_tag(name);
-        let path = format!(
-            "/images/{id}/tag?repo={}&tag={}",
-            component(repository),
-            component(tag)
-        );
-        self.post(&path, None).await.map(drop)
+        let options = TagImageOptionsBuilder::new()
+            .repo(repository)
+            .tag(tag)
+            .build();
+        self.require(async |client| client.library.tag_image(id, Some(options)).await)
+            .await
     }
 
     pub(crate) async fn untag(self, name: &str) -> Result<(), Failure> {
-        let path = format!("/images/{}?noprune=true", image_path(name));
-        self.call("DELETE", &path, Vec::new()).await.map(drop)
+        let options = Some(RemoveImageOptionsBuilder::new().noprune(true).build());
+        let removed =
+            self.find(async |client| client.library.remove_image(name, options, None).await);
+        removed.await.map(drop)
     }
 
     /// Whether it is Docker with its own image store, in which only an image from a registry has a digest.
     pub(crate) async fn has_classic_store(self) -> Result<bool, Failure> {
-        let info = self.get("/info").await?.unwrap_or_default();
-        Ok(!self.is_podman().await?
-            && !info["DriverStatus"]
-                .to_string()
-                .contains("io.containerd.snapshotter"))
-    }
-
-    async fn is_podman(self) -> Result<bool, Failure> {
-        let version = self.get("/version").await?.unwrap_or_default();
-        Ok(version["Components"].to_string().contains("Podman"))
+        if self.client()?.is_podman() {
+            return Ok(false);
+        }
+        let info = self
+            .find(async |client| client.library.info().await)
+            .await?;
+        let status = info.and_then(|info| info.driver_status).unwrap_or_default();
+        Ok(!status
+            .iter()
+            .flatten()
+            .any(|text| text.contains("io.containerd.snapshotter")))
     }
 
     /// `None` if the registry wants a login or does not answer, and for Podman, which cannot ask.
     pub(crate) async fn is_in_registry(self, image: &str) -> Option<bool> {
-        if self.is_podman().await.ok()? {
+        if self.client().ok()?.is_podman() {
             return None;
         }
-        match self
-            .get(&format!("/distribution/{}/json", image_path(image)))
-            .await
-        {
+        let found =
+            self.find(async |client| client.library.inspect_registry_image(image, None).await);
+        match found.await {
             Ok(found) => Some(found.is_some()),
             Err(failure) => ["manifest unknown", "name unknown"]
                 .iter()
@@ -152,12 +154,14 @@ impl Engine<'_> {
         network: &str,
     ) -> Result<BTreeMap<String, String>, Failure> {
         let found = self
-            .get(&format!("/networks/{}", component(network)))
-            .await?
-            .unwrap_or_default();
-        let all = found["Containers"].as_object().into_iter().flatten();
+            .find(async |client| client.library.inspect_network(network, None).await)
+            .await?;
+        let all = found
+            .and_then(|network| network.containers)
+            .into_iter()
+            .flatten();
         Ok(all
-            .map(|(id, one)| (id.clone(), one["Name"].as_str().unwrap_or(id).to_owned()))
+            .map(|(id, endpoint)| (id.clone(), endpoint.name.unwrap_or(id)))
             .collect())
     }
 
@@ -167,13 +171,13 @@ impl Engine<'_> {
         network: &str,
         settings: &Value,
     ) -> Result<(), Failure> {
-        let body = json!({"Container": id, "EndpointConfig": settings});
-        self.post(
-            &format!("/networks/{}/connect", component(network)),
-            Some(&body),
-        )
-        .await
-        .map(drop)
+        let request = NetworkConnectRequest {
+            container: id.to_owned(),
+            endpoint_config: serde_json::from_value(settings.clone())
+                .map_err(|error| Failure::during("read a container's network settings", &error))?,
+        };
+        self.require(async |client| client.library.connect_network(network, request).await)
+            .await
     }
 
     /// Changes the settings of a stopped container on a network.
@@ -183,38 +187,41 @@ impl Engine<'_> {
         network: &str,
         settings: &Value,
     ) -> Result<(), Failure> {
-        let path = format!("/networks/{}/disconnect", component(network));
-        self.post(&path, Some(&json!({"Container": id}))).await?;
+        let request = NetworkDisconnectRequest {
+            container: id.to_owned(),
+            force: None,
+        };
+        self.require(async |client| client.library.disconnect_network(network, request).await)
+            .await?;
         self.connect(id, network, settings).await
     }
 
-    /// Returns the id.
+    /// Returns the id. The body is plain JSON, because it copies a container, and `bollard` drops settings such as `MacAddress`.
     pub(crate) async fn create(self, name: &str, body: &Value) -> Result<String, Failure> {
-        let created = self
-            .post(
-                &format!("/containers/create?name={}", component(name)),
-                Some(body),
-            )
+        let path = format!("/containers/create?name={}", component(name));
+        let created: ContainerCreateResponse = self
+            .require(async |client| client.post(&path, body).await)
             .await?;
-        Ok(Container(created).id().to_owned())
+        Ok(created.id)
     }
 
     pub(crate) async fn rename(self, id: &str, name: &str) -> Result<(), Failure> {
-        self.post(
-            &format!("/containers/{id}/rename?name={}", component(name)),
-            None,
-        )
-        .await
-        .map(drop)
+        let options = RenameContainerOptionsBuilder::new().name(name).build();
+        self.require(async |client| client.library.rename_container(id, options).await)
+            .await
     }
 
     /// The command lines of a container's processes; none if the engine cannot tell.
     pub(crate) async fn processes(self, container: &Container) -> Vec<String> {
-        let path = format!("/containers/{}/top", container.id());
-        let top = self.get(&path).await.ok().flatten().unwrap_or_default();
-        let rows = top["Processes"].as_array().into_iter().flatten();
-        rows.filter_map(|row| Some(row.as_array()?.last()?.as_str()?.to_owned()))
-            .collect()
+        let top =
+            self.require(async |client| client.library.top_processes(container.id(), None).await);
+        let rows = top
+            .await
+            .unwrap_or_default()
+            .processes
+            .into_iter()
+            .flatten();
+        rows.filter_map(|mut row| row.pop()).collect()
     }
 
     /// Starts a command in a container, and returns an id for [`Self::exec_status`].
@@ -223,42 +230,60 @@ impl Engine<'_> {
         container: &Container,
         words: &Value,
     ) -> Result<String, Failure> {
-        let path = format!("/containers/{}/exec", container.id());
-        let created = self.post(&path, Some(&json!({"Cmd": words}))).await?;
-        let id = Container(created).id().to_owned();
-        self.post(&format!("/exec/{id}/start"), Some(&json!({"Detach": true})))
-            .await?;
-        Ok(id)
+        self.require(async |client| {
+            let request = ExecConfig {
+                cmd: serde_json::from_value(words.clone())?,
+                ..ExecConfig::default()
+            };
+            let created = client.library.create_exec(container.id(), request).await?;
+            let options = StartExecOptions {
+                detach: true,
+                ..StartExecOptions::default()
+            };
+            client
+                .library
+                .start_exec(&created.id, Some(options))
+                .await?;
+            Ok(created.id)
+        })
+        .await
     }
 
     /// `None` while it runs, and if the engine does not tell.
     pub(crate) async fn exec_status(self, id: &str) -> Option<i64> {
-        let found = self.get(&format!("/exec/{id}/json")).await.ok()??;
-        found["ExitCode"]
-            .as_i64()
-            .filter(|_| found["Running"] == false)
+        let found = self
+            .require(async |client| client.library.inspect_exec(id).await)
+            .await
+            .ok()?;
+        found.exit_code.filter(|_| found.running == Some(false))
     }
 
     /// Figures that the engine lacks are zero.
     pub(crate) async fn activity(self, container: &Container) -> Activity {
-        let path = format!(
-            "/containers/{}/stats?stream=false&one-shot=true",
-            container.id()
-        );
-        let stats = self.get(&path).await.ok().flatten().unwrap_or_default();
-        let transfers = stats["blkio_stats"]["io_service_bytes_recursive"].as_array();
+        let options = Some(StatsOptions {
+            stream: false,
+            one_shot: true,
+        });
+        let stats = self.require(async |client| {
+            client
+                .library
+                .stats(container.id(), options)
+                .try_next()
+                .await
+        });
+        let stats = stats.await.ok().flatten().unwrap_or_default();
+        let cpu_nanos = stats.cpu_stats.and_then(|cpu| cpu.cpu_usage?.total_usage);
+        let transfers = stats
+            .blkio_stats
+            .and_then(|blkio| blkio.io_service_bytes_recursive);
         let writes = transfers
-            .into_iter()
+            .iter()
             .flatten()
-            .filter(|one| one["op"] == "write" || one["op"] == "Write");
+            .filter(|transfer| matches!(transfer.op.as_deref(), Some("write" | "Write")));
         Activity {
+            written_bytes: writes.filter_map(|transfer| transfer.value).sum(),
+            cpu: Duration::from_nanos(cpu_nanos.unwrap_or(0)),
             log: self.read_log(container, activity::LOG_LINES, true).await,
-            cpu: Duration::from_nanos(
-                stats["cpu_stats"]["cpu_usage"]["total_usage"]
-                    .as_u64()
-                    .unwrap_or(0),
-            ),
-            written_bytes: writes.filter_map(|one| one["value"].as_u64()).sum(),
         }
     }
 
@@ -266,13 +291,10 @@ impl Engine<'_> {
     pub(crate) async fn stop(self, containers: &[Container]) -> Result<(), Failure> {
         for one in containers {
             let grace = Duration::from_secs(one.0["Config"]["StopTimeout"].as_u64().unwrap_or(0));
-            let path = format!("/containers/{}/stop", one.id());
-            self.call_within(
-                "POST",
-                &path,
-                Vec::new(),
-                CALL_TIMEOUT.saturating_add(grace),
-            )
+            let limit = CALL_TIMEOUT.saturating_add(grace);
+            self.call(limit, async |client| {
+                existing(client.library.stop_container(one.id(), None).await)
+            })
             .await?;
         }
         Ok(())
@@ -283,13 +305,16 @@ impl Engine<'_> {
         container: &Container,
         seconds: u32,
     ) -> Result<(), Failure> {
-        let path = format!("/containers/{}/stop?t={seconds}", container.id());
-        self.call("POST", &path, Vec::new()).await.map(drop)
+        let seconds = i32::try_from(seconds).unwrap_or(i32::MAX);
+        let options = Some(StopContainerOptionsBuilder::new().t(seconds).build());
+        let stopped =
+            self.find(async |client| client.library.stop_container(container.id(), options).await);
+        stopped.await.map(drop)
     }
 
     pub(crate) async fn start(self, containers: &[Container]) -> Result<(), Failure> {
         for one in containers {
-            self.post(&format!("/containers/{}/start", one.id()), None)
+            self.require(async |client| client.library.start_container(one.id(), None).await)
                 .await?;
         }
         Ok(())
@@ -299,8 +324,9 @@ impl Engine<'_> {
     pub(crate) async fn remove(self, containers: &[Container]) -> Result<(), Failure> {
         for one in containers {
             self.stop(std::slice::from_ref(one)).await?;
-            let path = format!("/containers/{}?force=true", one.id());
-            self.call("DELETE", &path, Vec::new()).await?;
+            let options = Some(RemoveContainerOptionsBuilder::new().force(true).build());
+            self.find(async |client| client.library.remove_container(one.id(), options).await)
+                .await?;
         }
         Ok(())
     }
@@ -310,18 +336,15 @@ impl Engine<'_> {
         log::excerpt(&self.read_log(container, SEARCHED_LINES, false).await)
     }
 
+    /// On Podman, `bollard`'s call first reads the container's description, which it may reject; see [`Client::inspect`].
     async fn read_log(self, container: &Container, lines: usize, has_times: bool) -> String {
         let path = format!(
             "/containers/{}/logs?stdout=true&stderr=true&tail={lines}&timestamps={has_times}",
             container.id()
         );
-        let body = self
-            .call("GET", &path, Vec::new())
-            .await
-            .ok()
-            .flatten()
-            .unwrap_or_default();
-        let (mut text, mut rest) = (Vec::new(), body.as_slice());
+        let body = self.require(async |client| client.get(&path).await).await;
+        let body = body.unwrap_or_default();
+        let (mut text, mut rest) = (Vec::new(), &body[..]);
         // Unless the container has a terminal, each piece follows a header with its stream and length.
         while let [0..=2, 0, 0, 0, a, b, c, d, after @ ..] = rest {
             let (piece, next) = after.split_at(
@@ -336,42 +359,52 @@ impl Engine<'_> {
         String::from_utf8_lossy(&text).into_owned()
     }
 
-    /// Null if the response has no JSON.
-    async fn post(self, path: &str, body: Option<&Value>) -> Result<Value, Failure> {
-        let body = body.map(Value::to_string).unwrap_or_default();
-        let found = self.call("POST", path, body.into_bytes()).await?;
-        let found = found
-            .ok_or_else(|| Failure::new(format!("ask the engine for POST {path}: not found")))?;
-        Ok(serde_json::from_slice(&found).unwrap_or_default())
-    }
-
-    pub(super) async fn get(self, path: &str) -> Result<Option<Value>, Failure> {
-        let body = self.call("GET", path, Vec::new()).await?;
-        let parsed = body.map(|body| serde_json::from_slice(&body)).transpose();
-        parsed.map_err(|error| Failure::during("read the engine's response", &error))
-    }
-
     /// `None` if the engine does not know the object.
-    pub(super) async fn call(
+    pub(super) async fn find<T>(
         self,
-        method: &str,
-        path: &str,
-        body: Vec<u8>,
-    ) -> Result<Option<Vec<u8>>, Failure> {
-        self.call_within(method, path, body, CALL_TIMEOUT).await
+        call: impl AsyncFnOnce(&Client) -> Result<T, Error>,
+    ) -> Result<Option<T>, Failure> {
+        self.call(CALL_TIMEOUT, async |client| existing(call(client).await))
+            .await
     }
 
-    async fn call_within(
+    /// Fails if the engine does not know the object.
+    pub(super) async fn require<T>(
         self,
-        method: &str,
-        path: &str,
-        body: Vec<u8>,
+        call: impl AsyncFnOnce(&Client) -> Result<T, Error>,
+    ) -> Result<T, Failure> {
+        self.call(CALL_TIMEOUT, call).await
+    }
+
+    async fn call<T>(
+        self,
         limit: Duration,
-    ) -> Result<Option<Vec<u8>>, Failure> {
-        let response = timeout(limit, Box::pin(self.0.request(method, path, body))).await;
-        let response = response.unwrap_or_else(|_| Err("it does not answer".to_owned()));
-        response
-            .map_err(|reason| Failure::new(format!("ask the engine for {method} {path}: {reason}")))
+        call: impl AsyncFnOnce(&Client) -> Result<T, Error>,
+    ) -> Result<T, Failure> {
+        let (client, last_request) = self.client()?.recording();
+        let reason = match timeout(limit, Box::pin(call(&client))).await {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(error)) if engine_client::is_not_found(&error) => "not found".to_owned(),
+            Ok(Err(error)) => engine_client::reason(&error),
+            Err(_) => "it does not answer".to_owned(),
+        };
+        let request = last_request.lock();
+        Err(Failure::new(format!(
+            "ask the engine for {request}: {reason}"
+        )))
+    }
+
+    fn client(self) -> Result<Client, Failure> {
+        self.0
+            .engine()
+            .map_err(|reason| Failure::new(format!("ask the engine: {reason}")))
+    }
+}
+
+fn existing<T>(response: Result<T, Error>) -> Result<Option<T>, Error> {
+    match response {
+        Err(error) if engine_client::is_not_found(&error) => Ok(None),
+        response => response.map(Some),
     }
 }
 

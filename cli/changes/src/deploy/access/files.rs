@@ -7,25 +7,26 @@ use std::time::Duration;
 
 use agent::Failure;
 use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE};
+use base64::engine::general_purpose::STANDARD;
 use catalog::timestamp::parse_nanos;
+use engine_client::query_parameters::{
+    ContainerArchiveInfoOptions, DownloadFromContainerOptions, UploadToContainerOptionsBuilder,
+};
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
-use syntax::percent::component;
 use tokio::time::timeout;
 
 use crate::deploy::access::engine::Engine;
 use crate::deploy::decide::container::Container;
 
 /// Swarm limits a config or a secret to half of this.
-const FILE_BYTES_MAX: u64 = 1 << 20;
+const FILE_BYTES_MAX: i64 = 1 << 20;
 /// Of the files that differ from the image, this many are looked at. Each costs a call to the engine.
 const CANDIDATES_MAX: usize = 64;
 /// containerd's store walks the whole image to list the changed files, for up to 30 s. If the present file copies nothing into
 /// the service, the list matters only to an update that removes its last inline config.
 const LISTING_LIMIT: Duration = Duration::from_secs(1);
 /// The bits of Go's `FileMode` that mark anything but a regular file.
-const TYPE_BITS: u64 = 0x8f28_0000;
+const TYPE_BITS: u32 = 0x8f28_0000;
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -74,16 +75,19 @@ impl Engine<'_> {
         } else {
             Duration::MAX
         };
-        let listing = timeout(
-            limit,
-            Box::pin(self.get(&format!("/containers/{}/changes", container.id()))),
-        )
-        .await;
+        let listing =
+            self.require(async |client| client.library.container_changes(container.id()).await);
         // Some storage drivers cannot tell.
-        let changes = listing.ok().and_then(Result::ok).flatten();
-        let changes = changes.iter().filter_map(Value::as_array).flatten();
-        let mut changed =
-            Vec::from_iter(changes.filter_map(|one| Some(one["Path"].as_str()?.to_owned())));
+        let changes = timeout(limit, listing)
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .flatten();
+        let mut changed: Vec<String> = changes
+            .into_iter()
+            .flatten()
+            .map(|change| change.path)
+            .collect();
         let folders = BTreeSet::from_iter(
             changed
                 .iter()
@@ -102,15 +106,20 @@ impl Engine<'_> {
             time("/Created") - NANOS_PER_SECOND..=time("/State/StartedAt") + NANOS_PER_SECOND;
         let mut files = Vec::new();
         for path in targets.into_iter().chain(changed) {
-            let stat = self.stat(container, &path).await;
-            let is_copied = stat["mode"]
-                .as_u64()
-                .is_some_and(|mode| mode & TYPE_BITS == 0)
-                && stat["size"]
-                    .as_u64()
-                    .is_some_and(|size| size <= FILE_BYTES_MAX)
-                && (stat["mtime"].as_str().and_then(parse_nanos))
-                    .is_some_and(|at| at % NANOS_PER_SECOND == 0 && before_start.contains(&at));
+            let options = Some(ContainerArchiveInfoOptions { path: path.clone() });
+            let stat = self.require(async |client| {
+                client
+                    .library
+                    .get_container_archive_info(container.id(), options)
+                    .await
+            });
+            let is_copied = stat.await.is_ok_and(|stat| {
+                let modified = stat.modification_time.as_deref().and_then(parse_nanos);
+                stat.file_mode & TYPE_BITS == 0
+                    && stat.size <= FILE_BYTES_MAX
+                    && modified
+                        .is_some_and(|at| at % NANOS_PER_SECOND == 0 && before_start.contains(&at))
+            });
             if is_copied && !is_bound(&path) {
                 files.extend(self.read_file(container, &path).await?);
             }
@@ -118,18 +127,22 @@ impl Engine<'_> {
         Ok(files)
     }
 
-    /// Null if the engine cannot describe the file.
-    async fn stat(self, container: &Container, path: &str) -> Value {
-        let header = self
-            .call("HEAD", &archive(container.id(), path), Vec::new())
-            .await
-            .ok()
-            .flatten()
-            .unwrap_or_default();
-        let json = STANDARD
-            .decode(&header)
-            .or_else(|_| URL_SAFE.decode(&header));
-        serde_json::from_slice(&json.unwrap_or_default()).unwrap_or_default()
+    /// A tar archive of a file or folder; `None` if it does not exist.
+    pub(super) async fn archive(
+        self,
+        container: &Container,
+        path: &str,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let options = Some(DownloadFromContainerOptions {
+            path: path.to_owned(),
+        });
+        self.find(async |client| {
+            let pieces = client
+                .library
+                .download_from_container(container.id(), options);
+            Ok(engine_client::collect(pieces).await?.into())
+        })
+        .await
     }
 
     pub(crate) async fn read_file(
@@ -137,10 +150,7 @@ impl Engine<'_> {
         container: &Container,
         path: &str,
     ) -> Result<Option<File>, Failure> {
-        let Some(bytes) = self
-            .call("GET", &archive(container.id(), path), Vec::new())
-            .await?
-        else {
+        let Some(bytes) = self.archive(container, path).await? else {
             return Ok(None);
         };
         let mut archive = tar::Archive::new(bytes.as_slice());
@@ -177,14 +187,19 @@ impl Engine<'_> {
                 content.as_slice(),
             )?;
         }
-        let path = format!("{}&copyUIDGID=false", archive(id, "/"));
-        let written = self.call("PUT", &path, builder.into_inner()?).await?;
-        written
-            .map(drop)
-            .ok_or_else(|| Failure::new(format!("the container {id} is gone")))
+        let options = UploadToContainerOptionsBuilder::new()
+            .path("/")
+            .copy_uidgid("false")
+            .build();
+        let body = engine_client::body_full(builder.into_inner()?.into());
+        let written = self
+            .find(async |client| {
+                client
+                    .library
+                    .upload_to_container(id, Some(options), body)
+                    .await
+            })
+            .await?;
+        written.ok_or_else(|| Failure::new(format!("the container {id} is gone")))
     }
-}
-
-pub(super) fn archive(id: &str, path: &str) -> String {
-    format!("/containers/{id}/archive?path={}", component(path))
 }

@@ -3,16 +3,18 @@
 //! Compose stops the old container and starts the new one in one call, so nothing can be measured in between. The files' times
 //! are compared with the time of the old container's end instead.
 
+use std::collections::HashMap;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-use serde_json::{Value, json};
-use syntax::percent::component;
+use engine_client::models::EventMessage;
+use engine_client::query_parameters::EventsOptionsBuilder;
+use futures::TryStreamExt as _;
+use serde_json::Value;
 
 use crate::deploy::access::engine::Engine;
-use crate::deploy::access::files::archive;
 use crate::deploy::decide::container::Container;
 
 /// A few seconds of work while the service is down.
@@ -24,21 +26,24 @@ impl Engine<'_> {
     /// has the end of each among its last events.
     pub(crate) async fn first_end(self, ids: &[&str], since: i64) -> Option<i64> {
         let now = UNIX_EPOCH.elapsed().ok()?;
-        let filters =
-            json!({"type": ["container"], "event": ["die"], "container": ids}).to_string();
-        let path = format!(
-            "/events?since={}&until={}.{:09}&filters={}",
-            since / NANOS_PER_SECOND,
-            now.as_secs(),
-            now.subsec_nanos(),
-            component(&filters)
-        );
-        let body = self.call("GET", &path, Vec::new()).await.ok()??;
-        let events = serde_json::Deserializer::from_slice(&body).into_iter::<Value>();
-        let events: Vec<Value> = events.map_while(Result::ok).collect();
+        let filters = HashMap::from([
+            ("type", vec!["container"]),
+            ("event", vec!["die"]),
+            ("container", ids.to_vec()),
+        ]);
+        let options = EventsOptionsBuilder::new()
+            .since(&(since / NANOS_PER_SECOND).to_string())
+            .until(&format!("{}.{:09}", now.as_secs(), now.subsec_nanos()))
+            .filters(&filters)
+            .build();
+        let events =
+            self.require(async |client| client.library.events(Some(options)).try_collect().await);
+        let events: Vec<EventMessage> = events.await.ok()?;
         let end = |id: &&str| {
-            let own = events.iter().filter(|event| event["Actor"]["ID"] == *id);
-            own.filter_map(|event| event["timeNano"].as_i64()).min()
+            let own = events.iter().filter(|event| {
+                event.actor.as_ref().and_then(|actor| actor.id.as_deref()) == Some(*id)
+            });
+            own.filter_map(|event| event.time_nano).min()
         };
         // `None` is the smallest.
         ids.iter().map(end).min()?
@@ -66,12 +71,12 @@ impl Engine<'_> {
     async fn look_on_host(self, mount: &Value, since: i64) -> Option<bool> {
         if mount["Type"] == "volume" {
             // The folder of any other volume is empty while no container runs.
-            let path = format!("/volumes/{}", component(mount["Name"].as_str()?));
-            let volume = self.get(&path).await.ok()??;
-            let has_options = volume["Options"]
-                .as_object()
-                .is_some_and(|all| !all.is_empty());
-            if volume["Driver"] != "local" || has_options {
+            let name = mount["Name"].as_str()?;
+            let volume = self
+                .require(async |client| client.library.inspect_volume(name).await)
+                .await
+                .ok()?;
+            if volume.driver != "local" || !volume.options.is_empty() {
                 return None;
             }
         }
@@ -87,9 +92,7 @@ impl Engine<'_> {
         path: &str,
         since: i64,
     ) -> Result<bool, &'static str> {
-        let body = self
-            .call("GET", &archive(container.id(), path), Vec::new())
-            .await;
+        let body = self.archive(container, path).await;
         let body = body
             .ok()
             .flatten()

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::client::Client;
-use super::{errors, transport};
-use crate::settings::config::{Config, EngineTls, default_host};
+use crate::address::EngineTls;
+use crate::client::Client;
+use crate::errors;
 
 /// 5 s: an engine that does not answer a ping by then is stuck.
-pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(5);
+pub const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
-pub(super) struct Dialer {
+pub struct Dialer {
     /// The engine's URL. It never changes once an engine has answered: while Docker restarts, a Podman beside it must not
     /// replace its containers in the registry.
     host: OnceLock<String>,
@@ -26,24 +26,26 @@ pub(super) struct Dialer {
 }
 
 impl Dialer {
-    pub(super) fn new(config: &Config) -> Self {
-        let host = if config.searches_engine {
-            OnceLock::new()
-        } else {
-            config.docker_host.clone().into()
-        };
+    /// Without a `host`, each attempt calls `search` for the URL, until an engine has answered.
+    #[must_use]
+    pub fn new(
+        host: Option<String>,
+        search: fn() -> String,
+        tls: Option<EngineTls>,
+        ssh_config: Option<PathBuf>,
+    ) -> Self {
         Self {
-            host,
-            search: default_host,
-            tls: config.docker_tls.clone(),
-            ssh_config: config.docker_ssh_config.clone(),
+            host: host.map(OnceLock::from).unwrap_or_default(),
+            search,
+            tls,
+            ssh_config,
         }
     }
 
     /// Returns a client whose engine has answered a ping.
-    pub(super) async fn connect(&self) -> Result<Client, String> {
+    pub async fn connect(&self) -> Result<Client, String> {
         let host = self.host();
-        let client = transport::client(&host, self.tls.as_ref(), self.ssh_config.as_deref())?;
+        let client = Client::open(&host, self.tls.as_ref(), self.ssh_config.as_deref())?;
         ping(&host, &client).await?;
         self.host.get_or_init(|| {
             tracing::info!("engine: found at {host}");
@@ -52,7 +54,7 @@ impl Dialer {
         Ok(client)
     }
 
-    pub(super) async fn ping(&self, client: &Client) -> Result<(), String> {
+    pub async fn ping(&self, client: &Client) -> Result<(), String> {
         ping(&self.host(), client).await
     }
 
@@ -62,7 +64,7 @@ impl Dialer {
 }
 
 async fn ping(host: &str, client: &Client) -> Result<(), String> {
-    match timeout(PING_TIMEOUT, client.ping()).await {
+    match timeout(PING_TIMEOUT, client.library.ping()).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(errors::with_hint(host, &error)),
         Err(_) => Err(format!(
@@ -76,7 +78,7 @@ mod tests {
     use std::cell::RefCell;
 
     use super::*;
-    use crate::observe::docker::socket::tests::serve;
+    use crate::socket::tests::serve;
 
     thread_local! {
         static FOUND: RefCell<String> = const { RefCell::new(String::new()) };
@@ -86,12 +88,7 @@ mod tests {
     async fn a_socket_that_appears_later_is_found_and_then_kept() {
         let folder = tempfile::tempdir().unwrap();
         let (docker, podman) = (folder.path().join("docker"), folder.path().join("podman"));
-        let dialer = Dialer {
-            host: OnceLock::new(),
-            search: || FOUND.with_borrow(String::clone),
-            tls: None,
-            ssh_config: None,
-        };
+        let dialer = Dialer::new(None, || FOUND.with_borrow(String::clone), None, None);
         FOUND.set(format!("unix://{}", docker.display()));
         let error = dialer.connect().await.unwrap_err();
         assert!(error.contains("docker: there is no such socket"), "{error}");

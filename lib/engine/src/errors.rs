@@ -3,16 +3,16 @@
 
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 
 use bollard::errors::Error;
-
-use super::one_line;
+use procfs::process::{MountInfo, Process};
 
 /// 1.41: Docker 20.10, the oldest engine that is tested.
-const API_MIN: (u32, u32) = (1, 41);
+pub const API_MIN: (u32, u32) = (1, 41);
 
 /// Returns the connection error with a remedy, if one is known.
-pub(super) fn with_hint(host: &str, error: &Error) -> String {
+pub(crate) fn with_hint(host: &str, error: &Error) -> String {
     let kind = io_kind(error);
     let reason = reason(error);
     let Some(path) = host.strip_prefix("unix://") else {
@@ -35,7 +35,13 @@ pub(super) fn with_hint(host: &str, error: &Error) -> String {
     }
 }
 
-pub(super) fn io_kind(error: &Error) -> Option<ErrorKind> {
+/// The kind of the error if the engine could not be connected to, and so has not received the request.
+#[must_use]
+pub fn connect_error(error: &Error) -> Option<ErrorKind> {
+    io_kind(error).filter(|_| matches!(error, Error::HyperLegacyError { err } if err.is_connect()))
+}
+
+fn io_kind(error: &Error) -> Option<ErrorKind> {
     match error {
         Error::IOError { err } => Some(err.kind()),
         _ => agent::causes(error).find_map(|cause| cause.downcast_ref().map(io::Error::kind)),
@@ -60,17 +66,20 @@ fn permission_advice(path: &str) -> String {
     }
 }
 
-/// The error without the client library's wrapping.
-pub(super) fn reason(error: &Error) -> String {
-    match error {
-        Error::HyperLegacyError { err } => one_line(agent::causes(err).next().unwrap_or(err)),
-        _ => one_line(error),
-    }
+/// The error and its causes on one line, without the HTTP client's wrapping.
+#[must_use]
+pub fn reason(error: &Error) -> String {
+    let line = match error {
+        Error::HyperLegacyError { err } => agent::chain(agent::causes(err).next().unwrap_or(err)),
+        _ => agent::chain(error),
+    };
+    line.replace('\n', " ")
 }
 
 /// Whether the error means that the container does not exist. Podman 4.3 returns 500 instead of 404 if the container is
 /// removed during the request.
-pub(super) fn is_not_found(error: &Error) -> bool {
+#[must_use]
+pub fn is_not_found(error: &Error) -> bool {
     match error {
         Error::DockerResponseServerError {
             status_code,
@@ -82,23 +91,21 @@ pub(super) fn is_not_found(error: &Error) -> bool {
 
 /// Whether the socket is a bind mount whose source file has been deleted.
 fn was_replaced(path: &str) -> bool {
-    let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    let mounts = Process::myself().and_then(|process| process.mountinfo());
     let real = std::fs::canonicalize(path).unwrap_or_else(|_| path.into());
-    is_deleted_mount(&mounts, &real.to_string_lossy())
+    mounts.is_ok_and(|mounts| is_deleted_mount(&mounts.0, &real))
 }
 
-/// Searches `/proc/<pid>/mountinfo` (proc_pid_mountinfo(5)). Field 4 is the source path, to which the kernel appends
-/// `//deleted`; field 5 is the mount point.
-fn is_deleted_mount(mounts: &str, path: &str) -> bool {
-    mounts.lines().any(|line| {
-        let mut fields = line.split(' ').skip(3);
-        let (root, mount_point) = (fields.next(), fields.next());
-        mount_point == Some(path) && root.is_some_and(|root| root.ends_with("//deleted"))
-    })
+/// The kernel appends `//deleted` to the source path of such a mount.
+fn is_deleted_mount(mounts: &[MountInfo], path: &Path) -> bool {
+    mounts
+        .iter()
+        .any(|mount| mount.mount_point == path && mount.root.ends_with("//deleted"))
 }
 
 /// Returns a warning if the API version is older than [`API_MIN`].
-pub(super) fn version_warning(api: &str) -> Option<&'static str> {
+#[must_use]
+pub fn version_warning(api: &str) -> Option<&'static str> {
     let number = |text: &str| text.parse::<u32>().ok();
     let version = api.split_once('.');
     let version = version.and_then(|(major, minor)| Some((number(major)?, number(minor)?)));
@@ -137,9 +144,9 @@ mod tests {
     async fn the_cause_is_found_below_the_client_library_s_errors() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let host = format!("unix://{}", file.path().display());
-        let client = super::super::transport::client(&host, None, None).unwrap();
+        let client = crate::Client::open(&host, None, None).unwrap();
         drop(file);
-        let error = client.ping().await.unwrap_err();
+        let error = client.library.ping().await.unwrap_err();
         assert!(
             with_hint(&host, &error).contains("no such socket"),
             "{error}"
@@ -152,12 +159,15 @@ mod tests {
 
     #[test]
     fn a_recreated_socket_is_distinguished_from_a_stopped_engine() {
-        let mounts = "619 600 0:24 /docker.sock//deleted /var/run/docker.sock rw,nosuid - tmpfs tmpfs rw\n\
-                      620 600 0:24 /other.sock /run/other.sock rw,nosuid - tmpfs tmpfs rw\n";
-        assert!(is_deleted_mount(mounts, "/var/run/docker.sock"));
-        assert!(!is_deleted_mount(mounts, "/run/other.sock"));
-        assert!(!is_deleted_mount(mounts, "/run/docker.sock"));
-        assert!(!is_deleted_mount("", "/run/docker.sock"));
+        let mounts = [
+            "619 600 0:24 /docker.sock//deleted /var/run/docker.sock rw,nosuid - tmpfs tmpfs rw",
+            "620 600 0:24 /other.sock /run/other.sock rw,nosuid - tmpfs tmpfs rw",
+        ]
+        .map(|line| MountInfo::from_line(line).unwrap());
+        assert!(is_deleted_mount(&mounts, Path::new("/var/run/docker.sock")));
+        assert!(!is_deleted_mount(&mounts, Path::new("/run/other.sock")));
+        assert!(!is_deleted_mount(&mounts, Path::new("/run/docker.sock")));
+        assert!(!is_deleted_mount(&[], Path::new("/run/docker.sock")));
     }
 
     #[test]

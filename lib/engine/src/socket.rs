@@ -1,17 +1,16 @@
-//! The transport for an engine's Unix socket. It reuses connections during a burst of requests. The client library opens
+//! The transport for an engine's Unix socket. It reuses connections during a burst of requests. `bollard` opens
 //! one per request, which took a fifth of the agent's CPU time at a start with 1,000 containers.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bollard::errors::Error;
 use futures::FutureExt as _;
 use hyper_util::client::legacy;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::net::UnixStream;
 
-use super::client::Client;
+use crate::client::{Client, PLACEHOLDER_ORIGIN};
 
 /// 1 s: far below the idle timeout of any engine or socket proxy, so a request never races with their close.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -19,27 +18,29 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 /// 32 KiB per connection: holds any response header. The default of 400 KiB would stay allocated after a large listing.
 const BUFFER_BYTES_MAX: usize = 32 << 10;
 
-/// Creates a client for the socket at `path`. Connects only when a request is sent.
-pub(super) fn client(path: &Path, response_timeout: Duration) -> Result<Client, Error> {
-    let path: Arc<Path> = path.into();
-    let connector = tower::service_fn(move |_| {
-        let path = Arc::clone(&path);
-        async move { UnixStream::connect(path).await.map(TokioIo::new) }.boxed()
-    });
-    let client = legacy::Client::builder(TokioExecutor::new())
-        .pool_idle_timeout(IDLE_TIMEOUT)
-        .pool_timer(TokioTimer::new())
-        .http1_max_buf_size(BUFFER_BYTES_MAX)
-        .build(connector);
-    // The URL only supplies the `Host` header.
-    Client::new("http://docker", response_timeout, move |request| {
-        let response = client.request(request);
-        async move { Ok(response.await?) }
-    })
+impl Client {
+    /// Creates a client for the socket at `path`. Connects only when a request is sent.
+    #[must_use]
+    pub fn socket(path: &Path) -> Self {
+        let path: Arc<Path> = path.into();
+        let connector = tower::service_fn(move |_| {
+            let path = Arc::clone(&path);
+            async move { UnixStream::connect(path).await.map(TokioIo::new) }.boxed()
+        });
+        let client = legacy::Client::builder(TokioExecutor::new())
+            .pool_idle_timeout(IDLE_TIMEOUT)
+            .pool_timer(TokioTimer::new())
+            .http1_max_buf_size(BUFFER_BYTES_MAX)
+            .build(connector);
+        Self::new(PLACEHOLDER_ORIGIN, move |request| {
+            let response = client.request(request);
+            async move { Ok(response.await?) }
+        })
+    }
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use std::convert::Infallible;
     use std::future::{pending, ready};
 
@@ -72,10 +73,10 @@ pub(super) mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("engine.sock");
         serve(&path, 0);
-        let docker = client(&path, Duration::from_secs(120)).unwrap();
+        let docker = Client::socket(&path);
         let mut connections = std::collections::BTreeSet::new();
         for _ in 0..100 {
-            connections.insert(docker.ping().await.unwrap());
+            connections.insert(docker.library.ping().await.unwrap());
         }
         assert!(connections.len() <= 10, "{connections:?}");
     }
@@ -99,7 +100,7 @@ pub(super) mod tests {
                 tokio::spawn(Builder::new().serve_connection(stream, service_fn(refuse)));
             }
         });
-        let docker = client(&path, Duration::from_secs(120)).unwrap();
+        let docker = Client::socket(&path);
         for (path, expected) in [
             ("/info", "the socket proxy forbids GET /info: allow it"),
             ("/events?since=1", "forbids GET /events: allow it"),
@@ -108,7 +109,7 @@ pub(super) mod tests {
             let error = docker.get(path).await.unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
-        let error = docker.ping().await.unwrap_err().to_string();
+        let error = docker.library.ping().await.unwrap_err().to_string();
         assert!(error.contains("/_ping: allow it"), "{error}");
     }
 
@@ -117,8 +118,8 @@ pub(super) mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("engine.sock");
         serve(&path, 20);
-        let docker = client(&path, Duration::from_secs(120)).unwrap();
-        let pings = (0..21).map(|_| docker.ping().boxed());
+        let docker = Client::socket(&path);
+        let pings = (0..21).map(|_| docker.library.ping().boxed());
         let (first, ..) = futures::future::select_all(pings).await;
         assert_eq!(first.unwrap(), "20");
     }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bollard::errors::Error;
 use bytes::Bytes;
-use tokio::time::timeout;
 
-use super::{errors, transport};
+use crate::client::{Client, within};
+use crate::errors;
 
 /// 3 s: an engine normally responds within milliseconds.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
@@ -23,21 +23,18 @@ pub enum QueryError {
     NoResponse(String),
 }
 
-/// Returns the body of the response to a GET. `host` is the engine's URL.
+/// Returns the body of the response to a GET. `host` is the engine's URL. The body is not parsed, because the doctor also reports
+/// on a server whose response `bollard` rejects.
 pub async fn query(host: &str, path: &str) -> Result<Bytes, QueryError> {
-    let client = transport::client(host, None, None).map_err(QueryError::NoResponse)?;
-    let response = timeout(QUERY_TIMEOUT, client.get(path)).await;
-    let response = response
-        .map_err(|_| QueryError::NoResponse(format!("no response within {QUERY_TIMEOUT:?}")))?;
+    let client = Client::open(host, None, None).map_err(QueryError::NoResponse)?;
+    let response = within(QUERY_TIMEOUT, client.get(path)).await;
     response.map_err(|error| {
         let reason = errors::reason(&error);
-        match (&error, errors::io_kind(&error)) {
+        match (&error, errors::connect_error(&error)) {
             (Error::DockerResponseServerError { status_code, .. }, _) => {
                 QueryError::Status(*status_code)
             }
-            (Error::HyperLegacyError { err }, Some(kind)) if err.is_connect() => {
-                QueryError::Connect { kind, reason }
-            }
+            (_, Some(kind)) => QueryError::Connect { kind, reason },
             _ => QueryError::NoResponse(reason),
         }
     })
