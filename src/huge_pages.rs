@@ -13,6 +13,7 @@ use std::ffi::{c_int, c_void};
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use procfs::process::{MemoryMap, Process};
 use rustix::thread::{disable_transparent_huge_pages, transparent_huge_pages_are_disabled};
 
 const MADV_NOHUGEPAGE: c_int = 15;
@@ -45,8 +46,8 @@ pub(crate) fn settle(are_wanted: bool) {
         return;
     }
     if !are_wanted {
-        let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
-        for range in maps.lines().filter_map(large_anonymous_range) {
+        let maps = Process::myself().and_then(|own| own.maps());
+        for range in maps.iter().flatten().filter_map(large_anonymous_range) {
             let start = std::ptr::without_provenance_mut(range.start);
             // SAFETY: this advice changes neither the content of the memory nor the access to it.
             unsafe { madvise(start, range.len(), MADV_NOHUGEPAGE) };
@@ -55,11 +56,7 @@ pub(crate) fn settle(are_wanted: bool) {
     let _ = disable_transparent_huge_pages(false);
 }
 
-/// Parses `START-END PERMISSIONS OFFSET DEVICE INODE NAME` (proc_pid_maps(5)).
-fn large_anonymous_range(line: &str) -> Option<Range<usize>> {
-    let mut words = line.split_ascii_whitespace();
-    let (start, end) = words.next()?.split_once('-')?;
-    let address = |digits| usize::from_str_radix(digits, 16).ok();
-    let range = address(start)?..address(end)?;
-    (words.nth(3)? == "0" && range.len() >= HUGE_PAGE_BYTES).then_some(range)
+fn large_anonymous_range(map: &MemoryMap) -> Option<Range<usize>> {
+    let range = map.address.0.try_into().ok()?..map.address.1.try_into().ok()?;
+    (map.inode == 0 && range.len() >= HUGE_PAGE_BYTES).then_some(range)
 }

@@ -9,6 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use agent::Failure;
+use agent::process::MountInfo;
 use store_server::config::sources::{ParsedSettings, Source};
 
 pub(crate) type Environment = std::collections::BTreeMap<String, String>;
@@ -84,7 +85,7 @@ pub(crate) fn check(flags: &[OsString], environment: &Environment) -> Result<(),
     let data_dir = data_dir.unwrap_or_else(|| PathBuf::from(format!("{}.etcd", args.name)));
     let data_dir = (fs::canonicalize(&data_dir).or_else(|_| std::path::absolute(&data_dir)))
         .unwrap_or(data_dir);
-    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    let mounts = agent::process::mounts();
     let mut entries = fs::read_dir(&data_dir).into_iter().flatten().flatten();
     let has_data = entries.any(|entry| entry.file_name() != "lost+found");
     let mut found = Vec::new();
@@ -207,16 +208,13 @@ fn replacement(name: &str) -> Option<(&str, String)> {
     }
 }
 
-/// Finds a volume that is meant for the data, while the data is on none. Fields 4 to 6 of a line are the mounted folder of
-/// the file system, the mount point and its options. The type follows a dash (proc_pid_mountinfo(5)).
-fn unused_volume(mountinfo: &str, data_dir: &Path, has_data: bool) -> Option<Failure> {
-    let mut mounts = mountinfo.lines().filter_map(|line| {
-        let mut fields = line.split(' ').skip(3);
-        let (root, point, options) = (fields.next()?, fields.next()?, fields.next()?);
+/// Finds a volume that is meant for the data, while the data is on none.
+fn unused_volume(mounts: &[MountInfo], data_dir: &Path, has_data: bool) -> Option<Failure> {
+    let mut mounts = mounts.iter().filter_map(|mount| {
         // A folder of the host's tmpfs outlives the container, unlike a tmpfs of the container's own.
-        let is_temporary = root == "/" && line.contains(" - tmpfs ");
-        (point != "/" && options.starts_with("rw"))
-            .then(|| (point.replace("\\040", " "), is_temporary))
+        let is_temporary = mount.root == "/" && mount.fs_type == "tmpfs";
+        let point = mount.mount_point.to_string_lossy().replace("\040", " ");
+        (point != "/" && mount.mount_options.contains_key("rw")).then_some((point, is_temporary))
     });
     if mounts.clone().any(|(point, _)| data_dir.starts_with(point)) {
         return None;
@@ -342,10 +340,11 @@ mod tests {
             ("/data rw", default, false),
         ] {
             let mounts = mounts.split(';').chain(["/ rw"]);
-            let lines: Vec<String> = mounts
+            let lines: Vec<MountInfo> = mounts
                 .map(|mount| format!("2 1 8:1 /source {mount} - ext4 /dev/a rw"))
+                .map(|line| MountInfo::from_line(&line).unwrap())
                 .collect();
-            let found = unused_volume(&lines.join("\n"), Path::new(data_dir), false);
+            let found = unused_volume(&lines, Path::new(data_dir), false);
             assert_eq!(found.is_some(), is_unused, "{lines:?} {data_dir}");
         }
     }
@@ -362,7 +361,11 @@ mod tests {
     fn a_tmpfs_is_no_volume_unless_it_is_the_host_s() {
         for (root, is_unused) in [("/", false), ("/etcd", true)] {
             let line = format!("2 1 0:9 {root} /var/lib/etcd rw shared:1 - tmpfs tmpfs rw");
-            let found = unused_volume(&line, Path::new("/var/lib/muster/a.etcd"), false);
+            let found = unused_volume(
+                &[MountInfo::from_line(&line).unwrap()],
+                Path::new("/var/lib/muster/a.etcd"),
+                false,
+            );
             assert_eq!(found.is_some(), is_unused, "{line}");
         }
     }

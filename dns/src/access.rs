@@ -1,10 +1,10 @@
 //! The networks that may query: those of `--allow`, and this host with its container networks.
 
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use ipnet::IpNet;
+use parking_lot::{Mutex, RwLock};
 
 use crate::host::Host;
 use crate::isolation::Isolation;
@@ -39,12 +39,12 @@ impl Access {
         self.isolation.update(host);
         if self.allow_local {
             let allowed = [&self.configured[..], &host.clients].concat();
-            *self.allowed.write().unwrap_or_else(PoisonError::into_inner) = allowed;
+            *self.allowed.write() = allowed;
         }
     }
 
     pub(crate) fn networks(&self) -> Vec<String> {
-        let allowed = self.allowed.read().unwrap_or_else(PoisonError::into_inner);
+        let allowed = self.allowed.read();
         allowed.iter().map(ToString::to_string).collect()
     }
 
@@ -55,10 +55,7 @@ impl Access {
             return true;
         }
         // Held during the read, so that a parallel query (A and AAAA) waits for its result.
-        let mut next = self
-            .next_reread
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut next = self.next_reread.lock();
         if self.allow_local && *next <= Instant::now() {
             // On an error the last list stays, and the periodic poll reports it.
             if let Ok(host) = Host::read() {
@@ -70,7 +67,7 @@ impl Access {
     }
 
     fn contains(&self, client: IpAddr) -> bool {
-        let allowed = self.allowed.read().unwrap_or_else(PoisonError::into_inner);
+        let allowed = self.allowed.read();
         allowed.iter().any(|network| network.contains(&client))
     }
 }

@@ -1,13 +1,13 @@
 //! Publishes the server's status key, which `muster agents` shows.
 //! `store_client::announce` decides when to write.
 
+use ::agent::clock::unix_millis;
 use catalog::agent::{self, Agent, Dns};
 use catalog::timestamp::format_millis;
 use store_client::announce::{Announcer, Options, StatusValue};
 use tokio::sync::watch;
 
 use crate::config::Config;
-use crate::follow::now_ms;
 use crate::status::Status;
 
 #[derive(Debug)]
@@ -24,13 +24,13 @@ impl Announcement {
         let options = Options {
             connect: config.store.clone(),
             key: agent::dns_key(node, &listen.unwrap_or_default()),
-            seed: now_ms(),
+            seed: unix_millis(),
         };
         let fixed = Dns {
             version: agent::VERSION,
             node: node.clone(),
             program: env!("CARGO_PKG_VERSION").to_owned(),
-            since: format_millis(now_ms()),
+            since: format_millis(unix_millis()),
             ..Dns::default()
         };
         let (value, values) = watch::channel(StatusValue::default());

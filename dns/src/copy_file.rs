@@ -4,11 +4,12 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use agent::atomic_file;
 use catalog::instance::{LABEL_BYTES_MAX, label};
 use catalog::unconfirmed::Boots;
+use parking_lot::Mutex;
 use store_client::mirror::Snapshot;
 
 use crate::config::Config;
@@ -88,15 +89,15 @@ impl CopyFile {
 
     /// Sets the keys for the next save.
     pub(crate) fn update(&self, snapshots: [Snapshot; 4]) {
-        *lock(&self.unsaved) = Some(snapshots);
+        *self.unsaved.lock() = Some(snapshots);
     }
 
     /// Writes changed keys, or else advances the file's time. Blocks. Returns the pause before the next call.
     pub(crate) fn save(&self, freshness: &Freshness, is_last: bool) -> Duration {
-        let mut written = lock(&self.written);
+        let mut written = self.written.lock();
         let age = freshness.age().unwrap_or_default();
         let current_at = SystemTime::now() - age;
-        let unsaved = lock(&self.unsaved).take();
+        let unsaved = self.unsaved.lock().take();
         let is_due = |before: SystemTime| {
             let passed = current_at.duration_since(before);
             is_last || passed.unwrap_or_else(|back| back.duration()) >= TOUCH_INTERVAL
@@ -117,7 +118,7 @@ impl CopyFile {
                     self.path.display()
                 );
             }
-            let mut newer = lock(&self.unsaved);
+            let mut newer = self.unsaved.lock();
             *newer = newer.take().or(unsaved);
         }
         *written = Written {
@@ -139,10 +140,8 @@ impl CopyFile {
                 .collect(),
         };
         self.path.parent().map_or(Ok(()), fs::create_dir_all)?;
-        agent::private_file::replace(&self.path, &copy.encode(), current_at)
+        let staged = atomic_file::stage(&self.path, atomic_file::PRIVATE, &copy.encode())?;
+        staged.as_file().set_modified(current_at)?;
+        atomic_file::commit(staged, &self.path)
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

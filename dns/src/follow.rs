@@ -2,8 +2,9 @@
 //! Registrations use a separate connection, so their changes never wait for other keys.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
+use agent::clock::unix_millis;
 use catalog::{fleet, overrides};
 use store_client::connect;
 use store_client::mirror::{Event, Feed, FeedOptions, FeedStatus, KeyRange, Snapshot};
@@ -31,7 +32,7 @@ pub(crate) async fn follow(
     let table = KeyRange::prefix(fleet::HOSTS_PREFIX.as_bytes());
     let mut table = follows_fleet.then(|| Feed::start(options(&connect, table)));
     let mut status = registrations.status();
-    let mut next_ms = handler.table_mut().apply_pending(now_ms());
+    let mut next_ms = handler.table_mut().apply_pending(unix_millis());
     // The latest snapshots of the feeds.
     let (mut registered, mut other) = (None::<Snapshot>, <[Snapshot; 3]>::default());
     // These stay until the table itself has been read: without them, other hosts' containers would be served.
@@ -86,10 +87,10 @@ pub(crate) async fn follow(
                 for (key, value) in changes {
                     table.record_change(&key, Some(&value));
                 }
-                next_ms = table.apply_pending(now_ms());
+                next_ms = table.apply_pending(unix_millis());
             }
             // Cancel-safe: a timer.
-            () = sleep_ms(next_ms) => next_ms = handler.table_mut().apply_pending(now_ms()),
+            () = sleep_ms(next_ms) => next_ms = handler.table_mut().apply_pending(unix_millis()),
             else => return,
         }
         if let (true, Some(file), Some(registered)) = (has_changed, &file, &registered) {
@@ -104,7 +105,7 @@ fn options(connect: &connect::Options, range: KeyRange) -> FeedOptions {
     FeedOptions {
         connect: connect.clone(),
         ranges: vec![range],
-        seed: now_ms(),
+        seed: unix_millis(),
     }
 }
 
@@ -134,7 +135,7 @@ fn apply(
         }
         table.set_revision(snapshot.revision());
     }
-    table.apply_pending(now_ms())
+    table.apply_pending(unix_millis())
 }
 
 async fn sleep_ms(wait_ms: Option<u64>) {
@@ -142,11 +143,4 @@ async fn sleep_ms(wait_ms: Option<u64>) {
         Some(wait) => tokio::time::sleep(Duration::from_millis(wait)).await,
         None => std::future::pending().await,
     }
-}
-
-pub(crate) fn now_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| {
-        u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
-    })
 }

@@ -2,12 +2,14 @@
 //! their TTL. Concurrent identical queries share one upstream request. `upstream.rs` asks the servers.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hickory_proto::op::{Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
+use parking_lot::{Mutex, MutexGuard};
+use place::name_servers;
 use rand::RngExt as _;
 use tokio::sync::OnceCell;
 
@@ -73,19 +75,19 @@ impl Forwarder {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Updates the upstream servers. Keeps the old list while `/etc/resolv.conf` has none.
     pub(crate) fn refresh(&self, is_own: impl Fn(SocketAddr) -> bool) {
         let listed = match &self.configured {
             Servers::Configured(servers) => servers.clone(),
-            Servers::System => name_servers(RESOLV_CONF),
+            Servers::System => name_servers::read(RESOLV_CONF),
         };
         if listed.is_empty() {
             return;
         }
-        let servers = without_loops(listed, &name_servers(RESOLVED_SERVERS), is_own);
+        let servers = without_loops(listed, &name_servers::read(RESOLVED_SERVERS), is_own);
         let mut state = self.state();
         if state.servers != servers {
             state.servers = servers;
@@ -274,31 +276,6 @@ fn without_loops(
                 false => vec![server],
             });
     all.filter(|server| !is_own(*server)).collect()
-}
-
-/// The name servers in a file of the format resolv.conf(5); empty if it is unreadable.
-fn name_servers(path: &str) -> Vec<SocketAddr> {
-    let bytes = std::fs::read(path).unwrap_or_default();
-    let server = |line: &str| {
-        let mut words = line
-            .trim_start_matches('\u{feff}')
-            .split(['#', ';'])
-            .next()?
-            .split_whitespace();
-        let address = words
-            .next()
-            .filter(|word| *word == "nameserver")
-            .and(words.next())?;
-        match address.parse::<IpAddr>() {
-            Ok(address) => Some(SocketAddr::new(address, PORT)),
-            // A link-local address with the index of its interface.
-            Err(_) => format!("[{address}]:{PORT}").parse().ok(),
-        }
-    };
-    String::from_utf8_lossy(&bytes)
-        .lines()
-        .filter_map(server)
-        .collect()
 }
 
 #[cfg(test)]

@@ -2,10 +2,10 @@
 //! Local answers wait only for locks that are held for microseconds.
 
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
 use hickory_proto::op::ResponseCode;
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use rand::rngs::SmallRng;
 use tokio::sync::{Notify, Semaphore};
 
@@ -90,11 +90,11 @@ impl Handler {
     }
 
     pub(crate) fn table(&self) -> RwLockReadGuard<'_, Table> {
-        self.table.read().unwrap_or_else(PoisonError::into_inner)
+        self.table.read()
     }
 
     pub(crate) fn table_mut(&self) -> RwLockWriteGuard<'_, Table> {
-        self.table.write().unwrap_or_else(PoisonError::into_inner)
+        self.table.write()
     }
 
     /// Whether the table is loaded and fresh enough to answer from.
@@ -125,7 +125,7 @@ impl Handler {
         // Rate-limit only where the source address can be forged: UDP from outside loopback.
         if transport == Transport::Udp {
             let second = self.started_at.elapsed().as_secs();
-            let mut limiter = self.limiter.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut limiter = self.limiter.lock();
             let decision = limiter.admit(second, client);
             drop(limiter);
             if decision != Decision::Answer {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use agent::clock::unix_millis;
 use agent::process::boot_id;
 use catalog::unconfirmed::{Boots, CHECK_INTERVAL, LEASE_WAIT, Unconfirmed};
 use store_client::mirror::Snapshot;
@@ -11,7 +12,6 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::config::Config;
 use crate::copy::SavedCopy;
-use crate::follow::now_ms;
 use crate::handler::Handler;
 
 /// Keys with the values that the table must get.
@@ -68,7 +68,7 @@ impl Local {
             age_seconds = age.as_secs(),
             "answering from the saved copy until the store has been read"
         );
-        table.apply_pending(now_ms());
+        table.apply_pending(unix_millis());
         handler.freshness.restored(age);
         local
     }

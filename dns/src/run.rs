@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use agent::clock::unix_millis;
 use agent::shutdown::{FORCED, Shutdown};
 use agent::{Failure, systemd};
 use store_client::announce::Announcer;
@@ -20,7 +21,7 @@ use crate::api;
 use crate::args::Args;
 use crate::config::Config;
 use crate::copy_file::CopyFile;
-use crate::follow::{follow, now_ms};
+use crate::follow::follow;
 use crate::forward::Forwarder;
 use crate::handler::Handler;
 use crate::host::Host;
@@ -174,7 +175,7 @@ impl Listeners {
         let bridges = place::networks();
         let mut table = self.handler.table_mut();
         table.set_networks(bridges, host.clients.clone());
-        table.apply_pending(now_ms());
+        table.apply_pending(unix_millis());
         drop(table);
         self.sockets.refresh(&host, &self.handler)?;
         if let Some(forwarder) = &self.handler.forwarder {

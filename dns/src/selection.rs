@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use catalog::merged::Shared;
 use catalog::record::Proto;
+use parking_lot::Mutex;
 
 use crate::order::{Distance, Pool};
 use crate::table::{Member, Service};
@@ -85,11 +86,7 @@ impl Service {
     }
 
     fn cached(&self, filter: Filter) -> Arc<Selection> {
-        let mut cached = self
-            .cache
-            .selections
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.cache.selections.lock();
         if cached.len() >= CACHED_MAX && !cached.contains_key(&filter) {
             cached.clear();
         }

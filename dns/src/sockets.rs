@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 use std::io::{Error, ErrorKind};
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -340,7 +341,7 @@ struct StreamPermit {
 impl Streams {
     /// Returns `None` if the total or per-client limit is reached.
     fn acquire(&self, client: IpAddr) -> Option<StreamPermit> {
-        let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.0.lock();
         let all: usize = open.values().sum();
         let own = open.get(&client).copied().unwrap_or(0);
         if all >= STREAMS_MAX || own >= STREAMS_PER_CLIENT_MAX {
@@ -356,11 +357,7 @@ impl Streams {
 
 impl Drop for StreamPermit {
     fn drop(&mut self) {
-        let mut open = self
-            .streams
-            .0
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.streams.0.lock();
         match open.get_mut(&self.client) {
             Some(own) if *own > 1 => *own -= 1,
             _ => _ = open.remove(&self.client),
@@ -383,6 +380,6 @@ mod tests {
             .collect();
         assert_eq!(others.iter().flatten().count(), STREAMS_MAX - 64);
         drop((own, others));
-        assert!(streams.0.lock().unwrap().is_empty());
+        assert!(streams.0.lock().is_empty());
     }
 }

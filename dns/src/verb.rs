@@ -1,7 +1,7 @@
 //! `muster explain` for DNS names: reads the registry once and returns the explanation.
 //! `explain.rs` builds the text.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use agent::Failure;
 use catalog::overrides;
@@ -89,7 +89,6 @@ async fn read(config: Config) -> Result<Table, String> {
         table.record_change(key, Some(&entry.value));
     }
     table.set_revision(snapshot.revision());
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    table.apply_pending(now.map_or(0, |now| u64::try_from(now.as_millis()).unwrap_or(0)));
+    table.apply_pending(agent::clock::unix_millis());
     Ok(table)
 }

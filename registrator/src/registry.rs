@@ -15,9 +15,10 @@ pub mod survey;
 mod upstreams;
 pub mod zookeeper;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use store_client::backoff::Backoff;
 use tokio::sync::mpsc::{Receiver, Sender};
 use tokio::task::JoinSet;
@@ -66,12 +67,12 @@ pub(crate) struct SessionExpiry(Arc<Mutex<Option<Instant>>>);
 impl SessionExpiry {
     /// Time left; `None` without a session.
     pub(crate) fn remaining(&self) -> Option<Duration> {
-        let until = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let until = *self.0.lock();
         until.map(|until| until.saturating_duration_since(Instant::now()))
     }
 
     fn set(&self, until: Option<Instant>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = until;
+        *self.0.lock() = until;
     }
 
     /// Records a renewal that is valid for `remaining`.

@@ -142,7 +142,7 @@ fn explain_names_a_wrong_port_a_missing_network_and_a_mistyped_option() {
     fixture.prints(&["routes"], 0, &["a missing route", "it has no network"]);
 
     let odd = start(routed("odd").label("muster.route.x\u{1b}[2J", "1"));
-    let text = "muster.route.x\u{fffd}[2J: is unknown; expected one of auth, allow";
+    let text = "muster.route.x?[2J: is unknown; expected one of auth, allow";
     fixture.prints(&["explain", odd.id()], 1, &[text]);
     fixture.prints(&["registrator", "lint", odd.id()], 1, &[text]);
     fixture.stop();

@@ -186,7 +186,7 @@ async fn perform(args: Args) -> Result<Outcome, Failure> {
             let style = Style::detect(std::io::stdout().is_terminal(), |name| {
                 std::env::var(name).ok()
             });
-            let table = rows::table(&all, survey::now(), style);
+            let table = rows::table(&all, agent::clock::unix_seconds(), style);
             Ok(Outcome::new(all.iter().map(Row::to_json).collect(), table))
         }
     }

@@ -23,6 +23,7 @@ mod watch;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use agent::clock::unix_nanos;
 use catalog::record::Record;
 use registrator::settings::config::DOCKER_HOST_DEFAULT;
 use store_client::connect::certificate_hint;
@@ -41,7 +42,6 @@ use self::members::MemberProbe;
 use self::prefixes::Prefixes;
 use crate::overview;
 use crate::overview::fleet::{Store, range};
-use crate::overview::screen::now;
 use verdict::hosts::Fleet;
 use verdict::{Finding, Keys, Kind, Severity};
 
@@ -261,7 +261,7 @@ async fn drains(globals: &Globals) -> Vec<Finding> {
 }
 
 async fn check_fleet(hosts: &Fleet, listed: &[Member], globals: &Globals) -> Vec<Finding> {
-    let mut found = fleet::host_findings(hosts, now());
+    let mut found = fleet::host_findings(hosts, unix_nanos());
     found.extend([fleet::quorum(hosts), fleet::versions(hosts)]);
     found.extend(clock::of_hosts(hosts));
     found.extend(exposure::client_ports(hosts, listed, globals).await);

@@ -20,6 +20,7 @@ mod view;
 
 use std::process::ExitCode;
 
+use agent::clock::unix_nanos;
 use clap::Args;
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
@@ -60,7 +61,7 @@ pub(crate) async fn accept_list_word<V: Filtered>(
     if !matches!(&view.filter()[..], [word] if word == "list" || word == "ls") {
         return Ok(());
     }
-    let selected = view.list(&follow::rows(view, globals).await?, screen::now());
+    let selected = view.list(&follow::rows(view, globals).await?, unix_nanos());
     if selected.as_array().is_some_and(Vec::is_empty) {
         view.filter().clear();
     } else {

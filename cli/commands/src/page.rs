@@ -122,7 +122,7 @@ pub(crate) fn serve(request: &Request<Bytes>, session: Bytes) -> Response<Bytes>
     ];
     headers.extend(fixed);
     if request.method() == Method::POST && request.uri().path() == REPORT {
-        let now = crate::overview::screen::now() / 1_000_000_000;
+        let now = agent::clock::unix_seconds();
         let (status, body) = match report::report(request.body(), now) {
             Ok(report) => (StatusCode::OK, report),
             Err(error) => {

@@ -2,9 +2,9 @@
 //! `overview/routes.rs` renders the output.
 
 use std::process::ExitCode;
-use std::sync::Mutex;
 
 use catalog::grant::RECORDS;
+use parking_lot::Mutex;
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
 
@@ -79,8 +79,6 @@ async fn read_traffic(view: &Routes, globals: &Globals) -> bool {
     };
     let found = crate::traffic::errors(&link).await;
     let has_errors = !found.routes.is_empty();
-    if let Ok(mut traffic) = view.traffic.lock() {
-        *traffic = found;
-    }
+    *view.traffic.lock() = found;
     has_errors
 }

@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 use std::process::ExitCode;
 
+use agent::clock::unix_nanos;
 use verdict::Finding;
 use verdict::hosts::Fleet;
 
 use crate::doctor::members::{self, MemberProbe};
 use crate::doctor::{self, page};
 use crate::overview::fleet::Store;
-use crate::overview::screen::now;
 use store_ctl::flags::Globals;
 
 /// This program's version, the default target.
@@ -50,7 +50,7 @@ pub(crate) async fn run(mut args: Args, build: &str) -> ExitCode {
     };
     let to = args.to.unwrap_or_else(own_version);
     let found = match store {
-        Ok(Store::Fleet(fleet, _)) => evaluate_fleet(&fleet, to, now()),
+        Ok(Store::Fleet(fleet, _)) => evaluate_fleet(&fleet, to, unix_nanos()),
         Ok(Store::Cluster(list)) => {
             let all = doctor::probe_members(list.members, &args.globals).await;
             let mut found = evaluate(&all, to);

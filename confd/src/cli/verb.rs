@@ -4,7 +4,6 @@
 pub mod additions;
 mod cases;
 mod clearing;
-mod columns;
 mod diff;
 mod doctor;
 mod excerpt;

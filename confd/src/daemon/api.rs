@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use agent::clock::unix_time;
 use agent::http::{self, JSON, METRICS, Response, StatusCode, TEXT, response};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::daemon::run::unix_time;
 use crate::daemon::status::Status;
 use crate::decide::agent::Phase;
 use crate::settings::built_in::BuiltIn;

@@ -43,6 +43,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use agent::clock::unix_time;
 use std::net::TcpListener;
 use store_client::mirror::{Event, FeedStatus, KeyRange};
 use tokio::sync::{mpsc, watch};
@@ -57,7 +58,7 @@ pub use self::error::StartError;
 pub use self::handle::Agent;
 use self::handle::Request;
 use self::host::seed;
-pub(crate) use self::host::{globals, time_limit, unix_time};
+pub(crate) use self::host::{globals, time_limit};
 use self::instances::Instances;
 use self::jobs::{Jobs, StepResult};
 use self::listeners::RelayWatch;

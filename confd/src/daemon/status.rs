@@ -6,6 +6,7 @@ mod fork;
 
 use std::collections::BTreeMap;
 
+use agent::clock::unix_seconds;
 use agent::metrics::{Exposition, Kind};
 use serde::Serialize;
 use store_client::mirror::{Cause, FeedStatus};
@@ -346,7 +347,7 @@ impl Status {
                 old.ended,
             );
         }
-        let now = super::run::unix_time().as_secs().cast_signed();
+        let now = unix_seconds();
         self.add_certificate_metrics(&mut text, now);
         self.add_fork_metrics(&mut text);
         text.text()

@@ -69,9 +69,7 @@ pub(crate) fn with_master(command: &str) -> String {
     }
 }
 
-/// Takes haproxy's arguments as a command line, or as in `/proc/PID/cmdline`.
+/// Takes haproxy's command line.
 pub(crate) fn asks_for_master(arguments: &str) -> bool {
-    arguments
-        .split([' ', '\0'])
-        .any(|word| word.starts_with("-W"))
+    arguments.split(' ').any(|word| word.starts_with("-W"))
 }

@@ -8,7 +8,8 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::decide::resource::Resource;
 use crate::deliver::state::StateFile;
@@ -134,7 +135,7 @@ impl Edits {
     }
 
     fn written(&self) -> MutexGuard<'_, Hashes> {
-        self.written.lock().unwrap_or_else(PoisonError::into_inner)
+        self.written.lock()
     }
 
     fn keep(&self, dest: &Path, content: &[u8], kind: &str) -> io::Result<PathBuf> {

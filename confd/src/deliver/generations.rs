@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::render::hash::ContentHash;
 
@@ -36,7 +38,7 @@ impl Generations {
     pub(crate) fn save(&self, hash: ContentHash, content: &[u8]) -> io::Result<()> {
         match self {
             Self::Memory(copies) => {
-                let mut copies = copies.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut copies = copies.lock();
                 copies.entry(hash).or_insert_with(|| content.into());
                 Ok(())
             }
@@ -64,7 +66,7 @@ impl Generations {
     pub(crate) fn content(&self, hash: ContentHash) -> io::Result<Arc<[u8]>> {
         let content: Arc<[u8]> = match self {
             Self::Memory(copies) => {
-                let copies = copies.lock().unwrap_or_else(PoisonError::into_inner);
+                let copies = copies.lock();
                 copies.get(&hash).cloned().ok_or(io::ErrorKind::NotFound)?
             }
             Self::Directory(directory) => std::fs::read(directory.join(hash.to_string()))?.into(),
@@ -80,7 +82,7 @@ impl Generations {
     fn remove(&self, hash: ContentHash) {
         match self {
             Self::Memory(copies) => {
-                let mut copies = copies.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut copies = copies.lock();
                 copies.remove(&hash);
             }
             Self::Directory(directory) => {
@@ -93,10 +95,7 @@ impl Generations {
     /// Deletes all copies that are not in `kept`.
     pub(crate) fn retain(&self, kept: &BTreeSet<ContentHash>) {
         match self {
-            Self::Memory(copies) => copies
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner)
-                .retain(|hash, _| kept.contains(hash)),
+            Self::Memory(copies) => copies.lock().retain(|hash, _| kept.contains(hash)),
             Self::Directory(directory) => {
                 let Ok(entries) = std::fs::read_dir(directory) else {
                     return;

@@ -3,10 +3,11 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
 /// After a write, the thread rests four times as long, so that steady changes cost at most a fifth of a core.
@@ -34,7 +35,7 @@ impl SavedFile {
         let newest = Arc::new(Mutex::new(None));
         let (shared, written_path) = (newest.clone(), path.clone());
         let work = move || {
-            let take = |()| shared.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let take = |()| shared.lock().take();
             write_all(&written_path, signals.iter().filter_map(take));
         };
         let thread = std::thread::Builder::new().name("saved keys".to_owned());
@@ -69,7 +70,7 @@ impl SavedFile {
     }
 
     fn send(&self, version: Version) {
-        *self.newest.lock().unwrap_or_else(PoisonError::into_inner) = Some(version);
+        *self.newest.lock() = Some(version);
         if let Some((sender, _)) = &self.thread {
             // Fails if a signal is pending.
             let _ = sender.try_send(());
@@ -95,7 +96,7 @@ fn write_all(path: &Path, versions: impl Iterator<Item = Version>) {
         if let Version::Content(encode) = version {
             let written = encode()
                 .map_err(io::Error::from)
-                .and_then(|json| agent::private_file::replace(path, &json, SystemTime::now()));
+                .and_then(|json| agent::atomic_file::replace(path, &json));
             if let (Err(error), false) = (&written, has_failed) {
                 tracing::warn!(path = %path.display(), %error, "cannot save the keys for the next start");
             }

@@ -8,7 +8,9 @@ use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+
+use agent::atomic_file;
+use parking_lot::Mutex;
 
 use crate::decide::plan::Manifest;
 
@@ -94,7 +96,7 @@ impl StateFile {
         let Some(path) = &self.path else {
             return Ok(());
         };
-        let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut written = self.written.lock();
         if manifest.version() <= written.manifest.version() {
             return Ok(());
         }
@@ -118,7 +120,7 @@ impl StateFile {
 
     /// Moves the journal into the file, which is all that version 0.7 reads.
     pub(crate) fn compact(&self) -> io::Result<()> {
-        let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut written = self.written.lock();
         let has_journal = |path: &&PathBuf| path.with_file_name(JOURNAL_NAME).exists();
         if let Some(path) = self.path.as_ref().filter(has_journal) {
             written.journal_room_bytes = 0;
@@ -137,10 +139,8 @@ fn open_private(path: &Path, options: &mut OpenOptions) -> io::Result<File> {
 
 /// Replaces the file and its journal, and returns the file's size.
 fn write_whole(path: &Path, manifest: &Manifest) -> io::Result<usize> {
-    let (staged, json) = (path.with_extension("json.new"), manifest.to_json());
-    open_private(&staged, OpenOptions::new().write(true).truncate(true))?
-        .write_all(json.as_ref())?;
-    std::fs::rename(&staged, path)?;
+    let json = manifest.to_json();
+    atomic_file::replace_unsynced(path, atomic_file::PRIVATE, json.as_ref())?;
     match std::fs::remove_file(path.with_file_name(JOURNAL_NAME)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(json.len()),

@@ -25,17 +25,13 @@ impl ContentHash {
 
 impl fmt::Display for ContentHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&catalog::hash::hex(&self.0))
+        f.write_str(&catalog::hash::hex(self.0))
     }
 }
 
 impl fmt::Debug for ContentHash {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{:02x}{:02x}{:02x}{:02x}…",
-            self.0[0], self.0[1], self.0[2], self.0[3]
-        )
+        write!(f, "{}…", hex::encode(&self.0[..4]))
     }
 }
 
@@ -50,13 +46,8 @@ impl TryFrom<String> for ContentHash {
 
     fn try_from(text: String) -> Result<Self, String> {
         let mut bytes = [0; 32];
-        if text.len() != 64 || !text.is_ascii() {
-            return Err(format!("{text:?} is not a content hash"));
-        }
-        for (index, byte) in bytes.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(&text[index * 2..index * 2 + 2], 16)
-                .map_err(|error| error.to_string())?;
-        }
+        hex::decode_to_slice(&text, &mut bytes)
+            .map_err(|_| format!("{text:?} is not a content hash"))?;
         Ok(Self(bytes))
     }
 }

@@ -5,9 +5,10 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use store_client::mirror::KeyState;
 
 use crate::render::records::Folder;
@@ -56,7 +57,10 @@ impl Kept {
     /// Call this after the renders of a pass, so that memory follows the present records.
     pub fn sweep(&self) {
         if let Some(results) = &self.0 {
-            lock(&results.folders).retain(|_, (_, is_used)| std::mem::take(is_used));
+            results
+                .folders
+                .lock()
+                .retain(|_, (_, is_used)| std::mem::take(is_used));
             results.tera.sweep();
             results.go.sweep();
         }
@@ -72,7 +76,7 @@ impl Kept {
         let Some(results) = &self.0 else {
             return Arc::new(Folder::new(scope, keys, None));
         };
-        let mut folders = lock(&results.folders);
+        let mut folders = results.folders.lock();
         if let Some((folder, is_used)) = folders.get_mut(name) {
             if !folder.is_of(scope, keys) {
                 *folder = Arc::new(Folder::new(scope, keys, Some(folder)));
@@ -97,7 +101,7 @@ impl Kept {
         };
         let key = (route.name(), instances.is_some());
         let instances = instances.unwrap_or_default();
-        let mut slots = lock(&V::among(results).0);
+        let mut slots = V::among(results).0.lock();
         let mut entry = slots.entry(key);
         if let Entry::Occupied(found) = &mut entry {
             let slot = found.get_mut();
@@ -122,7 +126,7 @@ impl Kept {
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.0.as_ref().map_or(0, |all| {
-            lock(&all.folders).len() + lock(&all.tera.0).len() + lock(&all.go.0).len()
+            all.folders.lock().len() + all.tera.0.lock().len() + all.go.0.lock().len()
         })
     }
 }
@@ -153,10 +157,8 @@ impl<V> Default for Converted<V> {
 
 impl<V> Converted<V> {
     fn sweep(&self) {
-        lock(&self.0).retain(|_, slot| std::mem::take(&mut slot.is_used));
+        self.0
+            .lock()
+            .retain(|_, slot| std::mem::take(&mut slot.is_used));
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use catalog::fleet::Role;
 use catalog::reach::{Network, Place, Refusal, Source, Standing};
@@ -72,10 +72,7 @@ impl Reach {
         let Some(place) = self.place() else {
             return !folder.list.records().any(Record::is_unpublished);
         };
-        let mut known = folder
-            .reachability
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut known = folder.reachability.lock();
         if let Some(known) = &*known
             && known.place == *place
             && (known.networks.as_ref()).is_none_or(|networks| networks == self.networks())

@@ -3,12 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use catalog::merged::Shared;
 use catalog::reach::{Network, Place};
 use catalog::record::Record;
+use parking_lot::Mutex;
 use store_client::mirror::KeyState;
 
 use crate::render::instances::{Instance, Instances};
@@ -254,7 +255,7 @@ impl Entry {
         if registration == self.registration {
             return self.clone();
         }
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         seen.take_if(|last| last.registration != registration);
         seen.get_or_insert_with(|| Self::new(registration)).clone()
     }

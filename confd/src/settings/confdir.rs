@@ -590,7 +590,7 @@ mod tests {
             [
                 "a",
                 "bad: template bad.tera:2:10: found `}}` but expected identifier",
-                "binary: template binary.tera: is not UTF-8: line 1 has the byte 0xFF; save it as UTF-8",
+                "binary: template binary.tera: is not UTF-8 in line 1; save it as UTF-8",
                 "go: template x.tmpl:1:3: function \"getz\" not defined",
                 "missing: template god.tera: template \"god.tera\" does not exist",
                 "sub/b",

@@ -46,7 +46,6 @@ use crate::render::engine::RouteDefaults;
 use crate::render::glob::Glob;
 use crate::render::hash::ContentHash;
 use crate::settings::built_in::BuiltIn;
-use crate::settings::dialect;
 
 pub const CONFDIR_DEFAULT: &str = "/etc/confd";
 /// Where the state of applied files is kept.
@@ -595,7 +594,7 @@ fn as_in_confd(flag: clap::Arg) -> clap::Arg {
 fn boolean(text: &str) -> Result<bool, String> {
     match text {
         "" => Ok(false),
-        text => dialect::parse_bool(text).ok_or_else(|| "neither true nor false".to_owned()),
+        text => syntax::flags::boolean(text).map_err(|_| "neither true nor false".to_owned()),
     }
 }
 

@@ -255,9 +255,9 @@ fn translate_with(args: impl IntoIterator<Item = OsString>, is_original: bool) -
         };
         let value = match (takes, given.value) {
             (Nothing, None) => Some(String::new()),
-            (Nothing, Some(value)) => {
-                parse_bool(value).map(|on| if on { String::new() } else { "off".to_owned() })
-            }
+            (Nothing, Some(value)) => syntax::flags::boolean(value)
+                .ok()
+                .map(|on| if on { String::new() } else { "off".to_owned() }),
             (Value, Some(value)) => Some(value.to_owned()),
             (Value, None) => args.next().and_then(|value| value.into_string().ok()),
         };
@@ -340,15 +340,6 @@ impl<'a> LongFlag<'a> {
             Some(value) => format!("--{}={value}", self.name).into(),
             None => format!("--{}", self.name).into(),
         }
-    }
-}
-
-/// Parses a boolean as Go's flag package does.
-pub(crate) fn parse_bool(text: &str) -> Option<bool> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
-        _ => None,
     }
 }
 

@@ -67,7 +67,7 @@ fn detect(name: &str, sources: &Sources) -> Result<EngineName, TemplateError> {
     let Some(bytes) = sources.get(name) else {
         return Ok(EngineName::GoTemplates);
     };
-    let text = syntax::textfile::decode(bytes.clone())
+    let text = syntax::textfile::decode(bytes)
         .unwrap_or_else(|_| String::from_utf8_lossy(bytes).into_owned());
     let (actions, rest) = split_actions(&text);
     let has_markup = has_tag(&rest) || has_comment(&rest);

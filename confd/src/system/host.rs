@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use catalog::fleet::{CERTIFICATE_FILE, KEY_FILE};
 use catalog::reach::{Network, Place};
 use certs::Supply;
+use parking_lot::Mutex;
 
 use crate::render::engine::{Host, Lookup, SrvRecord};
 use crate::render::relayed::Unbound;
@@ -41,10 +42,7 @@ impl Host for OsHost {
     }
 
     fn has_seen_registry(&self, name: &str, has_keys: bool) -> bool {
-        let mut seen = self
-            .registries
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.registries.lock();
         if has_keys {
             seen.insert(name.to_owned());
         }
@@ -99,7 +97,7 @@ impl Host for OsHost {
 
     fn former_hosts(&self, names: &[&str], revision: i64) -> BTreeMap<String, i64> {
         let seen = self.fleet_names.lock();
-        let mut seen = seen.unwrap_or_else(PoisonError::into_inner);
+        let mut seen = seen;
         seen.extend(names.iter().map(|name| ((*name).to_owned(), None)));
         let missing = seen
             .iter_mut()

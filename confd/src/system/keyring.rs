@@ -6,10 +6,10 @@ use std::io::Write as _;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, PoisonError};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use parking_lot::Mutex;
 
 use crate::render::hash::ContentHash;
 
@@ -53,8 +53,8 @@ pub(crate) fn secrets() -> Vec<String> {
     decrypted().values().cloned().collect()
 }
 
-fn decrypted() -> std::sync::MutexGuard<'static, BTreeMap<ContentHash, String>> {
-    DECRYPTED.lock().unwrap_or_else(PoisonError::into_inner)
+fn decrypted() -> parking_lot::MutexGuard<'static, BTreeMap<ContentHash, String>> {
+    DECRYPTED.lock()
 }
 
 /// A private temporary directory, removed on drop.

@@ -2,8 +2,6 @@
 //! All of it comes from `/proc` (proc_net(5)).
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::path::PathBuf;
 
 use agent::process::{Stat, all_pids, listed_children};
 use transport::socket_table::{OWN, tcp_listeners};
@@ -22,16 +20,12 @@ pub(crate) fn of_descendants() -> BTreeSet<u16> {
             |pid: &u32| Stat::of(pid.cast_signed()).is_some_and(|stat| stat.parent == parent);
         for pid in listed_children(parent).unwrap_or_else(|| all_pids().filter(is_child).collect())
         {
-            let files = fs::read_dir(format!("/proc/{pid}/fd"))
-                .into_iter()
-                .flatten()
-                .flatten();
-            open.extend(files.filter_map(|file| file.path().read_link().ok()));
+            open.extend(agent::process::sockets(pid.cast_signed()).unwrap_or_default());
             parents.push(pid.cast_signed());
         }
     }
     sockets()
-        .filter(|(_, link)| open.contains(link))
+        .filter(|(_, inode)| open.contains(inode))
         .map(|(port, _)| port)
         .collect()
 }
@@ -39,22 +33,16 @@ pub(crate) fn of_descendants() -> BTreeSet<u16> {
 /// The id of confd's container, or of the container whose network it has joined. Docker and Podman both mount
 /// `/etc/hosts` from a folder with that name.
 pub(crate) fn container() -> Option<String> {
-    let mounts = fs::read_to_string("/proc/self/mountinfo").ok()?;
-    let line = mounts
-        .lines()
-        .find(|line| line.split(' ').nth(4) == Some("/etc/hosts"))?;
+    let mut mounts = agent::process::mounts().into_iter();
+    let hosts = mounts.find(|mount| mount.mount_point == *"/etc/hosts")?;
     let is_id = |name: &&str| {
         name.len() == CONTAINER_ID_DIGITS && name.bytes().all(|byte| byte.is_ascii_hexdigit())
     };
-    line.split(' ')
-        .nth(3)?
-        .rsplit('/')
-        .find(is_id)
-        .map(str::to_owned)
+    hosts.root.rsplit('/').find(is_id).map(str::to_owned)
 }
 
-/// Each listener's port, with the target of a link to its descriptor.
-fn sockets() -> impl Iterator<Item = (u16, PathBuf)> {
+/// Each listener's port, with its inode.
+fn sockets() -> impl Iterator<Item = (u16, u64)> {
     let listeners = tcp_listeners(OWN).into_iter().flatten();
-    listeners.map(|one| (one.local.port(), one.link().into()))
+    listeners.map(|one| (one.local.port(), one.inode))
 }

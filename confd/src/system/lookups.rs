@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 
 use agent::chain;
 use dns_lookup::LookupErrorKind;
+use parking_lot::Mutex;
 use store_discovery::srv::{self, SrvEndpoint};
 
 use crate::render::engine::{Lookup, SrvRecord};
@@ -75,7 +75,7 @@ fn remember<T: Clone>(
     name: &str,
     result: Result<Vec<T>, String>,
 ) -> Lookup<T> {
-    let mut answers = answers.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut answers = answers.lock();
     match (result, answers.get(name)) {
         (Ok(found), known) => {
             if known.is_none() && answers.len() >= NAMES_MAX {

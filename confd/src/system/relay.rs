@@ -8,11 +8,13 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use agent::atomic_file;
 use catalog::fleet::KEY_FILE;
 use catalog::relay::{self, Address, Listeners, State};
+use parking_lot::{Mutex, MutexGuard};
 use rustix::fs::{Access, access};
 
 use crate::render::relayed::Unbound;
@@ -72,7 +74,7 @@ impl Relay {
     }
 
     fn tables(&self) -> MutexGuard<'_, BTreeMap<String, Table>> {
-        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tables.lock()
     }
 
     /// Asks the hosts without a proxy to register their unpublished ports. Returns whether that is new.
@@ -188,7 +190,7 @@ impl Relay {
             let first = table.wanted.listeners.first();
             is_due |= first.is_some_and(|one| matches!(one.address, Address::Tcp(_)));
         }
-        let answer = self.answer.lock().unwrap_or_else(PoisonError::into_inner);
+        let answer = self.answer.lock();
         let is_settled = |one: &Answer| !one.is_outdated && one.unbound.is_empty();
         is_due |= !answer.as_ref().is_some_and(is_settled);
         drop(answer);
@@ -199,7 +201,7 @@ impl Relay {
 
     /// Has the relay read its table, and waits until it listens. Returns the addresses on which it cannot.
     pub(crate) fn sync(&self) -> Arc<Unbound> {
-        let mut answer = self.answer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut answer = self.answer.lock();
         let answer = answer.get_or_insert_default();
         let state = ask(&self.folder());
         answer.is_outdated = state.is_err();
@@ -212,7 +214,7 @@ impl Relay {
 
     /// The last answer. The first call asks the relay.
     pub(crate) fn unbound(&self) -> Arc<Unbound> {
-        let answer = self.answer.lock().unwrap_or_else(PoisonError::into_inner);
+        let answer = self.answer.lock();
         let known = answer.as_ref().map(|one| one.unbound.clone());
         drop(answer);
         known.unwrap_or_else(|| self.sync())
@@ -237,12 +239,11 @@ impl Relay {
             let folder = self.folder();
             let mut builder = fs::DirBuilder::new();
             builder.recursive(true).mode(0o700).create(&folder)?;
-            // The relay reads no file with such a name.
-            let staged = folder.join(format!(".{name}"));
-            fs::write(&staged, serde_json::to_vec(&*content)?)?;
-            // The relay may run as another user than root's confd. The folder keeps all others out.
-            fs::set_permissions(&staged, fs::Permissions::from_mode(0o644))?;
-            fs::rename(staged, folder.join(name))?;
+            let (path, json) = (folder.join(name), serde_json::to_vec(&*content)?);
+            let staged = atomic_file::stage(&path, atomic_file::PUBLIC, &json)?;
+            // The relay may run as another user than root's confd, whatever the umask. The folder keeps all others out.
+            fs::set_permissions(&staged, fs::Permissions::from_mode(atomic_file::PUBLIC))?;
+            staged.persist(path)?;
         }
         table.written = Some(content);
         Ok(true)

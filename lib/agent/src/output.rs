@@ -7,9 +7,11 @@
 use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::process::ExitCode;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::Failure;
 
@@ -89,11 +91,10 @@ impl Stream {
 
     fn work_off(self, queue: &Queue) {
         loop {
-            let waited = (queue.changed).wait_while(queue.lock(), |state| state.jobs.is_empty());
-            let next = waited
-                .unwrap_or_else(PoisonError::into_inner)
-                .jobs
-                .pop_front();
+            let mut state = queue.lock();
+            (queue.changed).wait_while(&mut state, |state| state.jobs.is_empty());
+            let next = state.jobs.pop_front();
+            drop(state);
             let Some((bytes, job)) = next else { continue };
             self.perform(job);
             let mut state = queue.lock();
@@ -135,7 +136,7 @@ impl Queue {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
@@ -148,7 +149,7 @@ pub fn never_wait() {
 pub fn flush() {
     for queue in &QUEUES {
         let is_busy = |state: &mut State| state.bytes > 0;
-        drop((queue.changed).wait_timeout_while(queue.lock(), FLUSH_TIMEOUT, is_busy));
+        (queue.changed).wait_while_for(&mut queue.lock(), is_busy, FLUSH_TIMEOUT);
     }
 }
 

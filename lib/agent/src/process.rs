@@ -1,8 +1,14 @@
-//! Tells one run of a process from every other, across reused PIDs and reboots. Reads `/proc` (proc(5)).
+//! What `/proc` says about a process (proc(5)). Tells one run of a process from every other, across reused PIDs and reboots.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
+
+use procfs::process::{FDTarget, Process};
+pub use procfs::process::{MountInfo, Status};
+use procfs::{Current as _, Uptime};
+use rustix::process::Signal;
 
 /// Linux reports start times in hundredths of a second (`USER_HZ`).
 const TICK_MS: u64 = 10;
@@ -11,7 +17,7 @@ const TICK_MS: u64 = 10;
 #[must_use]
 pub fn boot_id() -> &'static str {
     static ID: LazyLock<String> =
-        LazyLock::new(|| fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default());
+        LazyLock::new(|| procfs::sys::kernel::random::boot_id().unwrap_or_default());
     ID.trim()
 }
 
@@ -29,6 +35,8 @@ pub fn namespace() -> &'static str {
 #[derive(Debug)]
 pub struct Stat {
     pub name: String,
+    /// Such as `R` for running, `S` for sleeping and `T` for stopped.
+    pub state: char,
     /// A zombie has ended; only its parent has not noticed. A process whose main thread has exited looks like one, but runs
     /// as long as it has other threads.
     pub has_ended: bool,
@@ -38,59 +46,104 @@ pub struct Stat {
     pub session: i32,
     /// Start time in clock ticks since boot.
     pub started: u64,
+    /// User and system time in clock ticks.
+    pub cpu_ticks: u64,
+}
+
+impl From<procfs::process::Stat> for Stat {
+    fn from(stat: procfs::process::Stat) -> Self {
+        Self {
+            name: stat.comm,
+            state: stat.state,
+            has_ended: stat.state == 'X' || (stat.state == 'Z' && stat.num_threads <= 1),
+            parent: stat.ppid,
+            group: stat.pgrp,
+            session: stat.session,
+            started: stat.starttime,
+            cpu_ticks: stat.utime + stat.stime,
+        }
+    }
 }
 
 impl Stat {
     #[must_use]
     pub fn of(pid: i32) -> Option<Self> {
-        Self::parse(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
-    }
-
-    fn parse(text: &str) -> Option<Self> {
-        // The name may contain anything.
-        let (name, rest) = text.split_once('(')?.1.rsplit_once(')')?;
-        let mut fields = rest.split_whitespace();
-        let state = fields.next()?;
-        let threads: u32 = fields.clone().nth(16)?.parse().ok()?;
-        Some(Self {
-            name: name.to_owned(),
-            has_ended: state == "X" || (state == "Z" && threads <= 1),
-            parent: fields.next()?.parse().ok()?,
-            group: fields.next()?.parse().ok()?,
-            session: fields.next()?.parse().ok()?,
-            started: fields.nth(15)?.parse().ok()?,
-        })
+        read(pid, Process::stat).map(Self::from)
     }
 
     /// The start time on today's wall clock.
     #[must_use]
     pub fn started_at(&self) -> Option<SystemTime> {
-        let uptime = fs::read_to_string("/proc/uptime").ok()?;
-        let uptime = Duration::try_from_secs_f64(uptime.split(' ').next()?.parse().ok()?).ok()?;
+        let uptime = Uptime::current().ok()?.uptime_duration();
         let since_boot = Duration::from_millis(self.started.saturating_mul(TICK_MS));
         SystemTime::now().checked_sub(uptime.saturating_sub(since_boot))
     }
 }
 
+/// `None` if the process is gone, or this one may not inspect it.
+fn read<T>(pid: i32, part: impl FnOnce(&Process) -> procfs::ProcResult<T>) -> Option<T> {
+    part(&Process::new(pid).ok()?).ok()
+}
+
 /// The ids of all visible processes.
-pub fn all_pids<T: std::str::FromStr>() -> impl Iterator<Item = T> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+pub fn all_pids<T: TryFrom<i32>>() -> impl Iterator<Item = T> {
+    let processes = procfs::process::all_processes().into_iter().flatten();
+    processes.filter_map(|process| process.ok()?.pid.try_into().ok())
+}
+
+/// The arguments with spaces between them, or the title that the process has given itself.
+#[must_use]
+pub fn command_line(pid: i32) -> Option<String> {
+    read(pid, Process::cmdline).map(|arguments| arguments.join(" "))
+}
+
+#[must_use]
+pub fn status(pid: i32) -> Option<Status> {
+    read(pid, Process::status)
+}
+
+/// Whether a mask of a [`Status`] has the signal.
+#[must_use]
+pub fn has_signal(mask: u64, signal: Signal) -> bool {
+    mask >> (signal.as_raw() - 1) & 1 == 1
+}
+
+/// The inodes of a process's sockets. `None` if none of its open files is readable: in a container, even root cannot read another user's.
+#[must_use]
+pub fn sockets(pid: i32) -> Option<BTreeSet<u64>> {
+    let mut files = read(pid, Process::fd)?.flatten().peekable();
+    files.peek()?;
+    let inodes = files.filter_map(|file| match file.target {
+        FDTarget::Socket(inode) => Some(inode),
+        _ => None,
+    });
+    Some(inodes.collect())
+}
+
+/// Whether a process belongs to the container with this id. In another PID namespace, the engine's PID names some other process.
+#[must_use]
+pub fn is_in_container(pid: i32, id: &str) -> bool {
+    let mut groups = read(pid, Process::cgroups).into_iter().flatten();
+    groups.any(|group| group.pathname.contains(id))
+}
+
+/// The mounts that this process sees; none if they cannot be read.
+#[must_use]
+pub fn mounts() -> Vec<MountInfo> {
+    let mounts = Process::myself().and_then(|own| own.mountinfo());
+    mounts.map(|mounts| mounts.0).unwrap_or_default()
 }
 
 /// The kernel's list of a process's children, which saves a scan of all processes; `None` without `CONFIG_PROC_CHILDREN`.
 #[must_use]
 pub fn listed_children(parent: i32) -> Option<Vec<u32>> {
-    let read = || {
-        let threads = fs::read_dir(format!("/proc/{parent}/task")).ok()?;
-        let lists = threads.map(|one| fs::read_to_string(one?.path().join("children")));
-        lists.collect::<Result<String, _>>().ok()
+    let list = || {
+        let threads = read(parent, Process::tasks)?;
+        let lists: Result<Vec<_>, _> = threads.map(|thread| thread?.children()).collect();
+        Some(lists.ok()?.concat())
     };
     // A child that exits during a read can hide another one (proc(5)).
-    let list = read().filter(|first| read().as_ref() == Some(first))?;
-    list.split_whitespace()
-        .map(|pid| pid.parse().ok())
-        .collect()
+    list().filter(|first| list().as_ref() == Some(first))
 }
 
 /// Names the run of a process as `BOOT/NAMESPACE/PID/START`; `None` if it does not run.
@@ -128,10 +181,7 @@ pub fn written_bytes(name: &str) -> u64 {
     let mut sum = 0;
     while let Some(pid) = open.pop() {
         // A parent's figure includes the children that it has waited for.
-        let text = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
-        let mut lines = text.lines();
-        let own = lines.find_map(|line| line.strip_prefix("write_bytes: ")?.parse::<u64>().ok());
-        sum += own.unwrap_or(0);
+        sum += read(pid, Process::io).map_or(0, |io| io.write_bytes);
         let children = listed_children(pid).into_iter().flatten();
         open.extend(children.map(u32::cast_signed));
     }
@@ -140,6 +190,8 @@ pub fn written_bytes(name: &str) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use procfs::FromRead as _;
+
     use super::*;
 
     #[test]
@@ -184,9 +236,12 @@ mod tests {
     #[test]
     fn a_process_runs_on_after_its_main_thread_has_exited() {
         for (state, threads, has_ended) in [("S", 1, false), ("Z", 2, false), ("Z", 1, true)] {
-            let text =
-                format!("7 (a) b) {state} 1 7 7 0 -1 4 0 0 0 0 0 0 0 0 20 0 {threads} 0 99 0");
-            let stat = Stat::parse(&text).unwrap();
+            let text = format!(
+                "7 (a) b) {state} 1 7 7 0 -1 4 0 0 0 0 0 0 0 0 20 0 {threads} 0 99{}",
+                " 0".repeat(30)
+            );
+            let stat = procfs::process::Stat::from_read(text.as_bytes()).unwrap();
+            let stat = Stat::from(stat);
             assert_eq!((stat.has_ended, stat.started), (has_ended, 99), "{text}");
         }
     }

@@ -110,7 +110,7 @@ impl Search {
             Ok(bytes) => bytes,
             Err(error) => return self.fault(path, &error.to_string()),
         };
-        let text = syntax::textfile::decode(bytes.clone());
+        let text = syntax::textfile::decode(&bytes);
         let text = text.unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
         let extension = extension(path);
         if extension == "json" || text.trim_start().starts_with('{') {

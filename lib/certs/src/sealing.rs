@@ -3,9 +3,9 @@
 
 use std::fmt;
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use agent::atomic_file;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use catalog::hash::hex;
@@ -152,30 +152,12 @@ fn create(path: &Path) -> io::Result<()> {
     let mut secret = [0; KEY_BYTES];
     let filled = SystemRandom::new().fill(&mut secret);
     filled.map_err(|_| io::Error::other(SealError::Random))?;
-    let folder = path
-        .parent()
-        .filter(|folder| !folder.as_os_str().is_empty());
-    let folder = folder.unwrap_or(Path::new("."));
+    let folder = atomic_file::folder_of(path);
     std::fs::create_dir_all(folder)?;
-    let part = path.with_extension(format!("{}.part", std::process::id()));
-    let _ = std::fs::remove_file(&part);
-    let mut options = std::fs::OpenOptions::new();
-    let mut file = options
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&part)?;
-    let written = writeln!(file, "{}", hex(&secret)).and_then(|()| file.sync_all());
-    // Unlike a rename, a link keeps the key that another process has just created.
-    let linked = written.and_then(|()| match std::fs::hard_link(&part, path) {
-        Err(_) if path.exists() => Ok(()),
-        // Some file systems have no links.
-        Err(_) => std::fs::rename(&part, path),
-        Ok(()) => Ok(()),
-    });
-    let _ = std::fs::remove_file(&part);
-    linked?;
-    std::fs::File::open(folder)?.sync_all()
+    // A random name, because several processes may create the key at once.
+    let mut staged = tempfile::NamedTempFile::new_in(folder)?;
+    writeln!(staged, "{}", hex(secret))?;
+    atomic_file::commit_new(staged, path)
 }
 
 #[cfg(test)]

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::sync::{Arc, OnceLock};
 
 use catalog::certificate::Stored;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::authority::{self, Authority, SignError};
 use crate::bundle::Bundle;
@@ -101,8 +101,7 @@ impl Supply {
     /// The time in Unix seconds.
     #[must_use]
     pub fn now(&self) -> i64 {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH);
-        since.unwrap_or_default().as_secs().cast_signed()
+        agent::clock::unix_seconds()
     }
 
     /// Replaces the certificates of the folder. A file that has a fault now keeps its last good ones.
@@ -237,7 +236,7 @@ impl Supply {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

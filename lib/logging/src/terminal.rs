@@ -6,9 +6,9 @@
 //! The alternate screen is not used because it would hide the log.
 
 use std::io::{self, IsTerminal as _, Write};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use agent::output::Stream;
+use parking_lot::{Mutex, MutexGuard};
 use rustix::termios::{tcgetpgrp, tcgetwinsize};
 
 /// ECMA-48 ED: erases from the cursor to the end of the screen.
@@ -32,7 +32,7 @@ pub struct Size {
 }
 
 fn frame() -> MutexGuard<'static, Vec<String>> {
-    FRAME.lock().unwrap_or_else(PoisonError::into_inner)
+    FRAME.lock()
 }
 
 /// The room for a frame. `None` unless standard output is a terminal that moves its cursor, with this process in the
@@ -106,7 +106,7 @@ fn write_now(target: &mut dyn Write, lines: &[u8]) -> io::Result<()> {
 pub fn erase_on_panic() {
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
-        if FRAME.try_lock().is_ok_and(|frame| !frame.is_empty()) {
+        if FRAME.try_lock().is_some_and(|frame| !frame.is_empty()) {
             send(ERASE_FRAME);
         }
         report(panic);

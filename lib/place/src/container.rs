@@ -1,7 +1,6 @@
 //! The networks of a Docker or Podman container, seen from inside. Bridges and overlays both appear as a veth interface, and
 //! only a bridge's addresses are local to the host.
 
-use std::fs;
 use std::net::{IpAddr, Ipv4Addr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
@@ -9,6 +8,7 @@ use std::time::Duration;
 use catalog::reach::Network;
 use if_addrs::Interface;
 use ipnet::IpNet;
+use procfs::net::RouteEntry;
 
 use crate::link::{self, Link};
 use crate::neighbours;
@@ -28,14 +28,15 @@ const ARP_WAITS: [Duration; 3] = [
 /// An image keeps the mark when it becomes the disk of a machine, so the mounted host name must be there too. The network
 /// of a Kubernetes pod may span hosts.
 pub(crate) fn is_detected() -> bool {
-    let mounts = || fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     (Path::new(DOCKER_MARK).exists() || Path::new(PODMAN_MARK).exists())
         && std::env::var_os("KUBERNETES_SERVICE_HOST").is_none()
-        && mounts().contains(" /etc/hostname ")
+        && agent::process::mounts()
+            .iter()
+            .any(|mount| mount.mount_point == *"/etc/hostname")
 }
 
 pub(crate) fn networks(all: &[Interface]) -> Vec<Network> {
-    let routes = fs::read_to_string("/proc/self/net/route").unwrap_or_default();
+    let routes = procfs::net::route().unwrap_or_default();
     let route = default_route(&routes);
     let is_default = |one: &Interface| route.is_some_and(|(name, _)| name == one.name);
     let default = all.iter().find(|one| is_default(one)).and_then(link::read);
@@ -71,17 +72,12 @@ fn is_bridged(link: &Link, range: IpNet, has_default_route: bool, default_mtu: u
     link.is_veth && (has_default_route || (link.mtu == default_mtu && !is_overlay_range))
 }
 
-/// The interface and gateway of the default route in the text of `/proc/net/route`.
-fn default_route(routes: &str) -> Option<(&str, Ipv4Addr)> {
-    routes.lines().find_map(|line| {
-        let [name, "00000000", gateway, _, _, _, _, "00000000", ..] =
-            Vec::from_iter(line.split_whitespace())[..]
-        else {
-            return None;
-        };
-        let gateway = u32::from_str_radix(gateway, 16).ok()?;
-        Some((name, gateway.to_ne_bytes().into()))
-    })
+/// The interface and gateway of the default route.
+fn default_route(routes: &[RouteEntry]) -> Option<(&str, Ipv4Addr)> {
+    let route = routes
+        .iter()
+        .find(|route| route.destination.is_unspecified() && route.mask.is_unspecified())?;
+    Some((&route.iface, route.gateway))
 }
 
 /// Reads the neighbour table. If the container has not talked to its gateway yet, an empty datagram makes the kernel ask.
@@ -132,9 +128,11 @@ mod tests {
         let number = u32::from_ne_bytes(gateway.octets());
         let routes = format!(
             "Iface Destination Gateway Flags RefCnt Use Metric Mask MTU\n\
-             tun0 00000000 0100080A 0003 0 0 0 00000080 0\n\
-             eth0 00000000 {number:08X} 0003 0 0 0 00000000 0\n"
+             tun0 00000000 0100080A 0003 0 0 0 00000080 0 0 0\n\
+             eth0 00000000 {number:08X} 0003 0 0 0 00000000 0 0 0\n"
         );
+        let procfs::net::RouteEntries(routes) =
+            procfs::FromBufRead::from_buf_read(routes.as_bytes()).unwrap();
         assert_eq!(default_route(&routes), Some(("eth0", gateway)));
     }
 }

@@ -6,6 +6,7 @@ use std::fs;
 use std::net::{IpAddr, Ipv6Addr};
 use std::path::Path;
 
+use agent::process::{MountInfo, mounts};
 use catalog::grant::{FOLDER, MOUNT, STORE_SOCKET};
 use catalog::usage::{NOTICE_FILE, Notice};
 
@@ -16,14 +17,11 @@ const ADDRESSES_MAX: usize = 32;
 #[must_use]
 pub fn mounted() -> Option<&'static Path> {
     let folder = Some(Path::new(MOUNT)).filter(|folder| folder.is_dir())?;
-    let is_grants = |line: &str| {
-        // The fourth field is the mount's source, and the fifth its place.
-        let mut fields = line.split(' ').skip(3);
-        let parent = fields.next().and_then(|source| Path::new(source).parent());
-        parent.is_some_and(|parent| parent.ends_with(FOLDER)) && fields.next() == Some(MOUNT)
+    let is_grants = |mount: &MountInfo| {
+        let parent = Path::new(&mount.root).parent();
+        parent.is_some_and(|parent| parent.ends_with(FOLDER)) && mount.mount_point == folder
     };
-    let mounts = || fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    (folder.join(STORE_SOCKET).exists() || mounts().lines().any(is_grants)).then_some(folder)
+    (folder.join(STORE_SOCKET).exists() || mounts().iter().any(is_grants)).then_some(folder)
 }
 
 /// `None` until muster has served this folder.

@@ -5,6 +5,7 @@ pub mod connections;
 mod container;
 pub mod grant;
 mod link;
+pub mod name_servers;
 pub mod neighbours;
 
 use std::fs;

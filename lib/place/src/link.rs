@@ -45,12 +45,10 @@ pub(crate) fn read(interface: &Interface) -> Option<Link> {
         return None;
     }
     let attributes = response.get(HEADER_BYTES..length)?;
-    let text =
-        |bytes: &[u8]| Vec::from_iter(bytes.iter().map(|byte| format!("{byte:02x}"))).join(":");
     let kind =
         attribute(attributes, IFLA_LINKINFO).and_then(|info| attribute(info, IFLA_INFO_KIND));
     Some(Link {
-        hardware_address: attribute(attributes, IFLA_ADDRESS).map(text),
+        hardware_address: attribute(attributes, IFLA_ADDRESS).map(hardware_address),
         mtu: u32::from_ne_bytes(*attribute(attributes, IFLA_MTU)?.first_chunk()?),
         peer: attribute(attributes, IFLA_LINK)
             .and_then(|value| Some(u32::from_ne_bytes(*value.first_chunk()?))),
@@ -78,6 +76,12 @@ fn attribute(mut list: &[u8], wanted: u16) -> Option<&[u8]> {
         }
         list = list.get(length.next_multiple_of(4)..)?;
     }
+}
+
+/// Such as `02:42:0a:0b:0c:0d`.
+pub(crate) fn hardware_address(bytes: &[u8]) -> String {
+    let pairs: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    pairs.join(":")
 }
 
 #[cfg(test)]

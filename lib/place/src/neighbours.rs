@@ -2,6 +2,10 @@
 
 use std::net::IpAddr;
 
+use procfs::net::ARPEntry;
+
+use crate::link;
+
 /// A complete entry of the table.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Neighbour {
@@ -16,19 +20,19 @@ pub struct Neighbour {
 /// The entries of this process's network; none if the table cannot be read.
 #[must_use]
 pub fn read() -> Vec<Neighbour> {
-    parse(&std::fs::read_to_string("/proc/self/net/arp").unwrap_or_default())
+    complete(procfs::net::arp().unwrap_or_default())
 }
 
-fn parse(table: &str) -> Vec<Neighbour> {
-    let entry = |line: &str| match Vec::from_iter(line.split_whitespace())[..] {
-        [ip, _, flags, hardware_address, _, interface] if flags != "0x0" => Some(Neighbour {
-            ip: ip.parse().ok()?,
-            hardware_address: hardware_address.to_owned(),
-            interface: interface.to_owned(),
-        }),
-        _ => None,
+fn complete(table: Vec<ARPEntry>) -> Vec<Neighbour> {
+    let answered = table.into_iter().filter(|entry| !entry.flags.is_empty());
+    let neighbour = |entry: ARPEntry| {
+        Some(Neighbour {
+            ip: entry.ip_address.into(),
+            hardware_address: link::hardware_address(&entry.hw_address?),
+            interface: entry.device,
+        })
     };
-    table.lines().filter_map(entry).collect()
+    answered.filter_map(neighbour).collect()
 }
 
 #[cfg(test)]
@@ -45,6 +49,8 @@ mod tests {
             hardware_address: "02:42:0a:0b:0c:0d".to_owned(),
             interface: "eth0".to_owned(),
         };
-        assert_eq!(parse(table), [gateway]);
+        let procfs::net::ArpEntries(table) =
+            procfs::FromBufRead::from_buf_read(table.as_bytes()).unwrap();
+        assert_eq!(complete(table), [gateway]);
     }
 }

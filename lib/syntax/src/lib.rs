@@ -9,5 +9,6 @@ pub mod interpolation;
 pub mod percent;
 pub mod secret;
 pub mod spelling;
+pub mod terminal;
 pub mod textfile;
 pub mod yaml;

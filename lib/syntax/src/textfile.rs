@@ -7,27 +7,12 @@ use std::io;
 
 use thiserror::Error;
 
-const BOM_UTF8: &[u8] = b"\xEF\xBB\xBF";
-const BOM_UTF16_LE: &[u8] = b"\xFF\xFE";
-const BOM_UTF16_BE: &[u8] = b"\xFE\xFF";
-
-/// Why a file is not text.
+/// An older encoding such as Windows-1252, UTF-16 without a byte-order mark, or no text at all.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-pub enum EncodingError {
-    /// Every second byte is zero, and there is no byte-order mark.
-    #[error("is UTF-16 without a byte-order mark; save it as UTF-8")]
-    Utf16WithoutBom,
-    /// A UTF-16 byte-order mark is followed by invalid UTF-16.
-    #[error("has a UTF-16 byte-order mark but is not valid UTF-16; save it as UTF-8")]
-    Utf16Invalid,
-    /// An older encoding, such as Windows-1252, or no text at all.
-    #[error("is not UTF-8: line {line} has the byte 0x{byte:02X}; save it as UTF-8")]
-    Other {
-        /// The first invalid line, counted from 1.
-        line: usize,
-        /// The first invalid byte.
-        byte: u8,
-    },
+#[error("is not UTF-8 in line {line}; save it as UTF-8")]
+pub struct EncodingError {
+    /// Counted from 1.
+    line: usize,
 }
 
 impl From<EncodingError> for io::Error {
@@ -36,28 +21,15 @@ impl From<EncodingError> for io::Error {
     }
 }
 
-/// Decodes UTF-8, or UTF-16 with a byte-order mark. Removes the mark.
-pub fn decode(mut bytes: Vec<u8>) -> Result<String, EncodingError> {
-    if let Some(rest) = bytes.strip_prefix(BOM_UTF16_LE) {
-        return utf16(rest, u16::from_le_bytes);
+/// Decodes UTF-8, or UTF-16 with a byte-order mark. Removes the mark. No text has a NUL.
+pub fn decode(bytes: impl AsRef<[u8]>) -> Result<String, EncodingError> {
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes.as_ref());
+    if !is_malformed && !text.contains('\0') {
+        return Ok(text.into_owned());
     }
-    if let Some(rest) = bytes.strip_prefix(BOM_UTF16_BE) {
-        return utf16(rest, u16::from_be_bytes);
-    }
-    if bytes.starts_with(BOM_UTF8) {
-        bytes.drain(..BOM_UTF8.len());
-    }
-    if bytes.len() >= 4 && (is_every_second_zero(&bytes, 0) || is_every_second_zero(&bytes, 1)) {
-        return Err(EncodingError::Utf16WithoutBom);
-    }
-    String::from_utf8(bytes).map_err(|error| {
-        let at = error.utf8_error().valid_up_to();
-        let bytes = error.as_bytes();
-        EncodingError::Other {
-            line: bytes[..at].iter().filter(|byte| **byte == b'\n').count() + 1,
-            byte: bytes[at],
-        }
-    })
+    let valid = text.split(['\0', char::REPLACEMENT_CHARACTER]).next();
+    let line = valid.unwrap_or_default().split('\n').count();
+    Err(EncodingError { line })
 }
 
 /// Prepares JSON for a YAML parser. YAML rejects only the surrogate pairs (`\ud83d\ude00`) that Python writes for
@@ -130,22 +102,6 @@ pub fn lookalike(text: &str, line: usize) -> Option<String> {
     Some(format!("line {line} has {name} (U+{code:04X}); retype it"))
 }
 
-fn utf16(bytes: &[u8], number: fn([u8; 2]) -> u16) -> Result<String, EncodingError> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let text = char::decode_utf16(pairs.iter().map(|pair| number(*pair)));
-    let text: Result<String, _> = text.collect();
-    text.ok()
-        .filter(|_| rest.is_empty())
-        .ok_or(EncodingError::Utf16Invalid)
-}
-
-/// Detects UTF-16 from the first 64 bytes: each ASCII character has a zero byte next to it.
-fn is_every_second_zero(bytes: &[u8], first: usize) -> bool {
-    let begin = &bytes[..bytes.len().min(64)];
-    let is_zero = |at: usize| begin[at] == 0;
-    (0..begin.len()).all(|at| is_zero(at) == (at % 2 == first))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -172,17 +128,14 @@ mod tests {
     #[test]
     fn other_encodings_are_refused_with_the_position() {
         let unmarked = utf16_of("port: 80\n", u16::to_le_bytes);
-        assert_eq!(decode(unmarked), Err(EncodingError::Utf16WithoutBom));
+        assert_eq!(decode(unmarked), Err(EncodingError { line: 1 }));
         let unmarked = utf16_of("port: 80\n", u16::to_be_bytes);
-        assert_eq!(decode(unmarked), Err(EncodingError::Utf16WithoutBom));
-        assert_eq!(
-            decode(b"\xFF\xFEa".to_vec()),
-            Err(EncodingError::Utf16Invalid)
-        );
-        let error = decode(b"a: 1\nname: sh\xF6p\n".to_vec()).unwrap_err();
+        assert_eq!(decode(unmarked), Err(EncodingError { line: 1 }));
+        assert_eq!(decode(b"\xFF\xFEa"), Err(EncodingError { line: 1 }));
+        let error = decode(b"a: 1\nname: sh\xF6p\n").unwrap_err();
         assert_eq!(
             error.to_string(),
-            "is not UTF-8: line 2 has the byte 0xF6; save it as UTF-8"
+            "is not UTF-8 in line 2; save it as UTF-8"
         );
     }
 

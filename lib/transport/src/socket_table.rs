@@ -34,14 +34,6 @@ pub struct Entry {
     pub inode: u64,
 }
 
-impl Entry {
-    /// The target of a link to this socket in `/proc/PID/fd`.
-    #[must_use]
-    pub fn link(&self) -> String {
-        format!("socket:[{}]", self.inode)
-    }
-}
-
 /// The wanted TCP sockets in the network of a process.
 pub fn tcp(process: impl Display, is_wanted: impl Fn(&Entry) -> bool) -> io::Result<Vec<Entry>> {
     read(&process, "tcp", |entry| Some(is_wanted(entry)))
@@ -130,7 +122,7 @@ mod tests {
         let link = std::fs::read_link(format!("/proc/self/fd/{}", stream.as_raw_fd())).unwrap();
         let found = tcp(OWN, |one| one.peer == peer).unwrap();
         assert_eq!(
-            (found[0].link().as_str(), found[0].state),
+            (&*format!("socket:[{}]", found[0].inode), found[0].state),
             (link.to_str().unwrap(), ESTABLISHED)
         );
         let listeners = tcp_listeners(OWN).unwrap().into_iter();

@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
+use agent::clock::unix_nanos;
 use agent::process::boot_id;
 use catalog::expected::{self, Expectations, Expected};
 use catalog::grant::RECORDS;
@@ -20,7 +21,6 @@ use crate::decide::status::Status;
 use crate::observe::docker::Engine;
 use crate::rules::container::{Container, Run};
 use crate::settings::config::{Config, Registry};
-use crate::system::clock::wall_nanos;
 
 /// Each costs a request to the engine, and a host may keep thousands.
 const STOPPED_MAX: usize = 1000;
@@ -222,7 +222,7 @@ impl Keeper<'_> {
         let mut has_failed = false;
         self.follow(PAUSE, usize::MAX, async move |list| {
             let (path, json) = (file.clone(), serde_json::to_vec(&list));
-            let write = move || agent::private_file::replace(&path, &json?, SystemTime::now());
+            let write = move || agent::atomic_file::replace(&path, &json?);
             match tokio::task::spawn_blocking(write).await {
                 Ok(Err(error)) if !std::mem::replace(&mut has_failed, true) => {
                     tracing::warn!("cannot save {}: {error}", file.display());
@@ -308,7 +308,7 @@ impl Keeper<'_> {
 
     async fn confirm_stops(&self) {
         while self.until(|status| status.has_unconfirmed_stop).await {
-            let attempt_nanos = wall_nanos();
+            let attempt_nanos = unix_nanos();
             if self.engine.accepts_connection().await {
                 self.send(Input::EngineAccepted { attempt_nanos }).await;
             }

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use agent::atomic_file;
 use tokio::sync::watch;
 
 use crate::decide::status::Status;
@@ -33,8 +34,7 @@ pub(crate) async fn run(path: Option<&Path>, mut status: watch::Receiver<Status>
 }
 
 async fn replace(path: &Path, text: &str) -> std::io::Result<()> {
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(".new");
-    tokio::fs::write(&temporary, text).await?;
-    tokio::fs::rename(&temporary, path).await
+    let (path, text) = (path.to_owned(), text.to_owned());
+    let write = move || atomic_file::replace_unsynced(&path, atomic_file::PUBLIC, text.as_bytes());
+    tokio::task::spawn_blocking(write).await?
 }

@@ -2,9 +2,10 @@
 //! served at `/journal`.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use catalog::timestamp;
+use parking_lot::Mutex;
 use serde::Serialize;
 
 use crate::decide::agent::{Level, Note};
@@ -27,7 +28,7 @@ struct JournalEntry {
 impl Journal {
     /// Adds an entry, dropping the oldest if the buffer is full.
     pub(crate) fn add(&self, wall_nanos: i64, note: &Note) {
-        let mut entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut entries = self.0.lock();
         if entries.len() == ENTRIES_MAX {
             entries.pop_front();
         }
@@ -45,7 +46,7 @@ impl Journal {
 
     /// Returns the entries, oldest first, optionally filtered by subject.
     pub(crate) fn to_json(&self, subject: Option<&str>) -> String {
-        let entries = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let entries = self.0.lock();
         let matching = entries
             .iter()
             .filter(|entry| subject.is_none_or(|subject| entry.subject == subject));

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use agent::clock::unix_nanos;
 use catalog::route::lock;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -26,7 +27,7 @@ use crate::observe::{ports, probe};
 use crate::registry::{Announcer, Epoch, Registry, RouteOwners, SessionExpiry};
 use crate::rules::desired::{Demand, Preference, Rules};
 use crate::settings::config::{self, Config, StopPolicy};
-use crate::system::clock::{rand_seed, wall_nanos};
+use crate::system::clock::rand_seed;
 use crate::system::host;
 
 /// 20 ms between status updates: a change shows immediately, but a burst of a thousand changes does not build a
@@ -436,7 +437,7 @@ impl EventLoop {
             self.step(self.host_addresses(), effects);
         }
         if input.may_bring_networks(self.networks_nanos) {
-            self.networks_nanos = wall_nanos();
+            self.networks_nanos = unix_nanos();
             self.step(Input::Networks(place::networks()), effects);
         }
         self.step(input, effects);
@@ -454,7 +455,7 @@ impl EventLoop {
     fn step(&mut self, input: Input, effects: &mut Vec<Effect>) {
         let now = Now {
             mono_ms: u64::try_from(self.started_at.elapsed().as_millis()).unwrap_or(u64::MAX),
-            wall_nanos: wall_nanos(),
+            wall_nanos: unix_nanos(),
         };
         let started = std::time::Instant::now();
         self.machine.step(now, input, effects);
@@ -497,7 +498,7 @@ impl EventLoop {
                 });
             }
             Effect::Note(note) => {
-                self.journal.add(wall_nanos(), &note);
+                self.journal.add(unix_nanos(), &note);
                 match note.level {
                     Level::Info => tracing::info!("{}: {}", note.subject, note.text),
                     Level::Warn => tracing::warn!("{}: {}", note.subject, note.text),

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use ::agent::clock::unix_nanos;
 use catalog::agent::{self, Agent, Registrator};
 use catalog::record::State;
 use catalog::timestamp;
@@ -11,7 +12,6 @@ use tokio::sync::watch;
 
 use crate::decide::agent::Input;
 use crate::decide::status::Status;
-use crate::system::clock::wall_nanos;
 
 /// One minute. A container without an instance is counted only after this time, so that a short job causes no write.
 const JOB_NANOS: i64 = 60_000_000_000;
@@ -34,7 +34,7 @@ impl Announcer {
         wanted: bool,
         settings: BTreeMap<String, String>,
     ) -> Self {
-        let since = u64::try_from(wall_nanos() / 1_000_000).unwrap_or(0);
+        let since = u64::try_from(unix_nanos() / 1_000_000).unwrap_or(0);
         Self {
             since: timestamp::format_millis(since),
             pacer: Pacer::new(status),
@@ -99,7 +99,7 @@ fn registrator(status: &Status, since: &str, revision: i64) -> Registrator {
         program: env!("CARGO_PKG_VERSION").to_owned(),
         since: since.to_owned(),
         revision,
-        containers: lasting_containers(status, wall_nanos()),
+        containers: lasting_containers(status, unix_nanos()),
         services: status.services.len(),
         instances: status.services.values().map(Vec::len).sum(),
         pending: status.pending,

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use agent::clock::unix_nanos;
 use agent::process::{Stat, boot_id, namespace};
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use crate::registry::RegistryError;
 use crate::rules::container::Run;
-use crate::system::clock::wall_nanos;
 use crate::system::own_container::{self, OwnContainer};
 
 /// Prefix of the presence keys.
@@ -65,10 +65,12 @@ impl Identity {
     /// This process.
     #[must_use]
     pub(crate) fn current(nonce: u64) -> Self {
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         let pid = std::process::id();
         Self {
-            host: host.trim().to_owned(),
+            host: rustix::system::uname()
+                .nodename()
+                .to_string_lossy()
+                .into_owned(),
             pid,
             boot: boot_id().to_owned(),
             namespace: namespace().to_owned(),
@@ -76,7 +78,7 @@ impl Identity {
             nonce,
             lacks_engine: false,
             container: own_container::find(),
-            started_nanos: wall_nanos(),
+            started_nanos: unix_nanos(),
         }
     }
 

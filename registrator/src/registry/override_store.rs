@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use agent::clock::unix_nanos;
 use catalog::overrides::{Override, Overrides};
 use catalog::timestamp;
 use futures::future::BoxFuture;
@@ -12,7 +13,6 @@ use tokio::time::sleep;
 
 use crate::decide::agent::{Input, Restricted};
 use crate::registry::RegistryError;
-use crate::system::clock::wall_nanos;
 
 /// 10 s: the retry interval after a failure, and the polling interval without a watch.
 pub(super) const RETRY: Duration = Duration::from_secs(10);
@@ -130,7 +130,7 @@ pub(super) fn with_expiry(override_value: &Override, ttl: Option<Duration>) -> O
 }
 
 fn wall_ms() -> u64 {
-    u64::try_from(wall_nanos() / 1_000_000).unwrap_or(0)
+    u64::try_from(unix_nanos() / 1_000_000).unwrap_or(0)
 }
 
 /// Runs the keep-alive future `alive` while following the overrides. Returns why the session ended.

@@ -165,12 +165,7 @@ impl Explanation {
         );
         // Writing to a string does not fail.
         let mut line = |indent: usize, words: &str| {
-            let _ = writeln!(
-                text,
-                "{:indent$}{}",
-                "",
-                words.replace(char::is_control, "\u{fffd}")
-            );
+            let _ = writeln!(text, "{:indent$}{}", "", syntax::terminal::printable(words));
         };
         let skipped = if self.registry_unread {
             line(

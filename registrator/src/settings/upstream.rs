@@ -60,7 +60,7 @@ pub fn expand_args(args: Vec<OsString>) -> Vec<OsString> {
             found.map(|(_, ours)| *ours)
         };
         if let Some(ours) = known(&BOOL_FLAGS) {
-            match given.map(|value| (value, boolean(value))) {
+            match given.map(|value| (value, syntax::flags::boolean(value).ok())) {
                 None | Some((_, Some(true))) => out.push(OsString::from(format!("--{ours}"))),
                 Some((_, Some(false))) => {}
                 // Pass the invalid value on, so that clap reports it.
@@ -114,15 +114,6 @@ fn is_url(text: &str) -> bool {
 fn takes_value(before: Option<&OsString>) -> bool {
     const URLS: [&str; 3] = ["--docker-host", "--endpoints", "--config"];
     before.is_some_and(|arg| URLS.iter().any(|flag| arg == flag))
-}
-
-/// Parses a boolean as Go's flag package does.
-fn boolean(text: &str) -> Option<bool> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
-        _ => None,
-    }
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use agent::process::{Stat, boot_id, run_name};
+use agent::process::{Stat, boot_id, is_in_container, run_name};
 
 use crate::rules::container::Container;
 
@@ -14,14 +14,13 @@ const START_GAP_MAX: Duration = Duration::from_secs(2);
 pub(crate) fn name(pid: i64, container: &Container) -> Option<String> {
     let pid = i32::try_from(pid).ok()?;
     let name = run_name(pid)?;
-    let group = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
     // A rootless engine may give its containers no cgroups.
     let started_with_it = || {
         let reported = UNIX_EPOCH + Duration::from_nanos(container.started_nanos?.try_into().ok()?);
         let gap = reported.duration_since(Stat::of(pid)?.started_at()?);
         Some(gap.unwrap_or_else(|early| early.duration()) < START_GAP_MAX)
     };
-    (group.contains(&container.id) || started_with_it() == Some(true)).then_some(name)
+    (is_in_container(pid, &container.id) || started_with_it() == Some(true)).then_some(name)
 }
 
 /// This host's boot id, with the network namespace of the runtime that started process `pid`, if that is visible.

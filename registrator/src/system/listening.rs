@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use agent::process::pid_of;
+use agent::process::{is_in_container, pid_of};
 use catalog::record::Proto;
 use transport::socket_table::{self, CLOSE_WAIT, ESTABLISHED, Entry};
 
@@ -13,9 +13,7 @@ use crate::rules::container::Port;
 /// Returns the non-loopback listening ports in the network of container `id`, whose process is `pid`. `None` if that
 /// process is not visible, as when the agent runs in another PID namespace.
 pub(crate) fn ports(pid: i64, id: &str) -> Option<BTreeSet<Port>> {
-    // In our namespace the PID may be another process; check that its cgroup names the container.
-    let group = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
-    if !group.contains(id) {
+    if !is_in_container(pid.try_into().ok()?, id) {
         return None;
     }
     let tcp = reachable(socket_table::tcp_listeners(pid).ok()?, Proto::Tcp);

@@ -1,6 +1,7 @@
 //! Finds the container in which this process runs. Docker and Podman mount `/etc/hostname` from a folder that is named after
 //! the container's id. A container that uses the network of another one gets that one's file.
 
+use agent::process::{MountInfo, mounts};
 use serde::{Deserialize, Serialize};
 
 const ID_DIGITS: usize = 64;
@@ -13,22 +14,20 @@ pub(crate) struct OwnContainer {
 }
 
 pub(crate) fn find() -> Option<OwnContainer> {
-    in_mounts(&std::fs::read_to_string("/proc/self/mountinfo").ok()?)
+    in_mounts(&mounts())
 }
 
-/// Fields 3 to 5 of a line are the device, the source path and the mount point (proc_pid_mountinfo(5)).
-fn in_mounts(mountinfo: &str) -> Option<OwnContainer> {
-    mountinfo.lines().find_map(|line| {
-        let fields: Vec<&str> = line.split(' ').collect();
-        let [_, _, device, source, "/etc/hostname", ..] = fields[..] else {
-            return None;
-        };
-        let path = source.strip_suffix("/hostname")?;
+fn in_mounts(mounts: &[MountInfo]) -> Option<OwnContainer> {
+    let mut names = mounts
+        .iter()
+        .filter(|mount| mount.mount_point == *"/etc/hostname");
+    names.find_map(|mount| {
+        let path = mount.root.strip_suffix("/hostname")?;
         let (folder, id) = path.trim_end_matches("/userdata").rsplit_once('/')?;
         let is_id = id.len() == ID_DIGITS && id.bytes().all(|byte| byte.is_ascii_hexdigit());
         is_id.then(|| OwnContainer {
             id: id.to_owned(),
-            folder: format!("{device} {folder}"),
+            folder: format!("{} {folder}", mount.majmin),
         })
     })
 }
@@ -47,7 +46,9 @@ mod tests {
             ("/etc/hostname", "/etc/hostname", None),
         ] {
             let source = source.replace("ID", &id);
-            let mounts = format!("1 0 8:1 / / rw - ext4\n2 1 8:1 {source} {target} rw - ext4\n");
+            let mounts = ["/ /", &format!("{source} {target}")].map(|paths| {
+                MountInfo::from_line(&format!("2 1 8:1 {paths} rw - ext4 /dev/a rw")).unwrap()
+            });
             let expected = folder.map(|folder| OwnContainer {
                 id: id.clone(),
                 folder: format!("8:1 {folder}"),

@@ -10,6 +10,8 @@
 //! bucket    root page 8 | sequence 8; with root page 0 its only page, a leaf, follows
 //! ```
 
+use std::hash::Hasher as _;
+
 /// Size of a page header.
 pub(crate) const HEAD_BYTES: usize = 16;
 /// An element of a branch or leaf.
@@ -150,7 +152,7 @@ impl Meta {
 
 /// The 64-bit checksum of Fowler, Noll and Vo, variant 1a.
 fn fnv_1a(bytes: &[u8]) -> u64 {
-    bytes.iter().fold(0xcbf2_9ce4_8422_2325, |sum, byte| {
-        (sum ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
-    })
+    let mut hasher = fnv::FnvHasher::default();
+    hasher.write(bytes);
+    hasher.finish()
 }

@@ -2,13 +2,14 @@
 //! request timeout expires. `retry.rs` decides what may be retried. A write that may have been applied is
 //! never retried; its error reports that case. `login.rs` adds the credentials.
 
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use agent::root_cause;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
+use parking_lot::Mutex;
 use store_proto::etcdserverpb::watch_client::WatchClient;
 use store_proto::etcdserverpb::{WatchRequest, WatchResponse};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -136,10 +137,7 @@ impl Connection {
 
     fn current(&self) -> Current {
         let current = &self.0.current;
-        current
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .clone()
+        current.lock().clone()
     }
 
     /// Fails over to another member, unless connection `number` was already replaced. Keeps the current connection if
@@ -164,11 +162,7 @@ impl Connection {
         // Safe to cancel: the old connection stays until the new one is established.
         let next = connect_any(members, tls, options, current.member + 1, deadline, failure).await;
         if let Some(next) = next {
-            let mut current = self
-                .0
-                .current
-                .lock()
-                .unwrap_or_else(PoisonError::into_inner);
+            let mut current = self.0.current.lock();
             if current.number == number {
                 *current = Current {
                     number: number + 1,

@@ -1,8 +1,7 @@
 //! Authentication, with a user and password or with an externally issued token. With a password, the token is renewed
 //! when the store rejects it: after a change to users or roles, or when it has expired.
 
-use std::sync::{Mutex, PoisonError};
-
+use parking_lot::Mutex;
 use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::AuthenticateRequest;
 use store_proto::etcdserverpb::auth_client::AuthClient;
@@ -70,8 +69,8 @@ impl Login {
         *self.token() == *token
     }
 
-    fn token(&self) -> std::sync::MutexGuard<'_, Option<HeaderValue>> {
-        self.token.lock().unwrap_or_else(PoisonError::into_inner)
+    fn token(&self) -> parking_lot::MutexGuard<'_, Option<HeaderValue>> {
+        self.token.lock()
     }
 
     /// Logs in and stores the new token.

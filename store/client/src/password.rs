@@ -26,11 +26,11 @@ impl PasswordError {
 
 /// Returns the file's text without a byte order mark and final line breaks. Spaces belong to the password.
 pub fn read(path: &Path) -> Result<String, PasswordError> {
-    let text = std::fs::read_to_string(path).map_err(|cause| PasswordError::Read {
+    let text = std::fs::read(path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
+    let text = text.map_err(|cause| PasswordError::Read {
         path: path.to_owned(),
         reason: cause.to_string(),
     })?;
-    let text = text.strip_prefix('\u{feff}').unwrap_or(&text);
     match text.trim_end_matches(['\r', '\n']) {
         "" => Err(PasswordError::Empty {
             path: path.to_owned(),
@@ -50,6 +50,9 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             assert_eq!(read(&path).unwrap(), "a b", "{text:?}");
         }
+        let utf16 = "\u{feff}a b\r\n".encode_utf16().flat_map(u16::to_le_bytes);
+        std::fs::write(&path, utf16.collect::<Vec<u8>>()).unwrap();
+        assert_eq!(read(&path).unwrap(), "a b");
         std::fs::remove_file(path).unwrap();
     }
 }

@@ -4,14 +4,12 @@
 mod fields;
 mod json;
 mod protobuf;
-mod quote;
 mod simple;
 mod table;
 
-pub(crate) use self::quote::quoted;
-
 use std::io::Write as _;
 
+pub(crate) use gotemplate::quote as quoted;
 use store_proto::etcdserverpb::{
     AlarmResponse, AuthRoleGetResponse, AuthRoleListResponse, AuthStatusResponse,
     AuthUserGetResponse, AuthUserListResponse, CompactionResponse, DeleteRangeResponse,

@@ -6,11 +6,12 @@ pub(crate) mod balancer;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use agent::{Failure, chain, shutdown};
 use clap::{Parser, Subcommand};
+use parking_lot::Mutex;
 use store_proto::etcdserverpb::MemberListRequest;
 use store_proto::etcdserverpb::cluster_client::ClusterClient;
 use tokio::sync::Semaphore;
@@ -111,10 +112,7 @@ impl Gateway {
     }
 
     fn with_endpoints<T>(&self, f: impl FnOnce(&mut Endpoints) -> T) -> T {
-        f(&mut self
-            .endpoints
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner))
+        f(&mut self.endpoints.lock())
     }
 
     fn now(&self) -> Duration {

@@ -4,7 +4,6 @@
 //! `--force-new-cluster`. It contains all keys regardless of `--with-v3`, because v2 and v3 share one keyspace.
 
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use agent::Failure;
 use clap::Args;
@@ -72,9 +71,7 @@ impl Backup {
         }
         own.learner = false;
         // The timestamp gives each backup different IDs.
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
+        let now = agent::clock::unix_time();
         let token = format!("backup-{}", now.as_nanos());
         let mut plan = Plan::new("back up", to, token, vec![(true, own)]);
         plan.log_dir = bootstrap::folder(&self.backup_wal_dir);

@@ -5,7 +5,6 @@
 //! imported too, so the v2 API still has them.
 
 use std::path::PathBuf;
-use std::time::UNIX_EPOCH;
 
 use agent::Failure;
 use bytes::Bytes;
@@ -95,11 +94,7 @@ impl Migrate {
         plan.check_vacant("output-dir")?;
         let found = etcd2::read(&from, self.wal_dir.as_deref())?;
         let mut converted = Converted {
-            now: UNIX_EPOCH
-                .elapsed()
-                .unwrap_or_default()
-                .as_nanos()
-                .cast_signed(),
+            now: agent::clock::unix_time().as_nanos().cast_signed(),
             ..Converted::default()
         };
         if let Some(root) = found.tree.get(KEYS) {

@@ -148,11 +148,10 @@ fn check_digest(
     if stored[..] == computed[..] {
         return Ok(());
     }
-    let hex = |bytes: &[u8]| -> String { bytes.iter().map(|byte| format!("{byte:02x}")).collect() };
     Err(Failure::new(format!(
         "expected sha256 {}, got {}: {display} has changed since it was saved",
-        hex(&stored),
-        hex(&computed)
+        hex::encode(stored),
+        hex::encode(computed)
     ))
     .hint("use another copy of the snapshot, or pass --skip-hash-check to restore this one if it is still readable"))
 }

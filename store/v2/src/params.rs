@@ -1,6 +1,9 @@
 //! Parses and validates a v2 keys request.
 //! Its fields come from the form body and the query string.
 
+use percent_encoding::percent_decode_str;
+use syntax::flags::boolean;
+
 use crate::error::{Code, Error};
 use crate::path::Path;
 
@@ -52,7 +55,7 @@ impl Params {
     /// query string; the first occurrence of a field wins.
     pub fn parse(verb: Verb, raw: &str, fields: &[&str]) -> Result<Self, Error> {
         let form = Form::parse(fields)?;
-        let decoded = percent_decode(raw, false)?;
+        let decoded = percent_decode(raw)?;
         let prev_index = form.number("prevIndex", Code::IndexNotANumber)?;
         let wait_index = form.number("waitIndex", Code::IndexNotANumber)?;
         let recursive = form.flag("recursive")?;
@@ -79,7 +82,7 @@ impl Params {
             None | Some("") => None,
             Some(text) => {
                 let cause = "invalid value for prevExist";
-                Some(boolean(text).ok_or_else(|| Error::without_index(Code::InvalidField, cause))?)
+                Some(boolean(text).map_err(|_| Error::without_index(Code::InvalidField, cause))?)
             }
         };
         let refresh = form.flag("refresh")?;
@@ -121,8 +124,9 @@ impl Form {
         let mut fields = Vec::new();
         for text in texts {
             for pair in text.split(['&', ';']).filter(|pair| !pair.is_empty()) {
-                let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-                fields.push((percent_decode(name, true)?, percent_decode(value, true)?));
+                let pair = pair.replace('+', " ");
+                let (name, value) = pair.split_once('=').unwrap_or((&pair, ""));
+                fields.push((percent_decode(name)?, percent_decode(value)?));
             }
         }
         Ok(Self(fields))
@@ -146,7 +150,7 @@ impl Form {
     fn flag(&self, name: &str) -> Result<bool, Error> {
         match self.get(name) {
             None | Some("") => Ok(false),
-            Some(text) => boolean(text).ok_or_else(|| invalid(name, Code::InvalidField)),
+            Some(text) => boolean(text).map_err(|_| invalid(name, Code::InvalidField)),
         }
     }
 }
@@ -155,43 +159,15 @@ fn invalid(name: &str, code: Code) -> Error {
     Error::without_index(code, format!("invalid value for {name:?}"))
 }
 
-/// Accepts the same spellings as Go's `strconv.ParseBool`.
-fn boolean(text: &str) -> Option<bool> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Some(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Some(false),
-        _ => None,
-    }
-}
-
-/// Percent-decodes `text`. With `form`, `+` also becomes a space.
-fn percent_decode(text: &str, form: bool) -> Result<String, Error> {
-    let bytes = text.as_bytes();
-    let mut out = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while at < bytes.len() {
-        match bytes[at] {
-            b'%' => {
-                let digits = bytes.get(at + 1..at + 3);
-                let digits = digits.and_then(|digits| std::str::from_utf8(digits).ok());
-                let byte = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-                let Some(byte) = byte else {
-                    let invalid = String::from_utf8_lossy(&bytes[at..bytes.len().min(at + 3)]);
-                    let cause = format!("invalid URL escape {invalid:?}");
-                    return Err(Error::without_index(Code::InvalidForm, cause));
-                };
-                out.push(byte);
-                at += 3;
-            }
-            b'+' if form => {
-                out.push(b' ');
-                at += 1;
-            }
-            byte => {
-                out.push(byte);
-                at += 1;
-            }
+/// Fails on an invalid escape, as Go does.
+fn percent_decode(text: &str) -> Result<String, Error> {
+    for (at, _) in text.match_indices('%') {
+        let escape = &text.as_bytes()[at..text.len().min(at + 3)];
+        if !matches!(escape, [_, high, low] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit())
+        {
+            let cause = format!("invalid URL escape {:?}", String::from_utf8_lossy(escape));
+            return Err(Error::without_index(Code::InvalidForm, cause));
         }
     }
-    Ok(String::from_utf8_lossy(&out).into_owned())
+    Ok(percent_decode_str(text).decode_utf8_lossy().into_owned())
 }

@@ -10,6 +10,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::Duration;
 
+use agent::clock::unix_seconds;
 use catalog::agent::FrontEnd;
 use catalog::certificate::order::{ORDER_PREFIX, Order, Pending, REQUEST_PREFIX};
 use catalog::certificate::{ORDERED_PREFIX, Stored, untrusted_key};
@@ -28,7 +29,7 @@ use transport::tls::rustls::pki_types::CertificateDer;
 use crate::client::{self, RETRY_AFTER};
 use crate::fault::{Fault, Scope};
 use crate::flags::Config;
-use crate::ledger::{self, Ledger, now};
+use crate::ledger::{self, Ledger};
 use crate::schedule::{self, DAY, HOUR, Step};
 use crate::self_check;
 use crate::trust::Trust;
@@ -101,7 +102,7 @@ impl Job {
         if matches!(fault.scope, Scope::Authority | Scope::Account) {
             return Ok(Some(fault));
         }
-        let (own, now) = (self.own.as_ref().map(validity), now());
+        let (own, now) = (self.own.as_ref().map(validity), unix_seconds());
         if schedule::is_lost(&self.order, &fault, own, now) {
             self.remove_record().await;
         }
@@ -162,7 +163,7 @@ impl Job {
                 &mut self.order,
                 (&self.name, validity(own)),
                 window,
-                (wait, now()),
+                (wait, unix_seconds()),
             );
         }
         Ok(self.save(Vec::new()).await?)
@@ -235,7 +236,7 @@ impl Job {
     ) -> Result<(), Stop> {
         let (status, is_repeated) = (order.state().status, self.pending().finalized_at.is_some());
         if status == OrderStatus::Ready || (status != OrderStatus::Invalid && !is_repeated) {
-            schedule::record_finalize(self.pending(), now());
+            schedule::record_finalize(self.pending(), unix_seconds());
             self.pending().credentials = self.credentials.clone();
             self.save(Vec::new()).await?;
         }
@@ -274,11 +275,11 @@ impl Job {
                 .seal(&config.key)
                 .map_err(|error| key_fault(&error).doubted())?
         };
-        schedule::record_certificate(&mut self.order, validity(&bundle.leaf), now());
+        schedule::record_certificate(&mut self.order, validity(&bundle.leaf), unix_seconds());
         let has_trusted = self
             .foreign
             .as_ref()
-            .is_some_and(|held| now() <= held.not_after);
+            .is_some_and(|held| unix_seconds() <= held.not_after);
         let mut writes =
             match has_trusted && !self.context.trust.accepts(&bundle.leaf, &stored.chain) {
                 // Front ends prefer the trusted one while it is valid.
@@ -322,7 +323,7 @@ impl Job {
                 let sealed = sealing
                     .seal(&key.serialize_pem())
                     .map_err(|error| key_fault(&error))?;
-                schedule::record_start(&mut self.order, sealed, now());
+                schedule::record_start(&mut self.order, sealed, unix_seconds());
                 key
             }
         };
@@ -462,7 +463,7 @@ async fn poll(
         let asked = RETRY_AFTER.with(Cell::take);
         let wait = asked.unwrap_or_default().clamp(pause, POLL_HINT_MAX);
         if started.elapsed().saturating_add(wait) > POLLING_MAX {
-            let scope = if schedule::is_overdue(pending, now()) {
+            let scope = if schedule::is_overdue(pending, unix_seconds()) {
                 Scope::Order
             } else {
                 Scope::Step

@@ -1,7 +1,6 @@
 //! The orderer's writes. Each is conditional on its election, so one that was replaced changes nothing.
 
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::Serialize;
 use store_client::error::Error;
@@ -66,10 +65,4 @@ impl Ledger {
 pub(crate) fn put(key: &str, value: &impl Serialize, lease: i64) -> Operation {
     // Serialising strings and numbers cannot fail.
     ops::put(key, serde_json::to_vec(value).unwrap_or_default(), lease)
-}
-
-/// Unix seconds.
-pub(crate) fn now() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.unwrap_or_default().as_secs().cast_signed()
 }

@@ -5,6 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
+use agent::clock::unix_seconds;
 use catalog::agent::{CONFD_PREFIX, FrontEnd};
 use catalog::certificate::order::{
     ACCOUNT_PREFIX, Account, ELECTION, ORDER_PREFIX, Order, REQUEST_PREFIX,
@@ -31,7 +32,7 @@ use crate::fault::{Fault, Scope, registered_domain};
 use crate::flags::Config;
 use crate::forward_proxy::ForwardProxy;
 use crate::job::{Context, Job};
-use crate::ledger::{self, Ledger, now};
+use crate::ledger::{self, Ledger};
 use crate::plan::{Pace, Plan, State};
 use crate::schedule::{self, Step};
 use crate::trust::Trust;
@@ -212,7 +213,7 @@ impl Term<'_> {
         });
         self.check_key()?;
         // New flags may have mended the cause, so only the CA's own wait is kept.
-        self.account.retry_at = schedule::pause(&self.account, true, now());
+        self.account.retry_at = schedule::pause(&self.account, true, unix_seconds());
         let mut upkeep_at = Instant::now();
         loop {
             if Instant::now() >= upkeep_at {
@@ -341,13 +342,18 @@ impl Term<'_> {
         let revision = self.snapshot.revision();
         self.running
             .retain(|_, written| written.is_none_or(|written| written > revision));
-        let requests = self.view.state(now()).requests.clone();
+        let requests = self.view.state(unix_seconds()).requests.clone();
         let is_requested = requests.iter().any(|name| !self.running.contains_key(name));
-        if self.client.is_none() && schedule::pause(&self.account, is_requested, now()) <= now() {
+        if self.client.is_none()
+            && schedule::pause(&self.account, is_requested, unix_seconds()) <= unix_seconds()
+        {
             self.open_account().await?;
         }
         let running: BTreeSet<String> = self.running.keys().cloned().collect();
-        let mut plan = self.view.state(now()).plan(&self.account, &running, now());
+        let mut plan =
+            self.view
+                .state(unix_seconds())
+                .plan(&self.account, &running, unix_seconds());
         if self.client.is_none() {
             let reason = self.account.error.clone().unwrap_or_default();
             plan.refused = requests
@@ -356,7 +362,7 @@ impl Term<'_> {
                 .collect();
             plan.wake_at = plan.wake_at.min(self.account.retry_at);
         }
-        let wait = Duration::from_secs((plan.wake_at - now()).max(1).unsigned_abs());
+        let wait = Duration::from_secs((plan.wake_at - unix_seconds()).max(1).unsigned_abs());
         self.perform(plan).await?;
         Ok(wait)
     }
@@ -392,7 +398,7 @@ impl Term<'_> {
                 .values_mut()
                 .for_each(|job| *job = Some(written));
         }
-        schedule::record_outage(&mut self.account, fault, now());
+        schedule::record_outage(&mut self.account, fault, unix_seconds());
     }
 
     async fn save_account(&self, before: &Account) -> Result<(), Error> {
@@ -493,7 +499,7 @@ impl Term<'_> {
             Some(fault) => self.record_outage(&fault),
             None if step != Step::Ask => {
                 self.limited_domains.clear();
-                schedule::record_answer(&mut self.account, now());
+                schedule::record_answer(&mut self.account, unix_seconds());
             }
             None => {}
         }

@@ -1,5 +1,6 @@
 //! The operator's commands that change the fleet's keys. A voter executes them; other hosts pass them to one.
 
+use agent::clock::unix_millis;
 use catalog::fleet::{Host, Role, SETTINGS_KEY, Vote};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use store_server::replica::handle::{Consistency, Handle};
@@ -7,7 +8,7 @@ use store_server::replica::handle::{Consistency, Handle};
 use crate::admission::{Invitation, InvitationOptions};
 use crate::keys::{self, Stored};
 use crate::message::{Command, Invite, Outcome, Problem, Reply, Request};
-use crate::node::{Node, now_ms};
+use crate::node::Node;
 use crate::token::{Contact, SECRET_BYTES, Token, hex};
 use crate::voters::majority;
 use crate::welcome::invitation_key;
@@ -88,7 +89,7 @@ pub(crate) async fn execute(
 }
 
 fn is_open(invitation: &Invitation) -> bool {
-    invitation.terms.expires_at_ms > now_ms() && !invitation.is_used_up()
+    invitation.terms.expires_at_ms > unix_millis() && !invitation.is_used_up()
 }
 
 fn find<'a>(stored: &'a Stored, name: &str) -> Result<&'a Host, Problem> {
@@ -111,7 +112,7 @@ pub(crate) fn random_hex<const BYTES: usize>() -> Result<String, Problem> {
     let mut bytes = [0; BYTES];
     let filled = SystemRandom::new().fill(&mut bytes);
     filled
-        .map(|()| hex(&bytes))
+        .map(|()| hex(bytes))
         .map_err(|_| Problem::new("the system gave no random numbers"))
 }
 
@@ -135,7 +136,7 @@ async fn invite(
         role,
         limits,
         replace: replaced.map(|old| old.name.clone()),
-        expires_at_ms: now_ms().saturating_add(invite.lifetime_ms),
+        expires_at_ms: unix_millis().saturating_add(invite.lifetime_ms),
     };
     let secret = random_hex::<SECRET_BYTES>()?;
     let uses_max = replaced.map(|_| 1).or(invite.uses_max);
@@ -149,7 +150,7 @@ async fn invite(
     let old = stored
         .invitations
         .iter()
-        .filter(|one| one.terms.expires_at_ms.saturating_add(KEPT_MS) < now_ms());
+        .filter(|one| one.terms.expires_at_ms.saturating_add(KEPT_MS) < unix_millis());
     let mut writes: Vec<_> = old
         .map(|one| keys::delete(keys::single(&keys::invitation_key(&one.id))))
         .collect();

@@ -15,7 +15,7 @@ use crate::folder::State;
 use crate::keys::no_majority;
 use crate::leader::ROUND_PAUSE;
 use crate::message::{Hello, Problem, Reply, Report, Request};
-use crate::node::{Node, ORDER_AGE_MAX, lock};
+use crate::node::{Node, ORDER_AGE_MAX};
 use crate::table::Version;
 use crate::wire;
 
@@ -67,7 +67,7 @@ pub(crate) async fn run(node: Arc<Node>) {
         }
         // A leader reports its own problem.
         if crate::leader::leading(&node).is_none() {
-            *lock(&node.problem) = problem;
+            *node.problem.lock() = problem;
         }
         tokio::time::sleep(ROUND_PAUSE).await;
     }

@@ -1,14 +1,14 @@
 //! The fleet's files in the data folder of `muster up`. A host belongs to a fleet exactly while `fleet/state.json` exists.
 //! Data is never deleted, only moved to a new dated folder in `set-aside/`, which stays until the operator deletes it.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Write as _};
+use std::fs::{self, DirBuilder, File};
+use std::io;
 use std::net::SocketAddr;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::time::UNIX_EPOCH;
 
 use agent::Failure;
+use agent::atomic_file;
 use catalog::fleet::{CERTIFICATE_FILE, KEY_FILE, Role};
 use certs::identity::Identity;
 use serde::{Deserialize, Serialize};
@@ -219,23 +219,15 @@ impl Folder {
     /// The file appears complete or not at all, and only its owner can read it.
     pub(crate) fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
         let path = self.path(name);
-        let (part, parent) = (
-            path.with_extension("part"),
-            path.parent().unwrap_or(&self.0),
-        );
         let write = || {
+            let parent = atomic_file::folder_of(&path);
             create(parent)?;
-            let mut file = OpenOptions::new()
-                .write(true)
-                .create(true)
-                .truncate(true)
-                .mode(0o600)
-                .open(&part)?;
-            file.write_all(text.as_bytes())?;
-            file.sync_all()?;
-            fs::rename(&part, &path)?;
-            File::open(parent)?.sync_all()?;
-            File::open(&self.0)?.sync_all()
+            atomic_file::replace(&path, text.as_bytes())?;
+            if parent == self.0 {
+                Ok(())
+            } else {
+                atomic_file::sync_name(parent)
+            }
         };
         write().map_err(|error| Failure::during(&format!("write {}", path.display()), &error))
     }
@@ -293,7 +285,7 @@ pub(crate) fn create(folder: &Path) -> io::Result<()> {
 /// Creates a folder that is named like a backup, such as `2026-12-29T00-14-07Z`. Further ones of that second get a number.
 fn create_dated(root: &Path) -> io::Result<PathBuf> {
     create(root)?;
-    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+    let now = agent::clock::unix_time();
     let time = catalog::timestamp::format_millis(now.as_secs() * 1000);
     let name = time.replace(':', "-").replace(".000", "");
     let (mut path, mut number) = (root.join(&name), 1);

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use agent::Failure;
+use agent::clock::unix_millis;
 use bytes::Bytes;
 use catalog::fleet::{PORT_DEFAULT, Role};
 use certs::identity::Identity;
@@ -21,7 +22,7 @@ use crate::admission::Application;
 use crate::config::Config;
 use crate::folder::{FLEET, FORMAT, PENDING_TOKEN, REFUSED, SEALING_KEY, STORE, State};
 use crate::message::{Hello, Problem, Reply, Request};
-use crate::node::{PROGRAM, SLOW_REPLY_TIMEOUT, now_ms};
+use crate::node::{PROGRAM, SLOW_REPLY_TIMEOUT};
 use crate::table::{Table, Version};
 use crate::token::{Contact, Token};
 use crate::wire;
@@ -284,7 +285,7 @@ impl Applicant<'_> {
             socket: self.socket,
             relay: true,
             program: PROGRAM.to_owned(),
-            now_ms: now_ms(),
+            now_ms: unix_millis(),
         };
         let request = Request::Join {
             application,

@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use agent::clock::unix_millis;
 use catalog::fleet::{Host, HostStatus, PREFIX, Role, VERSION, Vote};
 use catalog::timestamp::format_millis;
 use futures::future::join_all;
@@ -18,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use crate::cut_off::{self, CutOff};
 use crate::keys::{self, Stored};
 use crate::message::{Listed, Order, Problem, Report};
-use crate::node::{Node, lock, now_ms};
+use crate::node::Node;
 use crate::orders::adopt_stored;
 use crate::removal;
 use crate::table::{id_in, peer_url};
@@ -86,7 +87,7 @@ pub(crate) async fn run(node: Arc<Node>) {
         };
         while leader.still_leads() {
             let problem = leader.round().await.err();
-            *lock(&node.problem) = problem.filter(|problem| !problem.is_temporary);
+            *node.problem.lock() = problem.filter(|problem| !problem.is_temporary);
             sleep(SHORT_PAUSE).await;
             if Instant::now() >= leader.busy_until {
                 let _ = timeout(ROUND_PAUSE, node.wake_leader.notified()).await;
@@ -425,7 +426,7 @@ impl Leader {
             Err(_) if silence < SILENT_AFTER || before.silent_since.is_some() => before,
             Err(error) => HostStatus {
                 silent_since: Some(format_millis(
-                    now_ms().saturating_sub(silence.as_secs() * 1000),
+                    unix_millis().saturating_sub(silence.as_secs() * 1000),
                 )),
                 problem: Some(line(error)),
                 ..before
@@ -441,7 +442,7 @@ impl Leader {
                 // The index keeps ids apart even if the clock was set back.
                 let id = added_member_id(
                     &peer_urls,
-                    Duration::from_millis(now_ms()) + Duration::from_nanos(self.applied),
+                    Duration::from_millis(unix_millis()) + Duration::from_nanos(self.applied),
                 );
                 self.propose(MemberChange::Add(MemberRecord {
                     id,

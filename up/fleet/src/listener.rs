@@ -3,14 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use catalog::fleet::{Host, Role};
 use certs::identity::Caller;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use transport::{Listener, Remote, Socket, Stream};
@@ -21,7 +22,7 @@ use crate::grant_port::{GrantConnection, GrantServer};
 use crate::message::{
     Command, GrantCaller, Hello, PROTOCOL, Problem, RESTORE_REFUSAL, Reply, Request,
 };
-use crate::node::{Node, PROGRAM, lock};
+use crate::node::{Node, PROGRAM};
 use crate::welcome::Welcome;
 use crate::wire;
 use crate::worker::Worker;
@@ -45,7 +46,7 @@ struct Slot<'a>(&'a Connections, String);
 
 impl Connections {
     fn enter(&self, caller: String, total_max: usize) -> Option<Slot<'_>> {
-        let mut open = lock(&self.0);
+        let mut open = self.0.lock();
         if open.values().sum::<usize>() >= total_max || open.get(&caller) >= Some(&CONNECTIONS_MAX)
         {
             return None;
@@ -57,7 +58,7 @@ impl Connections {
 
 impl Drop for Slot<'_> {
     fn drop(&mut self) {
-        let mut open = lock(&self.0.0);
+        let mut open = self.0.0.lock();
         if let Some(count) = open.remove(&self.1).filter(|count| *count > 1) {
             open.insert(std::mem::take(&mut self.1), count - 1);
         }
@@ -373,6 +374,6 @@ mod tests {
         let other = enter("b");
         assert!(other.is_some() && enter("c").is_none());
         drop((many, other));
-        assert!(lock(&open.0).is_empty());
+        assert!(open.0.lock().is_empty());
     }
 }

@@ -3,13 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
+use agent::clock::unix_millis;
 use catalog::fleet::{Host, Role};
 use certs::identity::Identity;
 use futures::future::BoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use rand::seq::SliceRandom as _;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
@@ -153,7 +155,7 @@ impl Node {
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
+        self.state.lock()
     }
 
     /// Changes the state on disk, and then in memory.
@@ -211,7 +213,7 @@ impl Node {
     /// Notes where a host says that it listens. A call checks its key there.
     pub(crate) fn note_address(&self, host: &Host, socket: SocketAddr) {
         let own = self.state().socket.ip();
-        let mut moved = lock(&self.moved);
+        let mut moved = self.moved.lock();
         if socket == host.socket() || !is_reachable(socket.ip(), own) {
             moved.remove(&host.id);
         } else if moved.insert(host.id.clone(), socket) != Some(socket) {
@@ -222,7 +224,7 @@ impl Node {
     pub(crate) fn receive_order(&self, order: Order) {
         if order.generation == self.version().generation {
             if !self.has_recent_order() {
-                *lock(&self.working_since_ms) = now_ms();
+                *self.working_since_ms.lock() = unix_millis();
             }
             self.note_working(order.working_since_ms);
             self.order.send_replace(Some((order, Instant::now())));
@@ -230,13 +232,13 @@ impl Node {
     }
 
     pub(crate) fn note_working(&self, since_ms: Option<u64>) {
-        let mut own = lock(&self.working_since_ms);
+        let mut own = self.working_since_ms.lock();
         *own = since_ms.map_or(*own, |since| since.min(*own));
     }
 
     pub(crate) fn working_since_ms(&self) -> Option<u64> {
         self.has_recent_order()
-            .then(|| *lock(&self.working_since_ms))
+            .then(|| *self.working_since_ms.lock())
     }
 
     fn has_recent_order(&self) -> bool {
@@ -257,9 +259,9 @@ impl Node {
             return true;
         }
         let heard_ms = {
-            let mut heard = lock(&self.restore_heard);
+            let mut heard = self.restore_heard.lock();
             if heard.0 != generation {
-                *heard = (generation, now_ms());
+                *heard = (generation, unix_millis());
             }
             heard.1
         };
@@ -317,7 +319,7 @@ impl Node {
             relay_fault: relay.clone().err(),
             unreached: relay.unwrap_or_default(),
             socket: Some(socket),
-            now_ms: Some(now_ms()),
+            now_ms: Some(unix_millis()),
             working_since_ms: self.working_since_ms(),
             clock_ahead_seconds: 0,
         }
@@ -344,7 +346,7 @@ impl Node {
 
     /// Tries the host's announced address first.
     pub(crate) async fn connect(&self, host: &Host) -> io::Result<(Stream, SocketAddr)> {
-        let moved = lock(&self.moved).get(&host.id).copied();
+        let moved = self.moved.lock().get(&host.id).copied();
         let connect = async |socket| {
             Ok::<_, io::Error>((
                 wire::connect(&self.identity, &host.id, socket).await?,
@@ -411,7 +413,7 @@ impl Node {
                 table,
                 order: order.clone(),
             };
-            let sent_ms = now_ms();
+            let sent_ms = unix_millis();
             let (reply, _, socket) = self
                 .call(host, request)
                 .await
@@ -424,7 +426,7 @@ impl Node {
                 }
                 Reply::Pong { mut report, .. } => {
                     if let Some(there_ms) = report.now_ms {
-                        let here_ms = there_ms.max(sent_ms).min(now_ms());
+                        let here_ms = there_ms.max(sent_ms).min(unix_millis());
                         report.clock_ahead_seconds =
                             there_ms.checked_signed_diff(here_ms).unwrap_or(i64::MAX) / 1000;
                     }
@@ -450,7 +452,7 @@ impl Node {
         let is_listed =
             matches!(reply, Ok(Reply::Pong { report, .. }) if report.socket == Some(host.socket()));
         if is_listed {
-            lock(&self.moved).remove(&host.id);
+            self.moved.lock().remove(&host.id);
         }
         is_listed
     }
@@ -486,15 +488,4 @@ impl Dialer for Node {
             }
         })
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-pub(crate) fn now_ms() -> u64 {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
 }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 use agent::Failure;
+use agent::clock::unix_millis;
 use catalog::fleet::{Host, PREFIX, Role};
 use certs::SealingKey;
 use certs::identity::Identity;
@@ -19,7 +20,7 @@ use crate::backup;
 use crate::folder::{FLEET, Folder, SEALING_KEY, STORE, State, create};
 use crate::keys::{self, Stored};
 use crate::message::{Hello, Outcome, Problem, RESTORE_REFUSAL, Reply, Report, Request};
-use crate::node::{Node, now_ms};
+use crate::node::Node;
 use crate::table::{Table, Version, peer_url};
 use crate::voters::majority;
 use crate::wire;
@@ -28,7 +29,7 @@ const RESTORING: &str = "store.restoring";
 
 /// The time orders two recoveries that know nothing of each other.
 fn next_generation(version: Version) -> u64 {
-    now_ms().max(version.generation + 1)
+    unix_millis().max(version.generation + 1)
 }
 
 pub(crate) async fn recover(node: &Node, confirmed: bool) -> Result<Outcome, Problem> {

@@ -2,13 +2,15 @@
 //! fleet while everything keeps running.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use agent::Failure;
+use agent::clock::unix_millis;
 use catalog::fleet::{Host, Limits, PORT_DEFAULT, PREFIX, Role, VERSION, Vote};
 use catalog::timestamp::format_millis;
 use certs::identity::Identity;
+use parking_lot::Mutex;
 use store_machine::command::{Command as StoreCommand, MemberChange};
 use store_server::process::fatal::Exit;
 use store_server::replica::handle::{Consistency, Handle};
@@ -34,7 +36,7 @@ use crate::leader;
 use crate::listener;
 use crate::local_store::LocalStore;
 use crate::message::{Command, Outcome, Problem};
-use crate::node::{Node, lock, now_ms};
+use crate::node::Node;
 use crate::orders;
 use crate::recovery;
 use crate::relay_port::{self, RelayCallers, RelayEnds, RelayPort};
@@ -139,7 +141,9 @@ impl Fleet {
         }
         match Control::bind(&service.config.folder) {
             Ok(control) => drop(
-                lock(&service.tasks)
+                service
+                    .tasks
+                    .lock()
                     .spawn(Arc::clone(service).serve(control, fleet.requests.clone())),
             ),
             Err(error) => tracing::warn!(%error, "failed to create the socket for `muster invite`"),
@@ -212,7 +216,7 @@ impl Fleet {
             Some(_) => Vote::Voter,
             None => Vote::None,
         };
-        let problem = lock(&node.problem).clone();
+        let problem = node.problem.lock().clone();
         let problems = node
             .unreached()
             .into_iter()
@@ -263,7 +267,7 @@ impl Fleet {
         self.requests.close();
         let _ = timeout(REPLY_GRACE, self.requests.wait()).await;
         service.store.close().await;
-        let mut tasks = std::mem::take(&mut *lock(&service.tasks));
+        let mut tasks = std::mem::take(&mut *service.tasks.lock());
         tasks.shutdown().await;
         if !service.removed.is_cancelled() {
             return Ok(());
@@ -348,7 +352,7 @@ impl Service {
     }
 
     fn run(&self, node: &Arc<Node>, listener: Listener, clients: Vec<Listener>) {
-        let mut tasks = lock(&self.tasks);
+        let mut tasks = self.tasks.lock();
         let grants = Arc::clone(&self.grants);
         tasks.spawn(listener::run(Arc::clone(node), listener, grants));
         tasks.spawn(client_port::run(
@@ -460,7 +464,7 @@ impl Service {
             certificate: identity.certificate.clone(),
             limits: Limits::default(),
             leaving: false,
-            joined_at: format_millis(now_ms()),
+            joined_at: format_millis(unix_millis()),
         };
         let peer_urls = vec![peer_url(&host.id)];
         handle

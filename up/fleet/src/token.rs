@@ -134,8 +134,7 @@ pub(crate) fn invitation_id(secret: &str) -> String {
 }
 
 pub(crate) fn unhex(text: &str) -> Vec<u8> {
-    let byte = |pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    text.as_bytes().chunks(2).filter_map(byte).collect()
+    hex::decode(text).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -3,19 +3,20 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use agent::clock::unix_millis;
 use catalog::fleet::{Host, Role, Vote};
 use certs::SealingKey;
 use certs::identity::Caller;
+use parking_lot::Mutex;
 use store_server::replica::handle::{Consistency, Handle};
 use transport::Remote;
 
 use crate::admission::{self, Application, Context, Decision, Refusal};
 use crate::keys::{self, Stored};
 use crate::message::{Problem, Reply};
-use crate::node::{Node, PROGRAM, lock, now_ms};
+use crate::node::{Node, PROGRAM};
 use crate::orders::adopt_stored;
 use crate::removal;
 use crate::token::invitation_id;
@@ -75,7 +76,7 @@ impl Welcome {
                 key: &key,
                 own_address: node.state().socket.ip(),
                 program: PROGRAM,
-                now_ms: now_ms(),
+                now_ms: unix_millis(),
             };
             admission::decide(application, &context)
                 .map_err(|refusal| self.refuse(remote, &refusal))
@@ -106,7 +107,7 @@ impl Welcome {
     }
 
     fn check_wait(&self, remote: Remote) -> Result<(), Problem> {
-        let wrong = lock(&self.wrong).get(&remote.ip()).copied();
+        let wrong = self.wrong.lock().get(&remote.ip()).copied();
         let left = wrong.and_then(|(count, at)| wait_after(count).checked_sub(at.elapsed()));
         left.map_or(Ok(()), |left| {
             let hint = format!(
@@ -119,7 +120,7 @@ impl Welcome {
 
     fn refuse(&self, remote: Remote, refusal: &Refusal) -> Problem {
         if *refusal == Refusal::Unknown {
-            let mut wrong = lock(&self.wrong);
+            let mut wrong = self.wrong.lock();
             wrong.retain(|_, (_, at)| at.elapsed() < MEMORY);
             let oldest = wrong
                 .iter()

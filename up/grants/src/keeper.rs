@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use catalog::fleet::Role;
@@ -14,6 +14,7 @@ use catalog::relay::services::{Counts, ServiceSocket, socket_file};
 use catalog::traffic::Connections;
 use catalog::usage::{Notice, Usage, Use};
 use fleet::{Fleet, GrantPort};
+use parking_lot::Mutex;
 use store_client::announce::{self, Announcer, StatusValue};
 use store_client::connect;
 use tokio::sync::watch;
@@ -36,10 +37,7 @@ static HISTORY: LazyLock<(Instant, Mutex<History>)> =
 
 fn with_history<T>(work: impl FnOnce(&mut History, Duration) -> T) -> T {
     let (start, history) = &*HISTORY;
-    work(
-        &mut history.lock().unwrap_or_else(PoisonError::into_inner),
-        start.elapsed(),
-    )
+    work(&mut history.lock(), start.elapsed())
 }
 
 /// The connections through this host's sockets for services within the last `seconds`, or else since muster started.

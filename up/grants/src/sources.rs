@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::time::SystemTime;
 
 use catalog::fleet::{HOSTS_PREFIX, Host};
 use catalog::grant::service::{Places, Service};
@@ -104,8 +103,7 @@ impl Sources {
         }
         if self.saved != self.grants
             && let Ok(json) = serde_json::to_vec(&self.grants)
-            && agent::private_file::replace(&self.folder.join(SAVED_FILE), &json, SystemTime::now())
-                .is_ok()
+            && agent::atomic_file::replace(&self.folder.join(SAVED_FILE), &json).is_ok()
         {
             self.saved = self.grants.clone();
         }

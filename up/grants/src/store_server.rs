@@ -2,7 +2,7 @@
 //! worker gets no more than the grants that name it. `rights.rs` has the rules.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use catalog::fleet::{Host, Role};
@@ -10,6 +10,7 @@ use catalog::grant::{self, Grant, RIGHTS_PREFIX};
 use fleet::{GrantConnection, GrantServer, worker};
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use store_machine::request::{Compare, KeyRange, RangeRequest, TxnOp};
 use store_machine::revision::{LeaseId, Revision};
 use store_server::clients::guard::{Guard, Rejection, Scope};
@@ -144,7 +145,7 @@ impl GrantGuard {
         bytes: usize,
     ) -> Result<(), Rejection> {
         let credit = {
-            let mut all = self.credits.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut all = self.credits.lock();
             Arc::clone(all.entry(granted.name.clone()).or_default())
         };
         let mut credit = credit.lock().await;

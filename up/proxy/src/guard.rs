@@ -259,8 +259,7 @@ impl Guard<'_> {
 
     /// False if it has exited, or is stopped by a signal.
     fn is_muster_running(&self) -> bool {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.args.parent));
         getppid() == Pid::from_raw(self.args.parent)
-            && status.is_ok_and(|status| !status.contains("\nState:\tT"))
+            && agent::process::Stat::of(self.args.parent).is_some_and(|stat| stat.state != 'T')
     }
 }

@@ -74,19 +74,10 @@ pub(crate) async fn bound(front: Front, report: watch::Sender<OldWorkers>) {
 
 /// Every user may read a process's status, unlike its memory maps and its list of files (proc_pid_status(5)).
 fn worker(id: (i32, u64)) -> Option<Worker> {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", id.0)).ok()?;
-    let number = |field| {
-        status
-            .split_once(field)?
-            .1
-            .split_whitespace()
-            .next()?
-            .parse::<u64>()
-            .ok()
-    };
+    let status = agent::process::status(id.0)?;
     Some(Worker {
         id,
-        bytes: number("\nRssAnon:")? << 10,
-        files: number("\nFDSize:")?,
+        bytes: status.rssanon? << 10,
+        files: status.fdsize.into(),
     })
 }

@@ -9,7 +9,10 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use agent::process::{Stat, all_pids, boot_id, listed_children};
+use agent::atomic_file;
+use agent::process::{
+    Stat, Status, all_pids, boot_id, command_line, has_signal, listed_children, status,
+};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, kill_process_group, pidfd_open};
 use serde::{Deserialize, Serialize};
@@ -124,13 +127,11 @@ impl Process {
         };
         let mut workers = Vec::from_iter(pids.filter_map(child));
         workers.sort_by_key(|(_, started)| *started);
-        let title =
-            |pid| std::fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
         let mut current = Vec::new();
         match self.proxy {
             Proxy::Haproxy => current.extend(workers.pop()),
             Proxy::Nginx => workers.retain(|worker| {
-                let title = title(worker.0);
+                let title = command_line(worker.0).unwrap_or_default();
                 let is_earlier = title.contains("shutting down");
                 current
                     .extend((!is_earlier && title.contains("worker process")).then_some(*worker));
@@ -146,7 +147,7 @@ impl Process {
 
     /// Whether the master handles signals and has a worker. A reload before that would kill it.
     pub(crate) fn is_ready(&self) -> bool {
-        has_in(&self.status(), "SigCgt:", Signal::HUP)
+        status(self.pid).is_some_and(|status| has_signal(status.sigcgt, Signal::HUP))
             && self.has_master()
             && self.members().count() > 1
     }
@@ -154,29 +155,23 @@ impl Process {
     /// Whether haproxy's master may have a reload before it. It blocks its signals during one, and does not sleep while one is
     /// ordered, however long it waits for a processor. nginx's master ignores a reload after its stop signal.
     fn may_reload(&self) -> bool {
-        let is_idle = |status: &str| {
-            status.contains("\nState:\tS") && !has_in(status, "SigBlk:", Signal::USR1)
+        let is_idle = |status: Status| {
+            status.state.starts_with('S') && !has_signal(status.sigblk, Signal::USR1)
         };
-        self.proxy == Proxy::Haproxy && self.has_master() && !is_idle(&self.status())
+        self.proxy == Proxy::Haproxy && self.has_master() && !status(self.pid).is_some_and(is_idle)
     }
 
     /// Whether the master computes, or waits for a processor or the disk, or a new worker of nginx has yet to take its own title.
     pub(crate) fn is_working(&self) -> bool {
-        let is_starting = |pid| {
-            let title = std::fs::read_to_string(format!("/proc/{pid}/cmdline"));
-            title.is_ok_and(|title| title.contains("master process"))
+        let is_starting = |pid: u32| {
+            command_line(pid.cast_signed()).is_some_and(|title| title.contains("master process"))
         };
         self.has_master()
-            && (!self.status().contains("\nState:\tS")
+            && (Stat::of(self.pid).is_none_or(|stat| stat.state != 'S')
                 || listed_children(self.pid)
                     .into_iter()
                     .flatten()
                     .any(is_starting))
-    }
-
-    /// The master's status (proc_pid_status(5)).
-    fn status(&self) -> String {
-        std::fs::read_to_string(format!("/proc/{}/status", self.pid)).unwrap_or_default()
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
@@ -260,13 +255,6 @@ impl Process {
     }
 }
 
-/// Whether a mask in a process's status has the signal.
-fn has_in(status: &str, field: &str, signal: Signal) -> bool {
-    let mask = status.lines().find_map(|line| line.strip_prefix(field));
-    let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    mask.is_some_and(|mask| (mask >> (signal.as_raw() - 1)) & 1 == 1)
-}
-
 fn is_free(address: &SocketAddr) -> bool {
     !TcpListener::bind(address).is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
 }
@@ -279,9 +267,7 @@ fn identity(front: &Front) -> String {
 
 /// Replaces a file in one step.
 pub(crate) fn replace(path: &Path, text: &str) -> io::Result<()> {
-    let staged = path.with_extension("new");
-    std::fs::write(&staged, text)?;
-    std::fs::rename(&staged, path)
+    atomic_file::replace_unsynced(path, atomic_file::PUBLIC, text.as_bytes())
 }
 
 /// Returns whether the condition came true in time.
@@ -319,7 +305,7 @@ mod tests {
         command.args(["--block-signal=USR1", "sleep", "60"]);
         let mut child = command.process_group(0).spawn().unwrap();
         let process = process_of(&child, Proxy::Haproxy);
-        let is_blocked = || has_in(&process.status(), "SigBlk:", Signal::USR1);
+        let is_blocked = || has_signal(status(process.pid).unwrap().sigblk, Signal::USR1);
         assert!(wait_until(STOP_TIMEOUT, is_blocked));
         process.retire(Duration::ZERO);
         assert!(process.is_gone());
@@ -336,9 +322,10 @@ mod tests {
             .unwrap();
         let process = process_of(&child, Proxy::Haproxy);
         process.signal(Signal::STOP);
-        assert!(wait_until(STOP_TIMEOUT, || process
-            .status()
-            .contains("State:\tT")));
+        assert!(wait_until(STOP_TIMEOUT, || Stat::of(process.pid)
+            .unwrap()
+            .state
+            == 'T'));
         process.retire(Duration::ZERO);
         let is_gone = process.is_gone();
         process.signal(Signal::KILL);

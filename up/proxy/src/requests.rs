@@ -2,7 +2,7 @@
 //! variables of the shipped templates.
 
 use std::io::{self, Read as _};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -78,9 +78,11 @@ impl Requests {
     /// Blocks briefly to ask `nginx`, the program, for its version.
     pub(crate) fn detect(options: &RequestOptions, nginx: Option<&Path>) -> Self {
         let nginx = nginx.map(|program| {
-            let resolv_conf = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+            let mut resolvers = place::name_servers::read("/etc/resolv.conf");
+            // nginx cannot name an interface.
+            resolvers.retain(|server| !matches!(server, SocketAddr::V6(v6) if v6.scope_id() != 0));
             Nginx {
-                resolvers: name_servers(&resolv_conf),
+                resolvers,
                 ca_file: CA_FILES.into_iter().find(|file| Path::new(file).exists()),
                 ..Nginx::parse(&build_of(program))
             }
@@ -196,14 +198,6 @@ fn build_of(nginx: &Path) -> String {
     String::from_utf8_lossy(&build).into_owned()
 }
 
-fn name_servers(resolv_conf: &str) -> Vec<SocketAddr> {
-    let servers = resolv_conf.lines().filter_map(|line| {
-        let address = line.strip_prefix("nameserver")?.split_whitespace().next()?;
-        Some(SocketAddr::new(address.parse::<IpAddr>().ok()?, 53))
-    });
-    servers.collect()
-}
-
 /// Creates the access log. Its lines hold addresses and queries, so other users may not read it.
 pub(crate) fn create_log(path: &Path) -> Result<(), &'static str> {
     // The proxy's workers would wait for a pipe while muster is away, and `/dev/stdout` is one for them.
@@ -278,12 +272,5 @@ mod tests {
         for path in [Path::new("/dev/stdout"), folder.path()] {
             assert_eq!(create_log(path), Err("must be a regular file"));
         }
-    }
-
-    #[test]
-    fn name_servers_are_read_without_those_that_nginx_cannot_name() {
-        let text = "# a\nnameserver\t10.0.0.1 \r\nnameserver fe80::1%eth0\nnameserver ::1\n";
-        let found: Vec<String> = name_servers(text).iter().map(ToString::to_string).collect();
-        assert_eq!(found, ["10.0.0.1:53", "[::1]:53"]);
     }
 }

@@ -299,8 +299,8 @@ fn stop_unrecorded(folder: &Path) {
     };
     let folder = folder.to_string_lossy().into_owned();
     let is_ours = || {
-        let line = std::fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero()));
-        line.is_ok_and(|line| String::from_utf8_lossy(&line).contains(&folder))
+        agent::process::command_line(pid.as_raw_nonzero().get())
+            .is_some_and(|line| line.contains(&folder))
     };
     if !is_ours() {
         return;

@@ -4,11 +4,11 @@
 use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use agent::process::Stat;
 use confd::deliver::supervisor::{Change, SupervisorCommand};
+use parking_lot::Mutex;
 use rustix::process::{getpid, getppid};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -183,11 +183,11 @@ impl<'a> Supervisor<'a> {
 
     fn current(&self) -> Option<Process> {
         let current = self.current.lock();
-        current.unwrap_or_else(PoisonError::into_inner).clone()
+        current.clone()
     }
 
     fn set_current(&self, process: Option<Process>) {
-        *self.current.lock().unwrap_or_else(PoisonError::into_inner) = process;
+        *self.current.lock() = process;
     }
 }
 
@@ -212,9 +212,9 @@ fn in_thread(wait: impl FnOnce() -> String + Send + 'static) -> io::Result<Exit>
 /// Whether muster's exit ends a container, and with it the requests that the proxy is finishing.
 #[must_use]
 pub fn ends_container() -> bool {
-    let init = std::fs::read_to_string("/proc/1/comm").unwrap_or_default();
     let parent = getppid().and_then(|parent| Stat::of(parent.as_raw_nonzero().get()));
     getpid().is_init()
         || parent.is_some_and(|parent| RUNTIMES.contains(&parent.name.as_str()))
-        || (getppid().is_some_and(|parent| parent.is_init()) && INITS.contains(&init.trim()))
+        || (getppid().is_some_and(|parent| parent.is_init())
+            && Stat::of(1).is_some_and(|init| INITS.contains(&init.name.as_str())))
 }

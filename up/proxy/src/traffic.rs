@@ -11,11 +11,12 @@ mod tests;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
-use std::time::{Instant, SystemTime};
+use std::sync::{Arc, LazyLock};
+use std::time::Instant;
 
 use catalog::traffic::{Query, Sample};
 use confd::Roster;
+use parking_lot::{Mutex, MutexGuard};
 
 pub use self::counter::{Counter, Failing};
 pub(crate) use self::line::is_for_counter;
@@ -43,7 +44,7 @@ struct State {
 
 /// Also returns the counter's time in milliseconds, which never goes back from one holder to the next.
 fn lock() -> (MutexGuard<'static, State>, u64) {
-    let state = STATE.lock().unwrap_or_else(PoisonError::into_inner);
+    let state = STATE.lock();
     (
         state,
         u64::try_from(STARTED.elapsed().as_millis()).unwrap_or(u64::MAX),
@@ -69,7 +70,7 @@ pub(crate) fn start(dest: &Path, mark: Option<&str>) {
     if let Some((path, mark)) = state.unsaved.take().zip(mark) {
         // Without the file, a later muster counts from its first reload.
         let _ = path.parent().map(std::fs::create_dir_all);
-        let _ = agent::private_file::replace(&path, mark.as_bytes(), SystemTime::now());
+        let _ = agent::atomic_file::replace(&path, mark.as_bytes());
     }
     if let Some(folder) = state
         .folder

@@ -2,17 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read as _};
+use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use agent::atomic_file;
 use catalog::relay::services::{self, Services};
 use catalog::relay::{
-    CONTROL_SOCKET, FOLDER, HOSTS_FILE, Hosts, INSTANCES_PREFIX, Instances, LISTENERS_PREFIX,
-    Listeners, STAND_INS_FILE,
+    Address, CONTROL_SOCKET, FOLDER, HOSTS_FILE, Hosts, INSTANCES_PREFIX, Instances,
+    LISTENERS_PREFIX, Listeners, STAND_INS_FILE,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -54,24 +55,26 @@ impl Folder {
         self.write(services::FILE, table)
     }
 
-    /// Whether a resource with `reach: fleet` has listeners. Only those are on loopback, so the first of each file tells.
+    /// Whether a resource with `reach: fleet` has listeners. Only those are on loopback.
     #[must_use]
     pub fn has_template_listeners(data_dir: &Path) -> bool {
-        const START: &[u8] = br#"{"listeners":[{"address":{"tcp""#;
-        let is_loopback = |name: &String| {
-            let (path, mut start) = (data_dir.join(FOLDER).join(name), [0; START.len()]);
-            File::open(path).is_ok_and(|mut file| file.read_exact(&mut start).is_ok())
-                && start == START
+        let read = |name: &String| {
+            let json = fs::read(data_dir.join(FOLDER).join(name)).ok()?;
+            serde_json::from_slice::<Listeners>(&json).ok()
         };
         let names = Self::open(data_dir).and_then(|folder| folder.list(LISTENERS_PREFIX));
-        names.unwrap_or_default().iter().any(is_loopback)
+        let names = names.unwrap_or_default();
+        let mut listeners = names
+            .iter()
+            .filter_map(read)
+            .flat_map(|file| file.listeners);
+        listeners.any(|listener| matches!(listener.address, Address::Tcp(_)))
     }
 
     /// Replaces a file of the table. On a full disk it is rewritten in place, so that a removal still takes effect.
     pub(crate) fn write(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
         let (path, json) = (self.path.join(name), serde_json::to_vec(value)?);
-        let staged = path.with_extension("new");
-        let replaced = fs::write(&staged, &json).and_then(|()| fs::rename(&staged, &path));
+        let replaced = atomic_file::replace_unsynced(&path, atomic_file::PUBLIC, &json);
         replaced.or_else(|_| {
             let mut file = File::options().write(true).open(&path)?;
             io::Write::write_all(&mut file, &json)?;

@@ -3,7 +3,6 @@
 //! start, until the store has answered, and its names for good.
 
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
 
 use registrator::rules::desired::Demand;
 use store_client::connect;
@@ -99,7 +98,7 @@ async fn read(
                 });
             }
             let json = serde_json::to_vec(&demand).unwrap_or_default();
-            if let Err(error) = agent::private_file::replace(&file, &json, SystemTime::now()) {
+            if let Err(error) = agent::atomic_file::replace(&file, &json) {
                 tracing::warn!(%error, "cannot write {}", file.display());
             }
         }

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::board::{Instance, StatusBoard, printable};
+use anstyle::{AnsiColor, Style};
 use logging::terminal::Size;
+use unicode_width::UnicodeWidthChar as _;
 
 /// 8 lines for a message or a hint; the log has the whole text.
 const WRAPPED_LINES_MAX: usize = 8;
@@ -12,13 +14,12 @@ const FIRST_COLUMN_MAX: usize = 48;
 /// Below this width, a part's text is not indented under its first line.
 const HANGING_COLUMNS_MIN: usize = 50;
 
-/// SGR codes of ECMA-48.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Tone {
-    Plain = 0,
-    Bold = 1,
-    Bad = 31,
-    Warn = 33,
+    Plain,
+    Bold,
+    Bad,
+    Warn,
 }
 
 type Line = (Tone, String);
@@ -91,10 +92,14 @@ impl Frame {
         lines.truncate(self.size.rows);
         let paint = |(tone, text): Line| {
             let text = cut(printable(&text).trim_end(), self.size.columns);
-            match self.has_colours && tone != Tone::Plain {
-                true => format!("\x1b[{}m{text}\x1b[0m", tone as u8),
-                false => text,
-            }
+            let style = match tone {
+                _ if !self.has_colours => Style::new(),
+                Tone::Plain => Style::new(),
+                Tone::Bold => Style::new().bold(),
+                Tone::Bad => AnsiColor::Red.on_default(),
+                Tone::Warn => AnsiColor::Yellow.on_default(),
+            };
+            format!("{style}{text}{style:#}")
         };
         lines.into_iter().map(paint).collect()
     }
@@ -227,12 +232,8 @@ fn table(rows: Vec<(Tone, &str, String)>) -> Vec<Vec<Line>> {
     rows.into_iter().map(line).collect()
 }
 
-/// An upper bound: East Asian scripts and emoji take two columns.
 fn char_width(char: char) -> usize {
-    match char {
-        ..'\u{1100}' | '\u{2000}'..'\u{2300}' => 1,
-        _ => 2,
-    }
+    char.width().unwrap_or(1)
 }
 
 fn width(text: &str) -> usize {

@@ -5,7 +5,7 @@
 //! the original. In a fleet, a host's name does not change.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use catalog::single;
 use etcd_client::{Compare, CompareOp, GetOptions, KvClient, Txn, TxnOp};
@@ -54,7 +54,7 @@ async fn adopt_name(file: &Path, store: &connect::Options, name: &str) -> Result
         }
         _ => {}
     }
-    let written = agent::private_file::replace(file, name.as_bytes(), SystemTime::now());
+    let written = agent::atomic_file::replace(file, name.as_bytes());
     written.map_err(|error| error.to_string())
 }
 

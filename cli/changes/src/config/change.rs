@@ -2,7 +2,7 @@
 //! All but the last write are under one lease, so a command that dies leaves nothing behind.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use agent::Failure;
 use agent::shutdown::{FORCED, Shutdown};
@@ -95,10 +95,7 @@ fn sign(proposal: &mut Proposal, store: &Store, message: &str) {
             .into_iter()
             .find_map(|name| std::env::var(name).ok())
     });
-    let millis = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default()
-        .as_millis();
+    let millis = agent::clock::unix_time().as_millis();
     let entry = &mut proposal.entry;
     entry.user = user.unwrap_or_else(|| match rustix::process::getuid().as_raw() {
         0 => "root".to_owned(),

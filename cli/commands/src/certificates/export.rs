@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use agent::clock::unix_seconds;
 use catalog::certificate::{IMPORTED_PREFIX, ORDERED_PREFIX, Stored, covers, is_within};
 use certs::choice::Index;
 use certs::{Bundle, Leaf, SealingKey, authority};
@@ -11,7 +12,7 @@ use store_client::link::Link;
 use store_ctl::failure::Failure;
 
 use super::rows::{date, timestamp};
-use super::survey::{Survey, list, now};
+use super::survey::{Survey, list};
 use super::{Outcome, export_folder, import};
 
 pub(super) async fn run(
@@ -27,7 +28,7 @@ pub(super) async fn run(
         None => local(survey, name, &key)?,
     };
     let (place, end) = (folder.display(), date(bundle.leaf.not_after));
-    if bundle.leaf.not_after < now() {
+    if bundle.leaf.not_after < unix_seconds() {
         let text = format!("the certificate of {name} has expired on {end}");
         return Err(Failure::error(text).hint("`muster certs` shows why it was not renewed"));
     }
@@ -59,7 +60,7 @@ async fn stored(link: &Link, name: &str, key: &SealingKey) -> Result<Option<Bund
             Err(error) => refusal = Some(error),
         }
     }
-    let chosen = Index::new(&bundles).choose(name, now());
+    let chosen = Index::new(&bundles).choose(name, unix_seconds());
     let longest = chosen
         .into_iter()
         .max_by_key(|bundle| bundle.leaf.not_after);
@@ -95,5 +96,6 @@ fn local(survey: &Survey, name: &str, key: &SealingKey) -> Result<Bundle, Failur
         let hint = "start `muster up` with --acme, or run `muster certs import`; `muster certs` shows an order in progress";
         return Err(Failure::error(format!("{name} has no certificate yet")).hint(hint));
     };
-    authority::exported(key, issuer, name, now()).map_err(|error| Failure::error(error.to_string()))
+    authority::exported(key, issuer, name, unix_seconds())
+        .map_err(|error| Failure::error(error.to_string()))
 }

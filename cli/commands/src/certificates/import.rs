@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
+use agent::clock::unix_seconds;
 use catalog::certificate::IMPORTED_PREFIX;
 use catalog::hash::fnv_1a;
 use certs::choice::Index;
@@ -15,7 +16,7 @@ use store_ctl::failure::Failure;
 
 use super::Outcome;
 use super::rows::{date, timestamp};
-use super::survey::{Survey, now};
+use super::survey::Survey;
 
 /// Certificates in one transaction: below etcd's limits of 128 operations and 1.5 MiB.
 const WRITES_MAX: usize = 64;
@@ -33,7 +34,7 @@ pub(super) async fn run(
     }
     let found = certs::folder::read_all(paths)
         .map_err(|error| Failure::error(format!("read the certificates: {error}")))?;
-    let (index, now) = (Index::new(&found.bundles), now());
+    let (index, now) = (Index::new(&found.bundles), unix_seconds());
     // An ACME client's archive also has every earlier certificate.
     let names: BTreeSet<&String> = found
         .bundles

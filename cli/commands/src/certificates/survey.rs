@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use agent::clock::unix_seconds;
 use catalog::agent::{CERTIFICATE_FILES_MAX, CONFD_PREFIX, FrontEnd};
 use catalog::certificate::order::{Account, ELECTION, ORDER_PREFIX, Order};
 use catalog::certificate::{
@@ -41,12 +42,7 @@ pub(crate) struct Survey {
 pub(crate) async fn rows(link: &Link, prefix: &str) -> Result<Vec<Row>, Failure> {
     let mut survey = Survey::read(link, prefix).await?;
     survey.look(link).await;
-    Ok(survey.facts.rows(now()))
-}
-
-/// Unix seconds.
-pub(super) fn now() -> i64 {
-    crate::overview::screen::now() / 1_000_000_000
+    Ok(survey.facts.rows(unix_seconds()))
 }
 
 pub(super) async fn list(link: &Link, prefix: &str) -> Result<Vec<KeyValue>, Failure> {

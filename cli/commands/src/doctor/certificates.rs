@@ -2,7 +2,6 @@
 //! A chain is rated by the certificate that expires first.
 
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use transport::Stream;
 use transport::tls::certificate::Certificate;
@@ -61,8 +60,7 @@ pub(super) async fn check_url(url: &str, globals: &Globals) -> Finding {
 }
 
 fn evaluate_chain(name: &str, all: &[Certificate]) -> Finding {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = now.map_or(0, |now| i64::try_from(now.as_secs()).unwrap_or(i64::MAX));
+    let now = agent::clock::unix_seconds();
     let not_before = all.iter().map(|certificate| certificate.not_before).max();
     let not_after = all.iter().map(|certificate| certificate.not_after).min();
     match (not_before, not_after) {

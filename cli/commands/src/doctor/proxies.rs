@@ -8,6 +8,7 @@ use std::path::Path;
 use catalog::agent::{CONFD_PREFIX, FrontEnd};
 use catalog::text::plural;
 use futures::future::join_all;
+use procfs::process::{MMPermissions, MMapPath, MemoryMaps, Process};
 use store_ctl::flags::Globals;
 use verdict::Finding;
 use verdict::trace::additions::{DIFFERENCE_HINT, differences};
@@ -101,14 +102,14 @@ async fn hang(mut address: SocketAddr) -> Option<Finding> {
 fn master_pid(file: &str) -> Option<u32> {
     let pid = std::fs::read_to_string(Path::new(file).with_file_name("master.pid")).ok()?;
     let pid: u32 = pid.trim().parse().ok()?;
-    let command_line = std::fs::read_to_string(format!("/proc/{pid}/cmdline")).ok()?;
+    let command_line = agent::process::command_line(pid.cast_signed())?;
     command_line.contains(file).then_some(pid)
 }
 
 /// Warns if the built-in proxy with this configuration file runs here, and its master maps code that was deleted.
 fn libraries(file: &str) -> Option<Finding> {
     let pid = master_pid(file)?;
-    let maps = std::fs::read_to_string(format!("/proc/{pid}/maps")).ok()?;
+    let maps = Process::new(pid.cast_signed()).ok()?.maps().ok()?;
     let replaced = Vec::from_iter(replaced_code(&maps)).join(", ");
     (!replaced.is_empty()).then(|| {
         Finding::warning(
@@ -122,10 +123,13 @@ fn libraries(file: &str) -> Option<Finding> {
 
 /// The names of the deleted files that are mapped as code (proc_pid_maps(5)). Shared memory counts as deleted too, but
 /// is not private and executable.
-fn replaced_code(maps: &str) -> BTreeSet<&str> {
-    let code = maps.lines().filter(|line| line.contains(" r-xp "));
-    let paths = code.filter_map(|line| line.strip_suffix(" (deleted)"));
-    let names = paths.filter_map(|path| path.rsplit('/').next());
+fn replaced_code(maps: &MemoryMaps) -> BTreeSet<&str> {
+    let private_code = MMPermissions::EXECUTE | MMPermissions::PRIVATE;
+    let code = maps.iter().filter(|map| map.perms.contains(private_code));
+    let names = code.filter_map(|map| match &map.pathname {
+        MMapPath::Path(path) => path.file_name()?.to_str()?.strip_suffix(" (deleted)"),
+        _ => None,
+    });
     names.filter(|name| !name.starts_with("memfd:")).collect()
 }
 
@@ -139,6 +143,7 @@ mod tests {
                     2-3 rw-s 0 0:1 8 /dev/zero (deleted)\n\
                     3-4 r-xp 0 0:1 9 /memfd:jit (deleted)\n\
                     4-5 r-xp 0 8:1 6 /usr/lib/libc.so.6\n";
-        assert_eq!(Vec::from_iter(replaced_code(maps)), ["libssl.so.3"]);
+        let maps = procfs::FromBufRead::from_buf_read(maps.as_bytes()).unwrap();
+        assert_eq!(Vec::from_iter(replaced_code(&maps)), ["libssl.so.3"]);
     }
 }

@@ -4,9 +4,9 @@
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::UNIX_EPOCH;
 use std::{env, fs};
 
+use agent::atomic_file;
 use store_ctl::failure::Failure;
 use verdict::Severity;
 
@@ -33,11 +33,7 @@ pub(super) fn run(seconds: u64) -> Result<(), Failure> {
         );
         0
     };
-    let message = alarm.look(
-        UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
-        found,
-        seconds,
-    );
+    let message = alarm.look(agent::clock::unix_time().as_secs(), found, seconds);
     save(&files, &alarm);
     if let Some(message) = message {
         send(&message).map_err(|error| {
@@ -80,10 +76,8 @@ fn load([runtime, lasting]: &[PathBuf; 2]) -> Alarm {
 /// Returns whether any file took it.
 fn save(files: &[PathBuf; 2], alarm: &Alarm) -> bool {
     let write = |file: &PathBuf| {
-        let new = file.with_extension("new");
         fs::create_dir_all(file.with_file_name(""))?;
-        fs::write(&new, serde_json::to_vec(alarm)?)?;
-        fs::rename(new, file)
+        atomic_file::replace_unsynced(file, atomic_file::PUBLIC, &serde_json::to_vec(alarm)?)
     };
     files.each_ref().map(write).iter().any(Result::is_ok)
 }

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use agent::clock::unix_nanos;
 use serde_json::{Value, json};
 use store_ctl::failure::Failure;
 use store_ctl::flags::Globals;
 use verdict::hosts::Fleet;
 
 use super::OutputArgs;
-use super::screen::{now, write};
+use super::screen::write;
 use super::status::{ClusterStatus, changed_facts};
 use super::table::Style;
 use super::{hosts, hosts_page};
@@ -34,8 +35,8 @@ pub(crate) async fn show<R: Report>(
     let report = query(&globals).await?;
     if !watch {
         match screen.is_json() {
-            true => write(&format!("{}\n", report.json(now())))?,
-            false => screen.page(|style| report.page(now(), style))?,
+            true => write(&format!("{}\n", report.json(unix_nanos())))?,
+            false => screen.page(|style| report.page(unix_nanos(), style))?,
         }
         return Ok(report);
     }
@@ -48,7 +49,7 @@ pub(crate) async fn show<R: Report>(
         };
         if screen.is_live() {
             screen.page(|style| match &polled {
-                Ok(report) => report.page(now(), style),
+                Ok(report) => report.page(unix_nanos(), style),
                 Err(failure) => format!("{}\n", failure.one_line()),
             })?;
         } else {

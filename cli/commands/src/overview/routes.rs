@@ -2,13 +2,13 @@
 //! The states and colours are those of the verdict.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
 use catalog::agent::{CONFD_PREFIX, FrontEnd, REGISTRATOR_PREFIX, Unrouted, Withheld};
 use catalog::record::{Record, State};
 use catalog::route::{Route, lock};
 use catalog::table::Table;
 use catalog::traffic::Summary;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 use verdict::{Condition, Keys, Kind, RouteVerdict, Verdict, judge};
 
@@ -66,9 +66,7 @@ impl Routes {
     /// All that the routes' states follow from.
     fn keys_with_traffic(&self, rows: &Rows<Row>) -> Keys {
         let mut keys = self.keys(rows.values());
-        if let Ok(traffic) = self.traffic.lock() {
-            keys.traffic.clone_from(&traffic);
-        }
+        keys.traffic.clone_from(&self.traffic.lock());
         keys
     }
 

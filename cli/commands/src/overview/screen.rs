@@ -2,10 +2,10 @@
 //! A live page is truncated to the height of the terminal.
 
 use std::io::{IsTerminal as _, Write as _};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::table::{Cell, Style};
 use super::view::{Change, Rows, View};
+use agent::clock::unix_nanos;
 use store_ctl::failure::Failure;
 
 /// Fallback if the terminal does not report its height.
@@ -50,7 +50,7 @@ impl Screen {
         view: &V,
         rows: &Rows<V::Row>,
     ) -> Result<(), Failure> {
-        let now = now();
+        let now = unix_nanos();
         match self.mode {
             OutputMode::Json => write(&format!("{}\n", view.list(rows, now))),
             OutputMode::Live(style) | OutputMode::Text(style) => {
@@ -67,7 +67,7 @@ impl Screen {
         changes: &[Change<V::Row>],
     ) -> Result<(), Failure> {
         self.store_error = None;
-        let now = now();
+        let now = unix_nanos();
         let changes = changes.iter().filter(|one| !view.is_context(one.row()));
         let lines: String = match self.mode {
             OutputMode::Live(_) => return self.redraw(view, rows),
@@ -86,7 +86,7 @@ impl Screen {
     /// Redraws the live page, which updates the ages. Does nothing in other modes.
     pub(crate) fn redraw<V: View>(&self, view: &V, rows: &Rows<V::Row>) -> Result<(), Failure> {
         match self.mode {
-            OutputMode::Live(style) => self.draw(&view.page(rows, now(), style)),
+            OutputMode::Live(style) => self.draw(&view.page(rows, unix_nanos(), style)),
             OutputMode::Text(_) | OutputMode::Json => Ok(()),
         }
     }
@@ -143,12 +143,6 @@ pub(crate) fn write(text: &str) -> Result<(), Failure> {
     out.write_all(text.as_bytes())
         .and_then(|()| out.flush())
         .map_err(|cause| Failure::io(format!("write to stdout: {cause}")))
-}
-
-/// Nanoseconds since 1970.
-pub(crate) fn now() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    i64::try_from(since.unwrap_or_default().as_nanos()).unwrap_or(i64::MAX)
 }
 
 /// Returns terminal output that replaces the screen with `page`, truncated to `lines`.

@@ -1,9 +1,9 @@
 //! Pure: text tables with a header line, two spaces between columns, and optional colours.
 //! Also formats the ages shown in them.
 
-use std::fmt::Write as _;
-
+use anstyle::AnsiColor;
 pub(crate) use catalog::timestamp::{age, format_seconds};
+pub use syntax::terminal::printable;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Style {
@@ -59,65 +59,32 @@ impl From<String> for Cell {
     }
 }
 
-/// Makes one line of a text from a label or another program, without characters that control a terminal or reorder text.
-#[must_use]
-pub fn printable(text: &str) -> String {
-    let replace = |char: char| match char {
-        '\n' | '\r' | '\t' => ' ',
-        '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' => {
-            '?'
-        }
-        _ if char.is_control() => '?',
-        _ => char,
-    };
-    text.chars().map(replace).collect()
-}
-
 /// Renders a table. Returns an empty string if there are no rows.
 pub(crate) fn render_table(head: &[&str], rows: &[Vec<Cell>], style: Style) -> String {
     if rows.is_empty() {
         return String::new();
     }
-    let widths: Vec<usize> = head
+    let head = head.iter().map(|name| (*name).to_owned()).collect();
+    let rows = rows
         .iter()
-        .enumerate()
-        .map(|(column, name)| {
-            let cells = rows.iter().filter_map(|row| row.get(column));
-            let widths = cells.map(|cell| cell.text.chars().count());
-            widths.fold(name.len(), usize::max)
-        })
-        .collect();
-    let head: Vec<Cell> = head.iter().map(|name| Cell::from(*name)).collect();
-    let mut text = String::new();
-    for row in std::iter::once(&head).chain(rows) {
-        let mut gap = 0;
-        for (cell, width) in row.iter().zip(&widths) {
-            if !cell.text.is_empty() {
-                text.extend(std::iter::repeat_n(' ', gap));
-                gap = 0;
-                push(&mut text, cell, style);
-            }
-            gap += width - cell.text.chars().count() + 2;
-        }
-        text.push('\n');
-    }
-    text
+        .map(|row| row.iter().map(|cell| paint(cell, style)).collect());
+    let rows: Vec<Vec<String>> = std::iter::once(head).chain(rows).collect();
+    agent::table::align(&rows).join(
+        "
+",
+    ) + "
+"
 }
 
-fn push(text: &mut String, cell: &Cell, style: Style) {
-    // SGR codes of ECMA-48: green, yellow, red.
-    let code = match cell.tone {
-        Tone::Good => 32,
-        Tone::Warn => 33,
-        Tone::Bad => 31,
-        Tone::Plain => 0,
+fn paint(cell: &Cell, style: Style) -> String {
+    let colour = match cell.tone {
+        _ if !style.colours || cell.text.is_empty() => anstyle::Style::new(),
+        Tone::Good => AnsiColor::Green.on_default(),
+        Tone::Warn => AnsiColor::Yellow.on_default(),
+        Tone::Bad => AnsiColor::Red.on_default(),
+        Tone::Plain => anstyle::Style::new(),
     };
-    if style.colours && code != 0 {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "\x1b[{code}m{}\x1b[0m", cell.text);
-    } else {
-        text.push_str(&cell.text);
-    }
+    format!("{colour}{}{colour:#}", cell.text)
 }
 
 #[cfg(test)]

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 use super::login::Request;
@@ -69,9 +69,7 @@ impl Attempt {
             let _ = file
                 .parent()
                 .map_or(Ok(()), std::fs::create_dir_all)
-                .and_then(|()| {
-                    agent::private_file::replace(file, content.as_bytes(), SystemTime::now())
-                });
+                .and_then(|()| agent::atomic_file::replace(file, content.as_bytes()));
         }
         recent().insert(self.hash, (Instant::now(), refusal.clone()));
     }
@@ -86,7 +84,7 @@ impl Attempt {
 }
 
 fn recent() -> MutexGuard<'static, Refusals> {
-    let mut refusals = REFUSALS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut refusals = REFUSALS.lock();
     refusals.retain(|_, (at, _)| at.elapsed() < WAIT);
     refusals
 }

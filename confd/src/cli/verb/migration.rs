@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use super::columns;
 use super::diff::{self, Outcome};
 use crate::decide::agent::Fault;
 use crate::settings::config::Config;
@@ -97,7 +96,7 @@ fn summary(difference: &str) -> String {
 
 fn table(rows: &[Row]) -> String {
     let head = ["resource", "file", "result", "why"].map(str::to_owned);
-    columns::align(&[&[head], rows].concat()).join("\n") + "\n"
+    agent::table::align(&[&[head], rows].concat()).join("\n") + "\n"
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use store_client::mirror::Snapshot;
 
-use super::{FAILED, columns};
+use super::FAILED;
 use crate::backends::{BackendKind, sample_keys};
 use crate::daemon::run;
 use crate::daemon::run::preview::secrets;
@@ -203,7 +203,7 @@ fn explanation(
         compiled.resource.src,
         snapshot.revision()
     );
-    for line in columns::align(&cells) {
+    for line in agent::table::align(&cells) {
         text.push_str(&format!("  {line}\n"));
     }
     for note in &output.notes {

@@ -6,7 +6,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -125,9 +125,7 @@ impl AdditionWatch {
     fn save(&self, writer: &Arc<Writer>) {
         let (saved, path) = (self.saved.clone(), self.saved_path.clone());
         writer.write(Subject::State(SAVED_FILE), move || {
-            let write = |path| {
-                agent::private_file::replace(path, &serde_json::to_vec(&saved)?, SystemTime::now())
-            };
+            let write = |path| agent::atomic_file::replace(path, &serde_json::to_vec(&saved)?);
             if let Some(Err(error)) = path.as_deref().map(write) {
                 tracing::warn!(%error, "cannot save the last good additions for the next start");
             }

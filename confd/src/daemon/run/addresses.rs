@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use catalog::record::Record;
+use parking_lot::Mutex;
 use store_client::mirror::Snapshot;
 
 use super::Runner;
@@ -67,7 +68,7 @@ impl Addresses {
         read: Option<&Arc<InstancesRead>>,
         keys: &Snapshot,
     ) {
-        let mut resources = lock(&self.resources);
+        let mut resources = self.resources.lock();
         let is_changed = match read {
             _ if resource.deleted => {
                 self.seen.remove(&resource.name);
@@ -111,7 +112,7 @@ impl Addresses {
         let file_of = |name: &str| name.split('/').next().unwrap_or_default().to_owned();
         let files: BTreeSet<String> = loaded.keys().map(|name| file_of(name)).collect();
         self.seen.retain(|name, _| files.contains(&file_of(name)));
-        let mut resources = lock(&self.resources);
+        let mut resources = self.resources.lock();
         let known = resources.len();
         resources.retain(|name, _| files.contains(&file_of(name)));
         if resources.is_empty() && known > 0 {
@@ -124,10 +125,6 @@ impl Addresses {
     fn save(&self) {
         let resources = self.resources.clone();
         self.file
-            .save(move || serde_json::to_vec(&*lock(&resources)));
+            .save(move || serde_json::to_vec(&*resources.lock()));
     }
-}
-
-fn lock(resources: &Mutex<Resources>) -> MutexGuard<'_, Resources> {
-    resources.lock().unwrap_or_else(PoisonError::into_inner)
 }

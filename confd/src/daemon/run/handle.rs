@@ -4,12 +4,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use agent::clock::unix_time;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::config_watcher::ConfigWatcher;
 use super::exec::ExecService;
-use super::host::{hostname, seed, unix_time};
+use super::host::{hostname, seed};
 use super::{Runner, StartError, backend, idle, load};
 use crate::backends::Backend;
 use crate::daemon::announce::Announcement;

@@ -2,7 +2,7 @@
 //! The pure modules receive these as values.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use super::render_timer::TimeLimit;
 use crate::backends::environment;
@@ -52,12 +52,6 @@ pub(super) fn hostname(config: &Config) -> String {
     let system = rustix::system::uname();
     let kernel = || system.nodename().to_string_lossy().into_owned();
     config.node.clone().unwrap_or_else(kernel)
-}
-
-pub(crate) fn unix_time() -> Duration {
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default()
 }
 
 /// Differs between processes on one host and between hosts; nothing depends on its quality.

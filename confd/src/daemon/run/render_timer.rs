@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use rustix::time::{ClockId, clock_gettime};
 use template_runtime::limits::{Exceeded, Interrupt};
 use tokio::sync::watch;
 
@@ -61,9 +62,7 @@ impl Timer for TimeLimit {
 
 /// `None` if the system does not report it.
 fn thread_cpu_time() -> Option<Duration> {
-    let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
-    let nanos = text.split(' ').next()?.parse().ok()?;
-    (nanos > 0).then(|| Duration::from_nanos(nanos))
+    clock_gettime(ClockId::ThreadCPUTime).try_into().ok()
 }
 
 /// The timer of one pass. Besides the time limit, it cancels the renders once they are outdated and the grace period has

@@ -2,9 +2,10 @@
 //! change and reload in every pass, and rejected content would never be recognized again.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use jiff::ZonedDateTime;
+use parking_lot::Mutex;
 use store_client::mirror::Snapshot;
 
 use super::staging::render_all;
@@ -53,7 +54,7 @@ impl TemplateTimes {
         output
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, LastRenders> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, LastRenders> {
+        self.0.lock()
     }
 }

@@ -4,8 +4,10 @@
 //! disk the agent goes on: it must still follow its service, and report that service's failure.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 /// The longest that a write blocks the agent. A write without a sync normally takes less than a millisecond.
 const WAIT_MAX: Duration = Duration::from_millis(200);
@@ -42,7 +44,7 @@ impl Writer {
             let writer = self.clone();
             tokio::task::spawn_blocking(move || writer.run());
             let is_busy = |queue: &mut Queue| !queue.is_empty();
-            drop(self.progress.wait_timeout_while(queue, WAIT_MAX, is_busy));
+            self.progress.wait_while_for(&mut queue, is_busy, WAIT_MAX);
         }
     }
 
@@ -59,7 +61,7 @@ impl Writer {
 
     fn await_writes(&self, is_awaited: impl Fn(&Subject) -> bool) {
         let has_any = |queue: &mut Queue| queue.iter().any(|(subject, _)| is_awaited(subject));
-        drop(self.progress.wait_while(self.lock(), has_any));
+        self.progress.wait_while(&mut self.lock(), has_any);
     }
 
     fn run(&self) {
@@ -74,7 +76,7 @@ impl Writer {
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 }
 
@@ -96,14 +98,14 @@ mod tests {
             (Subject::State("state"), "new"),
         ] {
             let written = written.clone();
-            writer.write(subject, move || written.lock().unwrap().push(text));
+            writer.write(subject, move || written.lock().push(text));
         }
         writer.await_resource("other");
-        assert!(written.lock().unwrap().is_empty());
+        assert!(written.lock().is_empty());
         release.send(()).unwrap();
         writer.await_resource("web");
-        assert_eq!(written.lock().unwrap()[..2], ["copy", "discard"]);
+        assert_eq!(written.lock()[..2], ["copy", "discard"]);
         writer.flush().await;
-        assert_eq!(*written.lock().unwrap(), ["copy", "discard", "new"]);
+        assert_eq!(*written.lock(), ["copy", "discard", "new"]);
     }
 }

@@ -48,8 +48,9 @@ pub(super) fn send(container: &Value, signal: &str, is_podman: bool) -> Result<b
 fn process(container: &Value) -> Option<Pid> {
     let number = i32::try_from(container["State"]["Pid"].as_u64()?).ok()?;
     let id = container["Id"].as_str().filter(|id| !id.is_empty())?;
-    let groups = std::fs::read_to_string(format!("/proc/{number}/cgroup")).ok()?;
-    Pid::from_raw(number).filter(|pid| groups.contains(id) && test_kill_process(*pid).is_ok())
+    Pid::from_raw(number).filter(|pid| {
+        agent::process::is_in_container(number, id) && test_kill_process(*pid).is_ok()
+    })
 }
 
 #[cfg(test)]

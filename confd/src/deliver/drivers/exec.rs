@@ -164,6 +164,6 @@ fn is_haproxy_master(pid: Pid) -> bool {
     let pid = pid.as_raw_nonzero().get();
     let is_worker =
         |stat: Stat| stat.parent == pid && Program::named(&stat.name) == Program::Haproxy;
-    std::fs::read_to_string(format!("/proc/{pid}/cmdline")).is_ok_and(|line| asks_for_master(&line))
+    agent::process::command_line(pid).is_some_and(|line| asks_for_master(&line))
         || all_pids().filter_map(Stat::of).any(is_worker)
 }

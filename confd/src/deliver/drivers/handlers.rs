@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use agent::process::Stat;
+use agent::process::{Stat, Status, has_signal};
 use rustix::process::{Pid, Signal};
 use tokio::time::{Instant, sleep};
 
@@ -27,8 +27,8 @@ impl Handlers {
     pub(super) fn of(pid: Pid) -> Option<Self> {
         let status = status(pid)?;
         Some(Self {
-            program: Program::named(field(&status, "Name")?),
-            mask: mask(field(&status, "SigCgt")?)? | mask(field(&status, "SigBlk")?)?,
+            program: Program::named(&status.name),
+            mask: status.sigcgt | status.sigblk,
         })
     }
 
@@ -63,7 +63,7 @@ pub(super) async fn await_handler<Found: Future<Output = Vec<Handlers>>>(
     let mut ready_at = start + HANDLER_AGE_MIN.saturating_sub(age);
     while !is_restart(signal) && Instant::now() < end {
         let found = processes().await;
-        let catches = |process: &Handlers| has(process.mask, signal);
+        let catches = |process: &Handlers| has_signal(process.mask, signal);
         let is_proxy =
             |process: &Handlers| matches!(process.program, Program::Nginx | Program::Haproxy);
         if !found.is_empty() && !found.iter().any(catches) {
@@ -81,31 +81,20 @@ pub(super) async fn await_handler<Found: Future<Output = Vec<Handlers>>>(
 
 /// Whether a running process has yet to take a signal that was sent to it. It is paused, or blocks the signal while it works.
 pub(super) fn is_pending(pid: Pid, signal: Signal) -> bool {
-    let pending = status(pid).and_then(|status| mask(field(&status, "ShdPnd")?));
-    pending.is_some_and(|pending| has(pending, signal))
+    status(pid).is_some_and(|status| has_signal(status.shdpnd, signal))
         && Stat::of(pid.as_raw_nonzero().get()).is_some_and(|stat| !stat.has_ended)
 }
 
 pub(super) fn is_ignored(pid: Pid, signal: Signal) -> bool {
-    let ignored = status(pid).and_then(|status| mask(field(&status, "SigIgn")?));
-    ignored.is_some_and(|ignored| has(ignored, signal))
+    status(pid).is_some_and(|status| has_signal(status.sigign, signal))
 }
 
-fn status(pid: Pid) -> Option<String> {
-    std::fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero())).ok()
-}
-
-fn field<'a>(status: &'a str, name: &str) -> Option<&'a str> {
-    let value = |line: &'a str| line.strip_prefix(name)?.strip_prefix(':');
-    status.lines().find_map(value).map(str::trim)
+fn status(pid: Pid) -> Option<Status> {
+    agent::process::status(pid.as_raw_nonzero().get())
 }
 
 fn mask(text: &str) -> Option<u64> {
     u64::from_str_radix(text, 16).ok()
-}
-
-fn has(mask: u64, signal: Signal) -> bool {
-    mask >> (signal.as_raw() - 1) & 1 == 1
 }
 
 #[cfg(test)]

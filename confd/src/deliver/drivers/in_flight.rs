@@ -7,7 +7,9 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use agent::process::{all_pids, command_line, sockets};
 use catalog::relay::Address;
+use procfs::net::{UnixNetEntry, UnixState};
 use transport::socket_table::{self, ESTABLISHED, Entry, FIN_WAIT1, FIN_WAIT2, OWN};
 
 use super::fault;
@@ -67,7 +69,7 @@ pub(crate) async fn relayed_in_flight(
         haproxy = Some(send_command(socket, "show servers state").await?).zip(streams);
     }
     let count = move || {
-        let unix = LazyCell::new(|| std::fs::read_to_string("/proc/net/unix").unwrap_or_default());
+        let unix = LazyCell::new(|| procfs::net::unix().unwrap_or_default());
         let tcp = LazyCell::new(|| connections(&RECEIVING));
         let count = |address: &Address| {
             let streams = haproxy
@@ -112,18 +114,16 @@ fn is_server(word: &str, name: &str) -> bool {
 
 /// The connections to the Unix socket at `path` in the kernel's table. Each has the listener's path, and the state
 /// "connecting" or "connected" (proc_net(5)).
-fn accepted(table: &str, path: &Path) -> usize {
-    let is_connection = |line: &&str| {
-        let mut fields = line.split_whitespace();
-        matches!(fields.nth(5), Some("02" | "03")) && fields.nth(1).map(Path::new) == Some(path)
-    };
+fn accepted(table: &[UnixNetEntry], path: &Path) -> usize {
+    let connections = table.iter().filter(|socket| {
+        matches!(socket.state, UnixState::CONNECTING | UnixState::CONNECTED)
+            && socket.path.as_deref() == Some(path)
+    });
     // A table that changes between two reads can list a socket again.
     let mut seen = BTreeSet::new();
-    let is_new = |line: &&str| match line.split_whitespace().nth(6) {
-        Some("0") => true,
-        inode => seen.insert(inode.map(str::to_owned)),
-    };
-    table.lines().filter(is_connection).filter(is_new).count()
+    connections
+        .filter(|socket| socket.inode == 0 || seen.insert(socket.inode))
+        .count()
 }
 
 /// The streams of all workers (haproxy's management guide, "show sess" and "Master CLI").
@@ -140,32 +140,32 @@ async fn all_streams(master: &Path) -> Result<Option<String>, Fault> {
 fn nginx_in_flight(instances: &[SocketAddr]) -> Vec<usize> {
     let (table, sockets) = (connections(&[ESTABLISHED]), nginx_sockets());
     let is_nginx_socket =
-        |one: &&Entry| sockets.as_ref().is_none_or(|all| all.contains(&one.link()));
+        |one: &&Entry| sockets.as_ref().is_none_or(|all| all.contains(&one.inode));
     let count = |instance: &SocketAddr| to(&table, *instance).filter(is_nginx_socket).count();
     instances.iter().map(count).collect()
 }
 
-/// The open files of all nginx workers; `None` if those of a worker that is shutting down are not readable.
-fn nginx_sockets() -> Option<BTreeSet<String>> {
-    let mut sockets = BTreeSet::new();
-    for process in std::fs::read_dir("/proc").ok()?.flatten() {
-        let title = std::fs::read_to_string(process.path().join("cmdline")).unwrap_or_default();
-        if !title.starts_with("nginx: worker process") {
-            continue;
+/// The sockets of all nginx workers; `None` if those of a worker that is shutting down are not readable.
+fn nginx_sockets() -> Option<BTreeSet<u64>> {
+    let is_worker = |pid: &i32| {
+        command_line(*pid).is_some_and(|title| title.starts_with("nginx: worker process"))
+    };
+    sockets_of(all_pids().filter(is_worker))
+}
+
+/// `None` if the sockets of a process that may have old requests are not readable.
+pub(super) fn sockets_of(proxies: impl Iterator<Item = i32>) -> Option<BTreeSet<u64>> {
+    let may_have_old_requests =
+        |title: String| title.contains("shutting down") || title.contains("haproxy");
+    let mut all = BTreeSet::new();
+    for pid in proxies {
+        match sockets(pid) {
+            Some(found) => all.extend(found),
+            None if command_line(pid).is_some_and(may_have_old_requests) => return None,
+            None => {}
         }
-        let files = std::fs::read_dir(process.path().join("fd"))
-            .into_iter()
-            .flatten()
-            .flatten();
-        let targets: Vec<_> = files
-            .filter_map(|file| std::fs::read_link(file.path()).ok())
-            .collect();
-        if targets.is_empty() && title.contains("shutting down") {
-            return None;
-        }
-        sockets.extend(targets.iter().map(|target| target.display().to_string()));
     }
-    Some(sockets)
+    Some(all)
 }
 
 /// The connections in these states that a process holds.
@@ -202,6 +202,9 @@ mod tests {
     fn a_unix_socket_that_is_listed_twice_counts_once() {
         let rows = ["03 7", "03 7", "03 8", "02 0", "02 0"];
         let table = rows.map(|row| format!("0: 3 0 0 0001 {row} /a\n")).concat();
+        let table = format!("heading\n{table}");
+        let procfs::net::UnixNetEntries(table) =
+            procfs::FromBufRead::from_buf_read(table.as_bytes()).unwrap();
         assert_eq!(accepted(&table, Path::new("/a")), 4);
     }
 

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::Pid;
 
 use super::process::read_pid;
@@ -71,16 +71,15 @@ impl Includes {
     }
 
     fn examined(&self) -> MutexGuard<'_, BTreeSet<PathBuf>> {
-        self.examined.lock().unwrap_or_else(PoisonError::into_inner)
+        self.examined.lock()
     }
 }
 
 /// Whether nginx was started with a main file or prefix that the driver's `command` does not name.
 fn runs_on_another_file(nginx: &NginxSettings) -> bool {
     let master = read_pid(&nginx.pid_file).ok();
-    let title = master
-        .and_then(|pid| std::fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero())).ok());
-    let title = String::from_utf8_lossy(title.as_deref().unwrap_or_default());
+    let title = master.and_then(|pid| agent::process::command_line(pid.as_raw_nonzero().get()));
+    let title = title.unwrap_or_default();
     [" -c", " -p"]
         .iter()
         .any(|flag| title.contains(flag) && !nginx.command.contains(flag))

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use agent::process::{Stat, all_pids, listed_children};
+use agent::process::{Stat, all_pids, command_line, listed_children};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use tokio::time::Instant;
 
@@ -280,14 +280,13 @@ async fn await_idle(master: Pid, started: Instant) {
 
 /// The CPU time that a process has used; `None` while it runs, waits for the CPU or the disk, or is stopped.
 pub(super) fn idle_ticks(pid: Pid) -> Option<u64> {
-    let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero()));
-    let stat = stat.unwrap_or_default();
-    let rest = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
-    let mut fields = rest.split_whitespace();
-    let is_busy = matches!(fields.next(), Some("R" | "D" | "T"));
-    // User and system time are fields 14 and 15 (proc(5)).
-    let times = fields.skip(10).take(2).flat_map(str::parse::<u64>);
-    (!is_busy).then(|| times.sum())
+    match Stat::of(pid.as_raw_nonzero().get()) {
+        Some(Stat {
+            state: 'R' | 'D' | 'T',
+            ..
+        }) => None,
+        stat => Some(stat.map_or(0, |stat| stat.cpu_ticks)),
+    }
 }
 
 async fn running_master(settings: &NginxSettings) -> Result<Pid, Fault> {
@@ -339,8 +338,7 @@ pub(super) async fn has_workers(pid_file: &Path) -> bool {
 }
 
 fn is_master(pid: Pid) -> bool {
-    let title = std::fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero()));
-    title.is_ok_and(|title| title.starts_with(b"nginx: master"))
+    command_line(pid.as_raw_nonzero().get()).is_some_and(|title| title.starts_with("nginx: master"))
 }
 
 /// Lists the children of a process. `others` caches the PIDs of all other processes, to speed up the next scan.
@@ -372,13 +370,10 @@ pub(super) async fn children(parent: Pid, others: &mut BTreeSet<u32>) -> Vec<Chi
 /// Returns the process `pid` if it is a child of `parent`.
 fn child(pid: u32, parent: i32) -> Option<Child> {
     let stat = Stat::of(pid.cast_signed()).filter(|stat| stat.parent == parent)?;
-    let title = std::fs::read(format!("/proc/{pid}/cmdline")).ok()?;
     Some(Child {
         pid,
         started: stat.started,
-        title: String::from_utf8_lossy(&title)
-            .trim_end_matches('\0')
-            .to_owned(),
+        title: command_line(pid.cast_signed())?,
     })
 }
 

@@ -109,7 +109,7 @@ fn collect_sources(
         );
     };
     // Strip a byte-order mark: programs that read the rendered file may not expect one.
-    let source = syntax::textfile::decode(source.to_vec())
+    let source = syntax::textfile::decode(source)
         .map_err(|reason| TemplateError::in_file(name, reason.to_string()))?;
     // The built-in parts are written for trimming, whatever the resource says of its own files.
     let trimmed = if options.trim_blocks || !sources.contains_key(name) {

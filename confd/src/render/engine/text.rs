@@ -46,11 +46,7 @@ pub(super) fn dir(path: &str) -> String {
 
 /// The spellings of Go's `strconv.ParseBool`, which existing keys use.
 pub(super) fn parse_bool(text: &str) -> Option<bool> {
-    match text {
-        "1" | "t" | "T" | "TRUE" | "true" | "True" => Some(true),
-        "0" | "f" | "F" | "FALSE" | "false" | "False" => Some(false),
-        _ => None,
-    }
+    syntax::flags::boolean(text).ok()
 }
 
 /// Go's `strings.Split`: an empty separator splits into characters.

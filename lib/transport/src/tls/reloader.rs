@@ -6,11 +6,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::sync::Arc;
+use std::time::Duration;
 
+use agent::clock::unix_seconds;
 use notify::event::{AccessKind, AccessMode};
 use notify::{EventKind, RecommendedWatcher, RecursiveMode, Watcher as _};
+use parking_lot::RwLock;
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -69,7 +71,7 @@ impl TlsReloader {
     /// The configuration for new connections.
     #[must_use]
     pub fn material(&self) -> Arc<Material> {
-        Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.current.read())
     }
 
     #[must_use]
@@ -86,7 +88,7 @@ impl TlsReloader {
     /// Days until each part expires. Negative if it has expired.
     #[must_use]
     pub fn days_left(&self) -> Vec<(&'static str, f64)> {
-        let now = now();
+        let now = unix_seconds();
         let days = |expiry: &Expiry| {
             let left = expiry.at.saturating_sub(now);
             (expiry.part.name(), left as f64 / DAY as f64)
@@ -126,7 +128,7 @@ impl TlsReloader {
     fn reload(&self, last_error: &mut String) {
         match Material::load(&self.settings) {
             Ok(material) => {
-                *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(material);
+                *self.current.write() = Arc::new(material);
                 last_error.clear();
                 tracing::info!(ports = self.name, "reloaded the changed TLS files");
                 self.warn_of_expiry();
@@ -149,7 +151,7 @@ impl TlsReloader {
     }
 
     fn warn_of_expiry(&self) {
-        let now = now();
+        let now = unix_seconds();
         for expiry in &self.material().expiries {
             let left = expiry.at.saturating_sub(now);
             let part = expiry.part.name();
@@ -161,11 +163,6 @@ impl TlsReloader {
             }
         }
     }
-}
-
-fn now() -> i64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    now.map_or(0, |now| i64::try_from(now.as_secs()).unwrap_or(i64::MAX))
 }
 
 /// Watches the parent folders, because files are replaced by renaming, and container mounts use symlinks.

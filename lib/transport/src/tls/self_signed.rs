@@ -2,10 +2,8 @@
 //! They are stored at etcd's paths and reused after a restart.
 
 use std::fs;
-use std::io::Write as _;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
@@ -95,26 +93,11 @@ fn is_current(files: &CertificateFiles) -> bool {
     let Ok(certificates) = Certificate::from_file(&files.certificate) else {
         return false;
     };
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let now = now.map_or(0, |now| i64::try_from(now.as_secs()).unwrap_or(i64::MAX));
+    let now = agent::clock::unix_seconds();
     let last = certificates.first().map_or(0, |first| first.not_after);
     files.key.exists() && last.saturating_sub(now) > RENEW_BEFORE.whole_seconds()
 }
 
-/// Atomically replaces a file, with mode 0600.
 fn replace(path: &Path, content: &str) -> std::io::Result<()> {
-    let temporary = path.with_extension("new");
-    // A leftover temporary file may have other permissions.
-    match fs::remove_file(&temporary) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    let mut file = fs::OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(&temporary)?;
-    file.write_all(content.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(temporary, path)
+    agent::atomic_file::replace(path, content.as_bytes())
 }

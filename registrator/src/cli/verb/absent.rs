@@ -2,6 +2,7 @@
 //! The registrators' statuses name those that a check withholds, that have ended or that lack a route. This host's engine
 //! may know more.
 
+use agent::clock::unix_nanos;
 use catalog::agent::{Unrouted, Withheld};
 use catalog::report::Ending;
 use catalog::route::Route;
@@ -12,7 +13,6 @@ use verdict::{Condition, Keys, Verdict};
 use super::inspector::Inspector;
 use crate::rules::container::{Container, Run};
 use crate::rules::routes::Claims;
-use crate::system::clock::wall_nanos;
 
 /// Each costs a request to the engine, and a host may keep thousands.
 const STOPPED_MAX: usize = 50;
@@ -88,7 +88,7 @@ impl Absent {
         requested: &Route,
     ) -> Option<Route> {
         let name = &container.name;
-        let gate = inspector.rules.gate.evaluate(container, wall_nanos());
+        let gate = inspector.rules.gate.evaluate(container, unix_nanos());
         let (reason, hint) = match (container.run, gate.blocked_reason) {
             (Run::Paused, _) => ("it is paused", format!("run `docker unpause {name}`")),
             (Run::Restarting, _) => (

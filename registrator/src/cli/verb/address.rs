@@ -3,6 +3,7 @@
 
 use std::process::ExitCode;
 
+use agent::clock::unix_nanos;
 use catalog::agent::{CONFD_PREFIX, FrontEnd, Proxy};
 use catalog::certificate::order::{ORDER_PREFIX, Order};
 use catalog::certificate::{CHALLENGE_KEY, NO_CERTIFICATE_HINT, covers, names_for};
@@ -35,7 +36,6 @@ use crate::rules::container::Container;
 use crate::rules::desired::{Evaluation, Outcome, unrouted};
 use crate::rules::routes::{Claims, Context};
 use crate::settings::config::{Args, Config};
-use crate::system::clock::wall_nanos;
 
 /// Explains an address, or a container of this host. `None` for a single word that is neither.
 pub async fn explain(args: &Args, name: &str, report: &mut Report) -> Option<ExitCode> {
@@ -185,7 +185,7 @@ async fn explain_address(
     let served = served.find(|one| one.route.matches(&requested.host, &requested.path));
     let awaited = verdict.route_for(requested).map(|one| one.service);
     if let Some(owner) = served.map(|one| one.service).or(awaited) {
-        trace.calls(&verdict.graph.chain(owner), wall_nanos());
+        trace.calls(&verdict.graph.chain(owner), unix_nanos());
     }
     let subject = requested.to_string();
     report.add_trace("route", &subject, &trace, &subject);
@@ -522,7 +522,7 @@ fn check_validity(trace: &mut Trace, certificate: &Certificate) -> Option<()> {
         format_time(from),
         format_time(until)
     );
-    match (from..=until).contains(&(wall_nanos() / 1_000_000_000)) {
+    match (from..=until).contains(&(unix_nanos() / 1_000_000_000)) {
         true => trace.pass("certificate", text),
         false => trace.fail(
             "certificate",

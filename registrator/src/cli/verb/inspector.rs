@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use agent::Failure;
+use agent::clock::unix_nanos;
 use catalog::layout::Layout;
 use catalog::record::{Record, State};
 use catalog::timestamp;
@@ -22,7 +23,6 @@ use crate::rules::explain::STORE_HINT;
 use crate::rules::routes::Claims;
 use crate::rules::routes::policy::{self, Policies};
 use crate::settings::config::{Config, Registry};
-use crate::system::clock::wall_nanos;
 
 /// A connected engine and the rules of its node.
 pub(super) struct Inspector {
@@ -163,7 +163,7 @@ impl Inspector {
 
     /// Evaluates a container with the given check results, without crash-loop damping.
     fn decide(rules: &Rules, container: &Container, check_results: &CheckResults) -> Evaluation {
-        let now = wall_nanos();
+        let now = unix_nanos();
         let stamp = timestamp::format_millis(u64::try_from(now / 1_000_000).unwrap_or(0));
         let gate = rules.gate.evaluate(container, now).during_update(
             container,

@@ -121,19 +121,12 @@ fn truncate(text: &str) -> String {
 }
 
 fn table(rows: &[Row]) -> String {
-    let widths = rows.iter().map(|row| row.key.chars().count());
-    let width = widths.max().unwrap_or_default().max("key".len());
-    let mut text = format!("result   {:<width$}  why\n", "key");
-    for Row {
-        result,
-        key,
-        reason,
-    } in rows
-    {
-        let line = format!("{result:<8} {key:<width$}  {reason}");
-        text.push_str(line.trim_end());
-        text.push('\n');
-    }
+    let head = ["result ", "key", "why"].map(str::to_owned);
+    let cells = rows
+        .iter()
+        .map(|row| [row.result.to_string(), row.key.clone(), row.reason.clone()]);
+    let cells: Vec<_> = std::iter::once(head).chain(cells).collect();
+    let text = agent::table::align(&cells).join("\n") + "\n";
     let same = rows.iter().filter(|row| row.result == "same").count();
     text + &format!(
         "{same} of {} keys are the same. Nothing was changed.\n",

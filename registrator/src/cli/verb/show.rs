@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use catalog::text::plural;
 use serde_json::json;
 use syntax::secret::hide;
+pub use syntax::terminal::printable;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::Instant;
 
@@ -349,12 +350,6 @@ async fn check_engine(config: &Config, lines: &mut Vec<Line>) -> Option<String> 
         running.map(|all| format!("{} in {elapsed} µs", plural(all.len(), "container"))),
     ));
     Some(inspector.rules.node)
-}
-
-/// Keeps a text from a label from controlling the terminal.
-#[must_use]
-pub fn printable(text: &str) -> String {
-    text.replace(char::is_control, "\u{fffd}")
 }
 
 pub(super) fn print(json: bool, value: &impl serde::Serialize, text: &str) {

@@ -1,10 +1,11 @@
 //! Backs off after HTTP 429 from Consul (Consul documentation, "Limit traffic rates") or a proxy, honouring
 //! `Retry-After` (RFC 9110, 10.2.3). All clients of one Consul share the deadline.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::header::HeaderMap;
+use parking_lot::Mutex;
 use store_client::backoff::Backoff;
 use tokio::time::Instant;
 
@@ -41,8 +42,8 @@ impl RateLimit {
         until.and_then(|until| until.checked_duration_since(Instant::now()))
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> parking_lot::MutexGuard<'_, Option<Instant>> {
+        self.0.lock()
     }
 }
 

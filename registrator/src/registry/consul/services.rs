@@ -6,12 +6,13 @@
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use hyper::StatusCode;
+use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use syntax::percent;
@@ -202,7 +203,7 @@ impl ConsulSession {
 
     async fn read(&self) -> Result<Input, RegistryError> {
         let (ours, leftovers) = self.read_owned().await?;
-        let known = lock(&self.known);
+        let known = self.known.lock();
         let leftovers = leftovers
             .into_iter()
             .map(|id| (id, UpstreamIds::stored_key(FOREIGN)));
@@ -222,7 +223,7 @@ impl ConsulSession {
             .chain(leftovers)
             .collect();
         let adopted = !ours.is_empty();
-        *lock(&self.hashes) = ours;
+        *self.hashes.lock() = ours;
         Ok(Input::Leased {
             lease: 0,
             adopted,
@@ -248,8 +249,8 @@ impl ConsulSession {
     /// Applies a write whose guard has been checked.
     async fn write(&self, write: &Write) -> Result<(), RegistryError> {
         let Some(value) = &write.value else {
-            lock(&self.known).remove(&write.key);
-            lock(&self.hashes).remove(&write.key);
+            self.known.lock().remove(&write.key);
+            self.hashes.lock().remove(&write.key);
             let path = format!("/v1/agent/service/deregister/{}", percent::path(&write.key));
             let response = self.api.put(&path, "").await?;
             return match response.status {
@@ -258,7 +259,7 @@ impl ConsulSession {
             };
         };
         let hash = hash_of(value);
-        let same = lock(&self.hashes).get(&write.key) == Some(&hash);
+        let same = self.hashes.lock().get(&write.key) == Some(&hash);
         if !same || write.guard != OWNED {
             // Without this parameter, checks removed from the service would stay critical forever (Consul API, Register
             // Service).
@@ -267,8 +268,8 @@ impl ConsulSession {
             let response = self.api.put(path, body).await?;
             check_write_status(response.status, response.error_line(path))?;
         }
-        lock(&self.hashes).insert(write.key.clone(), hash);
-        lock(&self.known).insert(write.key.clone(), value.clone());
+        self.hashes.lock().insert(write.key.clone(), hash);
+        self.known.lock().insert(write.key.clone(), value.clone());
         Ok(())
     }
 
@@ -297,7 +298,9 @@ impl ConsulSession {
             let found = match self.revision_of(&write.key).await? {
                 0 => None,
                 found => Some(StoredKey {
-                    value: lock(&self.known)
+                    value: self
+                        .known
+                        .lock()
                         .get(&write.key)
                         .cloned()
                         .unwrap_or_default()
@@ -313,12 +316,12 @@ impl ConsulSession {
 
     /// Renews the TTL check of every service.
     async fn renew(&self) -> Result<(), RenewError> {
-        let ids: Vec<String> = lock(&self.hashes).keys().cloned().collect();
+        let ids: Vec<String> = self.hashes.lock().keys().cloned().collect();
         for id in ids {
             let path = format!("/v1/agent/check/pass/{CHECK}{}", percent::path(&id));
             let response = self.api.put(&path, "").await.map_err(RenewError::Retry)?;
             // Ignore a service that we have just deregistered. Any other failure means that Consul lost the service.
-            if !response.status.is_success() && lock(&self.hashes).contains_key(&id) {
+            if !response.status.is_success() && self.hashes.lock().contains_key(&id) {
                 return Err(RenewError::Expired(RegistryError::Failed(
                     response.error_line(&path),
                 )));
@@ -387,10 +390,6 @@ fn hash_of(value: &str) -> String {
     let mut hasher = DefaultHasher::new();
     value.hash(&mut hasher);
     format!("{:016x}", hasher.finish())
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Session for ConsulSession {

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::pending;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use etcd_client::{Client, Error, WatchOptions, WatchRequestSender, WatchResponseStream};
+use parking_lot::{Mutex, MutexGuard};
 use store_client::lease::Lease;
 use tokio::sync::Notify;
 use tokio::sync::mpsc::Sender;
@@ -172,7 +172,7 @@ impl OwnKeys {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -32,9 +32,6 @@ const IGNORABLE: [&str; 4] = [
     "tls.certresolver",
     "tls.domains",
 ];
-/// The values that Traefik reads as true (Go's `strconv.ParseBool`), and as false.
-const TRUE: [&str; 6] = ["1", "t", "T", "true", "True", "TRUE"];
-const FALSE: [&str; 6] = ["0", "f", "F", "false", "False", "FALSE"];
 
 const NOTE: &str = "Traefik's constraints and the routers in its files do not apply";
 
@@ -74,7 +71,7 @@ pub(super) fn shared(
 
 fn is_enabled(settings: &Settings<'_>, needs_enable: bool) -> bool {
     let enable = settings.peek("enable");
-    enable.map_or(!needs_enable, |value| TRUE.contains(&value))
+    enable.map_or(!needs_enable, is_true)
 }
 
 /// Whether Traefik serves these labels only with `exposedByDefault=true`, and the operator has not said whether it had that.
@@ -91,11 +88,11 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
     let routers = settings.groups("http.routers.");
     match settings.take("enable") {
         // That keeps the container from Traefik, and not from the proxy that muster replaces.
-        Some(value) if FALSE.contains(&value) && !context.labels.has(LabelKind::Traefik) => return,
-        Some(value) if FALSE.contains(&value) => {
+        Some(value) if is_false(value) && !context.labels.has(LabelKind::Traefik) => return,
+        Some(value) if is_false(value) => {
             return found.hide(Vec::new(), "traefik.enable is false", Binds::Foreign);
         }
-        Some(value) if !TRUE.contains(&value) => {
+        Some(value) if !is_true(value) => {
             found.hide(Vec::new(), "traefik.enable is not true", Binds::Foreign);
             let reason = format!("{value:?} is not true, which disables all labels for Traefik");
             return found.reject("traefik.enable", reason);
@@ -167,6 +164,15 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
     settings.report_unread(found);
 }
 
+/// Traefik reads a boolean as Go does.
+fn is_true(value: &str) -> bool {
+    syntax::flags::boolean(value).is_ok_and(|is_on| is_on)
+}
+
+fn is_false(value: &str) -> bool {
+    syntax::flags::boolean(value).is_ok_and(|is_on| !is_on)
+}
+
 /// A label that is meant to give a router middlewares, or to disable the routers, but that Traefik would not read.
 fn mistyped_protection(labels: &BTreeMap<String, String>) -> Option<&str> {
     let is_mistyped = |(label, value): &(&String, &String)| {
@@ -178,7 +184,7 @@ fn mistyped_protection(labels: &BTreeMap<String, String>) -> Option<&str> {
                     .iter()
                     .any(|section| key.starts_with(section))
         });
-        let disables = (key == "enable" || is_typo(key, "enable")) && !TRUE.contains(&value.trim());
+        let disables = (key == "enable" || is_typo(key, "enable")) && !is_true(value.trim());
         (prefix == "traefik" || is_typo(prefix, "traefik"))
             && !is_read
             && (key.contains("middleware") || disables)

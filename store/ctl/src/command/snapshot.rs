@@ -1,10 +1,10 @@
 //! Snapshots: `snapshot save`, and the etcdutl commands that etcdctl 3.5 still offers.
 //! A saved file gets its final name only after it is verified and synced.
 
-use std::fs::File;
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
+use agent::atomic_file;
 use agent::shutdown::Shutdown;
 use clap::Subcommand;
 use sha2::{Digest as _, Sha256};
@@ -65,10 +65,6 @@ async fn save(files: &[PathBuf], globals: &Globals) -> Result<(), Failure> {
             globals.endpoints.join(" ")
         )));
     }
-    let folder = file
-        .parent()
-        .filter(|folder| !folder.as_os_str().is_empty());
-    let folder = folder.unwrap_or(Path::new("."));
     let displayed = file.display();
     let mut shutdown = Shutdown::listen()?;
     // The file has a temporary name until it is complete and synced, and is deleted on drop. The signal handlers must
@@ -76,7 +72,7 @@ async fn save(files: &[PathBuf], globals: &Globals) -> Result<(), Failure> {
     let part = tempfile::Builder::new()
         .prefix(".snapshot-")
         .suffix(".part")
-        .tempfile_in(folder)
+        .tempfile_in(atomic_file::folder_of(file))
         .map_err(|cause| {
             Failure::interrupted(format!("could not open {displayed}.part ({cause})"))
         })?;
@@ -97,11 +93,7 @@ async fn save(files: &[PathBuf], globals: &Globals) -> Result<(), Failure> {
     received?;
     let failed =
         |cause: std::io::Error| Failure::interrupted(format!("write {displayed}: {cause}"));
-    download.part.as_file().sync_all().map_err(failed)?;
-    let persisted = download.part.persist(file);
-    persisted.map_err(|error| failed(error.error))?;
-    let synced = File::open(folder).and_then(|folder| folder.sync_all());
-    synced.map_err(failed)?;
+    atomic_file::commit(download.part, file).map_err(failed)?;
     println!("Snapshot saved at {displayed}");
     if !download.version.is_empty() {
         println!("Server version {}", download.version);

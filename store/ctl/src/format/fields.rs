@@ -9,7 +9,7 @@ use store_proto::etcdserverpb::{
 };
 use store_proto::mvccpb::KeyValue;
 
-use super::quote::quoted;
+use super::quoted;
 use super::{CommandOutput, RangeStyle};
 
 /// Returns `None` for results that etcdctl does not print in this format.

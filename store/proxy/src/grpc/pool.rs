@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,7 @@ use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{Request, Response, Uri};
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use store_proto::etcdserverpb::MemberListRequest;
 use store_proto::etcdserverpb::cluster_client::ClusterClient;
 use tonic::Status;
@@ -74,10 +75,7 @@ impl Pool {
     }
 
     pub(crate) fn with_endpoints<T>(&self, f: impl FnOnce(&mut Endpoints) -> T) -> T {
-        f(&mut self
-            .endpoints
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner))
+        f(&mut self.endpoints.lock())
     }
 
     /// Returns the client URLs of the voting members. Omits TLS URLs if the pool has no TLS configuration, which is the

@@ -2,13 +2,14 @@
 //! coalesced with others (`identity.rs`) or forwarded.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::stream;
 use http::{HeaderMap, Request, Response};
+use parking_lot::Mutex;
 use prost::Message as _;
 use store_proto::error::EtcdError;
 use store_proto::etcdserverpb::kv_client::KvClient;
@@ -104,7 +105,7 @@ impl Proxy {
     }
 
     pub(crate) fn with_cache<T>(&self, f: impl FnOnce(&mut Cache) -> T) -> T {
-        f(&mut self.cache.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut self.cache.lock())
     }
 
     /// Sends an input to an identity's task, starting the task if necessary.
@@ -114,10 +115,7 @@ impl Proxy {
         headers: &HeaderMap,
         input: Input,
     ) -> UnboundedSender<Input> {
-        let mut identities = self
-            .identities
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut identities = self.identities.lock();
         let sender = identities.entry(identity.clone()).or_insert_with(|| {
             let mut credentials = HeaderMap::new();
             for name in IDENTITY_HEADERS {
@@ -138,10 +136,7 @@ impl Proxy {
 
     /// Removes an idle identity unless new input has arrived. Returns whether it was removed.
     pub(crate) fn retire(&self, identity: &Identity, inbox: &UnboundedReceiver<Input>) -> bool {
-        let mut identities = self
-            .identities
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut identities = self.identities.lock();
         let is_idle = inbox.is_empty();
         if is_idle {
             identities.remove(identity);
@@ -281,10 +276,7 @@ impl Proxy {
         if numbers.is_empty() {
             return;
         }
-        let identities = self
-            .identities
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let identities = self.identities.lock();
         for sender in identities.values() {
             for number in numbers {
                 let _ = sender.send(Input::Unfollow(*number));

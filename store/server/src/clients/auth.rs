@@ -10,7 +10,6 @@ pub(crate) mod rule;
 mod simple;
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use http::header::AUTHORIZATION;
 use http::{Extensions, HeaderMap, HeaderValue};
@@ -144,6 +143,5 @@ impl Authenticator {
 
 /// Tokens use wall-clock time, because other machines must interpret it.
 fn unix_seconds() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.map_or(0, |since| since.as_secs())
+    agent::clock::unix_time().as_secs()
 }

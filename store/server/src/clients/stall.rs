@@ -8,10 +8,10 @@
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicIsize, AtomicU8, AtomicU64, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::{Instant, Sleep, sleep};
 
 use crate::clients::budget::Account;
@@ -55,9 +55,7 @@ impl Stalls {
     }
 
     fn short_until(&self) -> MutexGuard<'_, Instant> {
-        self.short_until
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.short_until.lock()
     }
 }
 

@@ -480,9 +480,5 @@ pub(super) fn path() -> impl TypedValueParser<Value = PathBuf> {
 
 /// Parses booleans as Go does, so that scripts written for etcd work.
 pub(super) fn go_bool(text: &str) -> Result<bool, &'static str> {
-    match text {
-        "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
-        "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err("expected true or false"),
-    }
+    syntax::flags::boolean(text).map_err(|_| "expected true or false")
 }

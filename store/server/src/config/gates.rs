@@ -41,11 +41,8 @@ impl Gates {
                 expected: KNOWN,
             };
             let (name, on) = gate.split_once('=').ok_or_else(unknown)?;
-            let on = match on.trim().to_ascii_lowercase().as_str() {
-                "1" | "t" | "true" => true,
-                "0" | "f" | "false" => false,
-                _ => return Err(unknown()),
-            };
+            let on =
+                syntax::flags::boolean(&on.trim().to_ascii_lowercase()).map_err(|_| unknown())?;
             match name.trim() {
                 "AllAlpha" => all_alpha = on,
                 "InitialCorruptCheck" => parsed.initial_corrupt_check = Some(on),

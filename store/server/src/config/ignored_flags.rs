@@ -127,7 +127,7 @@ pub(super) fn translate_deprecated(
 ) -> Option<(&'static str, &'static str)> {
     if name == DEBUG {
         warnings.push("--debug is a deprecated etcd 3.4 flag: use --log-level=debug".into());
-        return matches!(value, "" | "1" | "t" | "T" | "true" | "TRUE" | "True")
+        return (value.is_empty() || syntax::flags::boolean(value).unwrap_or(false))
             .then_some(("log-level", "debug"));
     }
     warnings.push(format!(

@@ -1,10 +1,11 @@
 //! The store's counters and gauges for `/metrics`, written by the driver and disk threads.
 //! They are relaxed atomics, so two values read together may be inconsistent with each other.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use store_member::counts::Work;
 use tokio::sync::SetOnce;
 
@@ -191,12 +192,12 @@ impl Counters {
     /// Returns each peer's id and counters.
     #[must_use]
     pub fn peers(&self) -> Vec<(u64, Arc<PeerCounters>)> {
-        let peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.lock();
         peers.clone()
     }
 
     pub(crate) fn set_peers(&self, now: Vec<(u64, Arc<PeerCounters>)>) {
-        *self.peers.lock().unwrap_or_else(PoisonError::into_inner) = now;
+        *self.peers.lock() = now;
     }
 }
 

@@ -3,8 +3,9 @@
 //! Only delays of at least [`DELAY_MIN`] are recorded, so the fast path takes no lock.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// Shorter delays hardly matter against etcd's slow-request threshold of 300 ms.
 pub(crate) const DELAY_MIN: Duration = Duration::from_millis(5);
@@ -46,14 +47,14 @@ impl Delays {
     /// Records a delay if it reaches the threshold.
     pub(crate) fn record(&self, cause: Cause, started: Instant, took: Duration) {
         if took >= DELAY_MIN {
-            let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.0.lock();
             state.push(cause, started, started + took);
         }
     }
 
     /// Records that a leader was found or lost.
     pub(crate) fn record_leader(&self, has_leader: bool, now: Instant) {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.0.lock();
         if !has_leader {
             state.leaderless.get_or_insert(now);
         } else if let Some(since) = state.leaderless.take() {
@@ -63,7 +64,7 @@ impl Delays {
 
     /// Sums the delays that overlap the interval.
     pub(crate) fn between(&self, from: Instant, to: Instant) -> DelayBreakdown {
-        let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.0.lock();
         let mut spent = DelayBreakdown::default();
         let ongoing = state.leaderless.map(|since| (Cause::Leaderless, since, to));
         for (cause, started, ended) in state.past.iter().copied().chain(ongoing) {
@@ -126,6 +127,6 @@ mod tests {
         for _ in 0..2 * KEPT {
             delays.record(Cause::Disk, Instant::now(), DELAY_MIN);
         }
-        assert_eq!(delays.0.lock().unwrap().past.len(), KEPT);
+        assert_eq!(delays.0.lock().past.len(), KEPT);
     }
 }

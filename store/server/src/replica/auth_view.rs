@@ -1,9 +1,10 @@
 //! A shared copy of the auth state as of the driver's last turn.
 //! Lets request handlers check credentials without waiting for the driver.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
+use parking_lot::RwLock;
 use store_machine::auth::Auth;
 
 /// The driver updates this before it sends the replies of the turn that changed the state.
@@ -33,11 +34,11 @@ impl AuthView {
     }
 
     pub(crate) fn current(&self) -> Arc<Auth> {
-        Arc::clone(&self.current.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.current.read())
     }
 
     pub(crate) fn set(&self, auth: &Arc<Auth>) {
-        *self.current.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(auth);
+        *self.current.write() = Arc::clone(auth);
         self.enabled.store(auth.enabled(), Ordering::Relaxed);
     }
 }

@@ -6,10 +6,11 @@
 pub(crate) mod log;
 mod snapshot;
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use agent::chain;
+use parking_lot::{Condvar, Mutex};
 use store_member::effects::{Append, Snapshot};
 use store_wal::Disk;
 
@@ -54,7 +55,7 @@ pub(crate) struct DiskQueue {
 impl DiskQueue {
     /// Queues the tasks; wakes the thread once, if it sleeps.
     pub(crate) fn submit(&self, tasks: impl IntoIterator<Item = DiskTask>) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.tasks.extend(tasks);
         if state.tasks.is_empty() {
             return;
@@ -68,7 +69,7 @@ impl DiskQueue {
 
     /// Whether `DiskTask::Stop` is queued.
     fn is_stopping(&self) -> bool {
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.lock();
         state
             .tasks
             .iter()
@@ -79,12 +80,10 @@ impl DiskQueue {
     /// indefinitely for `None`.
     fn recv_many(&self, batch: &mut Vec<DiskTask>, wait_timeout: Option<Duration>) {
         let until = wait_timeout.map(|wait_timeout| Instant::now() + wait_timeout);
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         while state.tasks.is_empty() {
             state.asleep = true;
-            let expired;
-            (state, expired) = wait_until(&self.wake, state, until);
-            if expired {
+            if wait_until(&self.wake, &mut state, until) {
                 break;
             }
         }
@@ -158,7 +157,7 @@ impl<D: Disk> DiskThread<D> {
                 self.append(appends);
             }
             if let Some(index) = purge
-                && let Err(error) = lock(&self.log).wal().purge(index)
+                && let Err(error) = self.log.lock().wal().purge(index)
             {
                 Exit::DiskFailed.end(&error, error.hint().as_deref());
             }
@@ -169,13 +168,13 @@ impl<D: Disk> DiskThread<D> {
             if self.reserve == Reserve::DiskFull || (time && self.reserve == Reserve::Incomplete) {
                 self.since_slice = 0;
                 let log = Arc::clone(&self.log);
-                self.prepare_reserve(&mut lock(&log));
+                self.prepare_reserve(&mut log.lock());
             }
         }
         if let Some(task) = self.snapshot.take() {
             task.stop();
         }
-        if let Err(error) = lock(&self.log).close() {
+        if let Err(error) = self.log.lock().close() {
             Exit::DiskFailed.end(&error, error.hint().as_deref());
         }
     }
@@ -193,7 +192,7 @@ impl<D: Disk> DiskThread<D> {
     /// full. Reads are not affected.
     fn append(&mut self, appends: Vec<Append>) {
         let shared = Arc::clone(&self.log);
-        let mut log = lock(&shared);
+        let mut log = shared.lock();
         let durable = log.append(appends, |log| {
             self.prepare_reserve(log);
             if self.reserve == Reserve::DiskFull {
@@ -246,8 +245,4 @@ impl<D: Disk> DiskThread<D> {
         }
         self.snapshot = SnapshotTask::begin(&self.log, &self.inbox, &self.counters, snapshot);
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

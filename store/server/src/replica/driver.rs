@@ -11,7 +11,7 @@ mod replies;
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use futures::channel::mpsc;
 use store_machine::auth::Auth;
@@ -288,9 +288,7 @@ impl Driver {
             counters.delays.record_leader(has_leader, Instant::now());
         }
         if counts.leader != counters.leader.get() {
-            let since = SystemTime::now().duration_since(UNIX_EPOCH);
-            let ms = since.map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(0));
-            counters.leader_since_ms.set(ms);
+            counters.leader_since_ms.set(agent::clock::unix_millis());
         }
         counters.leader.set(counts.leader);
         counters.term.set(counts.term);

@@ -7,10 +7,11 @@ mod joining;
 mod recovery;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use store_machine::Limits;
 use store_machine::snapshot::RestoreError;
 use store_member::response::MemberInfo;

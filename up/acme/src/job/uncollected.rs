@@ -1,6 +1,7 @@
 //! Collects the certificate of an order that cannot be continued: its account or CA was replaced, or it was given up.
 //! A failure here never delays the new order.
 
+use agent::clock::unix_seconds;
 use catalog::certificate::order::{Pending, REQUEST_PREFIX};
 use catalog::certificate::{ORDERED_PREFIX, Stored};
 use certs::Bundle;
@@ -10,7 +11,7 @@ use store_client::ops;
 
 use super::{Job, Stop, key_fault};
 use crate::flags::Config;
-use crate::ledger::{self, now};
+use crate::ledger;
 use crate::{client, schedule};
 
 enum Lookup {
@@ -45,7 +46,9 @@ impl Job {
         };
         self.order.uncollected = None;
         let held = self.own.iter().chain(&self.foreign);
-        let covered_until = held.map(|leaf| leaf.not_after).fold(now(), i64::max);
+        let covered_until = held
+            .map(|leaf| leaf.not_after)
+            .fold(unix_seconds(), i64::max);
         if bundle.leaf.not_after < covered_until || !bundle.leaf.covers(&name) {
             return Ok(false);
         }

@@ -85,6 +85,7 @@ fn sockets_to(peers: &BTreeSet<String>) -> io::Result<BTreeSet<u64>> {
     Ok(all.into_iter().map(|(_, inode)| inode).collect())
 }
 
+/// Unlike `agent::process::sockets`, this fails if a link is not readable, which must not count as "no socket".
 fn has_socket(pid: i32, inodes: &BTreeSet<u64>) -> io::Result<bool> {
     for file in fs::read_dir(format!("/proc/{pid}/fd"))?.flatten() {
         let target = match fs::read_link(file.path()) {
@@ -118,13 +119,8 @@ fn has_stream(folder: &Path, pid: i32, peers: &BTreeSet<String>) -> io::Result<b
 /// Runs `work` in a thread that has the account of a process. As root, muster's unit and its container lack the
 /// capabilities for another account's files and limits.
 fn as_owner<T: Send>(pid: i32, work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let id = |field| {
-        let word = (status.split_once(field)).and_then(|(_, rest)| rest.split_whitespace().next());
-        word.and_then(|word| word.parse().ok())
-            .ok_or_else(|| io::Error::other("its status names no account"))
-    };
-    let (user, group) = (Uid::from_raw(id("\nUid:")?), Gid::from_raw(id("\nGid:")?));
+    let status = agent::process::status(pid).ok_or(io::ErrorKind::NotFound)?;
+    let (user, group) = (Uid::from_raw(status.ruid), Gid::from_raw(status.rgid));
     let run = || {
         set_thread_res_gid(group, group, group)?;
         set_thread_res_uid(user, user, user)?;

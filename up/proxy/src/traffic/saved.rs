@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use super::counter::Failing;
 
@@ -38,11 +38,7 @@ pub(super) fn keep(path: &Path, mut saved: Vec<Failing>) {
 
 fn write(path: &Path, failing: &[Failing]) -> std::io::Result<()> {
     if !failing.is_empty() {
-        return agent::private_file::replace(
-            path,
-            &serde_json::to_vec(failing)?,
-            SystemTime::now(),
-        );
+        return agent::atomic_file::replace(path, &serde_json::to_vec(failing)?);
     }
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(error),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use agent::shutdown::Shutdown;
 use catalog::instance::{LABEL_BYTES_MAX, instance, label};
@@ -519,7 +519,5 @@ async fn own_address(globals: &Globals, retry: bool) -> Result<IpAddr, Failure> 
 }
 
 fn now() -> String {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    let millis = since.unwrap_or_default().as_millis();
-    timestamp::format_millis(u64::try_from(millis).unwrap_or(u64::MAX))
+    timestamp::format_millis(agent::clock::unix_millis())
 }

@@ -2,10 +2,11 @@
 //! Saving may wait for the disk, so the agent's thread leaves it to a step or to `writer.rs`.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use agent::chain;
+use parking_lot::Mutex;
 
 use crate::daemon::run::copies;
 use crate::decide::plan::Manifest;
@@ -51,12 +52,12 @@ impl Storage {
 
     /// The last error from saving the manifest.
     pub(super) fn problem(&self) -> Option<String> {
-        lock(&self.save_error).clone()
+        self.save_error.lock().clone()
     }
 
     /// Saves the file that confd is about to replace for the first time.
     pub(super) fn save_original(&self, resource: &Resource) -> Option<ContentHash> {
-        let mut originals = lock(&self.originals);
+        let mut originals = self.originals.lock();
         let hash = copies::save_original(&*self.disk, &self.generations, resource)?;
         originals.insert(hash);
         Some(hash)
@@ -72,7 +73,7 @@ impl Storage {
         }
         self.unswept_copies.store(0, Ordering::Relaxed);
         let targets: BTreeSet<_> = manifest.rollback_targets().collect();
-        let mut originals = lock(&self.originals);
+        let mut originals = self.originals.lock();
         originals.retain(|hash| !targets.contains(hash));
         self.generations.retain(&(&targets | &originals));
     }
@@ -91,14 +92,10 @@ impl Storage {
                 chain(&error)
             )
         });
-        let mut last = lock(&self.save_error);
+        let mut last = self.save_error.lock();
         if let Some(problem) = problem.as_ref().filter(|_| *last != problem) {
             tracing::warn!("{problem}");
         }
         *last = problem;
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use confd::deliver::disk::{Attributes, Disk, Kind, Stat};
+use parking_lot::{Mutex, MutexGuard};
 
 #[derive(Debug, Default)]
 struct State {
@@ -23,7 +23,7 @@ pub(super) struct MemoryDisk(Mutex<State>);
 
 impl MemoryDisk {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// The state, after one more operation.

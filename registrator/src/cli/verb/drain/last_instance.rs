@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
+use agent::clock::unix_nanos;
 use catalog::record::{Record, State};
 use catalog::route::Route;
 use catalog::timestamp::parse_nanos;
@@ -13,7 +14,6 @@ use tokio::time::{Instant, sleep};
 use super::instances::{Instance, Instances};
 use crate::cli::verb::front_ends;
 use crate::cli::verb::show::printable;
-use crate::system::clock::wall_nanos;
 
 /// 5 s: a container that crashes at its start is registered during each of its first runs.
 const STEADY_SECONDS: i64 = 5;
@@ -135,7 +135,7 @@ fn open_routes(record: &Record) -> impl Iterator<Item = &Route> {
 }
 
 fn steady_since_nanos() -> i64 {
-    wall_nanos().saturating_sub(STEADY_SECONDS * 1_000_000_000)
+    unix_nanos().saturating_sub(STEADY_SECONDS * 1_000_000_000)
 }
 
 fn refusal(instances: &Instances<'_>, names: &str) -> String {
@@ -176,13 +176,8 @@ pub(super) async fn confirm(instances: &Instances<'_>) -> Result<(), String> {
 /// A script has its caller's terminal too, but only an interactive shell gives a command a process group of its own. A
 /// command that leads its session was started by a program such as `ssh -t`.
 fn is_typed() -> bool {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // State, parent, process group and session follow the name (proc_pid_stat(5)).
-    let after_name = stat.rsplit(')').next().unwrap_or_default();
-    let mut fields = after_name.split_whitespace().skip(2);
-    let own = std::process::id().to_string();
-    fields.next() == Some(&own)
-        && fields.next() != Some(&own)
+    let own = std::process::id().cast_signed();
+    agent::process::Stat::of(own).is_some_and(|stat| stat.group == own && stat.session != own)
         && std::io::stdin().is_terminal()
         && std::io::stderr().is_terminal()
 }

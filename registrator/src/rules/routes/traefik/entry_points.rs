@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::route::Auth;
 
-use super::{FALSE, Router, settings};
+use super::{Router, is_false, settings};
 use crate::rules::routes::effects::{BOTH_SCHEMES, Effects};
 use crate::rules::routes::entry_points::Kind;
 use crate::rules::routes::mixed::Binds;
@@ -45,8 +45,7 @@ impl Router<'_> {
     }
 
     pub(super) fn has_tls(&self) -> bool {
-        self.take("tls")
-            .is_some_and(|value| !FALSE.contains(&value))
+        self.take("tls").is_some_and(|value| !is_false(value))
             || !self.settings.below(&self.key("tls.")).is_empty()
     }
 

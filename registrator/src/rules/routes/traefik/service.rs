@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use catalog::route::{SameSite, Sticky};
 
-use super::{FALSE, PREFIX, Router, TRUE};
+use super::{PREFIX, Router, is_false, is_true};
 use crate::rules::check::ProxyCheck;
 use crate::rules::routes::effects::Effects;
 use crate::rules::routes::middlewares::local_name;
@@ -52,7 +52,7 @@ impl Router<'_> {
         if self
             .settings
             .peek(&key("passhostheader"))
-            .is_some_and(|value| TRUE.contains(&value))
+            .is_some_and(is_true)
         {
             take("passhostheader");
         }
@@ -133,12 +133,12 @@ impl Router<'_> {
         if !self
             .settings
             .take(key)
-            .map_or(has_fields, |value| !FALSE.contains(&value))
+            .map_or(has_fields, |value| !is_false(value))
         {
             return None;
         }
         let take = |field: &str| self.settings.take(&format!("{key}.{field}"));
-        let is_on = |field| take(field).is_some_and(|value| TRUE.contains(&value));
+        let is_on = |field| take(field).is_some_and(is_true);
         let cookie = take("name").map_or_else(|| options::cookie_name(service), str::to_owned);
         Some(options::sticky(&cookie).map(|sticky| Sticky {
             secure: is_on("secure"),

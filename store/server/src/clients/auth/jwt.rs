@@ -9,9 +9,10 @@ mod keys;
 use std::collections::HashMap;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use store_machine::auth::{Actor, Auth};
 use thiserror::Error;
@@ -137,7 +138,7 @@ impl JwtTokens {
     /// Verifies a token and returns its user.
     pub(crate) fn check(&self, token: &str) -> Result<Actor, TokenError> {
         let now = unix_seconds();
-        let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.cache.lock();
         if let Some(it) = cache.get(token) {
             return it.actor(now);
         }
@@ -150,7 +151,7 @@ impl JwtTokens {
             validity: claims.nbf.ceil() as u64..claims.exp.ceil() as u64,
         };
         let actor = it.actor(now);
-        cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
+        cache = self.cache.lock();
         if cache.len() >= CACHED_TOKENS_MAX {
             cache.clear();
         }

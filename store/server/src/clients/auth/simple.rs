@@ -12,11 +12,12 @@
 //! full TTL again.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use parking_lot::Mutex;
 use ring::hmac;
 use store_machine::auth::{Actor, Auth};
 
@@ -110,7 +111,7 @@ impl SimpleTokens {
 
     /// Checks that the token has not expired, and records this use.
     fn is_alive(&self, id: &TokenId, age_seconds: u64, now: Instant) -> bool {
-        let mut uses = self.uses.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut uses = self.uses.lock();
         let young = Duration::from_secs(age_seconds) <= self.ttl;
         let since = |then: Instant| now.saturating_duration_since(then);
         if let Some(used) = uses.get_mut(id) {

@@ -6,14 +6,15 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::task::AtomicWaker;
 use futures::{FutureExt as _, StreamExt as _};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::unconstrained;
 
 use crate::clients::budget::Account;
@@ -130,10 +131,7 @@ impl StreamExecutor {
     }
 
     fn started(&self) -> MutexGuard<'_, Vec<BoxFuture<'static, Finished>>> {
-        self.0
-            .started
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.0.started.lock()
     }
 }
 

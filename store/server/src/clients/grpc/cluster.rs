@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use store_machine::MemberRecord;
 use store_machine::command::{Command, MemberChange};
@@ -38,8 +37,7 @@ pub(crate) async fn add(
     let urls = peer_urls(&request.peer_ur_ls)?;
     check_reachable(&api, &urls, request.is_learner).await?;
     let peer_urls: Vec<String> = urls.iter().map(Address::to_string).collect();
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    let id = identity::added_member_id(&peer_urls, now.unwrap_or_default());
+    let id = identity::added_member_id(&peer_urls, agent::clock::unix_time());
     let added = MemberRecord {
         id,
         peer_urls,

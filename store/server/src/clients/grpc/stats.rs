@@ -3,10 +3,11 @@
 //! Plain atomics in a fixed table, one row per method; nothing is allocated or locked per call.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tonic::Code;
 
 use super::method::Method;
@@ -130,7 +131,7 @@ pub(crate) struct CheckCounters {
 
 impl HealthCheckStats {
     pub(crate) fn record(&self, probe: &'static str, check: &'static str, passed: bool) {
-        let mut checks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut checks = self.0.lock();
         let counters = checks.entry((probe, check)).or_default();
         counters.passed = passed;
         counters.succeeded += u64::from(passed);
@@ -139,7 +140,7 @@ impl HealthCheckStats {
 
     /// Returns the results of every check that has run at least once.
     pub(crate) fn all(&self) -> BTreeMap<(&'static str, &'static str), CheckCounters> {
-        let checks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let checks = self.0.lock();
         checks.clone()
     }
 }

@@ -4,13 +4,13 @@
 //! is refused. So is a foreign name in `Host`; see [`agent::rebinding`].
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 
 use agent::rebinding::{self, without_port};
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, ORIGIN,
 };
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
+use parking_lot::Mutex;
 
 use super::text;
 use crate::clients::body::Body;
@@ -63,7 +63,7 @@ impl Access {
                 ),
             ),
         };
-        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.logged.lock();
         let line: String = message
             .trim_end()
             .replace('\n', " ")

@@ -1,8 +1,9 @@
 //! Rate-limits log lines that clients can trigger.
 //! Allows one per second, so that requests cannot fill the disk.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 /// Frequent enough to follow an incident, and at most a few megabytes per day.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
@@ -17,7 +18,7 @@ pub(crate) struct LogThrottle {
 impl LogThrottle {
     /// If a line may be logged now, returns the number suppressed since the last one.
     pub(crate) fn admit(&self) -> Option<u64> {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         match &mut *last {
             Some((logged_at, suppressed)) if logged_at.elapsed() < LOG_INTERVAL => {
                 *suppressed += 1;
@@ -41,11 +42,11 @@ mod tests {
         let throttle = LogThrottle::default();
         assert_eq!(throttle.admit(), Some(0));
         // A timestamp in the future keeps the test stable on a slow machine.
-        *throttle.last.lock().unwrap() = Some((Instant::now() + LOG_INTERVAL, 0));
+        *throttle.last.lock() = Some((Instant::now() + LOG_INTERVAL, 0));
         assert_eq!((throttle.admit(), throttle.admit()), (None, None));
         let before = Instant::now().checked_sub(LOG_INTERVAL).unwrap();
-        let quiet = throttle.last.lock().unwrap().unwrap().1;
-        *throttle.last.lock().unwrap() = Some((before, quiet));
+        let quiet = throttle.last.lock().unwrap().1;
+        *throttle.last.lock() = Some((before, quiet));
         assert_eq!(throttle.admit(), Some(2));
     }
 }

@@ -1,19 +1,19 @@
 //! Writes a snapshot on a separate thread, so that hundreds of megabytes do not delay log syncs. The thread locks the
 //! log only to begin and to finish.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
 use agent::chain;
+use parking_lot::Mutex;
 use store_machine::snapshot::SnapshotCursor;
 use store_member::effects::Snapshot;
 use store_wal::{Disk, SnapshotWriter, WalError};
 
 use crate::process::counters::Counters;
 use crate::process::fatal::{Exit, ExitOnPanic};
-use crate::replica::disk::lock;
 use crate::replica::disk::log::Log;
 use crate::replica::driver::inbox::{DriverMessage, Inbox};
 
@@ -44,7 +44,8 @@ impl SnapshotTask {
     ) -> Option<Self> {
         let Snapshot { mark, content } = snapshot;
         let voters = mark.voters.encode();
-        let started = lock(log)
+        let started = log
+            .lock()
             .wal()
             .snapshot_begin(mark.index, mark.term, &voters);
         let writer = match started {
@@ -99,7 +100,7 @@ impl<D: Disk> Work<D> {
                 return;
             }
         }
-        let finished = lock(&self.log).wal().snapshot_finish(writer);
+        let finished = self.log.lock().wal().snapshot_finish(writer);
         match finished {
             Ok(()) => {
                 self.counters.snapshot.observe(self.started_at.elapsed());

@@ -4,10 +4,10 @@
 //! under load. Requests are bounded by count and size. Disk reports and stream events are always accepted.
 
 use std::cell::Cell;
-use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Instant;
 
 use futures::channel::mpsc;
+use parking_lot::{Condvar, Mutex};
 use store_machine::auth::Actor;
 use store_machine::command::Command;
 use store_machine::revision::LeaseId;
@@ -141,7 +141,7 @@ pub(crate) struct Inbox {
 impl Inbox {
     /// Queues a message regardless of the limits. Drops it if the driver has stopped.
     pub(crate) fn push(&self, message: DriverMessage) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if state.closed {
             return;
         }
@@ -156,7 +156,7 @@ impl Inbox {
         bytes: u64,
         reply_tx: oneshot::Sender<Outcome>,
     ) -> Result<(), Failure> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if state.closed {
             return Err(Failure::Stopped);
         }
@@ -177,7 +177,7 @@ impl Inbox {
         if messages.is_empty() {
             return;
         }
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let messages = messages
             .drain(..)
             .map(|message| DriverMessage::Peer { from, message });
@@ -194,7 +194,7 @@ impl Inbox {
         loop {
             let notified = self.peer_capacity.notified();
             {
-                let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut state = self.state.lock();
                 if state.peer_bytes < PEER_BYTES_MAX || state.closed {
                     return;
                 }
@@ -205,10 +205,10 @@ impl Inbox {
     }
 
     pub(super) fn wake(&self) {
-        self.wake_driver(self.state.lock().unwrap_or_else(PoisonError::into_inner));
+        self.wake_driver(self.state.lock());
     }
 
-    fn wake_driver(&self, mut state: std::sync::MutexGuard<'_, InboxState>) {
+    fn wake_driver(&self, mut state: parking_lot::MutexGuard<'_, InboxState>) {
         if state.asleep && DEFERRED_WAKE.get().is_some() {
             DEFERRED_WAKE.set(Some(true));
             return;
@@ -226,16 +226,14 @@ impl Inbox {
     /// and cost two context switches each. With many active clients, the driver therefore yields first. With few it
     /// does not, because on a busy machine the request would wait for unrelated processes.
     pub(crate) fn wait(&self, until: Option<Instant>) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if !state.queue.is_empty() {
             return;
         }
         state.asleep = true;
         state.until = until;
         while state.asleep {
-            let expired;
-            (state, expired) = wait_until(&self.wake, state, until);
-            if expired {
+            if wait_until(&self.wake, &mut state, until) {
                 state.asleep = false;
             }
         }
@@ -247,7 +245,7 @@ impl Inbox {
 
     /// Moves all queued messages into `batch`, which must be empty.
     pub(crate) fn drain_into(&self, batch: &mut Vec<DriverMessage>) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.recent_peak = state.queue.len().max(state.recent_peak / 2);
         state.requests = 0;
         state.bytes = 0;
@@ -263,7 +261,7 @@ impl Inbox {
     /// Takes all queued messages if the driver thread sleeps and the task of a `connection` may run their turn. That
     /// holds for reads and stream events, and for one write of a lone writer.
     pub(super) fn take_inline(&self, connection: Option<task::Id>) -> Option<Vec<DriverMessage>> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         if !state.asleep {
             return None;
         }
@@ -289,7 +287,7 @@ impl Inbox {
         let Some(deadline) = deadline else {
             return;
         };
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.lock();
         if state.asleep && state.until.is_none_or(|until| deadline < until) {
             self.wake_driver(state);
         }
@@ -297,7 +295,7 @@ impl Inbox {
 
     /// Closes the queue and returns the remaining messages.
     pub(crate) fn close(&self) -> Vec<DriverMessage> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.closed = true;
         self.peer_capacity.notify_waiters();
         std::mem::take(&mut state.queue)

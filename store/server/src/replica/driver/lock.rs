@@ -3,7 +3,9 @@
 //! Waking the thread and being woken by it costs about 30 µs each on a virtual machine. A connection therefore runs the
 //! turn for its reads itself, and so does a lone writer. Concurrent writes go to the thread, where they share a sync.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::process::fatal::ExitOnPanic;
 use crate::replica::driver::Driver;
@@ -25,7 +27,7 @@ impl Drop for RequestBatch<'_> {
             return;
         }
         let lock = self.0;
-        if let Some(driver) = lock.try_lock()
+        if let Some(driver) = lock.driver.try_lock()
             && let Some(messages) = lock.inbox.take_inline(tokio::task::try_id())
         {
             lock.turn_inline(driver, messages);
@@ -52,7 +54,7 @@ impl DriverLock {
     pub(crate) fn run(&self) {
         let mut messages = Vec::new();
         loop {
-            let mut driver_lock = self.driver.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut driver_lock = self.driver.lock();
             let Some(driver) = driver_lock.as_mut() else {
                 return;
             };
@@ -85,13 +87,5 @@ impl DriverLock {
         let until = driver.wake_at();
         drop(driver_lock);
         self.inbox.wake_by(until);
-    }
-
-    fn try_lock(&self) -> Option<MutexGuard<'_, Option<Driver>>> {
-        match self.driver.try_lock() {
-            Ok(driver_lock) => Some(driver_lock),
-            Err(TryLockError::Poisoned(poisoned)) => Some(poisoned.into_inner()),
-            Err(TryLockError::WouldBlock) => None,
-        }
     }
 }

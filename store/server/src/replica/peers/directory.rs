@@ -2,8 +2,9 @@
 //! Senders look up queues here, and links are started and stopped to match.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use store_member::response::MemberInfo;
 use tokio::sync::watch;
 
@@ -57,9 +58,7 @@ impl Directory {
     }
 
     fn membership(&self) -> MutexGuard<'_, Membership> {
-        self.membership
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
+        self.membership.lock()
     }
 
     /// Updates the current and the permanently removed members. A peer keeps its link unless its URLs changed.

@@ -4,8 +4,8 @@
 //! or the queue is full. Raft retransmits once it is notified.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use store_member::peer::PeerMessage;
 use tokio::sync::Notify;
 
@@ -153,7 +153,7 @@ impl Lanes {
     }
 
     fn lock(&self) -> MutexGuard<'_, Queues> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use agent::chain;
 use bytes::BytesMut;
+use parking_lot::Mutex;
 use store_wal::Identity;
 use thiserror::Error;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -188,7 +189,7 @@ impl PeerServer {
 
     /// Whether a stream from this peer is open. If not, the driver's inbox has all the messages that were received.
     pub(super) fn has_stream(&self, from: u64) -> bool {
-        let streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
+        let streams = self.streams.lock();
         streams.get(&from).is_some_and(|stream| !stream.is_closed())
     }
 
@@ -235,7 +236,7 @@ impl PeerServer {
     /// limit.
     fn replace(&self, from: u64) -> Option<watch::Receiver<()>> {
         let (sender, receiver) = watch::channel(());
-        let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut streams = self.streams.lock();
         // Forget streams that have ended.
         streams.retain(|_, stream| !stream.is_closed());
         if streams.len() >= STREAMS_MAX && !streams.contains_key(&from) {
@@ -248,7 +249,7 @@ impl PeerServer {
 
     /// Closes the streams of removed members. They learn of their removal when they reconnect.
     pub(super) fn close_removed(&self) {
-        let mut streams = self.streams.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut streams = self.streams.lock();
         streams.retain(|member, _| !self.directory.is_removed(*member));
     }
 
@@ -321,10 +322,7 @@ impl PeerServer {
             tracing::debug!("{text}");
             return;
         }
-        let mut last_logged = self
-            .last_logged
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut last_logged = self.last_logged.lock();
         if last_logged.as_ref().is_some_and(|(before, logged_at)| {
             *before == text && logged_at.elapsed() < LOG_INTERVAL
         }) {

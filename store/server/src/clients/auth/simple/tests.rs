@@ -163,10 +163,7 @@ fn tokens_not_issued_by_this_cluster_are_invalid() {
         let checked = tokens.check_at(users.auth(), &token, NOW, Instant::now());
         assert_eq!(checked, Err(TokenError::Invalid), "{token}");
     }
-    assert!(
-        tokens.uses.lock().unwrap().is_empty(),
-        "nothing is kept of them"
-    );
+    assert!(tokens.uses.lock().is_empty(), "nothing is kept of them");
 }
 
 #[test]
@@ -179,12 +176,12 @@ fn uses_are_remembered_within_bounds() {
     }
     let token = users.token("u");
     assert!(tokens.check_at(users.auth(), &token, NOW, now).is_ok());
-    assert_eq!(tokens.uses.lock().unwrap().len(), USES_MAX);
+    assert_eq!(tokens.uses.lock().len(), USES_MAX);
     let later = now + seconds(301);
     assert!(
         tokens
             .check_at(users.auth(), &token, NOW + 300, later)
             .is_ok()
     );
-    assert_eq!(tokens.uses.lock().unwrap().len(), 1);
+    assert_eq!(tokens.uses.lock().len(), 1);
 }

@@ -96,7 +96,7 @@ fn sleeps(inbox: &Arc<Inbox>, until: Option<Instant>) -> JoinHandle<()> {
 }
 
 fn is_asleep(inbox: &Inbox) -> bool {
-    inbox.state.lock().unwrap().asleep
+    inbox.state.lock().asleep
 }
 
 /// Queues writes as one round of a connection does. Returns whether the connection may run their turn; if not, they are
