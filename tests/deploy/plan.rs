@@ -49,7 +49,7 @@ fn labels_that_leave_no_open_route_fail_every_run_also_without_clients() {
     site.deploy(
         "--dry-run",
         1,
-        &["it would get no route", "did you mean route?"],
+        &["it would get no route", "did you mean muster.route?"],
     );
     site.write_project("services: {web: {image: '$NAME-app:${TAG:-}'}}");
     site.deploy("", 1, &["has no tag", "variable"]);

@@ -115,5 +115,5 @@ fn the_registrator_s_doctor_names_an_invalid_label() {
     let store = Store::start(StoreKind::Muster(MUSTER.into()));
     let doctor = muster(&store.endpoint(), &engine.address(), "registrator doctor");
     let (_, text) = run(doctor);
-    assert!(text.contains("did you mean name?"), "{text}");
+    assert!(text.contains("did you mean muster.name?"), "{text}");
 }

@@ -50,7 +50,7 @@ fn verbs_report_the_current_and_the_planned_state() {
         "name from SERVICE_NAME",
         "its own address on network",
         &format!("key {key}: in the store"),
-        "warning: label muster.nmae: is unknown; did you mean name?",
+        "warning: label muster.nmae: is unknown; did you mean muster.name?",
     ] {
         assert!(text.contains(part), "{part} in {text}");
     }
@@ -62,7 +62,7 @@ fn verbs_report_the_current_and_the_planned_state() {
     );
     let (text, status) = asked(&fixture, &["lint", name]);
     assert!(
-        status == 1 && text.contains("did you mean name?"),
+        status == 1 && text.contains("did you mean muster.name?"),
         "{status}: {text}"
     );
     // A guess is a warning of each verb, and fails none.

@@ -17,11 +17,14 @@ use super::mixed::Binds;
 use super::policy::{CHAINS_MAX, Definitions, Policy};
 use super::settings::Settings;
 use super::{Claims, host, tls};
+use crate::rules::scheme::is_typo;
 use block::Site;
 use directive::Directive;
 
 const NETWORK: &str = "caddy_ingress_network";
 const NOTE: &str = "Caddy's base Caddyfile and global options are not read";
+/// Directives and matchers that restrict access, and that are no global options.
+const PROTECTIONS: [&str; 4] = ["basic_auth", "basicauth", "forward_auth", "remote_ip"];
 
 /// A label `caddy` or `caddy_N`, with its value and the directives below it.
 type Section<'a> = (&'a str, &'a str, Vec<Directive>);
@@ -51,6 +54,29 @@ fn sections<'a>(settings: &Settings<'a>) -> Vec<Section<'a>> {
         }
     }
     all
+}
+
+/// A label that is meant to protect one of the sites, but has a mistyped prefix or the number of no site.
+fn stray_protection<'a>(
+    labels: &'a BTreeMap<String, String>,
+    sections: &[Section<'_>],
+) -> Option<&'a str> {
+    let is_stray = |label: &&String| {
+        let section = label.split('.').next().unwrap_or_default();
+        let label = label.to_ascii_lowercase();
+        let (prefix, key) = label.split_once(['.', '_', '-']).unwrap_or_default();
+        (prefix == "caddy" || is_typo(prefix, "caddy"))
+            && sections.iter().all(|(name, ..)| *name != section)
+            && (PROTECTIONS.iter().any(|word| key.contains(word)) || key.ends_with("import"))
+    };
+    let has_site = sections
+        .iter()
+        .any(|(_, addresses, _)| !addresses.starts_with('('));
+    labels
+        .keys()
+        .find(is_stray)
+        .filter(|_| has_site)
+        .map(String::as_str)
 }
 
 /// The snippets among the sections, by `(name)`.
@@ -84,6 +110,11 @@ pub(super) fn read(
 ) {
     let settings = settings(labels);
     let sections = sections(&settings);
+    if let Some(label) = stray_protection(labels, &sections) {
+        let reason =
+            "it belongs to no site, and may be a mistyped protection; correct or remove it";
+        found.defaults.auth = Some(found.closed(label, reason));
+    }
     let own = snippets(&sections);
     let shared = neighbours::shared(&sections);
     for (label, addresses, directives) in sections {

@@ -118,15 +118,15 @@ fn a_container_without_a_port_keeps_that_of_an_unnamed_proxy() {
 #[test]
 fn a_mistyped_label_closes_the_routes_and_names_the_fix() {
     for (label, fix) in [
-        ("muster.route-auth=x", "did you mean route.auth?"),
-        ("muster.route_allow=x", "did you mean route.allow?"),
-        ("muster.routes.allow=x", "did you mean route.allow?"),
-        ("muster.Route.Auth=x", "did you mean route.auth?"),
-        ("muster.auth=x", "did you mean route.auth?"),
-        ("muster.enabled=false", "did you mean enable?"),
+        ("muster.route-auth=x", "did you mean muster.route.auth?"),
+        ("muster.route_allow=x", "did you mean muster.route.allow?"),
+        ("muster.routes.allow=x", "did you mean muster.route.allow?"),
+        ("muster.Route.Auth=x", "did you mean muster.route.auth?"),
+        ("muster.auth=x", "did you mean muster.route.auth?"),
+        ("muster.enabled=false", "did you mean muster.enable?"),
         ("muster.enable=flase", "is not true or false"),
         ("muster.enable=", "is not true or false"),
-        ("muster.nmae=x", "did you mean name?"),
+        ("muster.nmae=x", "did you mean muster.name?"),
         ("muster.colour=red", "expected one of"),
         ("muster.ports..route.auth=x", "the port has no name"),
         ("Muster.route.auth=x", "did you mean muster.route.auth?"),
@@ -139,6 +139,7 @@ fn a_mistyped_label_closes_the_routes_and_names_the_fix() {
         ("muster_auth=x", "did you mean muster.route.auth?"),
         ("\"muster.route.auth=x", "did you mean muster.route.auth?"),
         (" muster.route.auth=x", "did you mean muster.route.auth?"),
+        ("route.auth=x", "did you mean muster.route.auth?"),
         ("musetr.port=80", "did you mean muster.port?"),
         ("com.muster.route.auth=x", "did you mean muster.route.auth?"),
     ] {
@@ -212,6 +213,11 @@ fn a_mistyped_protection_of_another_proxy_closes_the_routes() {
         T; traefik.enabled=true -> o.test
         T; R.b.middlewares=m; M.m.basicauth.users=USER -> o.test closed
         T; R.b.middlewares=m; M.m.compress=true -> o.test
+        P; caddy=o.test; cady.basic_auth.ann=HASH -> o.test closed
+        P; caddy=o.test; Caddy.forward_auth=login:1 -> o.test closed
+        P; caddy=o.test; caddy_0.basic_auth.ann=HASH -> o.test closed
+        P; caddy=o.test; caddy_basic_auth.ann=HASH -> o.test closed
+        P; caddy=o.test; caddy_0.email=a@o.test -> o.test
         T; m.tls=requried -> o.test closed
         T; muster.route=None ->
         N; NETWORK_ACESS=internal -> box.lan closed

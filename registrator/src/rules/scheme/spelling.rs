@@ -40,11 +40,21 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 }
 
 /// For a label without the exact prefix: the key that follows its attempt at that prefix, with dots between the words.
-/// `None` if the label belongs to another program, like `master.name`, or `muster-deploy.copy-of` of `muster deploy`.
+/// A protection counts without any prefix. `None` if the label belongs to another program, like `master.name`, or `muster-deploy.copy-of` of `muster deploy`.
 pub(super) fn intended_key(label: &str) -> Option<String> {
     let label = label.to_ascii_lowercase();
     if let Some(key) = label.trim_start().strip_prefix(PREFIX) {
         return Some(key.to_owned());
+    }
+    if [
+        "route.auth",
+        "route.allow",
+        "route.forward-auth",
+        "route.policy",
+    ]
+    .contains(&label.as_str())
+    {
+        return Some(label);
     }
     let all: Vec<&str> = words(&label).collect();
     all.iter().enumerate().find_map(|(index, word)| {
@@ -100,7 +110,7 @@ pub(super) fn unknown(key: &str) -> String {
     }
     if let Some(option) = key.strip_prefix("route.") {
         return match nearest(option, ROUTE_LABELS.into_iter()) {
-            Some(name) => format!("{UNKNOWN}; did you mean route.{name}?"),
+            Some(name) => format!("{UNKNOWN}; did you mean {PREFIX}route.{name}?"),
             None => format!(
                 "{UNKNOWN}; expected one of {}, {}<name>",
                 ROUTE_LABELS.join(", "),
@@ -114,7 +124,9 @@ pub(super) fn unknown(key: &str) -> String {
         .chain(&PORT_LABELS)
         .chain(&CHECK_LABELS);
     let near = nearest(last, known.copied()).map(str::to_owned);
-    let whole = suggestion(key).filter(|_| last == key);
+    let whole = suggestion(key)
+        .filter(|_| last == key)
+        .map(|name| format!("{PREFIX}{name}"));
     match whole.or(near) {
         Some(name) => format!("{UNKNOWN}; did you mean {name}?"),
         None => format!(
