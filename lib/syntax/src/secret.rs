@@ -9,7 +9,7 @@ mod names;
 
 use std::ops::Range;
 
-pub use self::forms::credentials;
+pub use self::forms::{INVITATION_PREFIX, credentials};
 pub use self::names::names_secret;
 
 /// The replacement for a secret.

@@ -29,6 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::record::Proto;
 use catalog::route::{Auth, Options, Route, RouteError, covers};
+use syntax::secret::hide_credentials;
 
 use crate::rules::check::ProxyCheck;
 use crate::rules::container::{Container, NetworkMode, Port};
@@ -418,7 +419,7 @@ impl Claims {
     /// Reports a label whose route is rejected.
     fn reject(&mut self, label: &str, reason: impl std::fmt::Display) {
         self.wants_route = true;
-        let label = without_value(label);
+        let (label, reason) = (without_value(label), hide_credentials(&reason.to_string()));
         if label.starts_with(crate::rules::scheme::PREFIX) {
             let text = format!("label {label}: {reason}");
             self.rejection.get_or_insert_with(|| text.clone());
@@ -431,7 +432,7 @@ impl Claims {
 
     /// Reports authentication that cannot be applied, and returns the setting that rejects every request.
     fn closed(&mut self, label: &str, reason: impl std::fmt::Display) -> Auth {
-        let label = without_value(label);
+        let (label, reason) = (without_value(label), hide_credentials(&reason.to_string()));
         let list = match label.starts_with(crate::rules::scheme::PREFIX) {
             true => &mut self.faults,
             false => &mut self.unsupported,

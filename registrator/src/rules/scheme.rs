@@ -107,6 +107,7 @@ impl Scheme {
                 continue;
             };
             let label = spelling::without_value(label);
+            let reason = syntax::secret::hide_credentials(&reason);
             let fault = format!("label {label}: {reason}");
             let is_route = |part| nearest(part, ["route"].into_iter()).is_some();
             if key.split('.').any(is_route) {

@@ -93,6 +93,9 @@ impl FrontArgs {
             Some(name) if onetime => {
                 return bad("--proxy", name, "cannot be combined with --onetime");
             }
+            Some(token) if token.starts_with(syntax::secret::INVITATION_PREFIX) => {
+                return bad("--proxy", token, "is an invitation; write --join before it");
+            }
             Some("any") => None,
             Some(name) => match Proxy::named(name) {
                 Some(proxy) => Some(proxy),

@@ -13,10 +13,12 @@ const HASH_PREFIXES: &[&str] = &[
     "$1$", "$2a$", "$2b$", "$2x$", "$2y$", "$5$", "$6$", "$y$", "$apr1$", "$argon2", "{SHA}",
     "{SSHA}",
 ];
+/// The beginning of a token of `muster invite`.
+pub const INVITATION_PREFIX: &str = "muster1_";
 /// A shorter word after `Bearer` belongs to a sentence.
 const TOKEN_BYTES_MIN: usize = 8;
 
-/// The positions of passwords in URLs and connection strings, private keys, password hashes and bearer tokens, in order.
+/// The positions of passwords in URLs and connection strings, private keys, password hashes, invitations and bearer tokens, in order.
 #[must_use]
 pub fn credentials(text: &str) -> Vec<Range<usize>> {
     // Every render is searched. `contains` is many times faster than the searches that return positions.
@@ -41,6 +43,11 @@ pub fn credentials(text: &str) -> Vec<Range<usize>> {
     if text.contains("Bearer ") {
         for (at, scheme) in text.match_indices("Bearer ") {
             found.extend(word_at(text, at + scheme.len(), "-._~+/=", TOKEN_BYTES_MIN));
+        }
+    }
+    if text.contains(INVITATION_PREFIX) {
+        for (at, prefix) in text.match_indices(INVITATION_PREFIX) {
+            found.extend(word_at(text, at + prefix.len(), "-_", RANDOM_BYTES_MIN));
         }
     }
     merged(found)

@@ -219,3 +219,9 @@ proptest::proptest! {
         proptest::prop_assert_eq!(hide("", &text).contains(REDACTED), has_secret("", &text));
     }
 }
+
+#[test]
+fn an_invitation_in_a_message_is_hidden() {
+    let message = hide_credentials("--proxy \"muster1_AAAAbbbb-CCCC_dddd1234eeee\" is invalid");
+    assert_eq!(message, "--proxy \"muster1_[redacted]\" is invalid");
+}

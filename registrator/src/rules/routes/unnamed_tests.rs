@@ -180,6 +180,22 @@ fn a_value_after_a_colon_closes_the_route_and_is_in_no_message() {
 }
 
 #[test]
+fn a_password_hash_in_the_wrong_label_is_in_no_message() {
+    for option in ["allow", "policy", "forward-auth", "timeout"] {
+        let all = labels(&format!(
+            "muster.route=a.test; muster.route.{option}=ann:$6$saltsalt$hunter2hunter2hunter2"
+        ));
+        let claims = Claims::new(&all, &[]);
+        let routes: Vec<Route> = claims.routes().collect();
+        let shown = format!("{routes:?} {:?}", claims.faults);
+        assert!(
+            shown.contains(option) && !shown.contains("hunter2"),
+            "{shown}"
+        );
+    }
+}
+
+#[test]
 fn labels_of_other_programs_and_harmless_values_close_nothing() {
     for label in [
         "muster-deploy.spare-of=a/b",
