@@ -23,10 +23,12 @@ use crate::sockets::RELAY_FOLDER;
 use crate::traffic;
 
 /// Accounts for nginx's workers, in order of preference. Its compiled-in account may not exist on this host. The package creates
-/// `muster-proxy`, because other programs share the accounts after it, and could use the workers' sockets.
-const NGINX_ACCOUNTS: [&str; 6] = [
+/// `muster-proxy`, because other programs share the accounts after it, and could use the workers' sockets. Debian and Ubuntu always
+/// have `proxy`, which only forward proxies use.
+const NGINX_ACCOUNTS: [&str; 7] = [
     "nginx nginx",
     "muster-proxy muster-proxy",
+    "proxy proxy",
     "nobody nogroup",
     "nobody nobody",
     "www-data www-data",
