@@ -131,6 +131,7 @@ fn a_name_for_all_ports_stands_for_one_and_renames_none() {
     let traefik = "traefik.http.routers.a.rule=Host(`a.test`) traefik.http.services.a.loadbalancer.server.port=9090";
     for (ports, labels, upstream_names, expected) in [
         ("22 80 53/udp", "", false, "80"),
+        ("22 3000", "", false, "3000"),
         ("3306 33060 53/udp", "", false, "3306"),
         ("53 53/udp 9153", "", false, "53 53-udp"),
         ("80 9090", traefik, false, "9090"),

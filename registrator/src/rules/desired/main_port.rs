@@ -9,7 +9,10 @@ use catalog::route::Route;
 use crate::rules::container::Port;
 use crate::rules::routes::RegisteredPort;
 
-/// The numbers of the ports that have routes; or else 80, or the lowest TCP port, as for the routes of other proxies.
+/// An application such as Gitea has this port beside its own.
+const SSH: u16 = 22;
+
+/// The numbers of the ports that have routes; or else 80, or the lowest TCP port other than that of SSH.
 pub(super) fn numbers(
     registered: &[RegisteredPort<'_>],
     routes: &BTreeMap<Port, Vec<Route>>,
@@ -18,8 +21,10 @@ pub(super) fn numbers(
     let mut numbers: BTreeSet<u16> = routed.map(|(port, _)| port.number).collect();
     if numbers.is_empty() {
         let ports = registered.iter().map(|registered| registered.port);
-        let best =
-            ports.min_by_key(|port| (port.proto != Proto::Tcp, port.number != 80, port.number));
+        let best = ports.min_by_key(|port| {
+            let (number, is_tcp) = (port.number, port.proto == Proto::Tcp);
+            (!is_tcp, number != 80, number == SSH, number)
+        });
         numbers.extend(best.map(|port| port.number));
     }
     numbers
