@@ -82,6 +82,18 @@ fn folders_named_data_and_metadata_are_read() {
     verbatim.becomes("out", "3");
 }
 
+#[test]
+fn the_usual_policy_for_a_folder_needs_no_slash_in_the_keys() {
+    let vault = VaultServer::start();
+    vault.put("secret/app/a", "1");
+    let policy = r#"path "secret/data/app/*" { capabilities = ["read"] }
+        path "secret/metadata/app/*" { capabilities = ["list"] }"#;
+    vault.call("PUT sys/policies/acl/reader", &json!({"policy": policy}));
+    let login = approle_flags(&add_role(&vault, json!({})), &new_secret_id(&vault));
+    let (confdir, _process) = confd(vault.address(), &login, "/secret/app", "/a");
+    confdir.becomes("out", "1");
+}
+
 /// Creates an AppRole that may read the secrets, and returns its id.
 fn add_role(vault: &VaultServer, mut settings: Value) -> Value {
     vault.call("POST sys/auth/approle", &json!({"type": "approle"}));

@@ -182,10 +182,15 @@ impl Session {
             // A token for the secret `app` is denied `app/host`, although that may be a field of the secret.
             Err(error) if is_denied(&error) => {
                 self.field(&mount, path, &mut keys).await?;
-                return match keys.is_empty() {
-                    true => Err(error),
-                    false => Ok(ReadResult::Complete(keys)),
-                };
+                if !keys.is_empty() {
+                    return Ok(ReadResult::Complete(keys));
+                }
+                // The usual policy for a folder, `app/*`, does not cover `app`. Only a listing with names proves a folder.
+                match self.list(&mount, path).await {
+                    Ok(names) if !names.is_empty() => {}
+                    Err(other) if !is_denied(&other) => return Err(other),
+                    _ => return Err(error),
+                }
             }
             other => other?,
         }
