@@ -213,7 +213,7 @@ fn unused_volume(mounts: &[MountInfo], data_dir: &Path, has_data: bool) -> Optio
     let mut mounts = mounts.iter().filter_map(|mount| {
         // A folder of the host's tmpfs outlives the container, unlike a tmpfs of the container's own.
         let is_temporary = mount.root == "/" && mount.fs_type == "tmpfs";
-        let point = mount.mount_point.to_string_lossy().replace("\040", " ");
+        let point = mount.mount_point.to_string_lossy().replace(r"\040", " ");
         (point != "/" && mount.mount_options.contains_key("rw")).then_some((point, is_temporary))
     });
     if mounts.clone().any(|(point, _)| data_dir.starts_with(point)) {

@@ -111,8 +111,11 @@ impl Table {
         let label = name.iter().nth(at).unwrap_or_default().to_ascii_lowercase();
         let label = String::from_utf8_lossy(&label);
         let Some(service) = self.service(&label) else {
+            let near = syntax::spelling::nearest(&label, self.services.keys().map(String::as_str));
             let similar = self.services.keys().filter(|known| {
-                known.to_lowercase().contains(&*label) || label.contains(&known.to_lowercase())
+                near == Some(known.as_str())
+                    || known.to_lowercase().contains(&*label)
+                    || label.contains(&known.to_lowercase())
             });
             let similar: Vec<&str> = similar.take(5).map(String::as_str).collect();
             let _ = match similar.is_empty() {

@@ -119,6 +119,21 @@ fn services_agents_and_status_are_shown_for_muster_and_etcd() {
         assert_eq!(services[0]["record"]["node"], "n1", "{services}");
         assert_eq!(services[0]["state"], "up", "{services}");
         assert_eq!(json(&endpoint, &["services", "db"]), Value::Array(vec![]));
+        for (words, name) in [(["services", "wbe"], "web"), (["agents", "n11"], "n1")] {
+            let output = std::process::Command::new(env!("CARGO_BIN_EXE_muster"))
+                .args(words)
+                .args(["--endpoints", &endpoint])
+                .output()
+                .expect("it runs");
+            let (status, error) = (
+                output.status.code(),
+                String::from_utf8_lossy(&output.stderr),
+            );
+            assert!(
+                status == Some(1) && error.contains(&format!("did you mean {name}?")),
+                "{error}"
+            );
+        }
         let page = text(&endpoint, &["services"]);
         assert!(page.ends_with("1 service, 1 instance: 1 up\n"), "{page}");
         assert_eq!(json(&endpoint, &["services", "ls"])[0]["state"], "up");

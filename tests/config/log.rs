@@ -30,6 +30,9 @@ fn the_log_hides_secrets_notes_other_writes_and_rolls_back() {
         [shop.ok("config get"), shop.ok("config get /shop")],
         [values; 2]
     );
+    for line in ["config get /shop/wrokers", "config unset /shop/wrokers"] {
+        shop.expect(1, line, &["did you mean /shop/workers?"]);
+    }
     assert_eq!(
         shop.ok("config get /shop/workers --json"),
         "{\"/shop/workers\":\"9\"}\n"

@@ -91,6 +91,11 @@ async fn perform(
         ),
         _ => (store.propose(&file.wanted).await?, String::new()),
     };
+    if let Action::Unset { keys, .. } = action
+        && let Some(key) = keys.first().filter(|_| proposal.edits.is_empty())
+    {
+        return Err(values::unknown(&store, key).await);
+    }
     change::run(
         &store,
         proposal,

@@ -73,20 +73,35 @@ pub(crate) async fn accept_list_word<V: Filtered>(
     Ok(())
 }
 
-/// Prints a view once, or until interrupted.
+/// Prints a view once, or until interrupted. `field` has a row's name in JSON, and `kind` says what that is the name of.
 pub(crate) async fn show<V: Filtered>(
     mut view: V,
     output: OutputArgs,
+    (kind, field): (&str, &str),
 ) -> Result<ExitCode, Failure> {
+    let is_json = output.is_json();
     let (globals, mut screen, watch) = output.ready().await?;
     accept_list_word(&mut view, &globals).await?;
-    let view = &view;
     if watch {
-        follow::live(view, &globals, screen).await?;
-    } else {
-        screen.print_all(view, &follow::rows(view, &globals).await?)?;
+        follow::live(&view, &globals, screen).await?;
+        return Ok(ExitCode::SUCCESS);
     }
-    Ok(ExitCode::SUCCESS)
+    let rows = follow::rows(&view, &globals).await?;
+    screen.print_all(&view, &rows)?;
+    // A script gets an empty list.
+    if is_json || view.filter().is_empty() || view.list(&rows, 0)[0].is_object() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    let name = std::mem::take(view.filter()).swap_remove(0);
+    let all = view.list(&follow::rows(&view, &globals).await?, 0);
+    let names = all
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(|row| row[field].as_str());
+    let hint = syntax::spelling::suggestion(&name, names)
+        .unwrap_or_else(|| "omit the name to list all".to_owned());
+    Err(Failure::error(format!("no {kind} matches {name:?}")).hint(hint))
 }
 
 /// Redacts the secrets in the strings of a JSON value. `name` is that of the value's field.

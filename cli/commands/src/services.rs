@@ -11,7 +11,7 @@ use store_ctl::failure::Failure;
 /// Flags of `muster services`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Exit statuses:\n  0  success\n  1  the store refused or cannot be reached\n  2  invalid usage, or the login failed\n\n\
+    after_help = "Exit statuses:\n  0  success\n  1  the store refused or cannot be reached, or without --json, no name matches\n  2  invalid usage, or the login failed\n\n\
                   The global flags and their ETCDCTL_… variables are those of `muster ctl`.\n\n\
                   Examples:\n  muster services\n  muster services web --watch\n  muster services shop-db --move-to h2\n  \
                   muster services --json | jq -r '.[] | select(.state == \"up\") | .address'",
@@ -66,5 +66,5 @@ pub(crate) async fn run(args: Args) -> Result<ExitCode, Failure> {
         layouts: layouts.map_err(|reason| Failure::bad_arguments(format!("--layout: {reason}")))?,
         names: args.names,
     };
-    show(view, args.output).await
+    show(view, args.output, ("instance", "service")).await
 }

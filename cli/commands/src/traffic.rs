@@ -87,9 +87,13 @@ pub(crate) async fn run(args: Args) -> Result<ExitCode, Failure> {
         if route.is_none() && service.is_none() {
             let text =
                 format!("no proxy has the route {name:?}, and no grant names such a service");
-            return Err(
-                Failure::error(text).hint("`muster traffic` lists the routes and the services")
-            );
+            let names = all
+                .routes
+                .iter()
+                .flat_map(|known| [&known.route, &known.service]);
+            let hint = syntax::spelling::suggestion(name, names)
+                .unwrap_or_else(|| "`muster traffic` lists the routes and the services".to_owned());
+            return Err(Failure::error(text).hint(hint));
         }
     }
     query.connections = args.route.is_none() || service.is_some();

@@ -11,6 +11,16 @@ pub fn nearest<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Option<&
         .map(|(_, known)| known)
 }
 
+/// A hint such as "did you mean web?".
+pub fn suggestion(name: &str, known: impl IntoIterator<Item: AsRef<str>>) -> Option<String> {
+    let known: Vec<_> = known.into_iter().collect();
+    let near = nearest(name, known.iter().map(AsRef::as_ref))?;
+    Some(format!(
+        "did you mean {}?",
+        crate::terminal::printable(near)
+    ))
+}
+
 #[cfg(test)]
 mod tests {
     #[test]

@@ -124,7 +124,9 @@ pub async fn run(args: Args) -> Result<ExitCode, Failure> {
     let link = connect::link(&globals).await?;
     let survey = read(&link, &[]).await?;
     let missing = |name: &str| {
-        Failure::error(format!("there is no grant {name:?}")).hint("`muster grant list` names all")
+        let hint = syntax::spelling::suggestion(name, survey.grants.keys())
+            .unwrap_or_else(|| "`muster grant list` names all".to_owned());
+        Failure::error(format!("there is no grant {name:?}")).hint(hint)
     };
     let (value, text): (Value, String) = match args.action {
         Action::Add(add) => {

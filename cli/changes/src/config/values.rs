@@ -45,6 +45,8 @@ pub(super) async fn print(store: &Store, prefix: &str, is_json: bool) -> Result<
     );
     if is_json {
         report::print(&serde_json::json!(shown).to_string());
+    } else if shown.is_empty() && prefix != "/" {
+        return Err(unknown(store, prefix).await);
     } else if shown.is_empty() {
         report::print(&format!("there is no setting below {prefix}"));
     } else {
@@ -53,4 +55,24 @@ pub(super) async fn print(store: &Store, prefix: &str, is_json: bool) -> Result<
             .for_each(|(key, value)| report::print(&report::assignment(key, value)));
     }
     Ok(())
+}
+
+/// The error for a key or folder without a setting, with the nearest name beside it.
+pub(super) async fn unknown(store: &Store, key: &str) -> Failure {
+    let (parent, name) = key
+        .trim_end_matches('/')
+        .rsplit_once('/')
+        .unwrap_or(("", key));
+    let parent = format!("{parent}/");
+    let keys = store.names(&parent).await.unwrap_or_default();
+    let names = keys
+        .iter()
+        .filter_map(|key| key.strip_prefix(&parent)?.split('/').next());
+    let near = syntax::spelling::nearest(name, names).filter(|near| *near != name);
+    Failure::new(format!("there is no setting {key}")).maybe_hint(near.map(|near| {
+        format!(
+            "did you mean {parent}{}?",
+            syntax::terminal::printable(near)
+        )
+    }))
 }

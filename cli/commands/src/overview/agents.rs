@@ -176,8 +176,10 @@ impl View for Agents {
 
     fn page(&self, rows: &Rows<Row>, now: i64, style: Style) -> String {
         if rows.is_empty() {
-            return "no agents: none is running, or they run with --publish-status=false\n"
-                .to_owned();
+            let place = if self.nodes.is_empty() { "" } else { " there" };
+            return format!(
+                "no agents: none is running{place}, or they run with --publish-status=false\n"
+            );
         }
         let mut sorted: Vec<&Row> = rows.values().collect();
         sorted.sort_by(|a, b| (a.node(), &a.key).cmp(&(b.node(), &b.key)));

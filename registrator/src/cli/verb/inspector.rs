@@ -74,8 +74,12 @@ impl Inspector {
 
     /// Inspects a container and resolves a shared network.
     async fn container(&self, name: &str) -> Result<Container, String> {
-        let found = self.engine.inspect_now(name).await?;
-        let container = found.ok_or_else(|| format!("there is no container {name}"))?;
+        let Some(container) = self.engine.inspect_now(name).await? else {
+            let all = self.engine.list_now().await.unwrap_or_default();
+            let near = syntax::spelling::suggestion(name, all.iter().map(|listed| &listed.name));
+            let near = near.map(|near| format!("; {near}")).unwrap_or_default();
+            return Err(format!("there is no container {name}{near}"));
+        };
         self.with_shared_network(container).await
     }
 

@@ -17,7 +17,7 @@ use super::mixed::Binds;
 use super::policy::{CHAINS_MAX, Definitions, Policy};
 use super::settings::Settings;
 use super::{Claims, host, tls};
-use crate::rules::scheme::is_typo;
+use crate::rules::scheme::spelling::is_typo;
 use block::Site;
 use directive::Directive;
 

@@ -76,13 +76,17 @@ impl Compose {
     pub(crate) async fn project(&self, named: &[String]) -> Result<Project, Failure> {
         let (mut project, warnings) = self.config(&[]).await?;
         quote(&warnings);
-        if named
+        if let Some(name) = named
             .iter()
-            .any(|name| !project.services.contains_key(name))
+            .find(|name| !project.services.contains_key(*name))
         {
-            project
-                .services
-                .extend(self.config(named).await?.0.services);
+            let near = syntax::spelling::suggestion(name, project.services.keys());
+            let with_hint = |failure: Failure| Failure {
+                hint: near.or(failure.hint),
+                ..failure
+            };
+            let (inactive, _) = self.config(named).await.map_err(with_hint)?;
+            project.services.extend(inactive.services);
         }
         let has_unnamed_image = project.services.values().any(|one| one.image.is_none());
         project.has_old_names = has_unnamed_image && self.is_set("COMPOSE_COMPATIBILITY").await;
