@@ -23,10 +23,12 @@ use crate::sockets::RELAY_FOLDER;
 use crate::traffic;
 
 /// Accounts for nginx's workers, in order of preference. Its compiled-in account may not exist on this host. The package creates
-/// `muster-proxy`, because other programs share the accounts after it, and could use the workers' sockets.
-const NGINX_ACCOUNTS: [&str; 6] = [
+/// `muster-proxy`, because other programs share the accounts after it, and could use the workers' sockets. Debian and Ubuntu always
+/// have `proxy`, which only forward proxies use.
+const NGINX_ACCOUNTS: [&str; 7] = [
     "nginx nginx",
     "muster-proxy muster-proxy",
+    "proxy proxy",
     "nobody nogroup",
     "nobody nobody",
     "www-data www-data",
@@ -299,8 +301,8 @@ fn stop_unrecorded(folder: &Path) {
     };
     let folder = folder.to_string_lossy().into_owned();
     let is_ours = || {
-        let line = std::fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero()));
-        line.is_ok_and(|line| String::from_utf8_lossy(&line).contains(&folder))
+        agent::process::command_line(pid.as_raw_nonzero().get())
+            .is_some_and(|line| line.contains(&folder))
     };
     if !is_ours() {
         return;
