@@ -69,11 +69,7 @@ pub(crate) fn render_table(head: &[&str], rows: &[Vec<Cell>], style: Style) -> S
         .iter()
         .map(|row| row.iter().map(|cell| paint(cell, style)).collect());
     let rows: Vec<Vec<String>> = std::iter::once(head).chain(rows).collect();
-    agent::table::align(&rows).join(
-        "
-",
-    ) + "
-"
+    agent::table::align(&rows).join("\n") + "\n"
 }
 
 fn paint(cell: &Cell, style: Style) -> String {
