@@ -12,9 +12,9 @@ pub struct Connection {
     pub sent: Duration,
     /// How long ago the container last sent data. `None` if the container has sent nothing.
     pub received: Option<Duration>,
-    /// Whether the proxy has sent only a single piece of data. Any data from the container is then a response, even if the
-    /// kernel's times are too coarse to order the request and a quick response.
-    pub has_sent_once: bool,
+    /// Whether the counts of packets show a response to each request. This decides if the kernel's times are too coarse to
+    /// order a request and its quick response.
+    pub seems_answered: bool,
     /// Whether data waits for a slow reader, in either direction.
     pub has_backlog: bool,
 }
@@ -26,7 +26,9 @@ impl Connection {
     #[must_use]
     pub fn is_idle_stream(self, drained_for: Duration) -> bool {
         self.received.is_some_and(|received| {
-            let is_answered = received < self.sent || self.has_sent_once || received < drained_for;
+            let is_answered = received < self.sent
+                || (received == self.sent && self.seems_answered)
+                || received < drained_for;
             is_answered && received.min(self.sent) >= PAUSE_MAX && !self.has_backlog
         })
     }
@@ -38,7 +40,7 @@ mod tests {
 
     #[test]
     fn an_idle_stream_differs_from_a_slow_request_and_a_download() {
-        for (case, sent, received, has_sent_once, has_backlog, is_idle) in [
+        for (case, sent, received, seems_answered, has_backlog, is_idle) in [
             ("a silent WebSocket", 40, Some(40), true, false, true),
             ("a heartbeat", 40, Some(9), false, false, true),
             (
@@ -72,7 +74,7 @@ mod tests {
             let connection = Connection {
                 sent: Duration::from_secs(sent),
                 received: received.map(Duration::from_secs),
-                has_sent_once,
+                seems_answered,
                 has_backlog,
             };
             assert_eq!(

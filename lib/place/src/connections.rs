@@ -92,13 +92,20 @@ fn connection(message: &[u8]) -> Option<Connection> {
         attributes = attributes.get(length.max(4).next_multiple_of(4)..)?;
     }
     let info = attributes.get(4..)?;
-    let [last_data_sent, last_data_recv, data_segs_in, data_segs_out] =
-        [44, 52, 152, 156].map(|offset| number(info, offset));
+    let [
+        last_data_sent,
+        last_data_recv,
+        last_ack_recv,
+        data_segs_in,
+        data_segs_out,
+    ] = [44, 52, 56, 152, 156].map(|offset| number(info, offset));
     let [receive_queue, send_queue] = [56, 60].map(|offset| number(message, offset));
     Some(Connection {
         sent: Duration::from_millis(last_data_sent?.into()),
         received: (data_segs_in? > 0).then_some(Duration::from_millis(last_data_recv?.into())),
-        has_sent_once: data_segs_out? == 1,
+        // A request that waits for its response gets a late acknowledgement without data.
+        seems_answered: data_segs_in? >= data_segs_out?
+            && (data_segs_out? == 1 || last_ack_recv? >= last_data_recv?),
         has_backlog: receive_queue? > 0 || send_queue? > 0,
     })
 }
@@ -131,11 +138,17 @@ mod tests {
         };
         proxy.write_all(b"?").unwrap();
         container.read_exact(&mut [0]).unwrap();
-        assert!(only().received.is_none() && only().has_sent_once);
+        assert!(only().received.is_none() && !only().seems_answered);
         container.write_all(b"!").unwrap();
         proxy.peek(&mut [0]).unwrap();
         assert!(only().received.is_some() && only().has_backlog);
         proxy.read_exact(&mut [0]).unwrap();
-        assert!(!only().has_backlog);
+        assert!(!only().has_backlog && only().seems_answered);
+        proxy.write_all(b"?").unwrap();
+        container.read_exact(&mut [0]).unwrap();
+        assert!(!only().seems_answered);
+        container.write_all(b"!").unwrap();
+        proxy.read_exact(&mut [0]).unwrap();
+        assert!(only().seems_answered);
     }
 }

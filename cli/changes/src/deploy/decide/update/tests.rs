@@ -630,7 +630,7 @@ fn an_idle_stream_does_not_delay_the_end_unless_a_slow_request_is_open_too() {
     let minute = Duration::from_secs(60);
     let slow = Connection {
         sent: minute,
-        has_sent_once: true,
+        seems_answered: true,
         ..Connection::default()
     };
     let stream = Connection {
