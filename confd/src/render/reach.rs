@@ -114,12 +114,12 @@ impl Reach {
     }
 
     /// Returns a note for each host or network that it leaves out. `prefix` turns their paths into keys of the store.
-    /// `is_named` says whether the template has asked for a record in particular.
+    /// `is_named` says whether the template has asked for these records in particular.
     pub(crate) fn mark(
         &mut self,
         found: &mut Vec<Registration>,
         prefix: &str,
-        is_named: impl Fn(&Record) -> bool,
+        is_named: bool,
     ) -> Vec<String> {
         let mut notes = Vec::new();
         let place = self.place().cloned();
@@ -135,9 +135,8 @@ impl Reach {
             let record = &mut one.record;
             let is_drained = matches!(record.state, State::Draining | State::Maintenance);
             let address = SocketAddr::new(record.address, record.port);
-            let is_hidden = path == Path::Direct
-                && self.hides(record)
-                && !(is_named(record) && self.is_here(record));
+            let is_hidden =
+                path == Path::Direct && self.hides(record) && !(is_named && self.is_here(record));
             if is_hidden {
                 let is_other = fleet.is_some_and(|fleet| fleet.is_other(&record.node, 0));
                 closed.extend(self.closed_note(record).filter(|_| is_other));
@@ -203,6 +202,34 @@ impl Reach {
             format!("instances on {node:?} are left out: this host reaches only the ports that are published there{hint}")
         }));
         notes
+    }
+
+    /// Confirms the drain of a record that the template does not get, and that needs no relay.
+    pub(crate) fn pass_over(&mut self, stored: &Registration, prefix: &str) {
+        let (key, instance) = (
+            [prefix, &stored.key].concat(),
+            Instance::plain(&stored.record),
+        );
+        if !instance.is_drained || self.instances.records.get(&key).is_some() {
+            return;
+        }
+        if let Some(relayed) = &mut self.relayed {
+            let (address, path) = (
+                (stored.record.address, stored.record.port).into(),
+                Path::Closed,
+            );
+            relayed
+                .read
+                .drained
+                .insert(key.clone(), Drained { address, path });
+        }
+        self.instances.records.insert(
+            key,
+            Instance {
+                address: None,
+                ..instance
+            },
+        );
     }
 
     /// Like [`Reach::mark`] for records that are read as plain keys, to which the relay does not lead. Returns those that this

@@ -423,7 +423,6 @@ fn services(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     let mut values = Vec::with_capacity(lists.iter().map(|list| list.entries.len()).sum());
     for entry in lists.iter().flat_map(|list| &list.entries) {
         if states.contains(&entry.record().state.to_string().as_str())
-            && (!wants_scraped || catalog::prometheus::is_scraped(entry.record()))
             && routing::has_protection(entry.record(), protected)?
         {
             let value = if let Some(value) = entry.tera.get() {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use catalog::prometheus::is_scraped;
-use catalog::record::Record;
 use store_client::mirror::KeyState;
 
 use super::{Reader, Registration, clean};
@@ -34,20 +33,15 @@ impl Reader {
 
     /// The records of [`Reader::services`], in consecutive parts. With a name, there is at most one part.
     pub(crate) fn service_lists(&mut self, root: &str, name: Option<&str>) -> Vec<Arc<List>> {
-        self.lists(root, name, |_| name.is_some())
+        self.lists(root, name, false)
     }
 
     /// Like [`Reader::service_lists`], for a template that wants only the records with [`is_scraped`].
     pub(crate) fn scraped_lists(&mut self, root: &str, name: Option<&str>) -> Vec<Arc<List>> {
-        self.lists(root, name, is_scraped)
+        self.lists(root, name, true)
     }
 
-    fn lists(
-        &mut self,
-        root: &str,
-        name: Option<&str>,
-        is_named: impl Fn(&Record) -> bool,
-    ) -> Vec<Arc<List>> {
+    fn lists(&mut self, root: &str, name: Option<&str>, wants_scraped: bool) -> Vec<Arc<List>> {
         self.fleet();
         let root = clean(root);
         let directory = format!("{root}{}", clean(name.unwrap_or_default()));
@@ -64,12 +58,20 @@ impl Reader {
         };
         let notes = folders.iter().flat_map(|folder| &folder.notes);
         self.notes.extend(notes.cloned());
-        if self.reach.pass_plain(&folders) {
+        if !wants_scraped && self.reach.pass_plain(&folders) {
             return List::in_order(folders.iter().map(|one| one.list.clone()).collect());
         }
         let stored = folders.iter().flat_map(|folder| folder.registrations());
-        let mut found = stored.cloned().collect();
-        let notes = self.reach.mark(&mut found, &self.scope.prefix, is_named);
+        let mut found: Vec<_> = stored.cloned().collect();
+        for unwanted in found.extract_if(.., |stored| wants_scraped && !is_scraped(&stored.record))
+        {
+            self.reach.pass_over(&unwanted, &self.scope.prefix);
+        }
+        let notes = self.reach.mark(
+            &mut found,
+            &self.scope.prefix,
+            wants_scraped || name.is_some(),
+        );
         self.notes.extend(notes);
         // The marking drops some records, and keeps the order of the others.
         let mut entries = folders.iter().flat_map(|folder| folder.entries());
