@@ -167,12 +167,11 @@ fn the_tutorial_for_your_own_proxies_prints_what_it_shows() {
 
     // A pool's session has had two quick responses, and stays open.
     let session = format!(
-        "sh -c '(echo PING; sleep 1; echo PING; sleep 600) | busybox nc {} 6380'",
+        "sh -c '(echo PING; sleep 1; echo NOPE; sleep 600) | busybox nc {} 6380'",
         machines[0].bridge
     );
     let mut session = first.spawn(&session);
-    session.wait_line("NOAUTH", wait::LONG);
-    session.wait_line("NOAUTH", wait::LONG);
+    session.wait_line("unknown command", wait::LONG);
     first.run("muster drain service/cache-b --wait --timeout 30s");
     assert_eq!(session.exited(), None);
 

@@ -7,9 +7,12 @@ use std::time::Duration;
 
 use catalog::agent::Protocol;
 use catalog::record::Record;
+use catalog::served::Served;
 
 /// A route fails once the test requests have failed for this long without a pass. Occasional failures do not reach this limit.
 const FAILING_MIN: Duration = Duration::from_secs(2);
+/// For a service whose proxy's file names no host.
+const INVENTED_HOST: &str = "localhost";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Target {
@@ -47,7 +50,12 @@ pub(crate) struct Probe {
 
 impl Target {
     /// The request for a record that the user's own proxy serves. `None` if that proxy speaks no HTTP to it.
-    pub(crate) fn proxied(service: &str, record: &Record, protocol: Protocol) -> Option<Self> {
+    pub(crate) fn proxied(
+        service: &str,
+        (key, record): (&str, &Record),
+        served: &Served,
+    ) -> Option<Self> {
+        let protocol = served.protocol(key, record)?;
         let container = record.container.as_ref();
         matches!(protocol, Protocol::Http | Protocol::Https).then(|| Self {
             service: service.to_owned(),
@@ -59,14 +67,14 @@ impl Target {
             has_succeeded: false,
             address: (record.address, record.port).into(),
             is_tls: protocol == Protocol::Https,
-            host: "localhost".to_owned(),
+            host: served.host(key).unwrap_or(INVENTED_HOST).to_owned(),
             path: "/".to_owned(),
         })
     }
 
     /// Whether the command has made up the `Host`, which a good version may reject.
     pub(crate) fn has_invented_host(&self) -> bool {
-        self.name.contains('*') || self.name.starts_with("GET ")
+        self.name.contains('*') || (self.name.starts_with("GET ") && self.host == INVENTED_HOST)
     }
 
     /// Describes a result that does not pass.

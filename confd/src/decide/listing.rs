@@ -200,10 +200,12 @@ impl Files {
             if let Some(Mention::Server | Mention::Other) = mentions.get(&address) {
                 addresses.insert(key.clone(), address);
             }
-            if let Some(protocol) = protocols.get(&address) {
+            if let Some((protocol, host)) = protocols.get(&address) {
+                let folder = || folder_of(key).to_owned();
+                contents.protocols.insert(folder(), *protocol);
                 contents
-                    .protocols
-                    .insert(folder_of(key).to_owned(), *protocol);
+                    .hosts
+                    .extend(host.clone().map(|host| (folder(), host)));
             }
         }
         Some(contents)

@@ -41,12 +41,13 @@ pub(crate) fn mentions(text: &[u8]) -> BTreeMap<SocketAddr, Mention> {
     found
 }
 
-/// The protocol of each server for which the file states one.
-pub(crate) fn protocols(text: &[u8]) -> BTreeMap<SocketAddr, Protocol> {
+/// The protocol of each server for which the file states one, and the `server_name` below which nginx passes requests to it.
+pub(crate) fn protocols(text: &[u8]) -> BTreeMap<SocketAddr, (Protocol, Option<String>)> {
     let text = String::from_utf8_lossy(text);
     // By upstream of nginx, or section of haproxy.
     let (mut servers, mut stated) = (Vec::new(), BTreeMap::new());
     let (mut section, mut found) = (("", ""), BTreeMap::new());
+    let (mut host, mut hosts) = (None, BTreeMap::new());
     for statement in statements(&text) {
         let words: Vec<&str> = statement.split_whitespace().collect();
         match words[..] {
@@ -59,6 +60,12 @@ pub(crate) fn protocols(text: &[u8]) -> BTreeMap<SocketAddr, Protocol> {
             }
             ["mode", "http"] => drop(stated.insert(section, Protocol::Http)),
             ["mode", _] => drop(stated.insert(section, Protocol::Tcp)),
+            ["server"] => host = None,
+            ["server_name", ref names @ ..] => {
+                let is_plain = |char: char| char.is_ascii_alphanumeric() || ".-".contains(char);
+                let mut names = names.iter().map(|name| name.trim_start_matches('.'));
+                host = names.find(|name| !name.is_empty() && name.chars().all(is_plain));
+            }
             ["server", ref options @ ..] => {
                 servers.extend(
                     addresses(statement).map(|address| (address, section, options.to_vec())),
@@ -73,7 +80,11 @@ pub(crate) fn protocols(text: &[u8]) -> BTreeMap<SocketAddr, Protocol> {
                 };
                 let name = target.split(['/', '$']).next().unwrap_or_default();
                 stated.insert(("upstream", name), protocol);
-                found.extend(name.parse().map(|address| (address, protocol)));
+                hosts.extend(host.map(|host| (("upstream", name), host)));
+                found.extend(
+                    name.parse()
+                        .map(|address| (address, (protocol, host.map(str::to_owned)))),
+                );
             }
             _ => {}
         }
@@ -89,7 +100,8 @@ pub(crate) fn protocols(text: &[u8]) -> BTreeMap<SocketAddr, Protocol> {
             Protocol::Http if options.contains(&"ssl") => Protocol::Https,
             other => *other,
         });
-        found.extend(protocol.map(|protocol| (address, protocol)));
+        let host = hosts.get(&section).map(|host| (*host).to_owned());
+        found.extend(protocol.map(|protocol| (address, (protocol, host))));
     }
     found
 }
@@ -176,7 +188,26 @@ mod tests {
             ),
         ] {
             let found = protocols(text.replace("AT", "10.0.0.1:80").as_bytes());
-            assert_eq!(found.into_values().next(), expected, "{text}");
+            let protocol = found.into_values().next().map(|(protocol, _)| protocol);
+            assert_eq!(protocol, expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_host_of_a_server_is_the_first_plain_name_of_the_site_that_uses_it() {
+        for (names, expected) in [
+            ("", None),
+            ("server_name _;", None),
+            (
+                "server_name *.a.test ~^b .shop.test c.test;",
+                Some("shop.test"),
+            ),
+        ] {
+            let text = format!(
+                "server {{ server_name other.test; }} upstream a {{ server 10.0.0.1:80; }} server {{ {names} proxy_pass http://a; }}"
+            );
+            let (_, host) = protocols(text.as_bytes()).into_values().next().unwrap();
+            assert_eq!(host.as_deref(), expected, "{names}");
         }
     }
 }

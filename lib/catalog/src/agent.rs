@@ -286,6 +286,9 @@ pub struct Contents {
     /// By the prefix of a service's records, if the file says.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub protocols: BTreeMap<String, Protocol>,
+    /// Likewise, a host name of the site that uses the service.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub hosts: BTreeMap<String, String>,
 }
 
 impl Contents {

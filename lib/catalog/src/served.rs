@@ -98,6 +98,18 @@ impl Served {
         Some(stated.min().unwrap_or(usual))
     }
 
+    /// A host name under which a proxy serves the service of this key, if a file says.
+    #[must_use]
+    pub fn host(&self, key: &str) -> Option<&str> {
+        let mut contents = self
+            .files
+            .iter()
+            .filter_map(|file| file.listing.contents.as_ref());
+        contents
+            .find_map(|contents| contents.hosts.get(folder_of(key)))
+            .map(String::as_str)
+    }
+
     /// The relay's addresses that the files have for this record, each with the host on which it is valid.
     pub fn relay_addresses<'a>(
         &'a self,

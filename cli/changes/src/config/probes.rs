@@ -90,7 +90,7 @@ impl Probes {
         {
             return None;
         }
-        let target = Target::proxied(key, record, self.served.protocol(key, record)?)?;
+        let target = Target::proxied(key, (key, record), &self.served)?;
         Some(Target {
             address: relay.unwrap_or(target.address),
             ..target

@@ -21,12 +21,9 @@ impl Target {
     ) -> Vec<Self> {
         let mut all = Vec::new();
         for (key, record) in records {
-            let protocol = served
-                .protocol(key, record)
-                .filter(|_| record.routes.is_empty() && !record.is_secondary());
-            all.extend(
-                protocol.and_then(|protocol| Self::proxied(container.service(), record, protocol)),
-            );
+            if record.routes.is_empty() && !record.is_secondary() {
+                all.extend(Self::proxied(container.service(), (key, record), served));
+            }
             let is_served = |route: &&Route| {
                 route.options.redirect.is_none() && route.owned_by.is_none() && !route.options.http2
             };
