@@ -120,7 +120,7 @@ fn services_agents_and_status_are_shown_for_muster_and_etcd() {
         assert_eq!(services[0]["state"], "up", "{services}");
         assert_eq!(json(&endpoint, &["services", "db"]), Value::Array(vec![]));
         for (words, name) in [(["services", "wbe"], "web"), (["agents", "n11"], "n1")] {
-            let output = std::process::Command::new(env!("CARGO_BIN_EXE_muster"))
+            let output = Command::new(env!("CARGO_BIN_EXE_muster"))
                 .args(words)
                 .args(["--endpoints", &endpoint])
                 .output()
