@@ -231,16 +231,16 @@ mod tests {
     fn a_container_gets_only_routes_that_its_service_held_and_they_stay_protected() {
         let (ended, other) = ("web a 2 down a.test+", "rival r 9 up b.test");
         for (last, own, expected) in [
-            (ended, "web a 3 up a.test+", "a.test (address list): 3"),
-            (ended, "web a 2 up a.test!", "a.test (address list): 2"),
-            (ended, "web a 3 starting a.test+", "a.test (address list):"),
+            (ended, "web a 3 up a.test+", "a.test (IP allowlist): 3"),
+            (ended, "web a 2 up a.test!", "a.test (IP allowlist): 2"),
+            (ended, "web a 3 starting a.test+", "a.test (IP allowlist):"),
             ("web a 2 draining a.test", "web a 3 up a.test", "a.test:"),
-            (ended, "web b 3 up a.test+", "a.test (address list): 3"),
-            (ended, "web b 3 up a.test", "a.test (address list): 3"),
+            (ended, "web b 3 up a.test+", "a.test (IP allowlist): 3"),
+            (ended, "web b 3 up a.test", "a.test (IP allowlist): 3"),
             (
                 "web a 2 down a.test",
                 "web b 3 up a.test+",
-                "a.test (address list): 3",
+                "a.test (IP allowlist): 3",
             ),
             ("web a 2 up a.test", "web b 3 up a.test!", "a.test: 2"),
             (

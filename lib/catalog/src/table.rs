@@ -469,10 +469,10 @@ mod tests {
         let (open, list) = (with("open", false, false), with("list", true, false));
         let (password, both) = (with("password", false, true), with("both", true, true));
         for (old, new, notes, instances) in [
-            (&list, &open, " (address list)", 2),
-            (&both, &list, " (address list, password)", 2),
+            (&list, &open, " (IP allowlist)", 2),
+            (&both, &list, " (IP allowlist, password)", 2),
             (&list, &password, " (password)", 1),
-            (&password, &list, " (address list)", 1),
+            (&password, &list, " (IP allowlist)", 1),
         ] {
             let claims = [(1, old), (2, new)].map(|(since, record)| Claim { since, record });
             let served = &Table::new(claims).routes[0];

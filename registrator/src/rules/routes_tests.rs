@@ -256,7 +256,7 @@ fn variables_of_nginx_proxy() {
         ),
         (
             &["VIRTUAL_HOST=a.test", "NETWORK_ACCESS=internal"],
-            &["80 a.test (address list)"],
+            &["80 a.test (IP allowlist)"],
         ),
     ] {
         check(settings, want);

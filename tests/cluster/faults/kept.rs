@@ -75,7 +75,7 @@ fn policy_and_guarded_route_are_read(store: &Store) {
         (["policy", "show", "office"], "allow: 10.0.0.0/8"),
         (
             ["routes", "--prefix", ROUTED],
-            "shop.test/office (address list)",
+            "shop.test/office (IP allowlist)",
         ),
     ] {
         let mut command = Command::new(MUSTER);

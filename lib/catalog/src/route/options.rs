@@ -152,7 +152,7 @@ impl Options {
     /// The names of its kinds of protection, in the order in which a proxy applies them.
     pub fn protections(&self) -> impl Iterator<Item = &'static str> + use<> {
         let kinds = [
-            (!self.allow.is_empty()).then_some("address list"),
+            (!self.allow.is_empty()).then_some("IP allowlist"),
             self.auth.as_ref().map(|_| "password"),
             self.forward_auth.as_ref().map(|_| "login"),
         ];

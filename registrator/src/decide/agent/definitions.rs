@@ -250,7 +250,7 @@ mod tests {
         let mut host = Host::start("p@file", BTreeMap::new(), denied());
         host.step(policies(Some(r#"{"options":{"allow":"10.0.0.1"}}"#)));
         host.step(denied());
-        assert_eq!(host.written, [" (closed)", " (address list)"]);
+        assert_eq!(host.written, [" (closed)", " (IP allowlist)"]);
 
         let mut restarted = Host::start("p@file", host.stored, denied());
         assert_eq!(restarted.written, [""; 0]);
@@ -261,7 +261,7 @@ mod tests {
     #[test]
     fn a_middleware_of_another_container_counts_from_the_first_write_until_that_one_is_removed() {
         let host = Host::start("lan@docker", BTreeMap::new(), policies(None));
-        assert_eq!(host.written, [" (address list)"]);
+        assert_eq!(host.written, [" (IP allowlist)"]);
 
         let mut restarted = Host::start("lan@docker", host.stored, policies(None));
         assert_eq!(restarted.written, [""; 0]);
