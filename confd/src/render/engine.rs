@@ -149,7 +149,11 @@ pub struct Rendered {
 }
 
 impl Rendered {
-    fn new(result: Result<Vec<u8>, TemplateError>, seen: ReadLog) -> Self {
+    fn new(mut result: Result<Vec<u8>, TemplateError>, seen: ReadLog) -> Self {
+        if let (Err(error), Some(suspects), None) = (&mut result, &seen.suspects, &seen.missing_key)
+        {
+            suspects.name_in(&mut error.message, &seen.reads);
+        }
         Self {
             missing_key: seen.missing_key.filter(|_| result.is_err()),
             result,

@@ -3,6 +3,7 @@
 
 mod optional;
 mod plain;
+mod rejected;
 mod scope;
 mod services;
 
@@ -17,6 +18,7 @@ use store_client::mirror::{KeyState, Snapshot};
 use syntax::depth::{TooDeep, is_too_deep};
 
 pub(crate) use self::optional::optional_path;
+pub use self::rejected::Suspects;
 pub use self::scope::{Scope, UNLISTED, UNREAD, split_space, unread_marker};
 use self::scope::{below, clean, overlap};
 use crate::render::engine::Host;
@@ -87,6 +89,8 @@ pub struct Reader {
     default: Option<String>,
     /// The first key that was read, did not exist, and had no default.
     missing_key: Option<String>,
+    /// See [`Suspects::rejected`].
+    pub(crate) rejected: Option<Vec<u8>>,
     left_out: Arc<LeftOut>,
     pub(crate) kept: Kept,
     reach: Reach,
@@ -103,6 +107,7 @@ pub struct ReadLog {
     pub notes: Vec<String>,
     /// The first key that was read, did not exist, and had no default.
     pub missing_key: Option<String>,
+    pub suspects: Option<Suspects>,
 }
 
 impl Reader {
@@ -114,6 +119,7 @@ impl Reader {
             notes: Vec::new(),
             default: None,
             missing_key: None,
+            rejected: None,
             left_out: Arc::default(),
             kept: Kept::default(),
             reach: Reach::default(),
@@ -184,6 +190,11 @@ impl Reader {
             reads: self.reads,
             notes: self.notes,
             missing_key: self.missing_key,
+            suspects: Some(Suspects {
+                snapshot: self.snapshot,
+                scope: self.scope,
+                rejected: self.rejected,
+            }),
         }
     }
 

@@ -13,6 +13,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use template_runtime::limits;
 use tera::{Error, Kwargs, Map, State, Tera, TeraResult, Value};
 
+use super::frame::reject;
 use super::functions::{check, decode_json, error_with_hint};
 use super::quote::{self, InvalidValue, QUOTES};
 use super::tera::with_frame;
@@ -201,7 +202,7 @@ fn join(list: &[Value], kwargs: Kwargs, _: &State) -> TeraResult<String> {
 fn parse_json(text: &str, kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     check("parse_json", &kwargs, &[])?;
     limits::reserve_json(text.as_bytes())?;
-    decode_json("the value", text)
+    decode_json("the value", text).inspect_err(|_| reject(text.as_bytes()))
 }
 
 fn parse_bool(text: &str, kwargs: Kwargs, _: &State) -> TeraResult<bool> {
@@ -236,8 +237,10 @@ fn b64_decode(text: &str, kwargs: Kwargs, _: &State) -> TeraResult<String> {
     check("b64_decode", &kwargs, &[])?;
     let bytes = BASE64
         .decode(text.trim())
-        .map_err(|error| Error::message(format!("not base64: {error}")))?;
-    String::from_utf8(bytes).map_err(|_| Error::message("the decoded value is not UTF-8 text"))
+        .map_err(|error| Error::message(format!("not base64: {error}")));
+    let not_text = |_| Error::message("the decoded value is not UTF-8 text");
+    let decoded = bytes.and_then(|bytes| String::from_utf8(bytes).map_err(not_text));
+    decoded.inspect_err(|_| reject(text.as_bytes()))
 }
 
 fn sort_by_length(list: &[Value], kwargs: Kwargs, _: &State) -> TeraResult<Vec<Value>> {

@@ -93,3 +93,8 @@ impl Drop for FrameGuard {
 pub(super) fn with_frame<T>(call: impl FnOnce(&mut Frame) -> T) -> Option<T> {
     FRAME.with_borrow_mut(|frame| frame.as_mut().map(call))
 }
+
+/// Records the input of a function that fails without quoting it, so that the error can name its key.
+pub(super) fn reject(input: &[u8]) {
+    with_frame(|frame| frame.reader.rejected = Some(input.to_vec()));
+}

@@ -346,3 +346,57 @@ fn reads_are_recorded_also_up_to_a_fault() {
     assert!(rendered.reads.matches("/no", ChangeKind::Created));
     assert!(!rendered.reads.matches("/json", ChangeKind::Modified));
 }
+
+#[test]
+fn an_error_names_the_key_whose_value_is_rejected() {
+    let long = "x ".repeat(200);
+    let pairs = [
+        ("/a/port", "many"),
+        ("/a/size", " 11"),
+        ("/b/port", "many"),
+        ("/long", &long),
+        ("/max", "10"),
+    ];
+    for (template, expected) in [
+        ("getv(key='/a/port') | must_port", "(the value of /a/port)"),
+        ("getv(key='/a/port') | int", "(the value of /a/port)"),
+        ("getv(key='/a/port') | parse_json", "(the value of /a/port)"),
+        ("getv(key='/long') | b64_decode", "(the value of /long)"),
+        (
+            "getvs(pattern='/*/port') | first | must_ip",
+            "(the value of /a/port or /b/port)",
+        ),
+        (
+            "getv(key='/a/size') | must_int(max=getv(key='/max') | int)",
+            "11 is more than 10 (the value of /a/size)",
+        ),
+        ("getv(key='/long') | must_ip", ": the value of /long: "),
+    ] {
+        let error = render(&format!("{{{{ {template} }}}}"), &pairs)
+            .result
+            .unwrap_err();
+        assert!(error.to_string().contains(expected), "{template}: {error}");
+    }
+    // The keys with that value were not read.
+    let error = render("{{ 'many' | must_port }}", &pairs)
+        .result
+        .unwrap_err();
+    assert!(!error.message.contains("the value of"), "{error}");
+    let source = [(
+        "t.tmpl".to_owned(),
+        br#"{{json (getv "/a/port")}}"#.to_vec(),
+    )]
+    .into();
+    let compiled = crate::render::engine::GoTemplates.compile(
+        "t.tmpl",
+        &source,
+        &CompileOptions { trim_blocks: false },
+    );
+    let reader = Reader::new(snapshot(&pairs), Scope::new("", &["/".to_owned()]));
+    let error = compiled
+        .unwrap()
+        .render(reader, &Globals::default())
+        .result
+        .unwrap_err();
+    assert!(error.message.contains("the value of /a/port"), "{error}");
+}

@@ -16,6 +16,7 @@ use super::arguments::{
     Arguments, Function, error_with_hint, function, no_frame_error, string, strings, variadic,
 };
 use super::json;
+use crate::render::engine::frame::reject;
 use crate::render::tree::{Pair, ReadError, Reader, TOO_DEEP_HINT};
 
 type Result<T = Value> = std::result::Result<T, Failure>;
@@ -319,9 +320,12 @@ fn parse_json(text: &[u8], empty: Value, go_type: &str) -> Result {
     match (&value, &empty) {
         (Value::Nil, _) => Ok(empty),
         (Value::Map(_), Value::Map(_)) | (Value::List(_), Value::List(_)) => Ok(value),
-        _ => Err(Failure::new(format!(
-            "json: cannot unmarshal {kind} into Go value of type {go_type}"
-        ))),
+        _ => {
+            reject(text);
+            Err(Failure::new(format!(
+                "json: cannot unmarshal {kind} into Go value of type {go_type}"
+            )))
+        }
     }
 }
 
@@ -355,9 +359,10 @@ fn getenv(args: &Arguments<'_>) -> Result {
 
 fn base64_decode(args: &Arguments<'_>) -> Result {
     // Go ignores line breaks, which are common in key files.
-    let text = args.bytes(0)?.iter().copied();
+    let encoded = args.bytes(0)?;
+    let text = encoded.iter().copied();
     let text: Vec<u8> = text.filter(|byte| !b"\r\n".contains(byte)).collect();
-    let bytes = BASE64.decode(text);
+    let bytes = BASE64.decode(text).inspect_err(|_| reject(encoded));
     let bytes = bytes.map_err(|error| Failure::new(format!("illegal base64 data: {error}")))?;
     Ok(bytes.into())
 }

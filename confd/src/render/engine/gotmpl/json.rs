@@ -6,12 +6,14 @@ use std::collections::BTreeMap;
 
 use gotemplate::{Failure, Text, Value};
 
+use crate::render::engine::frame::reject;
+
 /// 2^53. Whole floats below this are exact integers and are written without a decimal point.
 const EXACT_INTEGER_MAX: f64 = 9_007_199_254_740_992.0;
 
 pub(super) fn parse_json(text: &[u8]) -> Result<Value, Failure> {
-    let text = String::from_utf8_lossy(text);
-    let value: serde_json::Value = serde_json::from_str(&text)
+    let value: serde_json::Value = serde_json::from_str(&String::from_utf8_lossy(text))
+        .inspect_err(|_| reject(text))
         .map_err(|error| Failure::new(format!("the value is not JSON: {error}")))?;
     Ok(from_json(value))
 }
