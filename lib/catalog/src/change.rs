@@ -3,6 +3,8 @@
 //! The command writes an [`Order`] and the [`Proposed`] values. Each confd answers with a [`Reply`] in its status, so it
 //! needs no further right to write. Values are JSON, and fields are only ever added.
 
+pub mod log;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 

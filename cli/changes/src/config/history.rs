@@ -1,9 +1,8 @@
 //! Reads the log of changes: to print it, to reverse an entry, and to drop the oldest ones.
 //! A value is printed only if the user may also read its key.
 
-use std::collections::BTreeMap;
-
 use agent::Failure;
+use catalog::change::log::{Difference, Walk};
 use serde_json::{Value, json};
 use store_client::mirror::KeyRange;
 use store_client::ops;
@@ -16,12 +15,6 @@ use super::decide::proposal::Proposal;
 use super::report;
 use super::store::Store;
 
-/// Stands for the revision in an entry whose values are hidden.
-const UNSEEN: i64 = -1;
-
-/// For each key, the revision that its next change found, or else that it has now; `None` if the user may not read it.
-type Later = BTreeMap<String, Option<i64>>;
-
 pub(super) async fn print(store: &Store, prefix: &str, is_json: bool) -> Result<(), Failure> {
     let request = ops::txn(
         [],
@@ -33,15 +26,9 @@ pub(super) async fn print(store: &Store, prefix: &str, is_json: bool) -> Result<
         .await?;
     let is_selected = |entry: &Entry| entry.keys.iter().any(|key| key.starts_with(prefix));
     let running = store.json::<Entry>(RUNNING_KEY).await?.filter(is_selected);
-    let (mut later, mut changes) = (Later::new(), Vec::new());
-    let mut lines = Vec::from_iter(running.iter().map(|one| {
-        format!(
-            "in progress, on {} of {} agents  {}",
-            one.tried,
-            one.agents,
-            heading(one)
-        )
-    }));
+    let (mut walk, mut changes) = (Walk::default(), Vec::new());
+    let progress = |entry: &Entry| format!("{}  {}", entry.progress(), heading(entry));
+    let mut lines: Vec<String> = running.iter().map(progress).collect();
     for pair in ops::kvs_of(&found, 0).iter().rev() {
         let Some(entry) = serde_json::from_slice(&pair.value).ok().filter(is_selected) else {
             continue;
@@ -52,7 +39,7 @@ pub(super) async fn print(store: &Store, prefix: &str, is_json: bool) -> Result<
             store,
             (&entry, pair.mod_revision),
             prefix,
-            &mut later,
+            &mut walk,
             &mut lines,
         )
         .await?
@@ -87,7 +74,7 @@ async fn difference(
     store: &Store,
     (entry, revision): (&Entry, i64),
     prefix: &str,
-    later: &mut Later,
+    walk: &mut Walk,
     lines: &mut Vec<String>,
 ) -> Result<Vec<Value>, Failure> {
     let mut edits: Edits = store
@@ -97,26 +84,27 @@ async fn difference(
     redact_again(&mut edits);
     let mut all = Vec::new();
     for key in entry.keys.iter().filter(|key| key.starts_with(prefix)) {
-        if !later.contains_key(key) {
+        if !walk.later.contains_key(key) {
             let stored = store.read(&KeyRange::key(key.as_bytes())).await?;
-            later.insert(
+            walk.later.insert(
                 key.clone(),
                 stored.map(|found| found.first().map_or(0, |pair| pair.mod_revision)),
             );
         }
-        let Some((edit, next)) = edits.get(key).zip(later[key]) else {
-            lines.push(format!("    {key}: this user may not read the values"));
-            all.push(json!({"key": key, "hidden": true}));
-            later.insert(key.clone(), later[key].map(|_| UNSEEN));
-            continue;
-        };
-        let is_overwritten = ![UNSEEN, edit.new.as_ref().map_or(0, |_| revision)].contains(&next);
-        later.insert(key.clone(), Some(edit.revision));
-        lines.extend(report::lines(key, edit).map(|line| format!("    {line}")));
+        let difference = walk.step(key, &edits, revision);
         lines.extend(
-            is_overwritten.then(|| format!("    note: {key} was later written some other way")),
+            difference
+                .lines(key)
+                .iter()
+                .map(|line| format!("    {line}")),
         );
-        all.push(json!({"key": key, "old": edit.shown.0, "new": edit.shown.1, "overwritten": is_overwritten}));
+        all.push(match difference {
+            Difference::Hidden => json!({"key": key, "hidden": true}),
+            Difference::Current(edit) | Difference::Overwritten(edit) => {
+                let is_overwritten = matches!(difference, Difference::Overwritten(_));
+                json!({"key": key, "old": edit.shown.0, "new": edit.shown.1, "overwritten": is_overwritten})
+            }
+        });
     }
     Ok(all)
 }

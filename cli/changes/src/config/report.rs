@@ -7,7 +7,7 @@ use agent::Failure;
 use registrator::node::printable;
 use serde_json::{Value, json};
 
-use super::decide::log::{Edit, Edits};
+use super::decide::log::Edits;
 use super::decide::rollout::Progress;
 
 /// The exit status when the store has not answered the last transaction.
@@ -38,7 +38,7 @@ impl Report {
 
     pub(super) fn difference(&mut self, edits: &Edits) {
         for (key, edit) in edits {
-            lines(key, edit).for_each(|line| self.say(&line));
+            edit.lines(key).for_each(|line| self.say(&line));
             self.difference
                 .push(json!({"key": key, "old": edit.shown.0, "new": edit.shown.1}));
         }
@@ -111,21 +111,4 @@ impl Report {
 /// A closed terminal must not end a change half way, so write errors are ignored.
 pub(super) fn print(line: &str) {
     println!("{}", printable(line));
-}
-
-/// The difference of one key.
-pub(super) fn lines(key: &str, edit: &Edit) -> impl Iterator<Item = String> {
-    [('-', &edit.shown.0), ('+', &edit.shown.1)]
-        .into_iter()
-        .filter_map(move |(sign, value)| {
-            Some(format!("{sign} {}", assignment(key, value.as_ref()?)))
-        })
-}
-
-/// A value is quoted if it could otherwise be misread.
-pub(super) fn assignment(key: &str, value: &str) -> String {
-    match value.trim() != value || value.contains(char::is_control) {
-        true => format!("{key}={value:?}"),
-        false => format!("{key}={value}"),
-    }
 }

@@ -50,7 +50,7 @@ pub(super) async fn print(store: &Store, prefix: &str, is_json: bool) -> Result<
     } else {
         shown
             .iter()
-            .for_each(|(key, value)| report::print(&report::assignment(key, value)));
+            .for_each(|(key, value)| report::print(&catalog::change::log::assignment(key, value)));
     }
     Ok(())
 }
