@@ -72,6 +72,9 @@ pub struct Outage {
     pub services: BTreeSet<String>,
     /// Follows the container's name in a sentence, such as "has stopped".
     pub reason: String,
+    /// What to change, if the registrator knows it, such as "set its label muster.port=8080". One line.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fix: Option<String>,
     /// RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<String>,
@@ -81,6 +84,9 @@ pub struct Outage {
     /// The routes that it has claimed, without their options.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub routes: Vec<Route>,
+    /// With [`ContainerState::NotListening`], the ports inside the container that have no listener. Empty stands for all.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub ports: BTreeSet<u16>,
     pub ending: Ending,
     /// Whether it has exited by itself, which may be an outage although it does not count as failed. With [`Ending::Stopped`], it
     /// is a site whose start has failed. With [`Ending::Finished`], it has listened on a port, as a server does.

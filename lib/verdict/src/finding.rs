@@ -140,6 +140,27 @@ impl Finding {
         }
     }
 
+    /// The host in its subject.
+    #[must_use]
+    pub fn host(&self) -> Option<&str> {
+        match self.kind {
+            Kind::Engine | Kind::Host | Kind::LostHost | Kind::Drain => Some(&self.subject),
+            Kind::FrontEnd
+            | Kind::Container
+            | Kind::Label
+            | Kind::Update
+            | Kind::Agent
+            | Kind::File => self.subject.split_once('/').map(|(host, _)| host),
+            _ => None,
+        }
+    }
+
+    /// Whether a list of services shows it. The errors of agents and files belong to `muster agents`.
+    #[must_use]
+    pub fn concerns_services(&self) -> bool {
+        !matches!(self.kind, Kind::Agent | Kind::File)
+    }
+
     /// Whether it is a warning or worse.
     #[must_use]
     pub fn is_warning(&self) -> bool {

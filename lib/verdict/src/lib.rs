@@ -3,12 +3,14 @@
 //! `routes.rs` judges a route by the steps of its `trace`, and `outages.rs` the containers and engines that do not work.
 //! `graph.rs` judges one call between services, `chain.rs` follows the calls of one service, and `services.rs` lists their faults.
 //! `traffic.rs` adds the clients' errors, `hosts.rs` the hosts and `agents.rs` the files. Each result is a [`Finding`].
+//! `instances.rs` sums them up as the health of each instance and service.
 
 pub mod agents;
 mod chain;
 mod finding;
 mod graph;
 pub mod hosts;
+mod instances;
 mod keys;
 mod lost_hosts;
 mod outages;
@@ -31,6 +33,7 @@ use serde::Serialize;
 pub use self::chain::{Call, Chain, Node};
 pub use self::finding::{Finding, Kind, Severity};
 pub use self::graph::Graph;
+pub use self::instances::{Health, InstanceVerdict, ServiceVerdict};
 pub use self::keys::{Keys, PREFIXES};
 pub use self::routes::{Condition, RouteVerdict};
 use self::trace::relays::Fleet;

@@ -109,7 +109,7 @@ impl<'a> Verdict<'a> {
                 Finding {
                     text: format!("{name} on {host} lacks a route: {}", line(&one.reason)),
                     hint: format!(
-                        "on {host}, run `muster explain {name}`; {}",
+                        "fix that, and create the container again; on {host}, `muster explain {name}` has the details; {}",
                         dismissed_by(&format!("docker stop {name}"))
                     ),
                     ..Finding::of(Kind::Label, &format!("{host}/{name}"))
@@ -136,7 +136,11 @@ impl Keys {
             ContainerState::Exited => (format!("{logs}, then {start}"), "docker rm"),
             ContainerState::Running => (logs, "docker stop"),
             ContainerState::NotListening => {
-                (format!("{logs} and `muster explain {name}`"), "docker stop")
+                let unknown = || format!("{logs} and `muster explain {name}`");
+                (
+                    outage.fix.as_deref().map_or_else(unknown, line),
+                    "docker stop",
+                )
             }
             ContainerState::Gone => ("run it again".to_owned(), "muster drain"),
         };
@@ -159,6 +163,14 @@ pub(crate) fn is_crashing(record: &Record, (host, outage): (&str, &Outage)) -> b
     outage.ending == Ending::Failed
         && record.node == host
         && container.is_some_and(|one| one.name == outage.container)
+}
+
+/// Whether nothing listens on the port of a record.
+pub(crate) fn is_deaf(record: &Record, (host, outage): (&str, &Outage)) -> bool {
+    let mut ports = record.container.iter().map(|container| container.port);
+    outage.state == ContainerState::NotListening
+        && is_crashing(record, (host, outage))
+        && (outage.ports.is_empty() || ports.any(|port| outage.ports.contains(&port)))
 }
 
 pub(crate) fn engine_hint(host: &str) -> String {

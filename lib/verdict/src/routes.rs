@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use catalog::agent::{self, CONFD_PREFIX, Withheld};
 use catalog::expected;
 use catalog::record::{Record, State};
-use catalog::report::{ContainerState, Ending, Outage};
+use catalog::report::{Ending, Outage};
 use catalog::route::{Route, lock};
 use catalog::table::{RejectedClaim, ServedRoute, Table, order};
 use serde::Serialize;
 
-use crate::outages::is_crashing;
+use crate::outages::{is_crashing, is_deaf};
 use crate::trace::Trace;
 use crate::traffic::has_failing_clients;
 use crate::{Cause, Chain, Finding, Kind, Severity, Verdict};
@@ -267,13 +267,8 @@ impl<'a> Verdict<'a> {
         let way = self.follow(&mut trace, one, &[]).unwrap_or_default();
         let silent = &self.keys.places.silent;
         let usable = one.instances().iter().filter(|one| one.takes_traffic());
-        let is_listening = |record: &Record| {
-            let mut outages = one
-                .outages
-                .iter()
-                .filter(|(_, outage)| outage.state == ContainerState::NotListening);
-            !outages.any(|outage| is_crashing(record, *outage))
-        };
+        let is_listening =
+            |record: &Record| !one.outages.iter().any(|outage| is_deaf(record, *outage));
         one.up = usable
             .filter(|record| !silent.contains(&record.node) && is_listening(record))
             .count();

@@ -39,7 +39,9 @@ use catalog::report::{ClaimFailure, Ending};
 use store_client::backoff::Backoff;
 
 pub use effect::{CheckedPort, Effect, Level, Note, PortCheck, RegistryRequest};
-pub use input::{Action, Event, Input, Inspected, Now, Recalled, Restricted, Summary, Token};
+pub use input::{
+    Action, DeadPort, Event, Input, Inspected, Now, Recalled, Restricted, Summary, Token,
+};
 
 use crate::decide::latency::Latency;
 use crate::decide::status::{Counts, Link};

@@ -7,26 +7,25 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::decide::agent::PortCheck;
-use crate::rules::advice::dead_port;
+use crate::decide::agent::{DeadPort, PortCheck};
+use crate::rules::advice::dead_port_cause;
 use crate::system::listening::tcp_listeners;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Returns each such port with a reason that follows the container's name in a sentence.
-pub(crate) async fn find_dead(check: &PortCheck) -> Vec<(u16, String)> {
+pub(crate) async fn find_dead(check: &PortCheck) -> Vec<DeadPort> {
     let process = check.process.clone();
     let listeners = tokio::task::spawn_blocking(move || tcp_listeners(&process?));
     let listeners = listeners.await.ok().flatten();
     let mut dead = Vec::new();
     for port in &check.ports {
-        let reason = match listeners
+        let (reason, fix) = match listeners
             .as_deref()
-            .map(|found| dead_port("", port.number, found))
+            .map(|found| dead_port_cause(port.number, found))
         {
             Some(None) => continue,
-            Some(Some((text, _))) => text.trim_start().to_owned(),
-            None => format!("refuses connections on port {}", port.number),
+            Some(Some(cause)) => cause,
+            None => (format!("refuses connections on port {}", port.number), None),
         };
         // A sandbox such as gVisor hides its sockets. The engine's proxy accepts any connection to a published port.
         if port.may_connect && !(port.is_published && listeners.is_some()) {
@@ -38,7 +37,11 @@ pub(crate) async fn find_dead(check: &PortCheck) -> Vec<(u16, String)> {
                 _ => {}
             }
         }
-        dead.push((port.number, reason));
+        dead.push(DeadPort {
+            number: port.number,
+            reason,
+            fix,
+        });
     }
     dead
 }
@@ -71,7 +74,7 @@ mod tests {
             };
             let dead = find_dead(&check).await;
             assert_eq!(
-                dead.iter().map(|(port, _)| *port).collect::<Vec<_>>(),
+                dead.iter().map(|port| port.number).collect::<Vec<_>>(),
                 [closed]
             );
         }

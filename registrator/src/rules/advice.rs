@@ -16,7 +16,7 @@ use catalog::layout::Kind;
 use catalog::record::{Proto, Record, State};
 
 pub(crate) use self::addresses::lacks_host_address;
-pub(crate) use self::ports::dead_port;
+pub(crate) use self::ports::{dead_port, dead_port_cause};
 use crate::rules::check::{CheckResult, CheckResults};
 use crate::rules::container::{Container, Port, Run};
 use crate::rules::desired::{

@@ -791,7 +791,7 @@ fn a_container_that_lacks_its_route_has_a_reason_unless_it_is_excluded() {
             "muster.rout=a.test",
             true,
             true,
-            Some("did you mean route?"),
+            Some("did you mean route? (it asks for a.test)"),
         ),
         ("muster.route=https://a.test/", true, true, Some("is a URL")),
         (

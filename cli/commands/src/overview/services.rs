@@ -1,13 +1,15 @@
 //! Pure: renders `muster services`, the registered instances of each service.
 //! Keys that match none of the selected layouts are hidden. A granted service without an instance is listed as missing.
 
+use std::collections::BTreeMap;
+
 use catalog::grant::RECORDS;
 use catalog::layout::Layout;
 use catalog::merged;
 use catalog::record::{Container, Record, State};
 use catalog::text::plural;
 use serde_json::{Value, json};
-use verdict::{Finding, Keys, judge};
+use verdict::{Finding, Health, Keys, Verdict, judge};
 
 use super::table::{Cell, Style, Tone, age, format_seconds, printable, render_table};
 use super::view::{Filtered, Rows, View};
@@ -90,13 +92,10 @@ impl Row {
         started.or_else(|| age(&record.updated_at, now))
     }
 
-    fn cells(&self, now: i64, is_silent: bool) -> Vec<Cell> {
+    fn cells(&self, now: i64, health: Health) -> Vec<Cell> {
         vec![
             self.service.as_str().into(),
-            match is_silent {
-                true => Cell::new("silent", Tone::Bad),
-                false => Cell::new(&self.state().to_string(), tone(self.state())),
-            },
+            Cell::new(&health.to_string(), tone(health, health <= Health::Silent)),
             self.address.as_str().into(),
             self.node().into(),
             self.age(now)
@@ -122,11 +121,12 @@ impl Row {
     }
 }
 
-fn tone(state: State) -> Tone {
-    match state {
-        State::Up => Tone::Good,
-        State::Starting | State::Draining | State::Maintenance => Tone::Warn,
-        State::Down => Tone::Bad,
+/// The colour of an instance or a service.
+pub(crate) fn tone(health: Health, has_failed: bool) -> Tone {
+    match health {
+        _ if has_failed => Tone::Bad,
+        Health::Up => Tone::Good,
+        _ => Tone::Warn,
     }
 }
 
@@ -151,8 +151,7 @@ impl Services {
     }
 
     /// The missing services among the selected ones, and the lines below the table.
-    fn diagnose(&self, keys: &Keys, instances: &[&Row]) -> (Vec<Finding>, String) {
-        let verdict = judge(keys);
+    fn diagnose(&self, verdict: &Verdict<'_>, instances: &[&Row]) -> (Vec<Finding>, String) {
         let is_listed = |one: &Finding| instances.iter().any(|row| row.service == one.service);
         let missing = verdict
             .graph
@@ -164,7 +163,7 @@ impl Services {
         let others = verdict
             .findings
             .iter()
-            .filter(|finding| !matches!(finding.kind, verdict::Kind::Agent | verdict::Kind::File))
+            .filter(|finding| finding.concerns_services())
             .filter(|one| self.is_selected(&one.service) && !missing.contains(one));
         let mut all = missing.iter().chain(others);
         let lines = all.by_ref().take(FINDINGS_MAX).map(|one| {
@@ -244,8 +243,21 @@ impl View for Services {
             Entry::Context(..) => None,
         }));
         let keys = keys_of(entries);
-        let (missing, findings) = self.diagnose(&keys, &sorted);
-        let is_silent = |row: &Row| keys.places.silent.contains(row.node());
+        let verdict = judge(&keys);
+        let (missing, findings) = self.diagnose(&verdict, &sorted);
+        let registered = verdict.registered().into_iter();
+        let healths: BTreeMap<_, _> = registered
+            .filter_map(|instance| {
+                Some((
+                    (instance.service, &*instance.record?.instance),
+                    instance.health,
+                ))
+            })
+            .collect();
+        let health = |row: &Row| {
+            let found = healths.get(&(&*row.service, row.instance()));
+            found.copied().unwrap_or(Health::Up)
+        };
         if sorted.is_empty() && missing.is_empty() {
             let names = match self.names.as_slice() {
                 [] => "services".to_owned(),
@@ -265,7 +277,7 @@ impl View for Services {
                 .collect()
         });
         let cells =
-            Vec::from_iter(absent.chain(sorted.iter().map(|row| row.cells(now, is_silent(row)))));
+            Vec::from_iter(absent.chain(sorted.iter().map(|row| row.cells(now, health(row)))));
         let mut services: Vec<&str> = sorted.iter().map(|row| row.service.as_str()).collect();
         services.dedup();
         let mut counts = format!(
@@ -274,21 +286,21 @@ impl View for Services {
             plural(sorted.len(), "instance")
         );
         for state in [
-            State::Up,
-            State::Starting,
-            State::Draining,
-            State::Maintenance,
-            State::Down,
+            Health::Up,
+            Health::Starting,
+            Health::Draining,
+            Health::Maintenance,
+            Health::Down,
         ] {
-            let count = sorted
-                .iter()
-                .filter(|row| row.state() == state && !is_silent(row))
-                .count();
+            let count = sorted.iter().filter(|row| health(row) == state).count();
             if count > 0 {
                 counts.push_str(&format!(" {count} {state},"));
             }
         }
-        let silent = sorted.iter().filter(|row| is_silent(row)).count();
+        let silent = sorted
+            .iter()
+            .filter(|row| health(row) == Health::Silent)
+            .count();
         if silent > 0 {
             counts.push_str(&format!(" {silent} on silent hosts,"));
         }

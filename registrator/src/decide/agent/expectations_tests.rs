@@ -129,7 +129,11 @@ impl Host {
                     let is_deaf = all.any(|container| {
                         container.id == check.id && self.deaf.contains(&container.name)
                     });
-                    let dead = is_deaf.then(|| (80, "listens on no TCP port".to_owned()));
+                    let dead = is_deaf.then(|| crate::decide::agent::DeadPort {
+                        number: 80,
+                        reason: "listens on no TCP port".to_owned(),
+                        fix: None,
+                    });
                     Input::PortsChecked {
                         token,
                         check,

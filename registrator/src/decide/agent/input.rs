@@ -14,6 +14,16 @@ use crate::decide::plan::StoredKey;
 use crate::rules::container::Container;
 use crate::rules::routes::policy::Policies;
 
+/// A port of a container on which nothing listens.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeadPort {
+    pub number: u16,
+    /// Follows the container's name in a sentence.
+    pub reason: String,
+    /// See [`catalog::report::Outage::fix`].
+    pub fix: Option<String>,
+}
+
 /// The current time on both clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
@@ -89,7 +99,7 @@ pub enum Input {
     PortsChecked {
         token: Token,
         check: Box<PortCheck>,
-        dead: Vec<(u16, String)>,
+        dead: Vec<DeadPort>,
     },
     /// The lease is held, with these keys attached. Replaces the agent's view of the store.
     Leased {

@@ -12,7 +12,7 @@ use super::compact_evaluation::CompactOutcome;
 use super::effect::{CheckedPort, Effect, PortCheck};
 use super::evidence::Fact;
 use super::expectation::{Expectation, Kind, millis};
-use super::input::{Now, Token};
+use super::input::{DeadPort, Now, Token};
 use super::timers::Timer;
 use crate::rules::container::Container;
 
@@ -37,8 +37,8 @@ pub(super) struct Ports {
     /// Since when a listener is missing, in monotonic milliseconds, which may be negative.
     missing_since_ms: Option<i64>,
     in_flight: Option<Token>,
-    /// The ports that have lacked a listener for too long, each with the reason.
-    dead: Vec<(u16, String)>,
+    /// The ports that have lacked a listener for too long.
+    dead: Vec<DeadPort>,
 }
 
 impl Ports {
@@ -75,12 +75,12 @@ impl Expectation {
 
     /// The entry for the report if it runs, but does not listen on a port.
     pub(super) fn dead_port(&self) -> Option<Outage> {
-        let (_, reason) = self.ports.dead.first()?;
+        let first = self.ports.dead.first()?;
         let is_dead = |port: &CheckedPort| {
             self.ports
                 .dead
                 .iter()
-                .any(|(number, _)| *number == port.number)
+                .any(|dead| dead.number == port.number)
         };
         let registered = self
             .ports
@@ -88,7 +88,9 @@ impl Expectation {
             .iter()
             .filter(|(port, _)| is_dead(port));
         (self.down.is_none() && !self.saved.is_drained).then(|| Outage {
-            reason: reason.clone(),
+            reason: first.reason.clone(),
+            fix: first.fix.clone(),
+            ports: self.ports.dead.iter().map(|port| port.number).collect(),
             routes: registered.flat_map(|(_, routes)| routes).cloned().collect(),
             state: ContainerState::NotListening,
             ending: Ending::Failed,
@@ -201,7 +203,7 @@ impl Agent {
         now: Now,
         token: Token,
         check: PortCheck,
-        mut dead: Vec<(u16, String)>,
+        mut dead: Vec<DeadPort>,
     ) {
         let own = self.expectations.by_id.get_mut(check.id.as_str());
         let Some(own) = own.filter(|own| own.ports.in_flight == Some(token)) else {
@@ -209,9 +211,9 @@ impl Agent {
         };
         let numbers = check.ports.iter().map(|port| port.number);
         let open: Vec<u16> = numbers
-            .filter(|number| dead.iter().all(|(other, _)| other != number))
+            .filter(|number| dead.iter().all(|port| port.number != *number))
             .collect();
-        let wait_ms = if dead.iter().any(|(number, _)| own.needs_listener(*number)) {
+        let wait_ms = if dead.iter().any(|port| own.needs_listener(port.number)) {
             own.ports
                 .missing_since_ms
                 .get_or_insert(now.mono_ms.cast_signed());
@@ -240,7 +242,7 @@ impl Agent {
         if ran_ms(now, own.ports.started_nanos) >= SETTLED_MS {
             own.settle();
         }
-        dead.retain(|(number, _)| {
+        dead.retain(|DeadPort { number, .. }| {
             check
                 .ports
                 .iter()

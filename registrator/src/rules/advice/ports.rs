@@ -247,6 +247,16 @@ pub(crate) fn dead_port(
     port: u16,
     listeners: &[SocketAddr],
 ) -> Option<(String, String)> {
+    let (reason, fix) = dead_port_cause(port, listeners)?;
+    let hint = fix.unwrap_or_else(|| format!("it may still be starting; see `docker logs {name}`"));
+    Some((format!("{name} {reason}"), hint))
+}
+
+/// Like [`dead_port`], with a cause that follows the container's name in a sentence. Without any listener, no fix is known.
+pub(crate) fn dead_port_cause(
+    port: u16,
+    listeners: &[SocketAddr],
+) -> Option<(String, Option<String>)> {
     let own = listeners.iter().filter(|at| at.ip() != ENGINE_DNS);
     let (same, others): (Vec<SocketAddr>, Vec<SocketAddr>) = own.partition(|at| at.port() == port);
     if same.iter().any(|at| !at.ip().is_loopback()) {
@@ -256,24 +266,19 @@ pub(crate) fn dead_port(
     let ports: Vec<String> = ports.iter().take(PORTS_MAX).map(u16::to_string).collect();
     Some(match (same.first(), &ports[..]) {
         (Some(at), _) => (
-            format!(
-                "{name} listens only on {at}, which is not reachable from outside the container"
-            ),
-            format!("make its program listen on 0.0.0.0:{port}"),
+            format!("listens only on {at}, which is not reachable from outside the container"),
+            Some(format!("make its program listen on 0.0.0.0:{port}")),
         ),
-        (None, []) => (
-            format!("{name} listens on no TCP port"),
-            format!("it may still be starting; see `docker logs {name}`"),
-        ),
+        (None, []) => ("listens on no TCP port".to_owned(), None),
         (None, ports) => (
             format!(
-                "{name} does not listen on port {port}, but on {}",
+                "does not listen on port {port}, but on {}",
                 ports.join(", ")
             ),
-            match ports {
+            Some(match ports {
                 [only] => format!("set its label muster.port={only}"),
                 _ => "set its label muster.port to the one that serves HTTP".to_owned(),
-            },
+            }),
         ),
     })
 }

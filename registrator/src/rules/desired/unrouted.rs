@@ -2,6 +2,8 @@
 //! Such a container has no record with that route, so only its registrator can report it.
 
 use catalog::layout::Kind;
+use catalog::route::Route;
+use syntax::spelling::nearest;
 
 use super::{Evaluation, Outcome, Rules, entries, exclusion_reason, labelled_ports};
 use crate::rules::container::{Container, NetworkMode, Run};
@@ -39,7 +41,31 @@ pub(super) fn reason(
     };
     let subject = TemplateContext::new(container, &rules.node);
     let is_excluded = exclusion_reason(&rules.admission, &scheme, &subject).is_some();
-    (!is_excluded && !container.is_pod_infra() && !reason.is_empty()).then_some(reason)
+    (!is_excluded && !container.is_pod_infra() && !reason.is_empty())
+        .then(|| with_addresses(reason, container))
+}
+
+/// Adds the addresses in the label `muster.route`, also if it is mistyped, so that a search for a host name finds the reason.
+fn with_addresses(reason: String, container: &Container) -> String {
+    let is_route = |label: &str| {
+        let label = label.to_ascii_lowercase();
+        let mut words = label.split(|char: char| !char.is_alphanumeric());
+        let is_near = |word: Option<&str>, known| {
+            word.is_some_and(|word| word == known || nearest(word, [known].into_iter()).is_some())
+        };
+        is_near(words.next(), "muster") && is_near(words.next_back(), "route")
+    };
+    let labels = container.labels.iter().filter(|(label, _)| is_route(label));
+    let routes = labels
+        .flat_map(|(_, value)| value.split(','))
+        .filter_map(|address| Route::parse(address).ok());
+    let mut addresses: Vec<String> = routes.map(|route| route.to_string()).collect();
+    addresses.retain(|address| !reason.contains(address));
+    if addresses.is_empty() {
+        reason
+    } else {
+        format!("{reason} (it asks for {})", addresses.join(", "))
+    }
 }
 
 pub(crate) fn has_route(evaluation: &Evaluation) -> bool {
