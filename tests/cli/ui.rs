@@ -1,6 +1,9 @@
 //! The web page in a headless Chromium: how it shows real agents, that it updates automatically, that a keyboard and a phone are
 //! enough, which users may write, and that `muster ui` serves it for an etcd to one browser alone.
 
+mod broken;
+mod keys;
+mod place;
 mod routes;
 
 use std::net::SocketAddr;
@@ -8,13 +11,13 @@ use std::path::Path;
 use std::process::Command;
 
 use end_to_end::agents::Agent;
-use end_to_end::browser::{Browser, DESKTOP, PHONE, key};
+use end_to_end::browser::{Browser, DESKTOP, LARGE_PHONE, PHONE, key};
 use end_to_end::cluster::Cluster;
 use end_to_end::confdir::Confdir;
 use end_to_end::process::Process;
 use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, wait};
-use serde_json::Value;
+use serde_json::json;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
@@ -43,9 +46,29 @@ fn run_commands(store: &Store, commands: &[&[&str]]) {
     }
 }
 
-/// Where it is too wide: a page wider than its window is moved sideways to be read.
-fn overhang(browser: &Browser) -> Value {
-    browser.run("return Math.max(0, document.documentElement.scrollWidth - innerWidth)")
+/// Lists what does not fit the window. A page that is wider is moved sideways to be read, and a letter on each line fits any window.
+const MISFITS: &str = r"
+const found = [], main = document.querySelector('main');
+if (document.documentElement.scrollWidth > innerWidth) found.push('the page is too wide');
+for (const box of main.querySelectorAll('td, th, div:not(.chain, .plot *)')) {
+  const style = getComputedStyle(box);
+  if (style.overflowX !== 'visible' && box.scrollWidth > box.clientWidth + 1) found.push(`cut off: ${box.textContent}`);
+  if (box.matches('td') && box.textContent.length > 3 && box.offsetHeight > 2 * box.offsetWidth) found.push(`too high: ${box.textContent}`);
+}
+const texts = document.createTreeWalker(main, NodeFilter.SHOW_TEXT), range = new Range();
+while (texts.nextNode()) {
+  const node = texts.currentNode;
+  for (const word of node.parentElement.closest('pre') ? [] : node.data.matchAll(/\b[a-z]{2,20}\b/gi)) {
+    range.setStart(node, word.index);
+    range.setEnd(node, word.index + word[0].length);
+    if (new Set([...range.getClientRects()].filter((box) => box.width > 0).map((box) => box.top)).size > 1) found.push(`split: ${word[0]}`);
+  }
+}
+return found";
+
+/// Navigates within the page.
+fn go(browser: &Browser, view: &str) {
+    browser.run(&format!("location.hash = '#/{view}'"));
 }
 
 /// Opens each view at each width and in each colour scheme, and saves its picture.
@@ -54,18 +77,14 @@ fn all_sizes_fit(browser: &Browser, views: &[(&str, &str)]) {
         ("light", DESKTOP),
         ("dark", DESKTOP),
         ("light", PHONE),
-        ("dark", PHONE),
+        ("dark", LARGE_PHONE),
     ] {
         browser.prefer(scheme);
         browser.resize(size);
         for (view, seen) in views {
-            browser.run(&format!("location.hash = '#/{view}'"));
+            go(browser, view);
             browser.wait("main", seen);
-            assert_eq!(overhang(browser), 0, "{view} {size:?}");
-            // A letter on each line fits into any window.
-            let high = "return [...document.querySelectorAll('main td')].filter(cell => cell.textContent.length > 3 && \
-                        cell.offsetHeight > 2 * cell.offsetWidth).length";
-            assert_eq!(browser.run(high), 0, "{view} {size:?}");
+            assert_eq!(browser.run(MISFITS), json!([]), "{view} {size:?}");
             let name = view.split('/').next().unwrap_or(view);
             browser.screenshot(&format!("{name}-{scheme}-{}", size.0));
         }
@@ -379,7 +398,7 @@ fn only_users_with_write_permission_can_edit() {
     store.restart();
     // Its logins outlive it.
     browser.wait("#link", "live");
-    assert_eq!(browser.text("#banner"), "");
+    browser.wait_empty("#banner");
     assert_eq!(browser.console_errors(), Vec::<String>::new());
 }
 
@@ -450,7 +469,7 @@ fn the_page_shows_that_a_member_has_no_leader() {
     browser.wait("#banner", "The data shown may be out of date.");
     cluster.restart(1);
     browser.wait("#link", "live");
-    assert_eq!(browser.text("#banner"), "");
+    browser.wait_empty("#banner");
 }
 
 #[test]
@@ -549,6 +568,11 @@ fn shown_by_muster_ui(browser: &Browser, store_kind: StoreKind, version: &str) {
     browser.wait("#link", "not connected");
     store.restart();
     browser.wait("#link", "live");
+    browser.click("main button[data-do=edit]");
+    browser.wait_true("document.activeElement.matches('textarea')");
+    browser.press("just ");
+    browser.click("main button[type=submit]");
+    browser.wait("main .value", "just one");
     browser.click("main button[data-do=delete]");
     browser.click("main button[type=submit]");
     browser.wait("main", "This key was deleted.");

@@ -68,6 +68,40 @@ fn the_log_hides_secrets_notes_other_writes_and_rolls_back() {
 }
 
 #[test]
+fn the_web_ui_shows_the_lines_of_the_log_also_after_a_failed_read() {
+    let shop = Shop::new(0);
+    shop.ok("config set /shop/motd=a\nb /shop/workers=8 --now");
+    shop.ok("config set /shop/motd=a\n\nb --now");
+    let browser = Browser::start();
+    browser.open(&format!("{}/ui/#/store", shop.store.endpoint()));
+    browser.wait("#link", "live");
+    browser.fail_requests(Some("kv/txn"));
+    browser.run("location.hash = '#/changes'");
+    browser.wait("#banner", "A request has failed");
+    browser.fail_requests(None);
+    browser.wait(
+        "tbody[data-key='2']",
+        r#"- /shop/motd="a\nb" + /shop/motd="a\n\nb""#,
+    );
+    browser.wait("tbody[data-key='1'] .status", "written");
+    browser.wait_empty("#banner");
+
+    shop.ok("ctl put /shop/workers 9");
+    browser.wait("tbody[data-key='1'] .status", "overwritten");
+    let log = shop.ok("config log");
+    let printed: Vec<&str> = log
+        .lines()
+        .filter_map(|line| line.strip_prefix("    "))
+        .collect();
+    assert_eq!(browser.text("td.diff > *"), printed.join("\n"));
+
+    browser.press("/workers=8");
+    browser.wait_empty("tbody[data-key='2']");
+    browser.wait("tbody[data-key='1']", "+ /shop/workers=8");
+    assert_eq!(browser.console_errors(), [""; 0]);
+}
+
+#[test]
 fn keys_salts_and_private_keys_are_redacted() {
     let shop = Shop::new(1);
     let file = tempfile::NamedTempFile::with_suffix(".yaml").unwrap();

@@ -79,6 +79,9 @@ fn a_link_that_starts_first_works_on_one_host_and_outlasts_the_founding_of_a_fle
     browser.open(&format!("{}/ui/#/grants", host.endpoint));
     browser.wait(&format!("tbody[data-key='{name}/web']"), "1 on h1");
     browser.screenshot("grants");
+    browser.resize(end_to_end::browser::LARGE_PHONE);
+    browser.wait_true("getComputedStyle(document.querySelector('tbody td:last-child'), '::before').content.includes('Open connections')");
+    browser.screenshot("grants-phone");
     run(&host, &format!("grant remove {name}")).unwrap();
     assert_eq!(session.end(), Err(std::io::ErrorKind::ConnectionReset));
 }

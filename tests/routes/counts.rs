@@ -423,6 +423,10 @@ fn the_page_lists_failing_traffic_first_and_plots_it() {
         browser.run("return document.documentElement.scrollWidth <= 390"),
         true
     );
+    browser.wait_true("['5xx', 'p99'].every((name) => document.querySelector(`td[data-label='${name}']`).getBoundingClientRect().right <= 390)");
     browser.screenshot("traffic-phone");
+    browser.run("location.hash = '#/services'");
+    under_load("main [data-key=shop] .problem", "failing shop.test: ");
+    browser.wait("main [data-key=shop] .hint", "docker logs bad");
     assert_eq!(browser.console_errors(), Vec::<String>::new());
 }

@@ -1,10 +1,9 @@
 // The agents of one host or of all: their progress, and the revision and errors of each file.
 
-import { columns, h } from "./dom.js";
+import { breakable, columns, h } from "./dom.js";
 import { toHost } from "./registry.js";
-import { age, holds, number, plural } from "./format.js";
-
-const TONES = { current: "good", waiting: "warn" };
+import { verdict } from "./state.js";
+import { age, matches, number, plural } from "./format.js";
 
 export const draw = (agents) =>
   agents.sort((a, b) => (a.key < b.key ? 1 : -1)).map((agent) => ({ confd, dns, registrator })[agent.agent](agent));
@@ -18,9 +17,9 @@ export const none = () =>
 
 export const drawAll = (agents, query) => {
   const hosts = Map.groupBy(agents, ({ node }) => node);
-  const files = agents.flatMap(({ resources }) => resources);
+  const files = agents.flatMap((agent) => agent.files);
   const stale = files.filter(({ failure }) => failure).length;
-  const found = [...hosts].filter(([, agents]) => !query || holds(JSON.stringify(agents), query));
+  const found = [...hosts].filter(([, agents]) => matches(agents, query));
   return [
     h(
       "p.summary",
@@ -77,22 +76,19 @@ const confd = (agent) =>
   h(
     "div",
     { "data-key": agent.key },
-    head(agent, h("span.mono", agent.confdir), `synced to revision ${number(agent.revision)}`),
+    head(agent, h("span.mono", breakable(agent.confdir)), `synced to revision ${number(agent.revision)}`),
     errorLine(agent),
-    agent.resources.length > 0 &&
-      h("table.files", columns("State", "File", "Revision", "Content", "Age"), h("tbody", agent.resources.map(file))),
+    agent.files.length > 0 &&
+      h("table.files", columns("State", "File", "Revision", "Content", "Age"), h("tbody", agent.files.map(file))),
     agent.left_out > 0 && h("p.muted", `and ${agent.left_out} more`),
   );
 
-// A rollback that an operator asked for has the step "restore", and is no failure.
-const outcome = (state, { step }) => (state === "rolled-back" && step === "restore" ? "rolled back" : `${step} fails`);
-
-const file = ({ name, dest, state, revision, content, succeeded, failure }) => [
+const file = ({ name, dest, state, tone, revision, content, succeeded, failure }) => [
   h(
     "tr",
     { "data-key": name },
-    h("td.status", h(`span.state.${TONES[state] ?? "bad"}`, state)),
-    h("td.file", { title: name }, dest || name),
+    h("td.status", verdict({ tone, state })),
+    h("td.file", { title: name }, breakable(dest || name)),
     h("td.revision", `revision ${number(revision)}`),
     h("td.content.mono", content),
     h("td.age", succeeded && `${age(succeeded)} ago`),
@@ -105,8 +101,8 @@ const file = ({ name, dest, state, revision, content, succeeded, failure }) => [
       h(
         "td",
         { colspan: 4 },
-        h("b", `${outcome(state, failure)}${failure.since ? ` for ${age(failure.since)}` : ""}`),
-        `: ${failure.message}`,
+        h("b", `${failure.outcome}${failure.since ? ` for ${age(failure.since)}` : ""}`),
+        breakable(`: ${failure.message}`),
       ),
     ),
 ];

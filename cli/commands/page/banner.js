@@ -4,32 +4,39 @@ import { account } from "./account.js";
 import { shown, toPath } from "./bytes.js";
 import { h, show } from "./dom.js";
 import { number } from "./format.js";
+import { staleReason } from "./freshness.js";
 
 const [sign, banner] = ["link", "banner"].map((id) => document.getElementById(id));
 // Screen readers announce every change to the alert, so the countdown is a separate element.
 const [alert, more] = banner.children;
 
 /** Displays a Link state. Called every second during a retry countdown. */
-export const showConnection = ({ state, revision, cause, until }) => {
+export const showConnection = ({ revision, cause, until, ...link }) => {
+  const state = link.state === "live" && staleReason() ? "stale" : link.state;
   const at = ` · revision ${number(revision ?? 0)}`;
   const labels = {
     connecting: "connecting…",
     live: `live${at}`,
     leaderless: `no leader${at}`,
+    stale: "out of date",
     lost: "not connected",
     refused: "refused",
   };
   sign.className = state;
+  document.body.classList.toggle("is-stale", ["leaderless", "stale", "lost"].includes(state));
   show(sign, labels[state]);
   const seconds = Math.max(0, Math.ceil((until - Date.now()) / 1000));
   const message = {
     leaderless: () => ["This member has no leader. The data shown may be out of date."],
+    stale: () => ["A request has failed. The data shown may be out of date."],
     lost: () => ["The store is not responding. The data shown may be out of date."],
     refused: () => (cause.needsLogin ? ["This store requires a login."] : refusal(cause)),
   }[state];
   banner.hidden = !message;
   if (message) show(alert, message());
-  show(more, state === "lost" ? `${cause.message}; ${seconds > 0 ? `retrying in ${seconds} s` : "retrying…"}` : "");
+  const retry = state === "lost" && seconds > 0 ? `retrying in ${seconds} s` : "retrying…";
+  const reason = { lost: cause?.message, stale: staleReason() }[state];
+  show(more, reason ? `${reason}; ${retry}` : "");
 };
 
 const refusal = (cause) => [

@@ -1,7 +1,7 @@
 // The Certificates view: the rows of `muster certs`, from what the store and the front ends report.
 
-import { columns, h } from "./dom.js";
-import { duration, holds, plural } from "./format.js";
+import { breakable, columns, h } from "./dom.js";
+import { duration, matches, plural } from "./format.js";
 import { sourceText } from "./routes.js";
 import { problemRow, tally, verdict } from "./state.js";
 
@@ -23,7 +23,7 @@ export const draw = (all, query) => {
       h("p", h("code", "muster up --proxy --acme EMAIL"), " orders them, and ", h("code", "muster certs import PATH"), " adds yours."),
     );
   }
-  const found = all.filter((one) => holds([one.name, ...one.names, sourceText(one.source), one.issuer, one.state, one.problem].join("\n"), query));
+  const found = all.filter((one) => matches([one, sourceText(one.source), validity(one)], query));
   return [
     h("p.summary", h("strong", plural(all.length, "certificate")), tally(all)),
     found.length === 0
@@ -40,7 +40,7 @@ const row = (one) =>
     h(
       "tr",
       h("td.status", verdict(one)),
-      h("th.row", { scope: "row", tabindex: -1 }, one.names.join(", ") || one.name),
+      h("th.row", { scope: "row", tabindex: -1 }, breakable(one.names.join(", ") || one.name)),
       h("td.short", sourceText(one.source)),
       h("td.muted", one.issuer),
       h("td.muted.short", validity(one)),

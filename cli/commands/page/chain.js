@@ -1,25 +1,9 @@
-// The services behind a route: a box for each, and an arrow for each call. The report has found them, and the causes.
+// The services behind a route: a box for each, and an arrow for each call. The report has found them.
 
 import { h } from "./dom.js";
 import { age } from "./format.js";
 import { toEntry } from "./registry.js";
-
-/** A text in which odd parts were in back quotes. */
-export const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? h("code", part) : part));
-
-/** A problem or a note, with its hint. */
-export const finding = (tone, { text, hint }) => h(`p.finding.${tone}`, h("strong", text), h("span", withCode(hint)));
-
-/** `fails` says that the route's requests do, for which a possible cause is worth naming too. */
-export const drawCauses = ({ causes }, fails, [first]) => [
-  causes
-    .filter(({ evidence }) => fails || evidence !== "possible")
-    .map(({ text, hint, evidence }) =>
-      evidence === "possible" ? finding("warn", { text: `Perhaps: ${text}`, hint }) : finding("bad", { text, hint }),
-    ),
-  // Without a cause, the first step says where to look.
-  fails && first?.name === "calls" && finding("warn", { text: first.text, hint: "" }),
-];
+import { withCode } from "./state.js";
 
 export const draw = ({ nodes, calls, unseen }, prefix) => {
   const byName = new Map(nodes.map((node) => [node.service, node]));

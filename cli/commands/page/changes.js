@@ -1,10 +1,12 @@
 // The Changes view: the log of `muster config`, and the change in progress. Values have keys of their own, which the
-// viewer may be refused.
+// viewer may be refused. The server turns all that into the lines of `muster config log`.
 
-import { bytesOf } from "./bytes.js";
-import { columns, h, show } from "./dom.js";
-import { age, holds, plural } from "./format.js";
-import { range } from "./gateway.js";
+import { bytesOf, textOf } from "./bytes.js";
+import { breakable, columns, h, show } from "./dom.js";
+import { age, matches, plural } from "./format.js";
+import { attempt } from "./freshness.js";
+import { call, judge, pairOf, range } from "./gateway.js";
+import { sleep } from "./link.js";
 import { Mirror } from "./mirror.js";
 import { coerce, json } from "./registry.js";
 import { verdict } from "./state.js";
@@ -12,61 +14,98 @@ import { verdict } from "./state.js";
 const PREFIX = "/muster/config/";
 // Twice the length of the log.
 const KEYS_MAX = 200;
-const ENTRY = { number: 0, time: "", user: "", host: "", message: "", keys: [""], edits: "", agents: 0, tried: 0 };
+// A setting may be written some other way, which no watch of the log shows.
+const POLL_MS = 2_000;
+// etcd allows 128 operations in a transaction.
+const BATCH = 100;
 
-export class Changes {
-  static hint = "Search keys, users, messages…";
-
-  constructor({ root, linked, changed }) {
-    Object.assign(this, { root, changed, edits: new Map() });
-    this.mirror = new Mirror({ prefix: PREFIX, keysMax: KEYS_MAX, linked, changed, replaced: () => this.edits.clear() });
-    this.link = this.mirror.link;
+class Log extends Mirror {
+  async follow(signal, link) {
+    // The first call comes from the constructor of Mirror, before the view has set `redraw`.
+    await sleep(0);
+    return Promise.race([super.follow(signal, link), this.followValues(signal)]);
   }
 
-  /** The values of an entry, once they have been read. Until then, and after a refusal, the row has only the keys. */
-  values({ edits }) {
-    if (!this.edits.has(edits)) {
-      this.edits.set(edits, null);
-      range(bytesOf(edits))
-        .then(({ pairs }) => this.edits.set(edits, json(pairs[0].value)))
-        .then(this.changed, () => null);
+  async followValues(signal) {
+    const known = { values: new Map(), denied: new Set(), state: null };
+    while (!signal.aborted) {
+      const woken = new Promise((resolve) => (this.wake = resolve));
+      if (this.listed) await attempt("changes", () => this.load(known));
+      await Promise.race([woken, sleep(POLL_MS)]);
     }
-    return this.edits.get(edits);
   }
 
-  draw(query) {
-    if (!this.mirror.listed) return;
-    const pairs = [...this.mirror.pairs.values()];
-    const below = (part) => pairs.filter(({ key }) => key.startsWith(PREFIX + part)).flatMap(({ value }) => coerce(ENTRY, json(value)) ?? []);
-    const log = below("log/").toSorted((one, other) => other.number - one.number);
-    const all = [...below("running").filter(({ number }) => number !== log[0]?.number), ...log];
-    const found = all.filter(({ user, host, message, keys }) => holds([user, host, message, ...keys].join("\n"), query));
-    const rows = found.map((entry) => (log.includes(entry) ? row(entry, true, this.values(entry)) : row(entry, false)));
-    const list = [
-      h("p.summary", h("strong", plural(log.length, "change"))),
-      found.length === 0 ? h("p.empty", `No results for “${query}”.`) : h("table.list", columns("State", "Change", "Difference", "By", "Age"), rows),
-    ];
-    show(this.root, all.length > 0 ? list : h("p.empty", h("code", "muster config set"), " tries a setting before it is written."));
+  /** Asks for the rows again if any key has been written. */
+  async load(known) {
+    const state = `${this.listed} ${this.next} ${(await range(PREFIX, "")).revision}`;
+    if (state === known.state) return;
+    const pairs = [...this.pairs.values()];
+    const entries = pairs.flatMap(({ value }) => coerce({ keys: [""], edits: "" }, json(value)) ?? []);
+    const lacking = entries.map(({ edits }) => edits).filter((key) => key && !known.values.get(key));
+    for (const [key, pair] of await readAll(lacking, known.denied, {})) known.values.set(key, pair);
+    const settings = await readAll([...new Set(entries.flatMap(({ keys }) => keys))], known.denied, { keys_only: true });
+    const all = [...pairs, ...known.values.values()].filter(Boolean);
+    const log = {
+      pairs: Object.fromEntries(all.map(({ key, value, revision }) => [textOf(key), [textOf(value) ?? "", revision]])),
+      revisions: Object.fromEntries(settings.map(([key, pair]) => [key, pair?.revision ?? 0])),
+    };
+    this.rows = (await judge({ log })).changes;
+    known.state = state;
+    this.redraw();
   }
 }
 
-const row = ({ number, time, user, host, message, keys, agents, tried }, isWritten, edits) => {
-  const state = isWritten ? { tone: "good", state: "written" } : { tone: "warn", state: `on ${tried} of ${plural(agents, "agent")}` };
-  const lines = (key) => {
-    const line = (tag, sign, value) => typeof value === "string" && h(tag, `${sign} ${key}=${value}`);
-    const shown = edits?.[key]?.shown;
-    return shown ? [line("del", "-", shown[0]), line("ins", "+", shown[1])] : h("span", key);
+/** Returns [key, pair or undefined] for each key that the viewer may read, and adds the others to `denied`. */
+const readAll = async (keys, denied, options) => {
+  const read = async (some) => {
+    try {
+      const success = some.map((key) => ({ request_range: { key: btoa(bytesOf(key)), ...options } }));
+      const { responses } = await call("kv/txn", { success });
+      return some.map((key, at) => [key, responses[at].response_range.kvs?.map(pairOf)[0]]);
+    } catch (error) {
+      if (error.status !== 403) throw error;
+      if (some.length > 1) return (await Promise.all(some.map((key) => read([key])))).flat();
+      denied.add(some[0]);
+      return [];
+    }
   };
-  return h(
+  const [wanted, found] = [keys.filter((key) => !denied.has(key)), []];
+  while (wanted.length > 0) found.push(...(await read(wanted.splice(0, BATCH))));
+  return found;
+};
+
+export class Changes {
+  static hint = "Search keys, values, users, messages…";
+
+  constructor({ root, linked, changed }) {
+    this.log = Object.assign(new Log({ prefix: PREFIX, keysMax: KEYS_MAX, linked, changed: () => this.log.wake?.() }), { redraw: changed });
+    Object.assign(this, { root, link: this.log.link });
+  }
+
+  draw(query) {
+    const { rows } = this.log;
+    if (!rows) return;
+    const found = rows.filter((one) => matches([one, String(one.number)], query));
+    const list = [
+      h("p.summary", h("strong", plural(rows.length, "change"))),
+      found.length === 0
+        ? h("p.empty", `No results for “${query}”.`)
+        : h("table.list.changes", columns("State", "Change", "Difference", "By", "Age"), found.map(row)),
+    ];
+    show(this.root, rows.length > 0 ? list : h("p.empty", h("code", "muster config set"), " tries a setting before it is written."));
+  }
+}
+
+const row = (one) =>
+  h(
     "tbody",
-    { "data-key": number },
+    { "data-key": one.number },
     h(
       "tr",
-      h("td.status", verdict(state)),
-      h("th", { scope: "row" }, `${number} ${message}`),
-      h("td.mono.diff", keys.map(lines)),
-      h("td.muted", `${user}@${host}`),
-      h("td.muted", { title: time }, age(time)),
+      h("td.status", verdict(one)),
+      h("th", { scope: "row" }, `${one.number} ${one.message}`),
+      h("td.mono.diff", one.lines.map((line) => h({ "- ": "del", "+ ": "ins" }[line.slice(0, 2)] ?? "span", breakable(line)))),
+      h("td.muted", one.by),
+      h("td.muted.short", { title: one.time }, age(one.time)),
     ),
   );
-};

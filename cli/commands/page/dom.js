@@ -2,6 +2,8 @@
 // parsed as markup.
 
 const SVG_TAGS = new Set(["svg", "path", "rect", "title"]);
+// A key can have a megabyte.
+const BREAKABLE_MAX = 2_000;
 
 /** h("a.row", { href }, "text", child, …). Attributes are optional; null, undefined and false are skipped. */
 export const h = (name, ...children) => {
@@ -17,6 +19,10 @@ export const h = (name, ...children) => {
 };
 
 const real = (children) => children.flat(Infinity).filter((child) => (child ?? false) !== false);
+
+/** Lets long names wrap at their punctuation instead of inside a word. */
+export const breakable = (text) =>
+  text?.length < BREAKABLE_MAX ? text.split(/(?<=\S{3}[./_:@=])(?=\w{2})/).map((part, at) => [at > 0 && h("wbr"), part]) : text;
 
 /** Builds a table header. */
 export const columns = (...names) =>

@@ -32,6 +32,17 @@ export const holds = (text, query) => {
     .every((word) => all.includes(word));
 };
 
+/** Whether the texts in a row of the report contain every word of `query`. */
+export const matches = (row, query) => !query || holds(textsOf(row), query);
+
+const textsOf = (value) => {
+  if (typeof value !== "object") return typeof value === "string" ? value : "";
+  return Object.entries(value ?? {}).map(([name, part]) => (UNSEEN.has(name) ? "" : textsOf(part))).join("\n");
+};
+
+// The fields that are not drawn as text.
+const UNSEEN = new Set(["tone", "key", "since", "time", "url"]);
+
 /** Seconds in one unit: 90s, 15m, 30h, 5d. */
 export const duration = (seconds) => {
   const total = Math.max(0, Math.floor(seconds));

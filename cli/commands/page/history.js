@@ -66,16 +66,18 @@ export class History {
     return known ?? (await range(this.key, "", { revision: revision - 1 })).pairs[0];
   }
 
-  /** `unfolded` is the revision whose diff is shown; `value(id, bytes)` draws a value. */
-  draw(unfolded, value) {
+  /** `unfolded` is the revision whose diff is shown; `value(id, pair)` draws a value. */
+  draw(unfolded, secrets, value) {
     const rows = this.steps.map((step, at) => {
       const { revision, isDeletion } = step;
       const before = this.steps[at + 1];
       const isOpen = unfolded === revision;
       if (isDeletion) return h("li.change-of", { "data-key": revision }, revisionLabel(revision), h("small.bad", "deleted"));
       // The predecessor of the oldest loaded step may be unknown.
-      if (before && !before.isDeletion) step.lines ??= changes(before.value, step.value) ?? [];
-      const { lines } = step;
+      const [was, is] = [before && !before.isDeletion ? secrets.of(before) : undefined, secrets.of(step)];
+      const field = secrets.isRevealed ? "revealedLines" : "lines";
+      if (was !== undefined && is !== undefined) step[field] ??= changes(was, is) ?? [];
+      const lines = step[field];
       return h(
         "li",
         { "data-key": revision },
@@ -83,11 +85,11 @@ export class History {
           "button.row.change-of",
           { "data-do": "version", "data-name": revision, "aria-expanded": String(isOpen) },
           revisionLabel(revision),
-          h("small", summary(step)),
+          h("small", summary(step, lines)),
         ),
-        isOpen && lines?.length > 0 && difference(lines),
+        isOpen && lines?.length > 0 && difference(lines, before.value === step.value),
         isOpen && lines?.length === 0 && h("p.muted", "Too large to compare with the previous version:"),
-        isOpen && !lines?.length && value(String(revision), step.value),
+        isOpen && !lines?.length && value(String(revision), step),
       );
     });
     const older = (this.steps.at(-1)?.version ?? 1) - 1;
@@ -104,16 +106,17 @@ export class History {
 
 const revisionLabel = (revision) => h("span", `revision ${number(revision)}`);
 
-const summary = ({ version, value, lines }) => {
+const summary = ({ version, value }, lines) => {
   if (version === 1) return "created";
   if (!lines) return `version ${number(version)}`;
   if (lines.length === 0) return size(value.length);
   const count = (sign) => lines.filter(([found]) => found === sign).length;
+  if (count("+") + count("-") === 0) return `version ${number(version)}`;
   return [h("ins", `+${count("+")}`), " ", h("del", `−${count("-")}`)];
 };
 
-const difference = (lines) => {
-  if (lines.every(([sign]) => sign === " ")) return h("p.muted", "Value unchanged.");
+const difference = (lines, isSame) => {
+  if (lines.every(([sign]) => sign === " ")) return h("p.muted", isSame ? "Value unchanged." : "Only a hidden secret or white space has changed.");
   const all = folded(lines);
   return [
     h(

@@ -2,11 +2,11 @@
 
 import * as agents from "./agents.js";
 import { fromPath, shown } from "./bytes.js";
-import { columns, h, show } from "./dom.js";
-import { holds, plural } from "./format.js";
-import { REGISTRY, agentOf, toHost } from "./registry.js";
+import { breakable, columns, h, show } from "./dom.js";
+import { matches, plural } from "./format.js";
+import { REGISTRY, toHost } from "./registry.js";
 import { FLEET, Report } from "./report.js";
-import { problemRow, tally, verdict } from "./state.js";
+import { findings, problemRow, tally, verdict } from "./state.js";
 
 // 2,000 agents: a thousand hosts.
 const AGENTS_MAX = 2_000;
@@ -16,7 +16,7 @@ export class Hosts {
 
   constructor({ root, section, path, linked, changed }) {
     this.root = root;
-    this.report = new Report({ prefix: "/muster/status/", registry: REGISTRY, others: FLEET, keysMax: AGENTS_MAX, linked, changed });
+    this.report = new Report({ prefix: "/muster/status/", registry: REGISTRY, withAgents: true, keysMax: AGENTS_MAX, linked, changed });
     this.link = this.report.link;
     this.go(section, path);
   }
@@ -35,36 +35,38 @@ export class Hosts {
 
   draw(query) {
     const { report, section, name } = this;
-    if (!report.listed) return;
-    const { hosts, notes } = report.result ?? {};
-    const all = [...report.pairs.values()].map(agentOf).filter(Boolean);
+    if (!report.result) return;
+    const { hosts, notes } = report.result;
+    const own = Map.groupBy(report.result.agents, ({ node }) => node);
     const back = h("nav.crumbs", { "aria-label": "Hosts" }, h("a", { href: "#/hosts" }, "all hosts"));
     const content = {
-      agents: () => [back, agents.drawAll(all, query)],
-      host: () => hosts && [back, one(name, hosts, all.filter(({ node }) => node === name))],
-      hosts: () => hosts && [list(hosts, notes, query), report.drawDenied(...FLEET)],
+      agents: () => [back, agents.drawAll(report.result.agents, query)],
+      host: () => [back, one(name, hosts, own.get(name) ?? [], query)],
+      hosts: () => [list(hosts, notes, (host) => matches([host, own.get(host.name)], query), query), report.drawDenied(...FLEET)],
     };
     show(this.root, report.drawLimits(), content[section]());
   }
 }
 
-const list = (all, notes, query) => {
-  const found = all.filter((host) => holds(Object.values(host).join("\n"), query));
+const list = (all, notes, isFound, query) => {
+  const found = all.filter(isFound);
   if (all.length === 0) return agents.none();
   return [
     h("p.summary", h("strong", plural(all.length, "host")), tally(all), h("a", { href: "#/agents" }, "all agents and files")),
-    notes.map((note) => h("p.warn", note)),
+    findings(notes),
     found.length === 0 ? h("p.empty", `No results for “${query}”.`) : table(found),
     !all.some(({ role }) => role) && h("p.muted.after", h("code", "muster invite"), " prints the command that adds a host."),
   ];
 };
 
-const one = (name, hosts, own) => {
+const one = (name, hosts, own, query) => {
   const host = hosts.find((host) => host.name === name);
+  const found = own.filter((agent) => matches(agent, query));
   return [
-    h("h2.title", name),
-    host ? table([host]) : h("p.empty", "No host has this name."),
-    own.length > 0 && [h("h3", "Agents"), agents.draw(own)],
+    h("h2.title", breakable(name)),
+    findings(host?.problems.filter((problem) => matches(problem, query))),
+    host ? table([{ ...host, problems: [] }]) : h("p.empty", "No host has this name."),
+    found.length > 0 && [h("h3", "Agents"), agents.draw(found)],
   ];
 };
 
@@ -78,7 +80,7 @@ const table = (hosts) => {
       h(
         "tr",
         h("td.status", verdict(host)),
-        h("th", { scope: "row" }, h("a.row", { href: toHost(host.name) }, host.name)),
+        h("th", { scope: "row" }, h("a.row", { href: toHost(host.name) }, breakable(host.name))),
         h("td.mono.short", host.address),
         isFleet && h("td.short", host.role),
         h("td.muted", host.parts.join(", ")),

@@ -1,10 +1,12 @@
 // Recent instance changes, newest first, from the store's history and from live events.
 
-import { h } from "./dom.js";
-import { TONES, differences, instanceOf, matches } from "./registry.js";
-import { clock } from "./format.js";
+import { breakable, h } from "./dom.js";
+import { differences, instanceOf } from "./registry.js";
+import { clock, matches } from "./format.js";
 
 const CHANGES_MAX = 200;
+// The colour of an event, by the state that its record has.
+const TONES = { up: "good", down: "bad" };
 
 export class Journal {
   constructor(prefix) {
@@ -41,8 +43,16 @@ export class Journal {
         Object.assign(entry, { at, isLatest: false });
       }
     }
+    // An event without a time of its own has happened before the next one.
+    let next;
+    for (const entry of this.entries) {
+      if (entry.isLatest && next < entry.at) entry.at = next;
+      next = entry.at;
+    }
     const found = this.entries.filter(
-      ({ instance }) => matches(instance, query) && (services === null || services.some((name) => isOf(instance, name))),
+      ({ instance, labels }) =>
+        matches([instance.service, instance.address, labels, instance.record && originOf(instance.record)], query) &&
+        (services === null || services.some((name) => isOf(instance, name))),
     );
     if (found.length === 0) return h("p.empty", "No recent events.");
     return h(
@@ -56,9 +66,9 @@ export class Journal {
             at ? { datetime: at.toISOString(), title: `revision ${revision}` } : null,
             at ? `${isLatest ? "before " : ""}${clock(at)}` : `revision ${revision}`,
           ),
-          h("span.what", h("b", instance.service), " ", h("span.mono", instance.address)),
+          h("span.what", h("b", breakable(instance.service)), " ", h("span.mono", instance.address)),
           h(`span.change.${tone ?? "warn"}`, labels.join(", ")),
-          instance.record && h("small.origin", originOf(instance.record)),
+          instance.record && h("small.origin", breakable(originOf(instance.record))),
         ),
       ),
     );

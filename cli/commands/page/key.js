@@ -2,10 +2,11 @@
 
 import { account, mayWrite } from "./account.js";
 import { shown, textOf, toPath } from "./bytes.js";
-import { h, show } from "./dom.js";
+import { breakable, h, show } from "./dom.js";
 import { Draft } from "./draft.js";
 import { range } from "./gateway.js";
 import { History } from "./history.js";
+import { Secrets } from "./secrets.js";
 import { readable } from "./value.js";
 import { number, size } from "./format.js";
 
@@ -15,7 +16,7 @@ const SHOWN_BYTES = 32 * 1024;
 export class Key {
   /** For a new key, `key` is "" and `draft` holds the form. */
   constructor(key, changed, draft = null) {
-    Object.assign(this, { key, changed, draft, history: new History(key) });
+    Object.assign(this, { key, changed, draft, history: new History(key), secrets: new Secrets(changed) });
     /** The current pair; null if the key does not exist; undefined while loading or denied (`cause` has the error). */
     this.pair = key ? undefined : null;
     this.cause = null;
@@ -46,7 +47,7 @@ export class Key {
 
   /** Drops the loaded history after the store was recreated or access was revoked. */
   forget() {
-    Object.assign(this, { history: new History(this.key), drawn: null });
+    Object.assign(this, { history: new History(this.key), secrets: new Secrets(this.changed), drawn: null });
   }
 
   /** Loads the key's history. */
@@ -62,6 +63,7 @@ export class Key {
     const { pair } = this;
     if (action === "version") this.unfolded = this.unfolded === Number(name) ? -1 : Number(name);
     else if (action === "all") this.expanded.add(name);
+    else if (action === "reveal") this.secrets.isRevealed = !this.secrets.isRevealed;
     else if (action === "older") this.history.maxItems += 10;
     else if (action === "edit") this.write(new Draft({ pair, text: textOf(pair.value) }), "textarea");
     else if (action === "delete") this.write(new Draft({ pair, isDelete: true }), "[data-do=leave]");
@@ -92,11 +94,11 @@ export class Key {
 
   /** `folder` is the target of the back link. Skips drawing if nothing has changed. */
   draw(element, folder) {
-    const { pair, draft, history, unfolded, expanded } = this;
+    const { pair, draft, history, unfolded, expanded, secrets } = this;
     const { steps, createRevision, isMore, isCompacted } = history;
     const revisions = steps.map(({ revision }) => revision);
     const access = [account.name, mayWrite(this.key)];
-    const past = [createRevision, isMore, isCompacted, unfolded, expanded.size, revisions];
+    const past = [createRevision, isMore, isCompacted, unfolded, expanded.size, revisions, secrets.isRevealed, secrets.answers];
     const form = draft && [draft.id, draft.problem, draft.isSaving];
     const state = JSON.stringify([folder, `${pair?.revision ?? pair}`, past, access, form]);
     if (this.drawn === state) return;
@@ -112,16 +114,18 @@ export class Key {
   }
 
   parts(folder) {
-    const { pair, draft, history, cause } = this;
+    const { pair, draft, history, cause, secrets } = this;
     const last = pair ?? history.steps.find(({ isDeletion }) => !isDeletion);
     let missing = last ? `This key was deleted.${draft ? "" : " Its last value:"}` : "There is no such key.";
     if (pair === undefined) missing = cause ? `${account.name} cannot read this: ${cause.message}.` : "loading…";
     return [
       h("p.back", { "data-key": "back" }, h("a", { href: `#/keys/${toPath(folder)}` }, "‹ keys")),
-      h("h2.mono", { "data-key": "name" }, shown(this.key)),
+      h("h2.mono", { "data-key": "name" }, breakable(shown(this.key))),
       pair ? this.facts() : h(pair === null || cause ? "p.error" : "p.muted", { "data-key": "facts" }, missing),
-      draft ? draft.draw() : last && this.value("now", last.value),
-      history.steps.length > 0 && history.draw(this.unfolded, (id, value) => this.value(id, value)),
+      secrets.hasAny &&
+        h("p", { "data-key": "reveal" }, h("button", { "data-do": "reveal" }, secrets.isRevealed ? "Hide secrets" : "Show secrets")),
+      draft ? draft.draw() : last && this.value("now", last),
+      history.steps.length > 0 && history.draw(this.unfolded, secrets, (id, step) => this.value(id, step)),
     ];
   }
 
@@ -146,8 +150,10 @@ export class Key {
     );
   }
 
-  /** Draws a formatted value, truncated if it is long. */
-  value(id, value) {
+  /** Draws the formatted value of a pair, truncated if it is long. */
+  value(id, pair) {
+    const value = this.secrets.of(pair);
+    if (value === undefined) return h("p.muted", { "data-key": `unchecked ${id}` }, "checking for secrets…");
     const isExpanded = this.expanded.has(id) || value.length <= SHOWN_BYTES;
     const kept = isExpanded ? value : value.slice(0, SHOWN_BYTES);
     const { text, kind } = readable(value, kept);

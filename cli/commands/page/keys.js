@@ -2,22 +2,27 @@
 
 import { account } from "./account.js";
 import { fromPath, shown, toPath } from "./bytes.js";
-import { h, show } from "./dom.js";
+import { breakable, h, show } from "./dom.js";
 import { Draft } from "./draft.js";
+import { SEARCHED_MAX, find } from "./find.js";
+import { forget } from "./freshness.js";
 import { Key } from "./key.js";
 import { levelOf, nextChange } from "./level.js";
 import { Link, sleep } from "./link.js";
+import { SOURCE } from "./secrets.js";
 import { number, plural } from "./format.js";
 
 // 100 entries fill a few screens; a button loads more.
 const ENTRIES = 100;
 // 500 ms between a change and the next read: two refreshes per second are enough under constant churn.
 const REFRESH_MS = 500;
+// A search reads many more keys.
+const SEARCH_REFRESH_MS = 3_000;
 // Breadcrumbs link the 20 innermost folders. Each link holds its whole path, and a key can have 700,000 levels.
 const CRUMBS_MAX = 20;
 
 export class Keys {
-  static hint = "Go to keys that begin with…";
+  static hint = "Search keys, or go to a /prefix…";
 
   constructor({ root, section, path, linked, changed }) {
     Object.assign(this, { changed, open: null, scroll: 0 });
@@ -31,6 +36,7 @@ export class Keys {
   /** Navigates to a folder (`keys`), a key (`key`) or the form for a new key (`new`). */
   go(section, path) {
     const bytes = fromPath(path);
+    const before = this.open;
     if (section === "key") {
       // Keep the list while the user steps through its keys.
       if (this.folder === undefined || !bytes.startsWith(this.prefix)) this.enter(above(bytes));
@@ -40,13 +46,15 @@ export class Keys {
       const isNew = section === "new" && account.writable.length > 0;
       this.open = isNew ? new Key("", this.changed, new Draft({ folder: bytes })) : null;
     }
+    if (this.open !== before) forget(SOURCE);
     this.turn();
     this.link?.run();
     // True if the search text still applies to the list.
-    return this.searchPrefix !== null;
+    return section === "key" && (this.searchPrefix !== null || this.query !== "");
   }
+
   enter(folder) {
-    Object.assign(this, { folder, searchPrefix: null, entries: null, isMore: false, maxItems: ENTRIES });
+    Object.assign(this, { folder, searchPrefix: null, query: "", entries: null, isMore: false, maxItems: ENTRIES });
   }
 
   /** Switches between the list and a key, restoring the position in the list. */
@@ -61,13 +69,21 @@ export class Keys {
     if (!isOpen) this.list.querySelector("[aria-current]")?.focus({ preventScroll: true });
   }
 
-  /** Filters by key prefix: absolute if it starts with "/", otherwise relative to the folder. */
-  search(text) {
-    const bytes = text && fromPath(text);
-    const searchPrefix = !bytes || bytes.startsWith("/") ? bytes : this.folder + bytes;
-    if (searchPrefix === (this.searchPrefix ?? "")) return;
-    Object.assign(this, { searchPrefix: searchPrefix || null, maxItems: ENTRIES });
+  /** A text that starts with "/" is a prefix. Any other is looked for in the keys below the folder. */
+  search(text, isTyped) {
+    // On a phone, the results take the place of the open key.
+    this.list.parentElement.classList.toggle("is-searching", isTyped && text !== "");
+    const [searchPrefix, query] = text.startsWith("/") ? [fromPath(text), ""] : [null, text];
+    if (searchPrefix === this.searchPrefix && query === this.query) return;
+    Object.assign(this, { searchPrefix, query, maxItems: ENTRIES });
     this.link.run();
+  }
+
+  /** Hides the open key's secrets again when the user leaves the view. */
+  conceal() {
+    if (!this.open) return;
+    this.open.secrets.isRevealed = false;
+    this.draw();
   }
 
   get prefix() {
@@ -101,23 +117,24 @@ export class Keys {
   /** Reads, waits for a change, and repeats. */
   async follow(signal, link) {
     while (!signal.aborted) {
-      const [prefix, open] = [this.prefix, this.open];
-      const [level, revision] = await Promise.all([levelOf(prefix, this.maxItems), open?.fetchPair()]);
+      const { prefix, open, query, maxItems } = this;
+      const [level, revision] = await Promise.all([query ? find(prefix, query, maxItems) : levelOf(prefix, maxItems), open?.fetchPair()]);
       if (signal.aborted) return;
       // A lower revision means that the store was recreated, so the loaded history is invalid.
       if (level.revision < this.revision) open?.forget();
-      Object.assign(this, level);
+      Object.assign(this, { isPartial: false }, level);
       link.live(level, true);
       this.changed();
       if (revision) await open.loadHistory(revision, signal);
       const since = Math.min(level.revision, revision ?? level.revision) + 1;
       await nextChange(prefix, revision && open.key, since, signal);
-      await sleep(REFRESH_MS);
+      await sleep(query ? SEARCH_REFRESH_MS : REFRESH_MS);
     }
   }
 
   draw() {
-    const { entries, prefix } = this;
+    const { entries, prefix, query } = this;
+    const none = prefix ? `No key begins with ${shown(prefix)}` : "There are no keys yet.";
     show(
       this.list,
       h(
@@ -126,7 +143,8 @@ export class Keys {
         crumbs(prefix.slice(0, prefix.lastIndexOf("/") + 1)),
         account.writable.length > 0 && h("button", { "data-do": "new" }, "New key"),
       ),
-      entries?.length === 0 && h("p.empty", prefix ? `No key begins with ${shown(prefix)}` : "There are no keys yet."),
+      entries?.length === 0 && h("p.empty", query ? `No results for “${query}”.` : none),
+      this.isPartial && h("p.warn", `Only the first ${number(SEARCHED_MAX)} keys were searched. Open a folder, or type a prefix.`),
       h(
         "ul.entries",
         entries?.map((entry) => this.entry(entry)),
@@ -139,7 +157,7 @@ export class Keys {
 
   entry({ key, count, revision }) {
     // Omit the folder, which the breadcrumbs show.
-    const name = shown(key.slice(this.prefix.lastIndexOf("/") + 1)) || shown(key);
+    const name = breakable(shown(key.slice(this.prefix.lastIndexOf("/") + 1)) || shown(key));
     return h(
       "li",
       // Identify rows by raw bytes: different keys can have the same display text.

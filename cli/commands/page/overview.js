@@ -4,16 +4,15 @@ import { fromPath, shown } from "./bytes.js";
 import * as certificates from "./certificates.js";
 import { h, show } from "./dom.js";
 import { Journal } from "./journal.js";
-import { REGISTRY, instanceOf, toList, withheldOf } from "./registry.js";
-import { OTHERS, Report } from "./report.js";
+import { current, setParameter } from "./place.js";
+import { REGISTRY, toList } from "./registry.js";
+import { INSTANCES_MAX, Report } from "./report.js";
 import * as route from "./route.js";
 import * as routes from "./routes.js";
 import * as service from "./service.js";
 import { Services } from "./services.js";
-import { Traffic } from "./traffic.js";
+import { Traffic, drawMissing } from "./traffic.js";
 
-// 5,000 instances are about 5 MB, more than a user would browse. The key browser shows the rest.
-const INSTANCES_MAX = 5_000;
 // 1,000 revisions: a megabyte at most, and on a quiet host a day.
 const HISTORY = 1_000;
 
@@ -30,7 +29,6 @@ export class Overview {
     this.report = new Report({
       prefix,
       registry: prefix,
-      others: OTHERS,
       keysMax: INSTANCES_MAX,
       history: HISTORY,
       linked,
@@ -66,7 +64,8 @@ export class Overview {
   }
 
   do(action, name) {
-    this.services.do(action, name);
+    if (action === "whole") this.services.toggle(name);
+    else setParameter("only", current().parameters.get("only") === name ? "" : name);
   }
 
   /** Estimates an event's time: now for a live event, an upper bound (`isLatest`) for a replayed one. */
@@ -77,12 +76,11 @@ export class Overview {
 
   draw(query) {
     const { report, section, name } = this;
-    if (!report.listed) return;
-    report.addTraffic(this.traffic.failing());
+    if (!report.result) return;
     show(this.content, report.drawLimits(), this.drawSection(query));
-    const called = report.result?.route?.chain?.nodes.map((node) => node.service) ?? [];
+    const called = report.result.route?.chain?.nodes.map((node) => node.service) ?? [];
     const only = name === null ? null : section === "route" ? called : [name];
-    show(this.aside, h("h2", "Recent events"), this.journal.draw(query, only, report.result?.ended));
+    show(this.aside, h("h2", "Recent events"), this.journal.draw(query, only, report.result.ended));
     if (!this.restored) return;
     scrollTo(0, this.restored.scroll);
     const row = [...this.content.querySelectorAll("a.row")].find((link) => link.hash === this.restored.href);
@@ -90,15 +88,9 @@ export class Overview {
     this.restored = null;
   }
 
-  drawRoutes(result, query) {
-    const { traffic, prefix } = this;
-    // The built-in proxy serves only this registry.
-    if (prefix === REGISTRY) traffic.follow(null);
-    return [routes.draw(result, prefix, query), result.routes.length > 0 && traffic.drawMissing()];
-  }
-
   drawRoute(found, query) {
     const { traffic, prefix } = this;
+    // The built-in proxy serves only this registry.
     if (found && prefix === REGISTRY) traffic.follow(found.text);
     return route.draw(this.name, found, prefix, query, traffic);
   }
@@ -106,17 +98,12 @@ export class Overview {
   drawSection(query) {
     const { report, section, name, prefix } = this;
     const { result } = report;
-    if (section === "routes") return result && this.drawRoutes(result, query);
-    if (section === "route") return result?.asked === name && this.drawRoute(result.route, query);
-    if (section === "certificates") return result && [certificates.draw(result.certificates, query), report.drawDenied(certificates.PREFIX)];
-    // A pair is replaced when it changes, so each is parsed once.
-    const registered = [...report.pairs.values()].map((pair) => (pair.instance ??= instanceOf(prefix, pair)));
-    const silent = new Set(result?.hosts?.filter(({ state }) => state === "silent").map((host) => host.name));
-    const heard = (one) => (silent.has(one.node) ? { ...one, state: "silent" } : one);
-    const all = [...registered.filter(Boolean).map(heard), ...(result?.withheld ?? []).map(withheldOf)];
+    if (section === "routes") return [routes.draw(result, prefix, query), result.routes.length > 0 && drawMissing(report.errors)];
+    if (section === "route") return result.asked === name && this.drawRoute(result.route, query);
+    if (section === "certificates") return [certificates.draw(result.certificates, query), report.drawDenied(certificates.PREFIX)];
     const names = service.namesOf(result, prefix);
-    if (section === "services") return this.services.draw(all, names, query, service.findings(result, null));
-    return service.draw(name, all.filter((one) => one.service === name), names, prefix, query, service.findings(result, name));
+    if (section === "services") return this.services.draw(result.services, names, query);
+    return service.draw(name, result.services.rows.find((row) => row.name === name), names, prefix, query);
   }
 }
 

@@ -1,8 +1,10 @@
 // Entry point: routes between views and dispatches user input to the current one.
 
 import { account, begin } from "./account.js";
+import { fromPath, shown } from "./bytes.js";
 import { Changes } from "./changes.js";
 import { h } from "./dom.js";
+import { forget, onStale } from "./freshness.js";
 import { Grants } from "./grants.js";
 import { Hosts } from "./hosts.js";
 import * as keyboard from "./keyboard.js";
@@ -10,9 +12,10 @@ import { Keys } from "./keys.js";
 import * as login from "./login.js";
 import { showConnection, toRange } from "./banner.js";
 import { Overview } from "./overview.js";
+import * as place from "./place.js";
 import { REGISTRY } from "./registry.js";
 import { Store } from "./store.js";
-import { follow, resetSurvey } from "./survey.js";
+import { drawMarks, follow, resetSurvey } from "./survey.js";
 
 /** The first word of a URL → the tab that it belongs to. */
 const TABS = { route: "routes", service: "services", host: "hosts", agents: "hosts", key: "keys", new: "keys" };
@@ -23,6 +26,8 @@ const AGES_MS = 10_000;
 // 30 s between permission refreshes, so that a new grant appears without a reload.
 const PERMISSIONS_MS = 30_000;
 
+const TITLE_CHARS_MAX = 100;
+
 const search = document.getElementById("search");
 const main = document.getElementById("main");
 
@@ -31,6 +36,9 @@ let view = null;
 let viewer = null;
 let isDrawn = true;
 
+/** Whether the view has a report on the registry that the marks of the tabs are about. */
+const hasMarks = () => view?.report?.registry === REGISTRY;
+
 /** Draws once per frame, however much has changed. */
 const changed = () => {
   if (!isDrawn) return;
@@ -38,6 +46,8 @@ const changed = () => {
   requestAnimationFrame(() => {
     isDrawn = true;
     view?.draw(search.value.trim());
+    if (hasMarks() && view.report.result) drawMarks(view.report.result.marks);
+    place.restoreScroll();
   });
 };
 
@@ -45,7 +55,8 @@ const changed = () => {
 
 /** View class → saved state, restored when the user returns to the same URL. */
 const left = new Map();
-let address;
+/** The URL's fragment without its parameters, and its first word. */
+let opened = {};
 /** True from opening a URL without a view until the first view has loaded. */
 let isLanding = false;
 
@@ -59,7 +70,8 @@ const land = () => {
 };
 
 const open = () => {
-  const [, section, path = ""] = /^#\/(\w+)\/?(.*)$/s.exec(location.hash) ?? [];
+  const { address } = place.current();
+  const [, section, path = ""] = /^#\/(\w+)\/?(.*)$/s.exec(address) ?? [];
   const tab = Object.hasOwn(TABS, section) ? TABS[section] : section;
   const View = Object.hasOwn(VIEWS, tab) && VIEWS[tab];
   if (!View) {
@@ -71,44 +83,45 @@ const open = () => {
     if (/\w+/.exec(link.hash)[0] === tab) link.setAttribute("aria-current", "page");
     else link.removeAttribute("aria-current");
   }
-  const before = address;
-  address = location.hash;
-  document.title = `${tab} · muster`;
-  if (view instanceof View && view.go && view.accepts?.(section, path) !== false) {
-    if (!view.go(section, path)) search.value = "";
-    changed();
-    return;
+  const [before, known] = [opened, left.get(View)];
+  opened = { address, section };
+  const isNew = place.arrive(TABS[before.section] === section || known?.address === address);
+  const name = Object.hasOwn(TABS, section) || tab === "keys" ? shown(fromPath(path.slice(-TITLE_CHARS_MAX))) : "";
+  document.title = [name.replace(/\/$/, ""), tab, "muster"].filter(Boolean).join(" · ");
+  let query = place.current().parameters.get("q") ?? "";
+  if (view instanceof View && view.accepts?.(section, path) !== false) {
+    if (view.go?.(section, path) && isNew) query ||= search.value;
+  } else {
+    if (view) leave(before.address);
+    search.parentElement.hidden = !View.hint;
+    search.placeholder = View.hint ?? "";
+    forget();
+    linked({ state: "connecting" });
+    left.delete(View);
+    if (known?.address === address) restoreView(known);
+    else view = new View({ root: newRoot(tab), section, path, linked, changed });
   }
-  if (view) leave(before);
-  search.parentElement.hidden = !View.hint;
-  search.placeholder = View.hint ?? "";
-  linked({ state: "connecting" });
-  const known = left.get(View);
-  left.delete(View);
-  if (known?.address === address) {
-    restoreView(known);
-    return;
-  }
-  search.value = "";
-  const root = h("div", { class: tab });
-  main.replaceChildren(root);
-  view = new View({ root, section, path, linked, changed });
+  search.value = query;
+  applySearch(false);
+};
+
+const newRoot = (tab) => {
+  main.replaceChildren(h("div", { class: tab }));
+  return main.firstChild;
 };
 
 const leave = (address) => {
   view.link.close();
-  const [root, focus, scroll, query] = [main.firstChild, document.activeElement, scrollY, search.value];
-  left.set(view.constructor, { view, address, root, focus, scroll, query });
+  view.conceal?.();
+  left.set(view.constructor, { view, address, root: main.firstChild, focus: document.activeElement, scroll: scrollY });
 };
 
-const restoreView = ({ view: known, root, focus, scroll, query }) => {
+const restoreView = ({ view: known, root, focus, scroll }) => {
   view = known;
-  search.value = query;
   main.replaceChildren(root);
   scrollTo(0, scroll);
   focus.focus({ preventScroll: true });
   view.link.open();
-  changed();
 };
 
 // ---- connection and login ----
@@ -162,10 +175,13 @@ const reset = () => {
 
 // ---- user input ----
 
-search.addEventListener("input", () => {
-  view.search?.(search.value.trim());
+const applySearch = (isTyped) => {
+  place.setParameter("q", search.value.trim());
+  view.search?.(search.value.trim(), isTyped);
   changed();
-});
+};
+
+search.addEventListener("input", () => applySearch(true));
 
 main.addEventListener("click", (event) => {
   const button = event.target.closest("button[data-do]");
@@ -195,20 +211,15 @@ const goUp = () => {
 // ---- startup ----
 
 // Remove the access key of `muster ui` from the URL; the browser now has a cookie.
-if (location.search) history.replaceState(null, "", location.pathname + location.hash);
-// The browser would restore the scroll position before the content has loaded.
-history.scrollRestoration = "manual";
+if (location.search) history.replaceState(history.state, "", location.pathname + location.hash);
 
 setInterval(changed, AGES_MS);
 setInterval(() => (account.isKnown = false), PERMISSIONS_MS);
 addEventListener("hashchange", open);
 document.addEventListener("visibilitychange", () => view?.link.run());
+onStale(() => showConnection(link));
 keyboard.listen(goUp);
 login.listen(reconnect, reset);
 await begin();
 reset();
-await follow({
-  isLive: () => link.state === "live",
-  lent: () => (view instanceof Overview && view.prefix === REGISTRY ? view.report.result : null),
-  changed,
-});
+await follow(() => link.state === "live" && !hasMarks());

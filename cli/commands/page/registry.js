@@ -1,8 +1,7 @@
-// Parses instance records (layouts `native` and `registrator`) and agent status values. docs/reference/registrator.md describes
-// the layouts.
+// The URLs of the registry's entries, and its records (layouts `native` and `registrator`) as the journal compares them.
+// docs/reference/registrator.md describes the layouts.
 
 import { bytesOf, shown, textOf, toPath } from "./bytes.js";
-import { age, holds } from "./format.js";
 
 /** The default prefix of the records. */
 export const REGISTRY = "/services/";
@@ -29,23 +28,10 @@ const parts = (names, value) => Object.fromEntries(names.split(" ").map((name) =
 
 // The fields that the page reads, with their defaults.
 const RECORD = {
-  ...parts("name instance address node proto port_name updated_at", ""),
-  ...parts("port weight", 0),
+  ...parts("name instance address node updated_at", ""),
+  port: 0,
   state: "up",
-  tags: [""],
-  addresses: [parts("address", "")],
   container: parts("name image started_at", ""),
-  health: parts("source since", ""),
-};
-const FILE = {
-  ...parts("name dest state content succeeded", ""),
-  revision: 0,
-  failure: parts("step since message", ""),
-};
-const AGENT = {
-  ...parts("agent node program since error confdir", ""),
-  ...parts("revision containers services instances pending left_out", 0),
-  resources: [FILE],
 };
 
 /** Coerces untrusted JSON to the shape of `form`. An invalid field gets its default; an invalid object becomes null. */
@@ -77,14 +63,6 @@ export const instanceOf = (prefix, { key, value }) => {
   return ADDRESS.test(value) ? { key, service, id, address: value, state: "up", record: null } : null;
 };
 
-/** An instance that a check keeps out of the registry, from the report. It has a `reason`, and no key or record. */
-export const withheldOf = ({ container, ...rest }) => ({ ...rest, id: container, record: null });
-
-export const TONES = { up: "good", down: "bad", silent: "bad" };
-
-/** The container's uptime, or else the time since the record was updated. */
-export const instanceAge = ({ record }) => age(record?.container?.started_at) || age(record?.updated_at);
-
 // Fields that change with others, or that mean nothing to an operator. An update moves the priority by one.
 const UNTOLD = new Set(["updated_at", "health", "container", "origin", "addresses"]);
 
@@ -102,16 +80,4 @@ export const differences = (before, after) => {
     else changes.push(`${name} ${was ?? "–"} → ${is ?? "–"}`);
   }
   return changes;
-};
-
-/** Parses an agent's status; returns null for any other value. */
-export const agentOf = ({ key, value }) => {
-  const input = coerce(AGENT, json(value));
-  return input?.node && /^(registrator|confd|dns)$/.test(input.agent) ? { ...input, key } : null;
-};
-
-/** Whether an instance matches the search. */
-export const matches = ({ service, id, address, state, node, reason, record }, query) => {
-  const { container, tags = [] } = record ?? {};
-  return holds([service, id, address, state, node, reason, container?.name, container?.image, ...tags].join("\n"), query);
 };

@@ -1,17 +1,22 @@
 // A Mirror that also follows further prefixes, and has the server judge all its keys (POST report). Ownership, steps and
-// verdicts thus come from the code behind `muster routes`, `explain`, `hosts` and `certs`.
+// verdicts thus come from the code behind `muster doctor`, `routes`, `services`, `explain`, `hosts` and `certs`.
 
 import { endOf, textOf } from "./bytes.js";
 import { h } from "./dom.js";
+import { attempt } from "./freshness.js";
 import { RequestError, judge, pairOf, range, stream } from "./gateway.js";
 import { sleep } from "./link.js";
 import { Mirror } from "./mirror.js";
+import { REGISTRY } from "./registry.js";
+import { readErrors } from "./traffic.js";
 
 // Two ranges, because a worker may not read the invitations between them.
 export const FLEET = ["/muster/fleet/hosts/", "/muster/fleet/status/"];
 /** What the verdicts on routes and calls need besides the records. */
 export const OTHERS = ["/muster/status/", "/muster/certificates/", "/muster/routes/", "/muster/grants/", "/muster/overrides/single/", ...FLEET];
 
+// 5,000 instances are about 5 MB, more than a user would browse. The key browser shows the rest.
+export const INSTANCES_MAX = 5_000;
 // Twice the instances that are loaded: a route has a lock and a mark for each host.
 const OTHERS_MAX = 10_000;
 // A report waits 250 ms after the one before, or four times its duration, so a large registry keeps no core busy.
@@ -21,15 +26,20 @@ const RETRY_MS = 3_000;
 // 30 s: certificates expire and permissions are granted without a change to a key.
 const REFRESH_MS = 30_000;
 
+/** The pairs as the report takes them. Binary keys and values are no records. */
+export const encode = (pairs) =>
+  pairs.map((pair) => (pair.text ??= [textOf(pair.key), textOf(pair.value), pair.created])).filter(([key, value]) => key && value);
+
 export class Report extends Mirror {
-  /** `registry` is the prefix of the records. `others` are prefixes that the viewer may not be allowed to read. */
-  constructor({ registry, others, changed, ...rest }) {
+  /** `registry` is the prefix of the records. The viewer must be allowed to read `prefix`, but none of the others. */
+  constructor({ registry, withAgents = false, changed, ...rest }) {
     super({ ...rest, changed: () => this.ask() });
-    Object.assign(this, { registry, others, redraw: changed, nextAt: 0 });
+    const others = [registry, ...OTHERS].filter((prefix) => prefix !== rest.prefix);
+    Object.assign(this, { registry, others, withAgents, redraw: changed, nextAt: 0 });
     /** The route to describe in full, or null. */
     this.route = null;
     /** The failing requests, which the states of the routes depend on. */
-    this.traffic = { routes: [] };
+    this.errors = {};
     /** The last report; its field `asked` is the `route` that it was made for. */
     this.result = null;
   }
@@ -37,16 +47,30 @@ export class Report extends Mirror {
   async follow(signal, link) {
     // The first call comes from the constructor of Mirror, before this one has run.
     await sleep(0);
-    return Promise.race([super.follow(signal, link), this.followOthers(signal)]);
+    return Promise.race([super.follow(signal, link), this.followOthers(signal), ...(this.registry === REGISTRY ? [this.followErrors(signal)] : [])]);
+  }
+
+  async followErrors(signal) {
+    while (!signal.aborted) {
+      const [before, errors] = [this.errors, await readErrors()];
+      this.errors = errors;
+      if (JSON.stringify(errors.summary?.routes) === JSON.stringify(before.summary?.routes)) this.redraw();
+      else this.ask();
+      await sleep(errors.pause);
+    }
   }
 
   /** Uses one stream for all prefixes, because a browser has six connections for each host. */
   async followOthers(signal) {
     while (!signal.aborted) {
       const refused = (error) => (error.status === 403 ? null : Promise.reject(error));
-      const lists = await Promise.all(
-        this.others.map((prefix) => range(prefix, endOf(prefix), { limit: OTHERS_MAX }).catch(refused)),
-      );
+      const list = async (prefix) => {
+        const isRegistry = prefix === this.registry;
+        const page = await range(prefix, endOf(prefix), { limit: isRegistry ? INSTANCES_MAX : OTHERS_MAX }).catch(refused);
+        // With only a part of the records, a service would seem to be missing.
+        return isRegistry && page?.more ? null : page;
+      };
+      const lists = await Promise.all(this.others.map(list));
       if (signal.aborted) return;
       const pairs = new Map(lists.flatMap((list) => list?.pairs ?? []).map((pair) => [pair.key, pair]));
       Object.assign(this, { otherPairs: pairs, denied: this.others.filter((_, at) => !lists[at]) });
@@ -85,12 +109,6 @@ export class Report extends Mirror {
     this.ask();
   }
 
-  addTraffic(traffic) {
-    if (JSON.stringify(traffic) === JSON.stringify(this.traffic)) return;
-    this.traffic = traffic;
-    this.ask();
-  }
-
   ask() {
     this.redraw();
     this.isStale = true;
@@ -102,30 +120,22 @@ export class Report extends Mirror {
   async send() {
     if (!this.link.isOpen || document.hidden) return;
     Object.assign(this, { isAsking: true, isStale: false });
-    const { registry, denied, route, traffic } = this;
+    const { registry, denied, route, errors, withAgents } = this;
     const started = performance.now();
-    // Binary keys and values are no records.
-    const encode = (pair) => (pair.text ??= [textOf(pair.key), textOf(pair.value), pair.created]);
-    const keys = [...this.pairs.values(), ...this.otherPairs.values()].map(encode).filter(([key, value]) => key && value);
-    try {
-      this.result = { ...(await judge({ registry: textOf(registry) ?? "", keys, denied, route, traffic })), asked: route };
-      this.error = null;
-    } catch (error) {
-      Object.assign(this, { error, isStale: true });
-    }
-    const pause = Math.max(this.error ? RETRY_MS : PAUSE_MS, PAUSE_FACTOR * (performance.now() - started));
+    const keys = encode([...this.pairs.values(), ...this.otherPairs.values()]);
+    const question = { registry: textOf(registry) ?? "", keys, denied, route, traffic: errors.summary ?? {}, with_agents: withAgents };
+    const result = await attempt("report", () => judge(question));
+    if (result) this.result = { ...result, asked: route };
+    else this.isStale = true;
+    const pause = result ? Math.max(PAUSE_MS, PAUSE_FACTOR * (performance.now() - started)) : RETRY_MS;
     Object.assign(this, { isAsking: false, nextAt: route === this.route ? performance.now() + pause : 0 });
     if (this.isStale) this.ask();
     else this.timer = setTimeout(() => this.ask(), REFRESH_MS);
     this.redraw();
   }
 
-  /** Says why the report is out of date or incomplete. A store that does not respond has the banner. */
   drawLimits() {
-    return [
-      this.error?.status > 0 && h("p.error", { role: "alert" }, `The health results are not up to date: ${this.error.message}`),
-      this.isTruncated && h("p.warn", `Only the first ${this.pairs.size.toLocaleString("en")} keys are shown.`),
-    ];
+    return this.isTruncated && h("p.warn", `Only the first ${this.pairs.size.toLocaleString("en")} keys are shown.`);
   }
 
   /** A note if the viewer may not read one of `prefixes`. */

@@ -1,12 +1,13 @@
-// The view of one route: the steps of `muster explain`, its instances, front ends, certificate and options.
+// The view of one route: its problems, the steps of `muster explain`, its instances, front ends, certificate and options.
 
 import { validity } from "./certificates.js";
 import * as chain from "./chain.js";
-import { columns, h } from "./dom.js";
-import { holds, plural } from "./format.js";
+import { breakable, columns, h } from "./dom.js";
+import { matches, plural } from "./format.js";
 import { toEntry, toHost, toList } from "./registry.js";
 import { site, sourceText } from "./routes.js";
-import { problemRow, rank, state, verdict } from "./state.js";
+import { hostLink, reasonRow } from "./service.js";
+import { findings, problemRow, verdict, withCode } from "./state.js";
 
 // 100 instances, those that are not up first; the search finds the rest.
 const INSTANCES_MAX = 100;
@@ -18,7 +19,7 @@ const TONES = { ok: "good", note: "plain", failed: "bad" };
 /** `route` is null if nothing claims `name`. */
 export const draw = (name, route, prefix, query, traffic) => [
   h("nav.crumbs", { "aria-label": "Routes" }, h("a", { href: toList("routes", prefix) }, "all routes")),
-  h("h2.title", route?.text ?? name),
+  h("h2.title", breakable(route?.text ?? name)),
   route ? parts(route, prefix, query, traffic) : h("p.empty", "No container claims this route."),
 ];
 
@@ -29,7 +30,7 @@ const parts = (route, prefix, query, traffic) => [
     h("span", "service ", h("a.row", { href: toEntry("service", prefix, route.service) }, route.service)),
     site(route, route.url),
   ),
-  h("div", chain.drawCauses(route.chain, route.tone === "bad", route.steps)),
+  findings(route.problems),
   h("div", chain.draw(route.chain, prefix)),
   traffic.draw(),
   h("h3", "Steps"),
@@ -52,25 +53,24 @@ const step = ({ verdict, name, text }) =>
     `li.is-${verdict}`,
     verdict === "hint" ? h("span") : h(`span.state.${TONES[verdict]}`, verdict),
     h("b", name || verdict),
-    h("span", chain.withCode(clipped(text))),
+    h("span", withCode(clipped(text))),
   );
 
 const clipped = (text) => (text.length > STEP_CHARS_MAX ? `${text.slice(0, STEP_CHARS_MAX)}…` : text);
 
 const instances = (route, query) => {
-  const found = route.instances.filter((one) => holds(Object.values(one).join("\n"), query));
-  found.sort((a, b) => rank(a) - rank(b) || a.container.localeCompare(b.container, "en", { numeric: true }));
+  const found = route.instances.filter((one) => matches(one, query));
   const row = (one) =>
     h(
       "tbody",
       h(
         "tr",
-        h("td.status", state(one.state)),
-        h("th", { scope: "row" }, one.container, one.service !== route.service && h("small", ` of ${one.service}`)),
+        h("td.status", verdict(one)),
+        h("th", { scope: "row" }, breakable(one.container), one.service !== route.service && h("small", ` of ${one.service}`)),
         h("td.mono", one.address),
-        h("td", h("a.row.quiet", { href: toHost(one.node) }, one.node)),
+        h("td", hostLink(one, true)),
       ),
-      problemRow({ problem: one.reason, tone: one.state === "down" ? "bad" : "warn" }, 3),
+      reasonRow(one, 3),
     );
   if (found.length === 0) return h("p.muted", query ? `No results for “${query}”.` : "None.");
   return [
@@ -86,15 +86,15 @@ const frontEnd = (one) =>
       "tr",
       h("td.status", verdict(one)),
       h("th", { scope: "row" }, h("a.row.quiet", { href: toHost(one.node) }, one.name)),
-      h("td.mono", one.http),
-      h("td.mono", one.https),
+      h("td.mono", one.http && { "data-label": "HTTP" }, one.http),
+      h("td.mono", one.https && { "data-label": "HTTPS" }, one.https),
     ),
     problemRow(one, 3),
   );
 
 const certificate = (one) =>
   pairs("certificate", [
-    ["State", one.problem ? h("span.bad", one.problem) : verdict(one)],
+    ["State", one.problems ? h("span.bad", one.problems[0].text) : verdict(one)],
     ["Names", one.names.join(", ")],
     ["Source", sourceText(one.source)],
     ["Issuer", one.issuer],
@@ -102,4 +102,4 @@ const certificate = (one) =>
   ]);
 
 const pairs = (kind, all) =>
-  h(`dl.pairs.${kind}`, all.filter(([, value]) => value).map(([name, value]) => [h("dt", name), h("dd", value)]));
+  h(`dl.pairs.${kind}`, all.filter(([, value]) => value).map(([name, value]) => [h("dt", name), h("dd", typeof value === "string" ? breakable(value) : value)]));

@@ -1,9 +1,9 @@
 // The list of routes, in the order of the report: the worst first. Containers without their route lead it.
 
-import { columns, h } from "./dom.js";
-import { holds, plural } from "./format.js";
+import { breakable, columns, h } from "./dom.js";
+import { matches, plural } from "./format.js";
 import { toEntry, toHost, toList } from "./registry.js";
-import { problemRow, tally, verdict } from "./state.js";
+import { findings, problemRow, tally, verdict } from "./state.js";
 
 // 400 rows render in a few milliseconds; the search finds the rest.
 const ROWS_MAX = 400;
@@ -13,10 +13,14 @@ const SOURCES = { acme: "ACME", local: "local CA" };
 /** Where a certificate comes from, in words. */
 export const sourceText = (source) => SOURCES[source] ?? source;
 
-export const draw = ({ routes, unrouted }, prefix, query) => [
-  drawUnrouted(unrouted.filter((one) => holds(Object.values(one).join("\n"), query))),
-  (routes.length > 0 || unrouted.length === 0) && drawRoutes(routes, prefix, query),
-];
+export const draw = ({ routes, unrouted, route_problems: problems }, prefix, query) => {
+  const [found, others] = [unrouted, problems].map((all) => all.filter((one) => matches(one, query)));
+  return [
+    findings(others.slice(0, ROWS_MAX)),
+    drawUnrouted(found),
+    (routes.length > 0 || found.length === 0) && drawRoutes(routes, prefix, query, found.length > 0),
+  ];
+};
 
 /** The containers that ask for a route and do not get it. */
 const drawUnrouted = (all) =>
@@ -31,15 +35,14 @@ const unroutedRow = (one) =>
     h(
       "tr",
       h("td.status", verdict(one)),
-      h("th", { scope: "row" }, one.container),
-      h("td", h("a.quiet", { href: toHost(one.node) }, one.node)),
+      h("th", { scope: "row" }, h("a.row", { href: toHost(one.node) }, breakable(one.container))),
+      h("td", h("a.quiet", { href: toHost(one.node) }, breakable(one.node))),
     ),
     problemRow(one, 2),
   );
 
-const drawRoutes = (all, prefix, query) => {
-  const text = ({ text, notes, service, rivals, state, problem }) => [text, notes, service, ...Object.keys(rivals), state, problem];
-  const found = query ? all.filter((route) => holds(text(route).join("\n"), query)) : all;
+const drawRoutes = (all, prefix, query, hasOtherResults) => {
+  const found = all.filter((route) => matches([route, Object.keys(route.rivals), sourceText(route.https)], query));
   if (all.length === 0) {
     return h(
       "div.empty",
@@ -50,7 +53,7 @@ const drawRoutes = (all, prefix, query) => {
   }
   return [
     h("p.summary", h("strong", plural(all.length, "route")), tally(all)),
-    found.length === 0 && h("p.empty", `No results for “${query}”.`),
+    found.length === 0 && !hasOtherResults && h("p.empty", `No results for “${query}”.`),
     found.length > 0 &&
       h(
         "table.list.routes",
@@ -64,7 +67,7 @@ const drawRoutes = (all, prefix, query) => {
 
 /** A link to the route's site, in a new tab. */
 export const site = ({ url, text }, label) =>
-  url && h("a", { href: url, target: "_blank", rel: "noreferrer", "aria-label": `open ${text}` }, label, " ↗");
+  url && h("a", { href: url, target: "_blank", rel: "noreferrer", "aria-label": `open ${text}` }, breakable(label), "\u00a0↗");
 
 const row = (route, prefix) => {
   const { name, text, notes, service, up, total, https } = route;
@@ -74,8 +77,8 @@ const row = (route, prefix) => {
     h(
       "tr",
       h("td.status", verdict(route)),
-      h("th", { scope: "row" }, h("a.row", { href: toEntry("route", prefix, name) }, text), notes && [" ", h("small.notes", notes)]),
-      h("td", h("a.quiet", { href: toEntry("service", prefix, service) }, service)),
+      h("th", { scope: "row" }, h("a.row", { href: toEntry("route", prefix, name) }, breakable(text)), notes && [" ", h("small.notes", notes)]),
+      h("td", h("a.quiet", { href: toEntry("service", prefix, service) }, breakable(service))),
       h("td.muted.short", total === 0 ? "none" : up < total ? `${up} of ${total} up` : `${up} up`),
       h("td.muted.short", https && sourceText(https)),
       h("td.site", site(route, "open")),

@@ -1,31 +1,29 @@
 // The page of one service: its routes, its DNS names and the details of its instances.
 
-import { toPath } from "./bytes.js";
-import { finding } from "./chain.js";
-import { columns, h } from "./dom.js";
-import { instanceAge, matches, toEntry, toHost, toList } from "./registry.js";
-import { rank, state, verdict } from "./state.js";
-import { age } from "./format.js";
+import { bytesOf, toPath } from "./bytes.js";
+import { breakable, columns, h } from "./dom.js";
+import { age, matches } from "./format.js";
+import { toEntry, toHost, toList } from "./registry.js";
+import { findings, verdict } from "./state.js";
 
-// Of each kind; `muster services` lists all.
-const FINDINGS_MAX = 20;
+export const check = ({ check }) => check && `${check[0]} ${age(check[1])}`;
 
-export const check = ({ record }) => record?.health && `${record.health.source} ${age(record.health.since)}`;
+export const hostLink = ({ node }, isRow) => node && h(isRow ? "a.row.quiet" : "a.quiet", { href: toHost(node) }, breakable(node));
 
-export const nameIn = ({ record, id }) => record?.container?.name || id;
+export const rowKey = ({ key, node, container, address }) => key ?? `${node} ${container} ${address}`;
 
-export const hostLink = ({ node }) => node && h("a.quiet", { href: toHost(node) }, node);
+/** How many instances of a service are up. `unit` follows the number if all are. */
+export const count = ({ up, instances: { length }, tone }, unit = "") =>
+  h(`span.count.${tone}`, up < length ? `${up} of ${length} up` : `${up}${unit}`);
 
-export const rowKey = ({ key, node, id, address }) => (key ? btoa(key) : `${node} ${id} ${address}`);
-
-/** Says why an instance is not registered, after `indent` empty cells. */
-export const reasonRow = (instance, indent, colspan) =>
+/** Says why an instance gets no requests. */
+export const reasonRow = (instance, colspan) =>
   instance.reason &&
   h(
     "tr.problem",
     { "data-key": `${rowKey(instance)} reason` },
-    Array.from({ length: indent }, () => h("td")),
-    h(`td.${instance.state === "down" ? "bad" : "warn"}`, { colspan }, `not registered: ${instance.reason}`),
+    h("td"),
+    h(`td.${instance.tone === "bad" ? "bad" : "warn"}`, { colspan }, breakable(`${instance.container} ${instance.reason}`)),
   );
 
 /** Returns a function from a service to its routes and DNS names, each with `text`, `link()` and perhaps `route`. */
@@ -37,30 +35,20 @@ export const namesOf = (report, prefix) => {
   const ofRoute = ({ service, route }) => {
     const refusal = Object.hasOwn(route.rivals, service) && route.rivals[service];
     const href = toEntry("route", prefix, route.name);
-    return { text: route.text, route, refusal, link: () => h(`a.mono${refusal ? ".refused" : ""}`, { href, title: refusal }, route.text) };
+    return { text: route.text, route, refusal, link: () => h(`a.mono${refusal ? ".refused" : ""}`, { href, title: refusal }, breakable(route.text)) };
   };
-  const ofName = (text) => ({ text, link: () => h("span.mono.muted", { title: "DNS name" }, text) });
+  const ofName = (text) => ({ text, link: () => h("span.mono.muted", { title: "DNS name" }, breakable(text)) });
   return (service) => [...(routes.get(service) ?? []).map(ofRoute), ...(dns.get(service) ?? []).map(ofName)];
 };
 
-/** The missing services, the problems and the notes of one service, or of all if `name` is null. */
-export const findings = (report, name) => {
-  const of = (all = []) => all.filter(({ service }) => name === null || service === name).slice(0, FINDINGS_MAX);
-  const [missing, problems, doubts] = [report?.missing, report?.problems, report?.doubts].map((all) => of(all));
-  return { missing, lines: [[...missing, ...problems].map((one) => finding("bad", one)), doubts.map((one) => finding("warn", one))] };
-};
-
-export const draw = (name, instances, names, prefix, query, { lines }) => {
-  const up = instances.filter((instance) => instance.state === "up").length;
-  const found = instances.filter((instance) => matches(instance, query));
-  found.sort((a, b) => rank(a) - rank(b) || (a.id < b.id ? -1 : 1));
+/** `service` is undefined if the report has none of that name. */
+export const draw = (name, service, names, prefix, query) => {
+  const found = service?.instances.filter((instance) => matches(instance, query)) ?? [];
   return [
     h("nav.crumbs", { "aria-label": "Services" }, h("a", { href: toList("services", prefix) }, "all services")),
-    h("h2.title", name),
-    instances.length === 0
-      ? h("p.empty", "No instance is registered under this name.")
-      : h("p.summary", h(`span${up < instances.length ? ".warn" : ""}`, `${up} of ${instances.length} up`)),
-    lines,
+    h("h2.title", breakable(name)),
+    service ? h("p.summary", verdict(service), count(service, " up")) : h("p.empty", "No instance is registered under this name."),
+    findings(service?.problems),
     reached(names(name)),
     found.length > 0 &&
       h(
@@ -87,46 +75,30 @@ const reached = (names) =>
   );
 
 const instanceRows = (instance) => {
-  const { key, address, record } = instance;
-  const more = facts(instance);
+  const { key, address, weight, facts: more = [] } = instance;
   return [
     h(
       "tr",
       { "data-key": rowKey(instance) },
-      h("td.status", state(instance.state)),
-      h("td.address", key ? h("a.row", { href: `#/key/${toPath(key)}`, title: "open record" }, address) : address),
+      h("td.status", verdict(instance)),
+      h("td.address", key ? h("a.row", { href: `#/key/${toPath(bytesOf(key))}`, title: "open record" }, address) : address),
       h("td.host", hostLink(instance)),
-      h("td.container", nameIn(instance)),
+      h("td.container", breakable(instance.container)),
       h("td.check", check(instance)),
-      h("td.weight", record && String(record.weight)),
-      h("td.age", instanceAge(instance)),
+      h("td.weight", weight?.toString()),
+      h("td.age", age(instance.since)),
     ),
-    reasonRow(instance, 1, 6),
+    reasonRow(instance, 6),
     more.length > 0 &&
       h(
         "tr.more-of",
-        { "data-key": `${btoa(key)} more` },
+        { "data-key": `${key} more` },
         h("td"),
         h(
           "td",
           { colspan: 6 },
-          more.map(([name, value]) => h("span.fact", h("small", name), " ", value)),
+          more.map(([name, value]) => h("span.fact", h("small", name), " ", breakable(value))),
         ),
       ),
   ];
-};
-
-/** Returns the optional fields that are set, as [name, value]. */
-const facts = ({ record }) => {
-  if (!record) return [];
-  const { container, tags, meta, addresses, address, port_name: portName, port } = record;
-  const others = addresses.map((one) => one.address).filter((one) => one !== address);
-  const isNamed = portName && !/^\d+(-\w+)?$/.test(portName);
-  return [
-    ["image", container?.image],
-    ["port", isNamed && `${portName} (${port})`],
-    ["tags", tags.join(", ")],
-    ["also at", others.join(", ")],
-    ...Object.entries(meta && typeof meta === "object" ? meta : {}).map(([name, value]) => [name, String(value)]),
-  ].filter(([, value]) => value);
 };

@@ -1,51 +1,52 @@
-// The list of services with their instances. Services with an instance that is down come first.
+// The list of services with their instances, in the order of the report.
 
 import { shown } from "./bytes.js";
-import { columns, h } from "./dom.js";
-import { instanceAge, matches, toEntry } from "./registry.js";
-import { check, hostLink, nameIn, reasonRow, rowKey } from "./service.js";
-import { STATES, rank, state } from "./state.js";
-import { holds, number, plural } from "./format.js";
+import { breakable, columns, h } from "./dom.js";
+import { age, matches, number, plural } from "./format.js";
+import { current } from "./place.js";
+import { toEntry } from "./registry.js";
+import { check, count, hostLink, reasonRow, rowKey } from "./service.js";
+import { findings, problemRow, verdict } from "./state.js";
 
 // 8 instances per service are easy to scan; those that are not up come first.
 const SHOWN_AT_FIRST = 8;
-// 400 rows render in a few milliseconds. Beyond that, unhealthy services come first and the search finds the rest.
+// 400 rows render in a few milliseconds; the search finds the rest.
 const ROWS_MAX = 400;
+// `muster doctor --json` lists all.
+const FINDINGS_MAX = 20;
 
 export class Services {
   constructor(prefix) {
     this.prefix = prefix;
     this.expanded = new Set();
-    /** The only state that is shown; null for all. */
-    this.only = null;
   }
 
-  /** Toggles the state filter, or expands or collapses a service. */
-  do(action, name) {
-    if (action === "only") this.only = this.only === name ? null : name;
-    else if (action === "whole" && !this.expanded.delete(name)) this.expanded.add(name);
+  /** Expands or collapses a service. */
+  toggle(name) {
+    if (!this.expanded.delete(name)) this.expanded.add(name);
   }
 
-  /** `names` is the result of `namesOf`, and the last argument that of `findings`. */
-  draw(all, names, query, { missing, lines }) {
-    return [this.summary(all, missing), h("div", lines), all.length ? this.rows(all, names, query) : this.emptyState()];
+  /** `names` is the result of `namesOf`. */
+  draw(services, names, query) {
+    const only = current().parameters.get("only");
+    const problems = services.problems.filter((problem) => matches(problem, query)).slice(0, FINDINGS_MAX);
+    const list = services.rows.length > 0 ? this.rows(services.rows, names, query, only) : this.emptyState();
+    return [this.summary(services, only), findings(problems), list];
   }
 
-  summary(all, missing) {
-    const services = new Set(all.map(({ service }) => service)).size;
-    const counts = STATES.toReversed()
-      .map((word) => [word, all.filter(({ state }) => state === word).length])
-      .filter(([, count]) => count > 0);
+  summary({ rows, counts, missing }, only) {
+    // The button that ends a filter outlasts the filter's last instance.
+    const gone = only && !counts.some(({ state }) => state === only) ? [{ state: only, tone: "plain", count: 0 }] : [];
     return h(
       "p.summary",
-      h("strong", plural(services, "service")),
-      h("span", plural(all.length, "instance")),
-      missing.length > 0 && state("down", `${number(missing.length)} missing`),
-      counts.map(([word, count]) =>
+      h("strong", plural(rows.length, "service")),
+      h("span", plural(counts.reduce((sum, one) => sum + one.count, 0), "instance")),
+      missing > 0 && h("span.state.bad", `${number(missing)} missing`),
+      [...counts, ...gone].map((one) =>
         h(
           "button.plain",
-          { "data-do": "only", "data-name": word, "aria-pressed": String(this.only === word) },
-          state(word, `${number(count)} ${word}`),
+          { "data-do": "only", "data-name": one.state, "aria-pressed": String(only === one.state) },
+          verdict(one, `${number(one.count)} ${one.state}`),
         ),
       ),
     );
@@ -59,79 +60,62 @@ export class Services {
     );
   }
 
-  rows(all, names, query) {
-    const isNamed = ({ service }) => names(service).some(({ text }) => holds(text, query));
-    const services = new Map();
-    for (const instance of all) {
-      if (!(matches(instance, query) || isNamed(instance)) || (this.only && instance.state !== this.only)) continue;
-      if (!services.has(instance.service)) services.set(instance.service, []);
-      services.get(instance.service).push(instance);
-    }
-    if (services.size === 0 && query) return h("p.empty", `No results for “${query}”.`);
-    if (services.size === 0) return h("p.empty", `No instances in state “${this.only}”.`);
-    const sorted = [...services].sort(([a], [b]) => (a < b ? -1 : 1));
-    let rows = 0;
-    for (const [, instances] of sorted) {
-      instances.sort((a, b) => rank(a) - rank(b) || (a.id < b.id ? -1 : 1));
-      rows += Math.min(instances.length, SHOWN_AT_FIRST);
-    }
-    // Other states pass within seconds, and would make the rows jump.
-    const order = (instance) => (rows > ROWS_MAX ? rank(instance) : Number(instance.state !== "down"));
-    sorted.sort(([, [a]], [, [b]]) => order(a) - order(b));
+  rows(all, names, query, only) {
+    const found = all.flatMap((service) => {
+      const own = [service.name, service.state, service.problems, names(service.name).map(({ text }) => text)];
+      const instances = service.instances.filter((one) => (!only || one.state === only) && matches([own, one], query));
+      return instances.length > 0 || (!only && matches(own, query)) ? [{ service, instances }] : [];
+    });
+    if (found.length === 0) return h("p.empty", query ? `No results for “${query}”.` : `No instances in state “${only}”.`);
+    const hasChecks = found.some(({ instances }) => instances.some(check));
+    const heads = ["Service", "State", "Address", "Host", "Container", "Image", ...(hasChecks ? ["Check"] : []), "Age"];
     let left = ROWS_MAX;
     const bodies = [];
-    for (const [name, instances] of sorted) {
+    for (const { service, instances } of found) {
       if (left <= 0) break;
-      const shownNow = instances.slice(0, this.expanded.has(name) ? left : Math.min(left, SHOWN_AT_FIRST));
-      left -= shownNow.length;
-      bodies.push(this.service(name, instances, shownNow, names(name)));
+      const shownNow = instances.slice(0, this.expanded.has(service.name) ? left : Math.min(left, SHOWN_AT_FIRST));
+      left -= shownNow.length || 1;
+      bodies.push(this.service(service, instances, shownNow, names(service.name), heads));
     }
-    const hidden = services.size - bodies.length;
-    return [
-      h("table.services", columns("Service", "State", "Address", "Host", "Container", "Image", "Check", "Age"), bodies),
-      hidden > 0 && h("p.empty", `${plural(hidden, "more service")}: search for them.`),
-    ];
+    const hidden = found.length - bodies.length;
+    return [h("table.services", columns(...heads), bodies), hidden > 0 && h("p.empty", `${plural(hidden, "more service")}: search for them.`)];
   }
 
-  service(name, instances, shownNow, names) {
+  service(service, instances, shownNow, names, heads) {
+    const { name, problems } = service;
     const href = toEntry("service", this.prefix, name);
-    const up = instances.filter((instance) => instance.state === "up").length;
-    const isExpanded = this.expanded.has(name);
-    const more = instances.length - shownNow.length;
-    const count = up < instances.length ? h("span.count.warn", `${up} of ${instances.length} up`) : h("span.count", `${up}`);
-    const heading = h("th.name", { scope: "rowgroup", "data-key": "\0name" }, h("a", { href, title: name }, name), " ", count);
+    const [more, colspan] = [instances.length - shownNow.length, heads.length - 1];
+    const heading = h("th.name", { scope: "rowgroup", "data-key": "\0name" }, h("a", { href }, breakable(name)), " ", count(service));
     // Routes and DNS names belong to the service, so they stand beside its name and above its instances.
     const links = [names.slice(0, SHOWN_AT_FIRST).map(({ link }) => [link(), " "]), names.length > SHOWN_AT_FIRST && "…"];
+    const hasOwnRow = names.length > 0 || shownNow.length === 0;
     return h(
       "tbody",
       { "data-key": name },
-      names.length > 0 && h("tr.names", { "data-key": "\0names" }, heading, h("td", { colspan: 7 }, links)),
+      hasOwnRow && h("tr.names", { "data-key": "\0names" }, heading, h("td", { colspan }, links)),
       shownNow.map((instance, at) => [
         h(
           "tr",
           { "data-key": rowKey(instance) },
-          at === 0 && names.length === 0 ? heading : h("td.name", { "data-key": "\0blank" }),
-          h("td.status", state(instance.state)),
-          h("td.address", h("a.row", { href, title: instance.address }, instance.address)),
-          h("td.host", { title: instance.node }, hostLink(instance)),
-          h("td.container", { title: nameIn(instance) }, nameIn(instance)),
-          h("td.image", { title: instance.record?.container?.image }, instance.record?.container?.image),
-          h("td.check", check(instance)),
-          h("td.age", instanceAge(instance)),
+          at === 0 && !hasOwnRow ? heading : h("td.name", { "data-key": "\0blank" }),
+          h("td.status", verdict(instance)),
+          h("td.address", h("a.row", { href }, instance.address ?? "no address")),
+          h("td.host", hostLink(instance)),
+          h("td.container", breakable(instance.container)),
+          h("td.image", breakable(instance.image)),
+          heads.includes("Check") && h("td.check", check(instance)),
+          h("td.age", age(instance.since)),
         ),
-        reasonRow(instance, 2, 6),
+        !problems.some(({ text }) => text.includes(`${instance.container} on `)) && reasonRow(instance, colspan),
       ]),
-      (more > 0 || (isExpanded && instances.length > SHOWN_AT_FIRST)) &&
+      (more > 0 || (this.expanded.has(name) && instances.length > SHOWN_AT_FIRST)) &&
         h(
           "tr.more",
           { "data-key": "\0more" },
           h("td.name"),
-          h(
-            "td",
-            { colspan: 7 },
-            h("button.row.plain", { "data-do": "whole", "data-name": name }, more > 0 ? `${more} more` : "fewer"),
-          ),
+          h("td", { colspan }, h("button.row.plain", { "data-do": "whole", "data-name": name }, more > 0 ? `${more} more` : "fewer")),
         ),
+      problemRow(service, colspan, h("td.status", service.state !== shownNow[0]?.state && verdict(service))),
     );
   }
 }

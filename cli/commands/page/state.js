@@ -1,22 +1,37 @@
-// Badges for instance states and for the report's verdicts, and the sort order of the states (worst first).
+// Draws the states and problems of the report. Their words, colours and order are the report's.
 
-import { h } from "./dom.js";
+import { breakable, h } from "./dom.js";
 import { number } from "./format.js";
-import { TONES } from "./registry.js";
 
-export const STATES = ["down", "silent", "maintenance", "draining", "starting", "up"];
+// Below a row of a list; the row's own page has all.
+const PROBLEMS_MAX = 3;
 
-export const rank = ({ state }) => STATES.indexOf(state);
-
-export const state = (word, text = word) => h(`span.state.${TONES[word] ?? "warn"}`, text);
-
-/** The badge of a route, front end, host or certificate. */
 export const verdict = ({ tone, state }, text = state) => h(`span.state.${tone}`, text);
 
 /** One badge for each verdict, with its count. */
 export const tally = (all) =>
   [...Map.groupBy(all, ({ state }) => state)].map(([word, some]) => verdict(some[0], `${number(some.length)} ${word}`));
 
-/** The line below a table row that says what is wrong. */
-export const problemRow = ({ problem, tone }, colspan) =>
-  problem && h("tr.problem", h("td"), h(`td.${tone}`, { colspan }, problem));
+/** A text in which odd parts were in back quotes. */
+export const withCode = (text) => text.split("`").map((part, at) => (at % 2 ? h("code", breakable(part)) : breakable(part)));
+
+/** Problems and notes, each with its hint. */
+export const findings = (problems = []) =>
+  h(
+    "div.findings",
+    problems.map(({ tone, text, hint }) => h(`p.finding.${tone}`, h("strong", withCode(text)), h("span", withCode(hint)))),
+  );
+
+/** The line below a table row that says what is wrong, and what to do. `first` is the content of its first cell. */
+export const problemRow = ({ problems = [] }, colspan, first = h("td")) =>
+  problems.length > 0 &&
+  h(
+    "tr.problem",
+    first,
+    h(
+      "td",
+      { colspan },
+      problems.slice(0, PROBLEMS_MAX).map(({ tone, text, hint }) => [h(`p.${tone}`, withCode(text)), hint && h("p.hint", withCode(hint))]),
+      problems.length > PROBLEMS_MAX && h("p.muted", `and ${number(problems.length - PROBLEMS_MAX)} more`),
+    ),
+  );

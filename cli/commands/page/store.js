@@ -2,7 +2,7 @@
 
 import { session } from "./account.js";
 import { shown, toPath } from "./bytes.js";
-import { columns, h, show } from "./dom.js";
+import { breakable, columns, h, show } from "./dom.js";
 import { call, metrics, range, stream } from "./gateway.js";
 import { Link, sleep } from "./link.js";
 import { number, size, duration } from "./format.js";
@@ -109,8 +109,8 @@ const row = (member, { leader, applied, members, pages }) => {
       h(`span.state.${isAway ? "bad" : connected || id === leader ? "good" : "plain"}`, { title: cause?.message }, isAway ? "away" : role),
     ),
     h("td.version", status && (version ? `muster ${version}` : `etcd ${status.version}`)),
-    h("td.size", status && size(status.size)),
-    h("td.applied", status && number(status.applied), behind > 0 && h("small", ` ${number(behind)} behind`)),
+    h("td.size", { "data-label": "Size" }, status && size(status.size)),
+    h("td.applied", { "data-label": "Applied" }, status && number(status.applied), behind > 0 && h("small", ` ${number(behind)} behind`)),
     // Link to the web page of members that cannot be queried from here.
     h("td.address", status || cause ? urls.join(", ") : urls.map((url) => h("a.row", { href: `${url}/ui/#/store` }, url))),
   );
@@ -120,12 +120,12 @@ const lease = ({ id, left, granted, keys }) =>
   h(
     "tr",
     { "data-key": id },
-    h("td.mono", BigInt(id).toString(16)),
-    h("td.left", h(`span.state.${left < granted / 2 ? "warn" : "plain"}`, duration(left))),
-    h("td.granted", duration(granted)),
+    h("td.mono", { "data-label": "Lease" }, BigInt(id).toString(16)),
+    h("td.left", { "data-label": "Remaining" }, h(`span.state.${left < granted / 2 ? "warn" : "plain"}`, duration(left))),
+    h("td.granted", { "data-label": "TTL" }, duration(granted)),
     h(
       "td.keys",
-      keys.slice(0, 3).map((key) => h("a.row", { href: `#/key/${toPath(key)}` }, shown(key))),
+      keys.slice(0, 3).map((key) => h("a.row", { href: `#/key/${toPath(key)}` }, breakable(shown(key)))),
       keys.length > 3 && h("small", `and ${number(keys.length - 3)} more`),
     ),
   );

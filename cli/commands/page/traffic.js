@@ -2,7 +2,7 @@
 // the figures and verdicts of `muster traffic`.
 
 import { bytesOf } from "./bytes.js";
-import { columns, h } from "./dom.js";
+import { breakable, columns, h } from "./dom.js";
 import { milliseconds, number, rounded } from "./format.js";
 import { range } from "./gateway.js";
 import * as plot from "./plot.js";
@@ -16,48 +16,46 @@ const UNAVAILABLE_MS = 30_000;
 // Failing instances come first.
 const INSTANCES_MAX = 100;
 
+/** Returns the `summary`, or the `reason` why there is none, and the `pause` until the next read. Throws without a response. */
+const read = async (query) => {
+  try {
+    const { pairs } = await range(bytesOf(PREFIX + JSON.stringify(query)), "", { serializable: true });
+    const summary = json(pairs[0]?.value ?? "");
+    if (Array.isArray(summary?.routes)) return { summary, pause: POLL_MS };
+    return { reason: "only the store of muster up can ask the proxies", pause: UNAVAILABLE_MS };
+  } catch (error) {
+    if (!error.status) throw error;
+    return error.status === 403 ? { reason: `no permission to read ${PREFIX}`, pause: UNAVAILABLE_MS } : { reason: error.message, pause: POLL_MS };
+  }
+};
+
+/** The routes that have had errors, as `muster doctor` reads them. */
+export const readErrors = () => read({ only_errors: true });
+
+/** Says whose requests are missing in the result of a read. */
+export const drawMissing = ({ summary, reason }) => {
+  if (!summary) return reason && h("p.muted", `Requests are not shown: ${reason}.`);
+  return Object.entries(summary.silent).map(([name, why]) => h("p.warn", `The requests at ${name} are not included: ${why}.`));
+};
+
 export class Traffic {
   constructor(changed) {
     this.changed = changed;
   }
 
-  /** Keeps the figures of one route current while it is drawn; with null, the problems of all routes. */
+  /** Keeps the figures of one route current while it is drawn. */
   async follow(route) {
     if (this.poll?.route === route && this.poll.isBusy) return;
     if (this.poll?.route !== route) this.poll = { route };
     if (document.hidden) return;
     const poll = Object.assign(this.poll, { isBusy: true });
-    let pause = POLL_MS;
-    try {
-      const key = PREFIX + JSON.stringify({ route, only_errors: route === null });
-      const { pairs } = await range(bytesOf(key), "", { serializable: true });
-      const summary = json(pairs[0]?.value ?? "");
-      poll.summary = Array.isArray(summary?.routes) ? summary : null;
-      poll.reason = "only the store of muster up can ask the proxies";
-      if (!poll.summary) pause = UNAVAILABLE_MS;
-    } catch (error) {
-      Object.assign(poll, { summary: null, reason: error.status === 403 ? `no permission to read ${PREFIX}` : error.message });
-      if (error.status === 403) pause = UNAVAILABLE_MS;
-    }
+    const { summary, reason, pause = POLL_MS } = await read({ route }).catch((error) => ({ reason: error.message }));
+    Object.assign(poll, { summary, reason });
     this.changed();
     setTimeout(() => {
       poll.isBusy = false;
       this.changed();
     }, pause);
-  }
-
-  /** The routes and instances whose requests fail, without the figures that the report does not need. */
-  failing() {
-    const failing = (instances) => instances.filter(({ problem }) => problem).map(({ instance, problem }) => ({ instance, problem }));
-    const routes = (this.poll?.summary?.routes ?? []).map(({ route, service, instances }) => ({ route, service, instances: failing(instances) }));
-    return { routes: routes.filter(({ instances }) => instances.length > 0) };
-  }
-
-  /** Says whose requests are missing. */
-  drawMissing() {
-    const { summary, reason } = this.poll ?? {};
-    if (!summary) return reason && h("p.muted", `Requests are not shown: ${reason}.`);
-    return Object.entries(summary.silent).map(([name, why]) => h("p.warn", `The requests at ${name} are not included: ${why}.`));
   }
 
   /** The section of a route's view. */
@@ -68,8 +66,8 @@ export class Traffic {
     return this.poll && h(
       "div.traffic",
       h("h3", "Traffic"),
-      shown?.map(({ problem }) => problem && h("p.bad", problem)),
-      this.drawMissing(),
+      shown?.map(({ note }) => note && h("p.warn", note)),
+      drawMissing(this.poll),
       summary && !route && h("p.muted", "No proxy counts this route."),
       route && [
         plot.draw(route),
@@ -90,7 +88,7 @@ export class Traffic {
 const nameOf = ({ instance, serves }) => {
   if (!instance) return "the proxy’s own answers";
   const host = h("a.quiet", { href: toHost(instance.host) }, instance.host);
-  return [instance.container, !serves && " (out)", h("small", " on ", host, instance.image && `, ${instance.image}`)];
+  return [breakable(instance.container), !serves && " (out)", h("small", " on ", host, instance.image && breakable(`, ${instance.image}`))];
 };
 
 const row = (name, one) => {
@@ -98,11 +96,11 @@ const row = (name, one) => {
   return h(
     "tr",
     h("th", { scope: "row" }, name),
-    h("td", number(one.requests)),
-    h("td", rounded(one.per_second)),
-    h("td", share(one.status_4xx)),
-    h(one.problem ? "td.bad" : "td", share(one.status_5xx)),
-    h("td", milliseconds(one.median_ms)),
-    h("td", milliseconds(one.p99_ms)),
+    h("td", { "data-label": "Requests" }, number(one.requests)),
+    h("td", { "data-label": "Per second" }, rounded(one.per_second)),
+    h("td", { "data-label": "4xx" }, share(one.status_4xx)),
+    h(one.problem ? "td.bad" : "td", { "data-label": "5xx" }, share(one.status_5xx)),
+    h("td", { "data-label": "Median" }, milliseconds(one.median_ms)),
+    h("td", { "data-label": "p99" }, milliseconds(one.p99_ms)),
   );
 };

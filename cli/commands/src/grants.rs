@@ -2,7 +2,7 @@
 //! `survey.rs` describes them. The crate `grants` has the command, and serves them.
 
 mod explanation;
-mod survey;
+pub(crate) mod survey;
 
 use catalog::grant::service::Service;
 use catalog::grant::{HEALTH_SERVICE, RECORDS};
@@ -18,7 +18,6 @@ use store_proto::health::health_client::HealthClient;
 
 pub(crate) use self::explanation::Explanation;
 pub use self::survey::Survey;
-use crate::overview::table::printable;
 
 /// Whether the store is that of `muster up`, whose hosts serve grants.
 pub async fn serves_grants(link: &Link) -> Result<bool, Failure> {
@@ -67,14 +66,7 @@ async fn read_with(link: &Link, records: impl Iterator<Item = String>) -> Result
 /// other checks report a store or a host that does not answer.
 pub(crate) async fn problems(globals: &Globals, named: &[String]) -> Vec<(String, String)> {
     let survey = async { read(&connect::link(globals).await?, &[]).await };
-    let mut survey = survey.await.unwrap_or_default();
-    let places = &mut survey.keys.places;
-    places
-        .hosts
-        .retain(|host| !places.silent.contains(&host.name));
-    let all = survey.all_problems(|service| !named.contains(&service.name));
-    all.map(|(grant, text)| (printable(grant), printable(&text)))
-        .collect()
+    survey.await.unwrap_or_default().warnings(named)
 }
 
 /// Explains the way from the host `own` to a service. `None` if the store has no grants, or knows nothing of the service.

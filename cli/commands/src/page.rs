@@ -2,10 +2,16 @@
 //! JSON gateway (`/v3/…`), so it grants no extra access, and has `page/report.rs` judge that data. The store receives it
 //! as a function, [`for_store`].
 
+mod agents;
+mod changes;
+mod grants;
 mod hosts;
 mod options;
+mod problem;
 mod report;
 mod routes;
+mod secrets;
+mod services;
 
 use bytes::Bytes;
 use http::header::{
@@ -67,6 +73,8 @@ const FILES: &[File] = &[
     file!("diff.js", SCRIPT),
     file!("dom.js", SCRIPT),
     file!("draft.js", SCRIPT),
+    file!("find.js", SCRIPT),
+    file!("freshness.js", SCRIPT),
     file!("gateway.js", SCRIPT),
     file!("grants.js", SCRIPT),
     file!("history.js", SCRIPT),
@@ -91,6 +99,8 @@ const FILES: &[File] = &[
     file!("store.js", SCRIPT),
     file!("survey.js", SCRIPT),
     file!("traffic.js", SCRIPT),
+    file!("place.js", SCRIPT),
+    file!("secrets.js", SCRIPT),
     file!("plot.js", SCRIPT),
     file!("value.js", SCRIPT),
     file!("format.js", SCRIPT),

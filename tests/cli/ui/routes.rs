@@ -11,7 +11,7 @@ use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, wait};
 use serde_json::{Value, json};
 
-use super::{MUSTER, all_sizes_fit, run_commands};
+use super::{MUSTER, all_sizes_fit, go, run_commands};
 
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
@@ -197,5 +197,33 @@ fn a_report_needs_a_login_and_shows_only_what_its_user_may_read() {
     browser.wait("main .summary", "1 route 1 routed");
     browser.click("main a.row");
     browser.wait("main .steps", "this user may not read /muster/status/");
-    assert_eq!(browser.text("#banner"), "");
+    browser.wait_empty("#banner");
+    for view in ["hosts", "grants", "changes"] {
+        go(&browser, view);
+        browser.wait("#banner", "ann cannot read this: permission denied");
+        go(&browser, "services");
+        browser.wait("main .services", "shop 1 shop.example.com up");
+        browser.wait_empty("#banner");
+    }
+
+    // The other way round: the hosts without the records.
+    let status = r#"{"agent":"dns","version":1,"node":"n7","program":"","since":"","revision":1,"domains":[],"services":0}"#;
+    for line in [
+        &format!("put /muster/status/dns/n7/53 {status}"),
+        "user add bob:secret",
+        "role add status",
+        "role grant-permission status --prefix read /muster/status/",
+        "user grant-role bob status",
+    ] {
+        let words: Vec<&str> = line.split(' ').chain(["--user=root:secret"]).collect();
+        run_commands(&store, &[&words]);
+    }
+    browser.run("sessionStorage.clear()");
+    browser.reload();
+    browser.wait("#login[open]", "Log in");
+    browser.press(format!("bob{}secret{}", key::TAB, key::ENTER));
+    browser.wait("#banner", "bob cannot read this: permission denied");
+    go(&browser, "hosts");
+    browser.wait("main table.hosts", "ok n7");
+    browser.wait_empty("#banner");
 }

@@ -29,6 +29,9 @@ pub const DESKTOP: Size = (1280, 860);
 /// A small phone, held upright.
 pub const PHONE: Size = (360, 740);
 
+/// A common phone.
+pub const LARGE_PHONE: Size = (390, 844);
+
 /// Keys without a character, as `WebDriver` writes them (section 17.4.2).
 pub mod key {
     /// Down.
@@ -177,6 +180,65 @@ impl Browser {
                 Err(format!("{seen:?}; complaints: {:?}", self.console_errors()))
             }
         });
+    }
+
+    /// Waits until people see no text there.
+    ///
+    /// # Panics
+    /// When one stays.
+    #[track_caller]
+    pub fn wait_empty(&self, selector: &str) {
+        wait::until(&format!("no text in {selector}"), TIMEOUT, || {
+            let seen = self.text(selector);
+            seen.is_empty().then_some(()).ok_or(seen)
+        });
+    }
+
+    /// Waits until an expression of JavaScript is true in the page.
+    ///
+    /// # Panics
+    /// When it does not become true.
+    #[track_caller]
+    pub fn wait_true(&self, expression: &str) {
+        wait::until(expression, TIMEOUT, || {
+            let value = self.run(&format!("return {expression}"));
+            (value == true).then_some(()).ok_or(value.to_string())
+        });
+    }
+
+    /// Loads the page again, in the same entry of the history.
+    ///
+    /// # Panics
+    /// When it does not load.
+    #[track_caller]
+    pub fn reload(&self) {
+        wait::until("the page to load again", TIMEOUT, || {
+            self.request("POST", "/refresh", "{}")?;
+            let messages = self.fetch_log();
+            let is_file = |line: &&String| line.contains(".js ") || line.contains(".css ");
+            let aborted = messages
+                .iter()
+                .filter(is_file)
+                .find(|line| line.contains(NETWORK_CHANGED));
+            if let Some(line) = aborted {
+                return Err(line.clone());
+            }
+            self.log
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+                .extend(messages);
+            Ok(())
+        });
+    }
+
+    /// Makes the page's requests fail if their URL contains a text; `None` ends that.
+    #[track_caller]
+    pub fn fail_requests(&self, part: Option<&str>) {
+        self.run(&format!(
+            "window.failing = {}; window.realFetch ??= fetch; window.fetch = (url, options) => \
+             window.failing && url.includes(window.failing) ? Promise.reject(new Error('refused')) : realFetch(url, options)",
+            json!(part)
+        ));
     }
 
     /// Gives the window another size.

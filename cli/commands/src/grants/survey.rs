@@ -28,7 +28,7 @@ pub struct Survey {
 }
 
 impl Survey {
-    pub(super) fn new(pairs: &[KeyValue]) -> Self {
+    pub(crate) fn new(pairs: &[KeyValue]) -> Self {
         let mut survey = Self::default();
         for pair in pairs {
             let (key, value) = (String::from_utf8_lossy(&pair.key), &pair.value);
@@ -49,7 +49,7 @@ impl Survey {
     }
 
     /// The hosts that report a grant.
-    pub(super) fn uses<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a String, &'a Use)> {
+    pub(crate) fn uses<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a String, &'a Use)> {
         self.keys
             .usages
             .iter()
@@ -165,7 +165,7 @@ impl Survey {
     }
 
     /// Each problem once, with its hosts. `is_wanted` selects the services.
-    pub(super) fn problems(&self, name: &str, is_wanted: impl Fn(&Service) -> bool) -> Vec<String> {
+    pub(crate) fn problems(&self, name: &str, is_wanted: impl Fn(&Service) -> bool) -> Vec<String> {
         if let Some((_, Err(reason))) = self.grants.get(name) {
             return vec![format!("its stored value is damaged: {reason}")];
         }
@@ -209,6 +209,17 @@ impl Survey {
                 .into_iter()
                 .map(move |one| (name, format!("{name} {one}")))
         })
+    }
+
+    /// The problems that `muster doctor` warns of, each after its grant. Leaves out silent hosts and the `named` services.
+    pub(crate) fn warnings(mut self, named: &[String]) -> Vec<(String, String)> {
+        let places = &mut self.keys.places;
+        places
+            .hosts
+            .retain(|host| !places.silent.contains(&host.name));
+        let all = self.all_problems(|service| !named.contains(&service.name));
+        all.map(|(grant, text)| (printable(grant), printable(&text)))
+            .collect()
     }
 
     /// The problems of one grant, and the containers that it refuses.
@@ -354,7 +365,7 @@ impl Survey {
 }
 
 /// The kinds of right that a grant has, each with its list.
-fn rights(grant: &Grant) -> impl Iterator<Item = (&'static str, String)> {
+pub(crate) fn rights(grant: &Grant) -> impl Iterator<Item = (&'static str, String)> {
     let all = [
         ("read", joined(&grant.read)),
         ("write", joined(&grant.write)),
@@ -365,7 +376,7 @@ fn rights(grant: &Grant) -> impl Iterator<Item = (&'static str, String)> {
     all.into_iter().filter(|(_, list)| !list.is_empty())
 }
 
-pub(super) fn hosts(grant: &Grant) -> String {
+pub(crate) fn hosts(grant: &Grant) -> String {
     match grant.hosts.is_empty() {
         true => ALL_MEMBERS.to_owned(),
         false => joined(&grant.hosts),

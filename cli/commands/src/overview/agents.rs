@@ -90,12 +90,16 @@ fn dns(name: Cell, agent: &Dns, now: i64) -> Vec<Cell> {
     ]
 }
 
-fn file(node: &str, resource: &Resource, now: i64) -> Vec<Cell> {
-    let tone = match resource.state.as_str() {
+pub(crate) fn file_tone(resource: &Resource) -> Tone {
+    match resource.state.as_str() {
         "current" => Tone::Good,
         "waiting" => Tone::Warn,
         _ => Tone::Bad,
-    };
+    }
+}
+
+fn file(node: &str, resource: &Resource, now: i64) -> Vec<Cell> {
+    let tone = file_tone(resource);
     let dest = match resource.dest.as_str() {
         "" => &resource.name,
         dest => dest,

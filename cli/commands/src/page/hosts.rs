@@ -1,6 +1,6 @@
 //! Pure: the hosts of the page's report: those of `muster hosts`, and those that only their agents name.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use catalog::agent::{self, Agent};
@@ -8,8 +8,9 @@ use catalog::fleet::Vote;
 use serde::Serialize;
 use verdict::hosts::findings::{self, quorum, relay_errors, versions};
 use verdict::hosts::{Fleet, Row};
-use verdict::{Finding, agents};
+use verdict::{Finding, Kind, Verdict};
 
+use super::problem::Problem;
 use crate::overview::hosts::rows;
 use crate::overview::table::Tone;
 
@@ -23,25 +24,32 @@ pub(super) struct Host {
     /// `None` without a registrator.
     instances: Option<usize>,
     version: String,
-    tone: Tone,
+    pub(super) tone: Tone,
     state: &'static str,
-    problem: Option<String>,
+    /// Its own, and those of its containers.
+    problems: Vec<Problem>,
 }
 
 impl Host {
     /// Keeps the first of the worst states.
-    fn mark(&mut self, tone: Tone, state: &'static str, problem: Option<String>) {
+    fn mark(&mut self, tone: Tone, state: &'static str) {
         if tone > self.tone {
-            (self.tone, self.state, self.problem) = (tone, state, problem);
+            (self.tone, self.state) = (tone, state);
         }
     }
 
-    fn add_finding(&mut self, finding: Finding) {
-        if finding.is_warning() {
-            self.mark(Tone::Bad, "problem", Some(finding.text));
-        } else {
-            self.mark(Tone::Warn, "warning", Some(finding.text));
+    /// A host whose containers fail works itself, so it is not red.
+    fn add_finding(&mut self, finding: &Finding) {
+        let is_of_container = matches!(
+            finding.kind,
+            Kind::Container | Kind::Label | Kind::Update | Kind::Route | Kind::Traffic
+        );
+        match (finding.is_warning(), is_of_container) {
+            (true, false) => self.mark(Tone::Bad, "problem"),
+            (false, true) => {}
+            _ => self.mark(Tone::Warn, "warning"),
         }
+        self.problems.push(finding.into());
     }
 
     fn add_row(&mut self, fleet: &Fleet, row: &Row, now_nanos: i64) {
@@ -65,18 +73,16 @@ impl Host {
             } else {
                 "silent"
             };
-            self.mark(Tone::Bad, state, Some(finding.text));
+            self.mark(Tone::Bad, state);
+            self.problems.push((&finding).into());
         } else if row.host.leaving {
-            self.mark(Tone::Warn, "leaving", None);
+            self.mark(Tone::Warn, "leaving");
         } else if row.status.is_none() {
-            self.mark(Tone::Warn, "joining", None);
+            self.mark(Tone::Warn, "joining");
         }
     }
 
-    fn add_agent(&mut self, key: &str, agent: Agent) {
-        for finding in agents::findings(key, &agent) {
-            self.add_finding(finding);
-        }
+    fn add_agent(&mut self, agent: Agent) {
         let (part, program) = match agent {
             Agent::Registrator(one) => {
                 self.address = self.address.or(one.addresses.first().copied());
@@ -104,11 +110,45 @@ impl Host {
     }
 }
 
+/// Each finding with the host that it concerns. That of a route concerns the hosts of the containers that cause it.
+fn by_host<'a>(verdict: &'a Verdict<'_>) -> Vec<(&'a str, &'a Finding)> {
+    let findings = verdict.findings.iter();
+    let mut all: Vec<_> = findings
+        .filter_map(|finding| Some((finding.host()?, finding)))
+        .collect();
+    for route in verdict.routes.values() {
+        let Some(finding) = route
+            .finding
+            .as_ref()
+            .filter(|finding| finding.kind == Kind::Route)
+        else {
+            continue;
+        };
+        let instances = verdict.instances_of(route).into_iter();
+        let causing = instances
+            .filter(|instance| !instance.takes_traffic() || route.route.options.is_closed());
+        let hosts: BTreeSet<&str> = causing.map(|instance| instance.host).collect();
+        all.extend(hosts.into_iter().map(|host| (host, finding)));
+    }
+    for requests in &verdict.failing_requests {
+        if let Some(instance) = requests
+            .instance
+            .instance
+            .as_ref()
+            .filter(|_| verdict.findings.contains(&requests.finding))
+        {
+            all.push((&instance.host, &requests.finding));
+        }
+    }
+    all
+}
+
 /// The hosts, the worst first, and the notes on the whole fleet. `now` is in Unix seconds.
 pub(super) fn hosts<'a>(
     pairs: impl Iterator<Item = (&'a [u8], &'a [u8])> + Clone,
+    verdict: &Verdict<'_>,
     now: i64,
-) -> (Vec<Host>, Vec<String>) {
+) -> (Vec<Host>, Vec<Problem>) {
     // The page warns by itself while there is no majority.
     let fleet = Fleet {
         rows: rows(pairs.clone()),
@@ -121,20 +161,30 @@ pub(super) fn hosts<'a>(
         host.add_row(&fleet, row, now.saturating_mul(1_000_000_000));
     }
     let statuses = pairs.filter(|(key, _)| key.starts_with(agent::PREFIX.as_bytes()));
-    for (key, agent) in statuses.filter_map(|(key, value)| Some((key, Agent::from_json(value)?))) {
+    for agent in statuses.filter_map(|(_, value)| Agent::from_json(value)) {
         let node = match &agent {
             Agent::Registrator(one) => &one.node,
             Agent::Confd(one) => &one.node,
             Agent::Dns(one) => &one.node,
         };
-        hosts
-            .entry(node.clone())
-            .or_default()
-            .add_agent(&String::from_utf8_lossy(key), agent);
+        hosts.entry(node.clone()).or_default().add_agent(agent);
+    }
+    for (name, finding) in by_host(verdict) {
+        // The row of a silent host has a more exact finding.
+        if finding.kind != Kind::Host
+            || !finding.service.is_empty()
+            || fleet.rows.iter().all(|row| row.host.name != name)
+        {
+            hosts
+                .entry(name.to_owned())
+                .or_default()
+                .add_finding(finding);
+        }
     }
     let finish = |(name, mut host): (String, Host)| {
-        host.mark(Tone::Good, "ok", None);
+        host.mark(Tone::Good, "ok");
         host.parts.sort();
+        host.problems.sort_by_key(|problem| !problem.is_bad());
         Host { name, ..host }
     };
     let mut hosts = Vec::from_iter(hosts.into_iter().map(finish));
@@ -142,6 +192,5 @@ pub(super) fn hosts<'a>(
     let notes = [quorum(&fleet), versions(&fleet)].into_iter();
     let notes = notes.chain(relay_errors(&fleet));
     let notes = notes.filter(|note| !fleet.rows.is_empty() && !note.hint.is_empty());
-    let notes = notes.map(|note| format!("{}; {}", note.text, note.hint));
-    (hosts, notes.collect())
+    (hosts, notes.map(|note| Problem::from(&note)).collect())
 }

@@ -2,9 +2,13 @@
 //! left out.
 
 use catalog::route::{HASH_KINDS, Headers, Route, Tls};
+use syntax::secret::hide;
 
-/// Name and description of each option that is set, and of the route's match and TLS.
-pub(super) fn options(route: &Route) -> Vec<(&'static str, String)> {
+/// Name and description of each option that is set, and of the route's match and TLS. `others` are all routes.
+pub(super) fn options<'a>(
+    route: &'a Route,
+    others: impl Iterator<Item = &'a Route>,
+) -> Vec<(&'static str, String)> {
     let options = &route.options;
     let when = |is_set: bool, text: &str| is_set.then(|| text.to_owned());
     let path = match (route.exact, route.strip) {
@@ -21,15 +25,19 @@ pub(super) fn options(route: &Route) -> Vec<(&'static str, String)> {
         Tls::Optional => "served",
         Tls::Required => "never served",
     };
-    let password = options
+    let users = options
         .auth
         .as_ref()
-        .map(|auth| match auth.closed_reason() {
-            Some(reason) => format!("closed: {reason}"),
-            None => {
-                Vec::from_iter(auth.users(&HASH_KINDS).iter().map(|(name, _)| *name)).join(", ")
-            }
+        .filter(|auth| !auth.is_closed())
+        .map(|auth| {
+            let names: Vec<&str> = auth
+                .users(&HASH_KINDS)
+                .iter()
+                .map(|(name, _)| *name)
+                .collect();
+            format!("only for {}", names.join(", "))
         });
+    let allowlist = format!("only clients from {}", options.allow.join(", "));
     let login = options.forward_auth.as_ref();
     let redirect = options.redirect.as_ref().map(|redirect| {
         let kind = if redirect.permanent {
@@ -37,7 +45,7 @@ pub(super) fn options(route: &Route) -> Vec<(&'static str, String)> {
         } else {
             ""
         };
-        format!("{redirect}{kind}")
+        format!("{}{kind}", hide("", &redirect.to_string()))
     });
     let rate = options.rate_limit.map(|limit| {
         format!(
@@ -59,15 +67,14 @@ pub(super) fn options(route: &Route) -> Vec<(&'static str, String)> {
         ("Path", Some(path)),
         ("Plain HTTP", Some(tls.to_owned())),
         ("Certificate to order", options.certificate.clone()),
-        (
-            "Clients",
-            when(!options.allow.is_empty(), &options.allow.join(", ")),
-        ),
-        ("Password", password),
+        ("Closed", route.closed_reason().map(str::to_owned)),
+        ("IP allowlist", when(!options.allow.is_empty(), &allowlist)),
+        ("Basic auth", users),
         (
             "Forward auth",
-            login.map(|one| format!("{}:{}{}", one.host, one.port, one.uri)),
+            login.map(|one| format!("{}:{}{}", one.host, one.port, hide("", &one.uri))),
         ),
+        ("Protected paths", protected_paths(route, others)),
         ("Redirect", redirect),
         ("Rate limit", rate),
         (
@@ -92,11 +99,29 @@ pub(super) fn options(route: &Route) -> Vec<(&'static str, String)> {
     all.into_iter().filter_map(set).collect()
 }
 
+/// One line for each narrower route that has a protection or is closed.
+fn protected_paths<'a>(
+    route: &'a Route,
+    others: impl Iterator<Item = &'a Route>,
+) -> Option<String> {
+    let narrower = others.filter(|other| {
+        other.host == route.host
+            && other.match_key() != route.match_key()
+            && route.matches(&other.host, &other.path)
+    });
+    let protected = narrower.filter(|other| other.options.protections().next().is_some());
+    let lines: Vec<String> = protected
+        .chain(&route.options.closed_parts)
+        .map(|part| format!("{part}{}", part.notes()))
+        .collect();
+    (!lines.is_empty()).then(|| lines.join("\n"))
+}
+
 /// One line for each header.
 fn headers(all: &Headers, with_values: bool) -> Option<String> {
     let lines = all.iter().map(|(name, value)| match value.as_str() {
         "" => format!("{name} (removed)"),
-        value if with_values => format!("{name}: {value}"),
+        value if with_values => format!("{name}: {}", hide(name, value)),
         _ => name.clone(),
     });
     (!all.is_empty()).then(|| Vec::from_iter(lines).join("\n"))

@@ -1,13 +1,14 @@
 //! Pure: answers the page's `POST /ui/report`. The page sends the keys that its viewer may read, and gets the verdicts
-//! of `muster routes`, `explain`, `hosts` and `certs` about them. Nothing here reads the store or connects anywhere.
+//! of `muster doctor`, `routes`, `services`, `explain`, `hosts` and `certs` about them. It can also ask for the rows of the log
+//! of changes, and for a value without its secrets. Nothing here reads the store or connects anywhere.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use catalog::agent::{self, Agent, Registrator, Withheld};
+use catalog::agent::{self, Agent};
 use catalog::certificate;
 use catalog::instance::{LABEL_BYTES_MAX, label};
-use catalog::layout::{self, Layout};
+use catalog::layout::{self, Layout, ParsedInstance};
 use catalog::record::Record;
 use catalog::report::Outage;
 use catalog::route::Route;
@@ -15,9 +16,13 @@ use catalog::traffic::Summary;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use store_proto::mvccpb::KeyValue;
-use verdict::Kind;
+use verdict::{Kind, Verdict};
 
+use super::changes::Log;
+use super::grants::Grants;
+use super::problem::Problem;
 use super::routes::Routes;
+use super::{agents, hosts, secrets, services};
 use crate::certificates::rows::Row;
 use crate::certificates::survey::Survey;
 use crate::overview::table::Tone;
@@ -30,6 +35,9 @@ const CHECKS_MAX: usize = 500_000;
 const NAME_BYTES_MAX: usize = 1024;
 const CERTIFICATE_BYTES_MAX: usize = 32 * 1024;
 
+pub(super) const CERTIFICATE_HINT: &str =
+    "`muster certs` shows where it comes from, and what each proxy serves";
+
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ReportError {
     #[error("The request is malformed: {0}")]
@@ -40,20 +48,25 @@ pub(super) enum ReportError {
     TooLarge(usize, usize),
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 struct Question {
     /// Prefix of the records, with a slash at the end.
     registry: String,
     /// Key, value and create revision.
     keys: Vec<(String, String, i64)>,
     /// The prefixes that the viewer may not read.
-    #[serde(default)]
     denied: Vec<String>,
     /// The route to describe in full, by its lock's name or as `muster routes` prints it.
     route: Option<String>,
     /// The routes and instances whose requests fail, if the viewer may read them.
-    #[serde(default)]
     traffic: Summary,
+    /// Whether to list each agent with its files.
+    with_agents: bool,
+    /// Asks only for the rows of this log.
+    log: Option<Log>,
+    /// Asks only for the value of this key without its secrets.
+    value: Option<(String, String)>,
 }
 
 impl Question {
@@ -72,6 +85,10 @@ struct Keys {
     /// The domains of the DNS servers.
     domains: BTreeSet<String>,
     certificates: Vec<KeyValue>,
+    /// The instances of the layout `registrator`, by key.
+    entries: BTreeMap<String, ParsedInstance>,
+    /// The grants, their uses and the hosts.
+    grants: Vec<KeyValue>,
 }
 
 impl Keys {
@@ -86,26 +103,34 @@ impl Keys {
         let plain = Layout::new(layout::Kind::Registrator, &question.registry);
         for (key, text, created) in &question.keys {
             let value = text.as_bytes();
+            let pair = || KeyValue {
+                key: key.clone().into(),
+                value: text.clone().into(),
+                create_revision: *created,
+                ..KeyValue::default()
+            };
+            if key.starts_with(agent::PREFIX) && !key.starts_with(agent::CONFD_PREFIX) {
+                keys.judged.add_status(key, value);
+            }
             if prefixes.iter().any(|prefix| key.starts_with(prefix)) {
+                if !key.starts_with(agent::PREFIX) {
+                    keys.grants.push(pair());
+                }
                 keys.judged.add(key, value, *created);
             } else if key.starts_with(agent::PREFIX) {
                 if let Some(Agent::Dns(agent)) = Agent::from_json(value) {
                     keys.domains.extend(agent.domains);
                 }
             } else if key.starts_with(certificate::PREFIX) && value.len() <= CERTIFICATE_BYTES_MAX {
-                keys.certificates.push(KeyValue {
-                    key: key.clone().into(),
-                    value: text.clone().into(),
-                    create_revision: *created,
-                    ..KeyValue::default()
-                });
+                keys.certificates.push(pair());
             } else if let Ok(record) = Record::from_json(value)
                 && are_short([&record.name, &record.node], &record.routes)
             {
                 keys.services.insert(record.name.clone());
                 keys.judged.add_record(record, *created);
             } else if let Ok(found) = plain.read(key, value) {
-                keys.services.insert(found.name);
+                keys.services.insert(found.name.clone());
+                keys.entries.insert(key.clone(), found);
             }
         }
         keys.drop_oversized();
@@ -181,9 +206,19 @@ fn are_short<'a>(names: impl IntoIterator<Item = &'a String>, routes: &'a [Route
 /// `now` is in Unix seconds.
 pub(super) fn report(body: &[u8], now: i64) -> Result<Value, ReportError> {
     let question: Question = serde_json::from_slice(body)?;
+    if let Some(log) = &question.log {
+        return Ok(json!({"changes": log.rows()}));
+    }
+    if let Some((key, value)) = &question.value {
+        return Ok(json!({"hidden": secrets::hidden(key, value)}));
+    }
     let keys = Keys::parse(&question);
     keys.check_size()?;
-    let verdict = verdict::judge(&keys.judged);
+    let mut verdict = verdict::judge(&keys.judged);
+    let has_records = keys.judged.may_read(&question.registry);
+    if !has_records {
+        forget_services(&mut verdict);
+    }
     let has_certificates = keys.judged.may_read(certificate::PREFIX);
     let mut survey = Survey::new(
         verdict.front_ends.clone(),
@@ -191,38 +226,53 @@ pub(super) fn report(body: &[u8], now: i64) -> Result<Value, ReportError> {
         &verdict.table,
     );
     let certificates = survey.reported_rows(has_certificates, now);
-    let routes = Routes::new(&verdict, &certificates, has_certificates, now);
-    let graph = &verdict.graph;
-    let of_kinds = |kinds: &'static [Kind]| {
-        let findings = verdict.findings.iter();
-        findings.filter(|finding| kinds.contains(&finding.kind))
-    };
-    let calls: Vec<_> = of_kinds(&[Kind::Call]).collect();
-    let of_services = &[
-        Kind::Engine,
-        Kind::Container,
-        Kind::Single,
-        Kind::Update,
-        Kind::Doubt,
-    ];
-    let (problems, doubts): (Vec<_>, Vec<_>) =
-        of_kinds(of_services).partition(|finding| finding.is_warning());
+    let routes = Routes::new(
+        &verdict,
+        &question.registry,
+        &certificates,
+        has_certificates,
+        now,
+    );
+    let rows = routes.rows();
+    let (route_problems, unrouted) = (routes.other_problems(), unrouted(&verdict));
+    let services =
+        has_records.then(|| services::services(&verdict, &question.registry, &keys.entries));
+    let services = services.unwrap_or_default();
+    let grants = Grants::new(&crate::grants::Survey::new(&keys.grants), &verdict);
+    let statuses = question
+        .keys
+        .iter()
+        .filter(|(key, ..)| question.with_agents && key.starts_with(agent::PREFIX));
+    let agents = statuses.filter_map(|(key, value, _)| {
+        Some(agents::agent(key, &Agent::from_json(value.as_bytes())?))
+    });
     // The store keeps no time for a deletion.
     let ended = outages(&keys.judged).filter_map(|one| Some((&one.id, one.since.as_ref()?)));
-    let (hosts, notes) = super::hosts::hosts(question.pairs(), now);
+    let (hosts, notes) = hosts::hosts(question.pairs(), &verdict, now);
     let mut listed = Vec::from_iter(&certificates);
     listed.sort_by_cached_key(|row| Reverse(row.state(now).tone));
+    let has_failing_call = |route: &verdict::RouteVerdict<'_>| {
+        route.condition == verdict::Condition::Impaired && route.cause.is_some()
+    };
+    let marks = json!({
+        "routes": unrouted.len() + route_problems.len() > 0
+            || rows.iter().any(|row| row["tone"] == json!(Tone::Bad))
+            || verdict.routes.values().any(has_failing_call),
+        "services": services.has_problem,
+        "hosts": hosts.iter().any(|host| host.tone == Tone::Bad) || notes.iter().any(Problem::is_bad),
+        "certificates": listed.iter().any(|row| row.state(now).tone == Tone::Bad),
+        "grants": grants.has_problem(),
+    });
     Ok(json!({
-        "routes": routes.rows(),
+        "marks": marks,
+        "routes": rows,
         "route": question.route.as_ref().and_then(|name| routes.describe(name)),
-        "withheld": Vec::from_iter(verdict.withheld.iter().map(withheld)),
-        "unrouted": Vec::from_iter(keys.judged.writers().flat_map(unrouted)),
+        "route_problems": route_problems,
+        "unrouted": unrouted,
+        "services": services,
         "dns": keys.dns_names(),
-        "missing": graph.missing(),
-        "calls": calls,
-        "refusals": graph.refusals(),
-        "problems": problems,
-        "doubts": doubts,
+        "grants": grants,
+        "agents": agents.collect::<Value>(),
         "ended": BTreeMap::from_iter(ended),
         "hosts": hosts,
         "notes": notes,
@@ -235,24 +285,40 @@ fn outages(keys: &verdict::Keys) -> impl Iterator<Item = &Outage> {
     reports.flat_map(|report| &report.outages)
 }
 
-pub(super) fn withheld((node, one): &(&str, &Withheld)) -> Value {
-    json!({"service": one.service, "container": one.container, "node": node, "address": one.address,
-        "state": one.state, "reason": one.reason})
+/// Without the records, every route and service would seem to have lost its instances.
+fn forget_services(verdict: &mut Verdict<'_>) {
+    let refusals = verdict.graph.refusals();
+    verdict.routes.clear();
+    verdict.failing_requests.clear();
+    verdict.findings.retain(|finding| match finding.kind {
+        Kind::Call => refusals.contains(finding),
+        Kind::Container => true,
+        Kind::LostHost => false,
+        _ => finding.service.is_empty(),
+    });
 }
 
-fn unrouted(agent: &Registrator) -> impl Iterator<Item = Value> {
-    agent.unrouted.iter().map(|one| {
-        json!({"container": one.container, "node": agent.node, "tone": Tone::Bad, "state": "no route", "problem": agent::line(&one.reason)})
-    })
+/// The containers that ask for a route and do not get it.
+fn unrouted(verdict: &Verdict<'_>) -> Vec<Value> {
+    let labels = verdict
+        .findings
+        .iter()
+        .filter(|finding| finding.kind == Kind::Label);
+    let rows = labels.filter_map(|finding| {
+        let (node, container) = finding.subject.rsplit_once('/')?;
+        Some(json!({"container": container, "node": node, "tone": Tone::Bad, "state": "no route", "problems": [Problem::from(finding)]}))
+    });
+    rows.collect()
 }
 
 /// A row of `muster certs --json`, with the verdict of its table.
 pub(super) fn certificate(row: &Row, now: i64) -> Value {
     let (mut value, state) = (row.to_json(), row.state(now));
     value["tone"] = json!(state.tone);
-    value["state"] = state.text.into();
+    value["state"] = state.text.as_str().into();
     if row.problem.is_some() {
-        value["problem"] = std::mem::replace(&mut value["state"], "problem".into());
+        value["state"] = "problem".into();
+        value["problems"] = json!([Problem::new(state.tone, &state.text, CERTIFICATE_HINT)]);
     }
     value
 }

@@ -104,14 +104,26 @@ fn routes_are_listed_worst_first_with_their_cause() {
         "says no",
         "had it before",
         "says no",
-        "null",
+        "[]",
     ];
-    for (problem, cause) in lines(&report["routes"], &["problem"]).iter().zip(causes) {
+    for (problem, cause) in lines(&report["routes"], &["problems"]).iter().zip(causes) {
         assert!(problem.contains(cause), "{problem}");
     }
     assert_eq!(
-        lines(&report["withheld"], &["container"]),
-        ["half-6", "new-7", "sick-8"]
+        lines(
+            &report["services"]["rows"],
+            &["name", "state", "tone", "up"]
+        ),
+        [
+            "sick down bad 0",
+            "gone missing bad 0",
+            "long failing bad 1",
+            "half warning warn 1",
+            "fine up good 1",
+            "first up good 1",
+            "new starting warn 0",
+            "second up good 1",
+        ]
     );
 }
 
@@ -128,14 +140,14 @@ fn a_route_is_described_without_its_secrets() {
     let found = &report["route"];
     assert_eq!(found["url"], "http://a.test:8080/");
     assert_eq!(
-        lines(&found["front_ends"], &["name", "problem"]),
-        ["n1/proxy null"]
+        lines(&found["front_ends"], &["name", "problems"]),
+        ["n1/proxy []"]
     );
     assert!(
         found["options"]
             .as_array()
             .unwrap()
-            .contains(&json!(["Password", "ann"])),
+            .contains(&json!(["Basic auth", "only for ann"])),
         "{found}"
     );
     assert_eq!(
@@ -235,7 +247,7 @@ fn a_route_whose_requests_fail_is_failing_unless_it_is_drained() {
         .map(|route| json!({"route": route, "instances": [{"problem": "all failed"}]}));
     let question = json!({"registry": "/services/", "keys": keys, "traffic": {"routes": failing}});
     let report = report(question.to_string().as_bytes(), NOW).unwrap();
-    assert_eq!(report["routes"][0]["problem"], "all failed");
+    assert_eq!(report["routes"][0]["problems"][0]["text"], "all failed");
     let mut states = lines(&report["routes"], &["text", "state"]);
     states.sort();
     assert_eq!(states[1..], ["b.test failing", "c.test drained"]);
@@ -272,4 +284,118 @@ fn an_invalid_route_gets_no_link_and_too_many_get_no_report() {
         ask(&[many], "", &[]),
         Err(ReportError::TooLarge(..))
     ));
+}
+
+#[test]
+fn a_route_names_its_restrictions_and_its_protected_paths() {
+    let guarded =
+        |path: &str, options: Value| json!({"host": "a.test", "path": path, "options": options});
+    let pairs = [
+        record("web", 1, "up", &route("a.test")),
+        record(
+            "web",
+            2,
+            "up",
+            &guarded("/office", json!({"allow": ["10.0.0.0/8"]})),
+        ),
+        record(
+            "web",
+            3,
+            "up",
+            &guarded(
+                "/shut",
+                json!({"auth": {"users": {}, "reason": "its allowlist is invalid"}}),
+            ),
+        ),
+    ];
+    for (name, option, text) in [
+        (
+            "a.test",
+            "Protected paths",
+            "a.test/office (IP allowlist)\na.test/shut (closed)",
+        ),
+        (
+            "a.test/office",
+            "IP allowlist",
+            "only clients from 10.0.0.0/8",
+        ),
+        ("a.test/shut", "Closed", "its allowlist is invalid"),
+    ] {
+        let options = ask(&pairs, name, &[]).unwrap()["route"]["options"].take();
+        assert!(
+            options.as_array().unwrap().contains(&json!([option, text])),
+            "{options}"
+        );
+        assert!(!options.to_string().contains("Basic auth"), "{options}");
+    }
+}
+
+#[test]
+fn only_the_port_without_a_listener_is_down() {
+    let of_container = |service: &str, port: u16| {
+        let (key, mut value) = record(service, 1, "up", &route(&format!("{service}.test")));
+        value["container"] =
+            json!({"id": "c", "name": "shop-1", "image": "i", "port": port, "started_at": ""});
+        (key, value)
+    };
+    let (key, mut status) = withheld(&[]);
+    status["report"] = json!({"outages": [{"container": "shop-1", "services": ["web", "admin"], "reason": "does not listen",
+        "fix": "set its label muster.port=8080", "ports": [9999], "routes": [route("web.test")], "ending": "failed",
+        "state": "not_listening"}]});
+    let pairs = [
+        of_container("web", 9999),
+        of_container("admin", 81),
+        (key, status),
+    ];
+    let report = ask(&pairs, "web.test", &[]).unwrap();
+    assert_eq!(
+        lines(&report["services"]["rows"], &["name", "state", "up"]),
+        ["web down 0", "admin up 1"]
+    );
+    assert_eq!(lines(&report["route"]["instances"], &["state"]), ["down"]);
+    let hints = lines(&report["route"]["problems"], &["hint"]);
+    assert!(
+        hints[0].starts_with("on n1, set its label muster.port=8080; "),
+        "{hints:?}"
+    );
+}
+
+#[test]
+fn without_the_records_no_route_or_service_is_said_to_fail() {
+    let lock = (
+        "/muster/routes/services/h.test/".to_owned(),
+        json!({"service": "web"}),
+    );
+    let report = ask(&[lock, withheld(&[])], "", &["/services/"]).unwrap();
+    assert_eq!(lines(&report["hosts"], &["name", "state"]), ["n1 ok"]);
+    assert!(!report["marks"].to_string().contains("true"), "{report}");
+}
+
+#[test]
+fn a_failing_link_marks_the_grants() {
+    let usage = |problem: Option<&str>| json!({"grants": {"app": {"services": {"db": {"failure": problem}}}}});
+    for (problem, state) in [(None, "ready"), (Some("the instance refuses"), "failing")] {
+        let pairs = [
+            (
+                "/muster/grants/rights/app".to_owned(),
+                json!({"version": 1, "connect": ["db"]}),
+            ),
+            ("/muster/grants/usage/n1".to_owned(), usage(problem)),
+        ];
+        let report = ask(&pairs, "", &[]).unwrap();
+        assert_eq!(lines(&report["grants"]["rows"], &["state"]), [state]);
+        assert_eq!(report["marks"]["grants"], problem.is_some());
+    }
+}
+
+#[test]
+fn a_change_that_no_agent_has_checked_yet_counts_no_agents() {
+    let running = json!({"number": 1, "keys": ["/a"]}).to_string();
+    let question =
+        json!({"log": {"pairs": {"/muster/config/running": [running, 2]}, "revisions": {}}});
+    let report = report(question.to_string().as_bytes(), NOW).unwrap();
+    assert_eq!(
+        report["changes"][0]["lines"],
+        json!(["in progress, waiting for the agents", "/a"])
+    );
 }
