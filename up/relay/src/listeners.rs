@@ -242,12 +242,19 @@ impl Port {
         }
     }
 
-    /// Tests a new instance, which may not listen yet. The answer comes sooner than the proxy's reload. The built-in proxy's Unix sockets
-    /// need no test, because another instance of their group takes a refused connection.
+    /// Tests a new instance, which may not listen yet. The answer comes sooner than the proxy's reload. Only a custom template's
+    /// addresses need that: in a group, another instance takes a refused connection.
     async fn is_refusing(&self, sender: &Sender) -> bool {
-        let is_tcp = matches!(self.state.entry.borrow().address, Address::Tcp(_));
+        let is_alone = matches!(
+            *self.state.entry.borrow(),
+            Listener {
+                address: Address::Tcp(_),
+                group: None,
+                ..
+            }
+        );
         match self.state.target() {
-            Some(target) if is_tcp => !sender.probe(&target).await,
+            Some(target) if is_alone => !sender.probe(&target).await,
             _ => false,
         }
     }
