@@ -150,7 +150,7 @@ fn cut_off_worker(first: &mut Host, second: &mut Host, port: u16) -> PlayedEngin
     second.start(&up);
     await_instances(first, "shop.test", &["h2"]);
     wait::until("the registrator's status", wait::LONG, || {
-        let agents = first.run("muster agents h2");
+        let agents = first.try_run("muster agents h2")?;
         agents.contains("1 instance").then_some(()).ok_or(agents)
     });
 
