@@ -1,5 +1,5 @@
 # Settings of muster-store.service, in etcd's format; `muster store --help` lists them. An invalid setting exits with
-# status 2. This is a single member that listens on localhost; docs/store/cluster.md shows several members.
+# status 2. This is a single member that listens on localhost; docs/cluster.md shows several members.
 name: default
 data-dir: /var/lib/muster-store
 listen-client-urls: http://127.0.0.1:2379
