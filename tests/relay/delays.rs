@@ -261,9 +261,13 @@ fn a_host_accepts_other_relays_while_a_write_of_its_table_waits_for_the_disk() {
     let [h1, h2] = pair();
     let address = echo_through(&h1, "h2", b'a');
     let muster = h2.process.as_ref().unwrap().pid();
-    let _stall = Stall::of(muster, folder(&h2).join("instances-stored.new"), || {
-        register(&h1, &record("h2", loopback()));
-    });
+    let _stall = Stall::of(
+        muster,
+        folder(&h2).join("instances-stored.json.new"),
+        || {
+            register(&h1, &record("h2", loopback()));
+        },
+    );
     replace_relay(&h1);
     Session::open(address).unwrap().close();
 }

@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use agent::atomic_file;
 use parking_lot::Mutex;
 
 use crate::render::hash::ContentHash;
@@ -47,17 +48,7 @@ impl Generations {
                 if path.exists() {
                     return Ok(());
                 }
-                // Write and rename, so that a partial copy is never visible.
-                let new = path.with_extension("new");
-                let mut options = std::fs::OpenOptions::new();
-                let mut file = options
-                    .write(true)
-                    .create(true)
-                    .truncate(true)
-                    .mode(0o600)
-                    .open(&new)?;
-                io::Write::write_all(&mut file, content)?;
-                std::fs::rename(&new, &path)
+                atomic_file::replace_unsynced(&path, atomic_file::PRIVATE, content)
             }
         }
     }

@@ -3,7 +3,7 @@
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Write as _};
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::Path;
 
 use tempfile::NamedTempFile;
@@ -12,6 +12,8 @@ use tempfile::NamedTempFile;
 pub const PRIVATE: u32 = 0o600;
 /// For a file that all may read, unless the umask forbids that.
 pub const PUBLIC: u32 = 0o644;
+/// With a fixed name, crashes leave at most one such file.
+const STAGED: &str = "new";
 
 /// A durable write of a private file.
 pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
@@ -20,13 +22,15 @@ pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
 
 /// For a file that must not wait for the disk, and that a start writes again.
 pub fn replace_unsynced(path: &Path, mode: u32, content: &[u8]) -> io::Result<()> {
-    stage(path, mode, content)?.persist(path)?;
-    Ok(())
+    let (staged, mut options) = (path.with_added_extension(STAGED), File::options());
+    options.write(true).create(true).truncate(true).mode(mode);
+    options.open(&staged)?.write_all(content)?;
+    fs::rename(staged, path)
 }
 
-/// Writes `PATH.new`, which is deleted on drop. With a fixed name, crashes leave at most one such file.
+/// Writes `PATH.new`, which is deleted on drop.
 pub fn stage(path: &Path, mode: u32, content: &[u8]) -> io::Result<NamedTempFile> {
-    let staged = path.with_added_extension("new");
+    let staged = path.with_added_extension(STAGED);
     // Left by a crash, if it exists. Any other failure recurs in the next step.
     let _ = fs::remove_file(&staged);
     let file = tempfile::Builder::new()
