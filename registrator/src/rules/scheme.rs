@@ -166,16 +166,16 @@ impl Scheme {
             "gate" | "gate.timeout" => {}
             _ => match key.strip_prefix("ports.") {
                 Some(rest) => {
-                    let (name, key) = rest.split_once('.').ok_or_else(|| unknown(key))?;
+                    let (name, key) = rest.split_once('.').ok_or_else(|| unknown(PREFIX, key))?;
                     if name.is_empty() {
                         return Err(format!("{}; the port has no name", spelling::UNKNOWN));
                     }
                     let mut options = self.ports.remove(name).unwrap_or_default();
-                    let taken = options.set_label(key, value);
+                    let taken = options.set_label(&format!("{PREFIX}ports.{name}."), key, value);
                     self.ports.insert(name.to_owned(), options);
                     return taken;
                 }
-                None => return self.all.set_label(key, value),
+                None => return self.all.set_label(PREFIX, key, value),
             },
         }
         Ok(())
@@ -292,7 +292,7 @@ fn override_warnings(before: &PortLabels, after: &PortLabels) -> Vec<String> {
 }
 
 impl PortOptions {
-    fn set_label(&mut self, key: &str, value: &str) -> Result<(), String> {
+    fn set_label(&mut self, prefix: &str, key: &str, value: &str) -> Result<(), String> {
         let text = || match value.trim() {
             "" => Err("is empty".to_owned()),
             text => Ok(text.to_owned()),
@@ -332,7 +332,7 @@ impl PortOptions {
                 Some(("route", name)) if ROUTE_LABELS.contains(&name) => {}
                 Some(("route", name))
                     if HEADER_LABELS.iter().any(|kind| name.starts_with(kind)) => {}
-                _ => return Err(unknown(key)),
+                _ => return Err(unknown(prefix, key)),
             },
         }
         Ok(())

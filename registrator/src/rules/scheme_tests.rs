@@ -109,7 +109,11 @@ fn an_invalid_label_is_reported_and_the_others_apply() {
         ("drain.delay", "soon", "is not a duration"),
         ("nmae", "x", "did you mean muster.name?"),
         ("check.intervall", "5s", "did you mean interval?"),
-        ("ports.http.prot", "80", "did you mean port?"),
+        (
+            "ports.http.prot",
+            "80",
+            "did you mean muster.ports.http.port?",
+        ),
         ("ports.http", "80", "is unknown"),
         ("ports.http.name", "x", "muster.ports.http.port is missing"),
         ("colour", "red", "expected one of enable, layout"),

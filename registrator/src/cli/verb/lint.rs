@@ -394,10 +394,10 @@ mod tests {
                 "",
                 "",
             ),
-            ("<<: *b", "did you mean name", ""),
+            ("<<: *b", "did you mean muster.name", ""),
             (
                 "labels: !override {muster.nmae: x}",
-                "did you mean name",
+                "did you mean muster.name",
                 "",
             ),
             ("env_file: web.env", "is not a port", ""),
@@ -420,7 +420,7 @@ mod tests {
             ),
             (
                 "labels: ['muster.nmae=${NAME}']",
-                "did you mean name",
+                "did you mean muster.name",
                 "variable NAME",
             ),
         ] {
@@ -599,7 +599,7 @@ mod tests {
         assert_eq!(
             found["listed"],
             [
-                "label muster.nmae: is unknown; did you mean name?",
+                "label muster.nmae: is unknown; did you mean muster.name?",
                 "label muster.weight: \"900000\" is not a number from 0 to 65535"
             ]
         );

@@ -103,14 +103,14 @@ pub(super) fn wrong_prefix(key: &str) -> String {
     }
 }
 
-/// Returns the message for an unknown key, with a suggestion if one is close.
-pub(super) fn unknown(key: &str) -> String {
+/// Returns the message for an unknown key, with a suggestion if one is close. `prefix` precedes the key in its label.
+pub(super) fn unknown(prefix: &str, key: &str) -> String {
     if key.contains(':') {
         return format!("{UNKNOWN}; write = between the name and the value");
     }
     if let Some(option) = key.strip_prefix("route.") {
         return match nearest(option, ROUTE_LABELS.into_iter()) {
-            Some(name) => format!("{UNKNOWN}; did you mean {PREFIX}route.{name}?"),
+            Some(name) => format!("{UNKNOWN}; did you mean {prefix}route.{name}?"),
             None => format!(
                 "{UNKNOWN}; expected one of {}, {}<name>",
                 ROUTE_LABELS.join(", "),
@@ -126,7 +126,7 @@ pub(super) fn unknown(key: &str) -> String {
     let near = nearest(last, known.copied()).map(str::to_owned);
     let whole = suggestion(key)
         .filter(|_| last == key)
-        .map(|name| format!("{PREFIX}{name}"));
+        .map(|name| format!("{prefix}{name}"));
     match whole.or(near) {
         Some(name) => format!("{UNKNOWN}; did you mean {name}?"),
         None => format!(
