@@ -299,7 +299,7 @@ fn a_master_that_starts_on_a_full_disk_is_recorded_once_there_is_space() {
     let mut site = Site::new(Shape::Confd, "nginx");
     site.start(&[]);
     site.answers(HOST, 200);
-    let staged = site.folder().expect("a folder").join("process.new");
+    let staged = site.folder().expect("a folder").join("process.json.new");
     let first = site.master();
     std::os::unix::fs::symlink("/dev/full", &staged).expect("a link");
     kill_process(first, Signal::KILL).expect("killed");
