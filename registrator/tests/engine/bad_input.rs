@@ -60,7 +60,7 @@ fn invalid_input_is_skipped_and_reported_once() {
             0,
             "SERVICE_80_IGNORE=perhaps is not a boolean",
         ),
-        (&["muster.nmae=x"], 2, "did you mean name?"),
+        (&["muster.nmae=x"], 2, "did you mean muster.name?"),
         (&["muster.tags={{ nothing.there }}"], 2, "nothing"),
         (&["muster.name=___"], 1, "not written under /skydns/"),
         (&["muster.name=a/b"], 1, "not written under /native"),
