@@ -131,12 +131,18 @@ impl Logging {
     }
 }
 
-/// Writes to standard error and to the log file, if there is one. Redacts credentials.
+/// Redacts credentials, and the characters of a label that move text. `tracing` has escaped the other control characters.
+fn shown(line: &[u8]) -> String {
+    let line = syntax::secret::hide_credentials(&String::from_utf8_lossy(line));
+    line.replace(|char| char == '\r' || syntax::terminal::reorders(char), "?")
+}
+
+/// Writes to standard error and to the log file, if there is one.
 struct LogWriter(Option<Arc<File>>);
 
 impl Write for LogWriter {
     fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
-        let shown = syntax::secret::hide_credentials(&String::from_utf8_lossy(line));
+        let shown = shown(line);
         if let Some(file) = &self.0 {
             // Keep writing to standard error when the disk is full.
             let _ = file.as_ref().write_all(shown.as_bytes());
@@ -300,5 +306,10 @@ mod tests {
         assert!(read("muster up --log-format xml", &[]).is_err());
         assert!(read("muster up --log-level loud", &[]).is_err());
         assert!(read("muster up", &[("MUSTER_LOG_LEVEL", "a=b=c")]).is_err());
+    }
+
+    #[test]
+    fn a_label_cannot_move_the_text_of_a_line() {
+        assert_eq!(shown("a\u{202e}b\rc\n".as_bytes()), "a?b?c\n");
     }
 }
