@@ -79,6 +79,7 @@ fn input_that_the_original_accepts_is_rendered() {
         ),
         ("crlf", b"{{if true}}a\r\n{{end}}b\r\n", "", b"a\r\nb\r\n"),
         ("latin", b"caf\xe9 {{getv \"/a b\"}}", "", b"caf\xe9 blank"),
+        ("utf16", b"\xff\xfe{\0{\x001\0}\0}\0", "", b"1"),
         ("mark", b"\xef\xbb\xbfa", "", b"\xef\xbb\xbfa"),
         (
             "odd",

@@ -471,12 +471,19 @@ fn sources(directory: &Path) -> Result<(Sources, BTreeMap<String, String>), Conf
     Ok((sources, unreadable))
 }
 
+/// A Go template may be in any encoding that extends ASCII, and stays as it is. Only UTF-16 must be converted.
 fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
     let meta = std::fs::metadata(path).map_err(|error| error.to_string())?;
     if meta.len() > FILE_BYTES_MAX {
         return Err(format!("is larger than {FILE_BYTES_MAX} bytes"));
     }
-    std::fs::read(path).map_err(|error| error.to_string())
+    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
+    match bytes[..] {
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => syntax::textfile::decode(bytes)
+            .map(String::into_bytes)
+            .map_err(|error| error.to_string()),
+        _ => Ok(bytes),
+    }
 }
 
 fn read(path: &Path) -> Result<String, String> {
