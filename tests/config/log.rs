@@ -76,9 +76,19 @@ fn the_web_ui_shows_the_lines_of_the_log_also_after_a_failed_read() {
     shop.ok("config set /shop/motd=a\nb /shop/workers=8 --now");
     shop.ok("config set /shop/motd=a\n\nb --now");
     let browser = Browser::start();
-    browser.open(&format!("{}/ui/#/store", shop.store.endpoint()));
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_muster"));
+    command.env_clear().args([
+        "ui",
+        "--listen",
+        "127.0.0.1:0",
+        "--endpoints",
+        &shop.store.endpoint(),
+    ]);
+    let mut served = end_to_end::process::Process::spawn("muster ui", &mut command);
+    browser.open(&served.wait_line("http://", wait::LONG));
     browser.wait("#link", "live");
-    browser.fail_requests(Some("kv/txn"));
+    // The keys of the values begin with /muster-config/.
+    browser.fail_requests(Some("L211c3Rlci1jb25maWcv"));
     browser.run("location.hash = '#/changes'");
     browser.wait("#banner", "A request has failed");
     browser.fail_requests(None);

@@ -5,7 +5,7 @@ import { bytesOf, textOf } from "./bytes.js";
 import { breakable, columns, h, show } from "./dom.js";
 import { age, matches, plural } from "./format.js";
 import { attempt } from "./freshness.js";
-import { call, judge, pairOf, range } from "./gateway.js";
+import { judge, range } from "./gateway.js";
 import { sleep } from "./link.js";
 import { Mirror } from "./mirror.js";
 import { coerce, json } from "./registry.js";
@@ -16,8 +16,8 @@ const PREFIX = "/muster/config/";
 const KEYS_MAX = 200;
 // A setting may be written some other way, which no watch of the log shows.
 const POLL_MS = 2_000;
-// etcd allows 128 operations in a transaction.
-const BATCH = 100;
+// A browser has six connections to a server, and the watches need some.
+const BATCH = 3;
 
 class Log extends Mirror {
   async follow(signal, link) {
@@ -57,20 +57,18 @@ class Log extends Mirror {
 
 /** Returns [key, pair or undefined] for each key that the viewer may read, and adds the others to `denied`. */
 const readAll = async (keys, denied, options) => {
-  const read = async (some) => {
+  // Not one transaction, which `muster ui` passes on only after a login.
+  const read = async (key) => {
     try {
-      const success = some.map((key) => ({ request_range: { key: btoa(bytesOf(key)), ...options } }));
-      const { responses } = await call("kv/txn", { success });
-      return some.map((key, at) => [key, responses[at].response_range.kvs?.map(pairOf)[0]]);
+      return [[key, (await range(bytesOf(key), "", options)).pairs[0]]];
     } catch (error) {
       if (error.status !== 403) throw error;
-      if (some.length > 1) return (await Promise.all(some.map((key) => read([key])))).flat();
-      denied.add(some[0]);
+      denied.add(key);
       return [];
     }
   };
   const [wanted, found] = [keys.filter((key) => !denied.has(key)), []];
-  while (wanted.length > 0) found.push(...(await read(wanted.splice(0, BATCH))));
+  while (wanted.length > 0) found.push(...(await Promise.all(wanted.splice(0, BATCH).map(read))).flat());
   return found;
 };
 

@@ -231,12 +231,12 @@ impl Browser {
         });
     }
 
-    /// Makes the page's requests fail if their URL contains a text; `None` ends that.
+    /// Makes the page's requests fail if their URL or body contains a text; `None` ends that.
     #[track_caller]
     pub fn fail_requests(&self, part: Option<&str>) {
         self.run(&format!(
             "window.failing = {}; window.realFetch ??= fetch; window.fetch = (url, options) => \
-             window.failing && url.includes(window.failing) ? Promise.reject(new Error('refused')) : realFetch(url, options)",
+             window.failing && (url + options?.body).includes(window.failing) ? Promise.reject(new Error('refused')) : realFetch(url, options)",
             json!(part)
         ));
     }
