@@ -11,7 +11,7 @@ use catalog::report::{ContainerState, Ending, Outage};
 
 use crate::outages::is_deaf;
 use crate::services::name_of;
-use crate::{Condition, Finding, RouteVerdict, Verdict};
+use crate::{Condition, Finding, Kind, RouteVerdict, Verdict};
 
 /// The worst comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -188,6 +188,14 @@ impl<'a> ServiceVerdict<'a> {
     }
 }
 
+impl RouteVerdict<'_> {
+    /// Whether one of its instances is registered as up, but does not listen.
+    #[must_use]
+    pub fn is_deaf(&self, record: &Record) -> bool {
+        self.outages.iter().any(|outage| is_deaf(record, *outage))
+    }
+}
+
 impl<'a> Verdict<'a> {
     fn of_record(&self, record: &'a Record, outages: &[(&str, &Outage)]) -> InstanceVerdict<'a> {
         let deaf = outages.iter().find(|outage| is_deaf(record, **outage));
@@ -276,6 +284,21 @@ impl<'a> Verdict<'a> {
                 let absent = InstanceVerdict::of_outage(service, (host, outage));
                 all.entry(service).or_default().absent.extend(absent);
             }
+        }
+        let labels: BTreeMap<&str, &Finding> = (self.findings.iter())
+            .filter(|finding| finding.kind == Kind::Label && finding.service.is_empty())
+            .map(|finding| (finding.subject.as_str(), finding))
+            .collect();
+        for parts in all.values_mut().filter(|_| !labels.is_empty()) {
+            let subjects: BTreeSet<String> = parts
+                .instances
+                .iter()
+                .map(|instance| format!("{}/{}", instance.host, instance.container))
+                .collect();
+            let own = subjects
+                .iter()
+                .filter_map(|subject| labels.get(subject.as_str()));
+            parts.findings.extend(own.map(|finding| (*finding).clone()));
         }
         let missing = self.graph.missing();
         let others = self

@@ -286,6 +286,13 @@ fn every_view_agrees_with_doctor_on_ten_broken_states() {
 
     let services = run(&node, "services port").unwrap();
     assert!(plain(&services).contains("\nport down "), "{services}");
+    let routes = run(&node, "routes port.test").unwrap();
+    assert!(
+        routes.contains("1 down") && !routes.contains("1 up"),
+        "{routes}"
+    );
+    go(&browser, "service/blog");
+    doctor.is_shown(&browser, "main .service .finding", "h1/shop-blog-1");
     let explained = run(&node, &format!("explain port.test {}", doctor.engine)).unwrap_err();
     assert!(explained.contains(ROUTED[0].4), "{explained}");
     await_text(&node, "agents", "(the value of /shop/port)");

@@ -232,7 +232,7 @@ fn left_out_by<'a>(front_ends: &[&'a FrontEnd], route: &Route) -> BTreeMap<&'a s
 
 /// The columns for instances and front ends. The second has the reason, if neither shows it otherwise.
 fn cells(one: &RouteVerdict<'_>, keys: &Keys, front_ends: &[&FrontEnd]) -> [Cell; 2] {
-    let counts = state_counts(one.instances(), keys);
+    let counts = state_counts(one.instances(), keys, |record| one.is_deaf(record));
     let instances = match one.served {
         None => "none".to_owned(),
         Some(_) if counts.is_empty() => "none (held)".to_owned(),
@@ -294,11 +294,12 @@ fn front_ends_json<'a>(front_ends: impl Iterator<Item = &'a FrontEnd>) -> Value 
 }
 
 /// `2 up, 1 draining`.
-fn state_counts(instances: &[&Record], keys: &Keys) -> String {
+fn state_counts(instances: &[&Record], keys: &Keys, is_deaf: impl Fn(&Record) -> bool) -> String {
     let mut counts = BTreeMap::<_, usize>::new();
     for record in instances {
         let state = match record.state {
             _ if keys.places.silent.contains(&record.node) => (State::Down, "silent".to_owned()),
+            State::Up if is_deaf(record) => (State::Down, State::Down.to_string()),
             State::Up if !record.takes_traffic() => (State::Up, "with weight 0".to_owned()),
             state => (state, state.to_string()),
         };
@@ -365,7 +366,10 @@ impl View for Routes {
             (
                 refused.route.to_string(),
                 refused.record.name.as_str(),
-                [state_counts(&[refused.record], &keys).into(), reason],
+                [
+                    state_counts(&[refused.record], &keys, |_| false).into(),
+                    reason,
+                ],
             )
         });
         let withheld = withheld(&verdict).map(|(judged, one)| {
