@@ -69,7 +69,7 @@ fn input_that_the_original_accepts_is_rendered() {
         "keys.yaml",
         "a b: blank\n\"k\\\"ü\": odd\ntricky: '{{getv \"/a\"}} %s {# x #}'\nversion: 1.10\nbase: &b {x: 1}\nmore: {<<: *b}\n",
     );
-    let cases: [(&str, &[u8], &str, &[u8]); 8] = [
+    let cases: [(&str, &[u8], &str, &[u8]); 9] = [
         // Neither the name of a template nor Tera-like text in it matters.
         (
             "haproxy.cfg",
