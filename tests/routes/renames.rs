@@ -145,6 +145,18 @@ fn a_route_stays_with_one_compose_project_unless_a_name_joins_them() {
         }
         web::start_with(&Engine::of_machine(), &spec)
     };
+    // Any answer of another container fails the test at once.
+    let ten_answers = |container: &Container| {
+        (0..10).try_for_each(|_| {
+            let response = fixture.get(host, "/").expect("a response");
+            let body = response.body;
+            if response.status != 200 {
+                return Err(body);
+            }
+            assert!(body.starts_with(container.short_id()), "{body}");
+            Ok(())
+        })
+    };
     let serves_only = |project: &str, container: &Container| {
         wait::until("the project in the lock", wait::LONG, || {
             let lock = site.lock();
@@ -153,10 +165,10 @@ fn a_route_stays_with_one_compose_project_unless_a_name_joins_them() {
                 .ok_or(lock)
         });
         fixture.answers(host, "/", container, "/");
-        for _ in 0..10 {
-            let body = fixture.get(host, "/").expect("a response").body;
-            assert!(body.starts_with(container.short_id()), "{body}");
-        }
+        // An old worker, which has no instance, accepts connections for a moment after a reload.
+        wait::until("the old workers' end", wait::LONG, || {
+            ten_answers(container)
+        });
     };
     let prod = start("prod", &[]);
     serves_only("prod", &prod);
@@ -164,6 +176,7 @@ fn a_route_stays_with_one_compose_project_unless_a_name_joins_them() {
     let refusal = "another Compose project with the image of muster-demo-web had it before";
     fixture.prints(&["routes", host], 0, &[refusal]);
     fixture.prints(&["explain", host], 0, &[refusal, "muster.name"]);
+    assert_eq!(ten_answers(&prod), Ok(()));
     serves_only("prod", &prod);
 
     // The record of staging is now the older one.
