@@ -76,6 +76,19 @@ fn sound_fleets_keep_every_promise() {
     }
 }
 
+/// In these worlds, a name of `for_each` vanishes and its removal fails. It returns before confd starts again.
+#[test]
+fn a_rejection_outlasts_a_failed_removal() {
+    let options = Options {
+        proxies: true,
+        ..Options::default()
+    };
+    for seed in [357, 434] {
+        let violation = run(seed, options).violation;
+        assert_eq!(violation, None, "simulate --seed {seed} --proxies");
+    }
+}
+
 #[test]
 fn the_same_seed_gives_the_same_run() {
     for (seed, fleet) in [(7, false), (8, false), (9, false), (1, true)] {

@@ -182,10 +182,22 @@ impl Reconciler {
         self.pass.suspects = self.suspects(base.as_ref(), self.tried());
         self.pass.base = base;
         // The next candidates take time, and neither a crash nor a reboot may bring these inputs back meanwhile.
-        if is_by_service && !self.pass.was_suspect && self.may_be_held() {
+        if is_by_service && !self.has_earlier_suspects(context.manifest) && self.may_be_held() {
             let rejection = Rejection::Unproven(self.pass.suspects.clone());
             let dest = &self.resource().dest;
             context.orders.must_save |= context.manifest.set_rejection(dest, Some(rejection));
+        }
+    }
+
+    /// Whether the recorded suspects are from before this pass. Those of a vanished name count until its file is removed.
+    fn has_earlier_suspects(&self, manifest: &Manifest) -> bool {
+        match self.rejection(manifest) {
+            Some(Rejection::Proven(suspects) | Rejection::Unproven(suspects))
+                if self.resource().deleted =>
+            {
+                !suspects.is_empty()
+            }
+            _ => self.pass.was_suspect,
         }
     }
 
@@ -195,7 +207,7 @@ impl Reconciler {
             .pass
             .current()
             .is_some_and(|current| current.ending.service_failure().is_some());
-        if has_marked && !self.pass.was_suspect {
+        if has_marked && !self.has_earlier_suspects(manifest) {
             let dest = &self.resource().dest;
             manifest.clear_bad(dest);
             manifest.set_rejection(dest, None);
