@@ -119,11 +119,11 @@ pub(super) mod tests {
             let head = String::from_utf8(head).unwrap();
             asked.push(head.lines().next().unwrap().to_owned());
             let length = body.len();
-            write!(
-                stream,
+            // In one write, because a client that needs only the status closes the connection after the head.
+            let response = format!(
                 "HTTP/1.1 {status} x\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}"
-            )
-            .unwrap();
+            );
+            stream.write_all(response.as_bytes()).unwrap();
         }
         asked
     }
