@@ -800,6 +800,25 @@ fn a_rollback_after_an_edit_is_reloaded_until_the_reload_succeeds() {
     live(moves.concat());
 }
 
+/// An edit fails a verification. Other content then cannot be staged, and the rejected content returns before its retry.
+#[test]
+fn the_retry_of_other_content_does_not_postpone_the_resync() {
+    use Move::{Break, Edit, Perform, Wait, Write};
+    let perform = |times| vec![Perform; times];
+    let moves = [
+        perform(4),
+        vec![Write(2)],
+        perform(4),
+        vec![Wait(50)],
+        perform(5),
+        vec![Edit],
+        perform(5),
+        vec![Write(0), Perform, Break(1, true), Wait(100), Edit, Write(2)],
+        perform(3),
+    ];
+    live(moves.concat());
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(1000))]
 

@@ -114,6 +114,8 @@ pub(super) struct Pass {
     pub(super) delay: Option<Duration>,
     /// The service had rejected some of the current inputs before this pass.
     pub(super) was_suspect: bool,
+    /// It is the planned retry of the last failure.
+    pub(super) is_retry_due: bool,
     /// It runs without the rest of its group, to find out whether its file broke a shared reload.
     pub(super) is_isolated: bool,
     /// Its reload waits for the rest of the group.

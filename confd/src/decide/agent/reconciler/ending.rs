@@ -146,6 +146,10 @@ impl Reconciler {
             }
             _ => {
                 self.note_earlier_rollback(now, context.manifest);
+                // Only a resync tries these inputs again, and each further retry would postpone it.
+                let is_settled =
+                    self.pass.is_retry_due && self.has_proven_rejection(context.manifest);
+                let known = known.filter(|_| !is_settled);
                 let is_unproven = self.is_unproven(context.manifest)
                     && self.pass.purpose != Purpose::AwaitService
                     && !self.exec.state.is_pending()

@@ -82,6 +82,7 @@ impl Reconciler {
         {
             self.pass.purpose = Purpose::Retry;
         }
+        self.pass.is_retry_due = is_retry_due;
         if is_retry_due && let Some(known) = &mut self.failure {
             // This counts only if the pass ends without a result.
             known.retry_at = Some(now + RETRY_MAX);
