@@ -828,6 +828,10 @@ fn the_name_of_an_image_that_projects_share_has_only_the_instances_that_chose_it
     let (prod, staging, named) = (&["10.0.0.1"][..], &["10.0.0.2"][..], r#""named":true"#);
     assert_eq!(addresses(&[("prod", prod, "")]), ["1", "1"]);
     assert_eq!(
+        addresses(&[("staging", staging, r#""shared":true"#)]),
+        ["", ""]
+    );
+    assert_eq!(
         addresses(&[("prod", prod, ""), ("staging", staging, "")]),
         ["", "1"]
     );

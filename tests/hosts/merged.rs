@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::thread;
 use std::time::Duration;
 
+use end_to_end::confdir::Confdir;
 use end_to_end::fake_engine::{self, FakeEngine};
 use end_to_end::net::Net;
 use end_to_end::played_engine::PlayedEngine;
@@ -45,6 +46,50 @@ fn projects_that_share_a_service_by_their_image_are_named() {
             "{text}"
         );
     }
+}
+
+#[test]
+fn staging_does_not_get_the_name_of_its_image_when_production_ends() {
+    const FLAGS: &str = "--internal";
+    let net = Net::new(2);
+    let mut hosts = hosts_in::<2>(&net);
+    let [mut prod, mut staging] = hosts.each_mut().map(PlayedEngine::start);
+    start_pair(&mut hosts, FLAGS);
+    let confdir = Confdir::new();
+    let resource = "{src: up.tera, dest: /tmp/never-written, keys: [/services/]}";
+    confdir.write("conf.d/up.yaml", resource);
+    let template = "<{% for name in ['db', 'queue'] %}{% for instance in services(name=name) %}\
+                    {{ instance.container.name }};{% endfor %}{% endfor %}>";
+    confdir.write("templates/up.tera", template);
+    let render = format!("muster confd render --confdir {}", confdir.path().display());
+
+    staging.run_unnamed("staging", "db");
+    staging.run_unnamed("staging", "queue");
+    await_text(&hosts[1], &render, "<staging-db-1;staging-queue-1;>");
+    prod.run_unnamed("prod", "db");
+    await_text(&hosts[1], &render, "<staging-queue-1;>");
+    let overrides = "muster ctl get --prefix /muster/overrides/";
+    await_text(&hosts[1], overrides, "h2/shared:db");
+    prod.remove(1);
+    await_text(&hosts[1], "muster services", "project staging has shared");
+    await_text(&hosts[1], &render, "<staging-queue-1;>");
+
+    // Neither a new container nor a new registrator starts afresh.
+    hosts[1].stop(Signal::TERM);
+    staging.remove(1);
+    staging.run_unnamed("staging", "db");
+    hosts[1].start(&format!("muster up {FLAGS}"));
+    await_text(
+        &hosts[1],
+        "muster ctl get --prefix /services/db/",
+        r#""id":"0003"#,
+    );
+    assert!(hosts[1].run(&render).contains("<staging-queue-1;>"));
+
+    staging.remove(3);
+    staging.labels = json!({"muster.name": "db"});
+    staging.run_unnamed("staging", "db");
+    await_text(&hosts[1], &render, "<staging-db-1;staging-queue-1;>");
 }
 
 #[test]
@@ -139,7 +184,14 @@ fn a_released_fleet_with_unnamed_compose_services_keeps_its_requests_drains_and_
     });
     assert_eq!(failures.concat(), [""; 0]);
     println!("{} requests, none failed", sent.iter().sum::<usize>());
-    assert_eq!([keys, overrides].map(|line| hosts[0].run(line)), before);
+    assert_eq!(hosts[0].run(keys), before[0]);
+    // The hosts have added the names that their projects share.
+    let after = hosts[0].run(overrides);
+    let is_kept = |line: &&str| !line.contains("/shared:") && *line != "{}";
+    assert!(
+        after.lines().filter(is_kept).eq(before[1].lines()),
+        "{after}"
+    );
     await_text(&hosts[0], "muster services queue", "draining");
     await_text(&hosts[0], "muster services", "second copy");
 }

@@ -1,5 +1,8 @@
 //! Finds services in which unrelated containers have met by accident: they run the same image in different Compose
 //! projects, and no label names their service.
+//!
+//! Records vanish with their containers, so they alone would hand the name to staging when production stops. Each registrator
+//! therefore stores that it has seen the name shared, and from then on marks its own records of that name.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,6 +57,8 @@ pub struct Member<'a> {
     pub project: &'a str,
     /// Whether only its image names the service.
     pub is_unnamed: bool,
+    /// See [`crate::record::Origin::shared`].
+    pub has_shared: bool,
 }
 
 impl<'a> Member<'a> {
@@ -69,11 +74,12 @@ impl<'a> Member<'a> {
                 .as_deref()
                 .unwrap_or_default(),
             is_unnamed: unnamed_in(record).is_some(),
+            has_shared: record.origin.as_ref().is_some_and(|origin| origin.shared),
         })
     }
 }
 
-/// The services that several Compose projects share, although a member has not chosen the name. A reader that goes by that name
+/// The services that several Compose projects share or have shared, although a member has not chosen the name. A reader that goes by that name
 /// leaves such members out. A container outside Compose is no project: it may be a client such as `docker run postgres psql`.
 #[derive(Debug)]
 pub struct Shared<'a>(BTreeMap<&'a str, BTreeSet<&'a str>>);
@@ -81,14 +87,18 @@ pub struct Shared<'a>(BTreeMap<&'a str, BTreeSet<&'a str>>);
 impl<'a> Shared<'a> {
     pub fn new(members: impl Iterator<Item = Member<'a>>) -> Self {
         let (mut services, mut unnamed) = (BTreeMap::<_, BTreeSet<_>>::new(), BTreeSet::new());
+        let mut marked = BTreeSet::new();
         for member in members.filter(|member| !member.project.is_empty()) {
             services
                 .entry(member.service)
                 .or_default()
                 .insert(member.project);
             unnamed.extend(member.is_unnamed.then_some(member.service));
+            marked.extend(member.has_shared.then_some(member.service));
         }
-        services.retain(|service, projects| projects.len() > 1 && unnamed.contains(service));
+        services.retain(|service, projects| {
+            (projects.len() > 1 || marked.contains(service)) && unnamed.contains(service)
+        });
         Self(services)
     }
 
@@ -112,11 +122,19 @@ impl<'a> Shared<'a> {
     #[must_use]
     pub fn messages(self) -> BTreeMap<&'a str, String> {
         let messages = self.0.into_iter().map(|(service, projects)| {
+            let is_alone = projects.len() == 1;
             let projects = Vec::from_iter(projects).join(", ");
-            let text = format!(
+            let text = if is_alone {
+                format!(
+                    "the Compose project {projects} has shared the service {service}, which is named after its image, with \
+                     another project; give the intended containers the label muster.name"
+                )
+            } else {
+                format!(
                 "the Compose projects {projects} share the service {service}, which is named after their image; \
                  separate them with the label muster.name"
-            );
+            )
+            };
             (service, text)
         });
         messages.collect()

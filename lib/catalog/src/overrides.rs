@@ -59,6 +59,16 @@ impl Target {
         }
     }
 
+    /// Exists once this node has seen several Compose projects in a service that is named after its image. See
+    /// [`crate::merged`].
+    #[must_use]
+    pub fn shared(node: &str, service: &str) -> Self {
+        Self::Container {
+            node: node.to_owned(),
+            name: format!("shared:{service}"),
+        }
+    }
+
     #[must_use]
     pub fn key(&self) -> String {
         match self {
@@ -280,6 +290,12 @@ impl Overrides {
     #[must_use]
     pub fn has_place(&self, node: &str, service: &str) -> bool {
         self.holders.contains_key(service) || self.reservation(node, service).is_some()
+    }
+
+    /// See [`Target::shared`].
+    #[must_use]
+    pub fn is_shared(&self, node: &str, service: &str) -> bool {
+        !self.by_target.is_empty() && self.by_target.contains_key(&Target::shared(node, service))
     }
 
     /// Each target with its override, in order.

@@ -201,6 +201,9 @@ pub struct Origin {
     /// A label gives the service a name that it could also get from its image.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub named: bool,
+    /// Only its image names the service, and its host has seen another Compose project in that service. See [`crate::merged`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub shared: bool,
     /// `muster.name` gives several ports of the container one name, which stands for another of them. Only a reader that asks
     /// for this port uses the record.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

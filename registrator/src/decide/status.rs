@@ -1,7 +1,7 @@
 //! [pure] The agent's status. Built by `agent::Agent::status`,
 //! shown by `muster up`, and served as JSON by the HTTP API.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -88,6 +88,9 @@ pub struct Status {
     /// The single services without a holder, each with its container; not merged.
     #[serde(skip)]
     pub unclaimed: BTreeMap<String, Applicant>,
+    /// The services of Compose projects that are named after their image, and not known to be shared; not merged.
+    #[serde(skip)]
+    pub unshared: BTreeSet<String>,
     /// What the agent saves for its next start; `None` until it has read what the last agent has saved. Not merged.
     #[serde(skip)]
     pub expected: Option<Vec<Arc<Expected>>>,

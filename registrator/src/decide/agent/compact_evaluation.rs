@@ -183,7 +183,7 @@ impl CompactEvaluation {
                 .any(|verdict| matches!(&verdict.outcome, CompactOutcome::Skipped(reason) if reason.is_invalid()))
     }
 
-    fn records(&self) -> impl Iterator<Item = &CompactRecord> {
+    fn records(&self) -> impl Iterator<Item = &CompactRecord> + Clone {
         self.verdicts
             .iter()
             .filter_map(|verdict| match &verdict.outcome {
@@ -193,7 +193,7 @@ impl CompactEvaluation {
     }
 
     /// The service and the project of each record that is named after its image.
-    pub(super) fn unnamed(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(super) fn unnamed(&self) -> impl Iterator<Item = (&str, &str)> + Clone {
         self.records()
             .filter_map(|registered| Some((&*registered.name, registered.unnamed_in.as_deref()?)))
     }

@@ -123,7 +123,8 @@ impl Agent {
             .containers
             .values()
             .flat_map(|one| one.evaluation.unnamed());
-        status.notes = projects::merged(unnamed).into_values().collect();
+        status.notes = projects::merged(unnamed.clone()).into_values().collect();
+        status.unshared = projects::unshared(unnamed, &self.rules);
         (status.report, status.unclaimed) = (self.report_calls(), self.unclaimed().collect());
         status.report.engine_fault = status
             .engine

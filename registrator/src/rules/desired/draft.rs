@@ -205,6 +205,14 @@ impl Draft<'_> {
             record.origin.get_or_insert_default().secondary = true;
         }
         let claimant = catalog::merged::claimant(&record);
+        if claimant
+            .project
+            .as_ref()
+            .is_some_and(|project| !project.is_empty())
+            && rules.overrides.is_shared(&rules.node, &record.name)
+        {
+            record.origin.get_or_insert_default().shared = true;
+        }
         record.routes =
             ownership::mark_lost_routes(&self.routes, &claimant, &rules.owners, warnings);
         if self.is_protected_without_route {
