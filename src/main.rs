@@ -155,10 +155,7 @@ fn parse_and_run() -> ExitCode {
         Err(failure) => return consul_template::explain(&args).unwrap_or(failure).report(),
     };
     if let Some(mut verb) = manual::verb_help(&args) {
-        return match verb.print_help() {
-            Ok(()) => ExitCode::SUCCESS,
-            Err(_) => ExitCode::FAILURE,
-        };
+        return agent::output::status_after(verb.print_help(), 0);
     }
     let cli = match parse(declaration(&args), args.clone()) {
         Ok(cli) => cli,
@@ -166,7 +163,10 @@ fn parse_and_run() -> ExitCode {
             let failure = consul_template::explain(&args)
                 .or_else(|| image_command::explain(&args, &environment))
                 .filter(|_| error.use_stderr());
-            return failure.map_or_else(|| error.exit(), |failure| failure.report());
+            return failure.map_or_else(
+                || agent::output::status_after(error.print(), error.exit_code()),
+                |failure| failure.report(),
+            );
         }
     };
     if image_command::is_in_image(&environment)

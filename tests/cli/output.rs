@@ -163,7 +163,17 @@ fn a_command_has_its_own_status_after_its_reader_has_left() {
 
 #[test]
 fn a_command_fails_if_its_output_cannot_be_stored() {
-    for line in ["confd schema", "version"] {
+    for line in [
+        "confd schema",
+        "version",
+        "--help",
+        "--version",
+        "confd render --help",
+        "ctl --help",
+        "utl --help",
+        "store --help",
+        "gateway --help",
+    ] {
         let full = std::fs::File::options().write(true).open("/dev/full");
         let output = muster(line)
             .stdout(full.expect("a device"))

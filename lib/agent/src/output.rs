@@ -175,6 +175,16 @@ pub fn finish(status: ExitCode) -> ExitCode {
     }
 }
 
+/// The exit status after a parser of command lines has printed its help or its error itself, and asks for `status`.
+pub fn status_after(printed: io::Result<()>, status: i32) -> ExitCode {
+    match printed.and_then(|()| io::stdout().flush()) {
+        Err(error) if status == 0 && error.kind() != io::ErrorKind::BrokenPipe => {
+            Failure::during("write to stdout", &error).report()
+        }
+        _ => ExitCode::from(u8::try_from(status).unwrap_or(1)),
+    }
+}
+
 /// Like the standard macro, but never panics.
 #[macro_export]
 macro_rules! print {

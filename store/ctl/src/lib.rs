@@ -53,7 +53,9 @@ pub async fn run<E: Extension>(args: Vec<std::ffi::OsString>) -> ExitCode {
     }
     let cli = match cmdline::read::<Cli<E>>(args) {
         Ok(cli) => cli,
-        Err(error) if error.exit_code() == 0 => error.exit(),
+        Err(error) if error.exit_code() == 0 => {
+            return agent::output::status_after(error.print(), 0);
+        }
         Err(error) => return Failure::error(syntax::flags::first_line(&error)).report(),
     };
     match command::run(cli.command, &cli.globals).await {

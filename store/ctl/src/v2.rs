@@ -160,7 +160,9 @@ pub(crate) async fn run(args: Vec<OsString>) -> ExitCode {
     let read = read.and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches));
     let cli = match read {
         Ok(cli) => cli,
-        Err(error) if error.exit_code() == 0 => error.exit(),
+        Err(error) if error.exit_code() == 0 => {
+            return agent::output::status_after(error.print(), 0);
+        }
         Err(error) => return usage_error(&error).report(),
     };
     match perform(cli).await {

@@ -56,8 +56,7 @@ async fn run<C: Parser, F: Future<Output = Result<ExitCode, Failure>>>(
         Ok(cli) => cli,
         Err(error) => {
             // clap reports `--help` as an error too, and picks the right stream and exit status.
-            let _ = error.print();
-            return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(1));
+            return agent::output::status_after(error.print(), error.exit_code());
         }
     };
     match serve(cli).await {

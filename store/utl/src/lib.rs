@@ -105,7 +105,9 @@ pub fn run(args: Vec<std::ffi::OsString>) -> ExitCode {
     let program = as_typed(Cli::command(), "muster utl");
     let cli: Cli = match syntax::flags::read(args, program, &EXTRA_COMMANDS) {
         Ok(cli) => cli,
-        Err(error) if error.exit_code() == 0 => error.exit(),
+        Err(error) if error.exit_code() == 0 => {
+            return agent::output::status_after(error.print(), 0);
+        }
         Err(error) => return Failure::new(syntax::flags::first_line(&error)).report_as_etcd(),
     };
     let format = &cli.output.write_out;

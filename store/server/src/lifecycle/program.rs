@@ -42,8 +42,7 @@ pub async fn run(
         Ok(settings) => settings,
         Err(ArgsError::Clap(error)) => {
             // clap chooses the stream and the status: help goes to stdout and succeeds.
-            let _ = error.print();
-            return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(1));
+            return agent::output::status_after(error.print(), error.exit_code());
         }
         Err(ArgsError::Config(error)) => return usage_error(&error, error.hint()),
     };
