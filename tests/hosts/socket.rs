@@ -72,6 +72,7 @@ fn assert_refused(host: &Host, user: &str, socket: &str) {
             "{refusal}"
         );
         assert!(!refusal.contains("hunter2"), "{refusal}");
+        assert!(!refusal.contains("deadline exceeded"), "{refusal}");
     }
 }
 

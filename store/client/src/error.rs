@@ -82,9 +82,14 @@ impl Error {
         let hint = (tls_advice(cause).map(str::to_owned))
             .or_else(|| endpoints.first().and_then(socket_hint))
             .unwrap_or_else(|| START_HINT.to_owned());
+        // No deadline has kept this user out.
+        let as_etcd = match endpoints.first().and_then(crate::local::denial_hint) {
+            Some(remedy) => Self::failed(reason).hint(remedy),
+            None => Self::failed(DEADLINE_EXCEEDED).hint(reason),
+        };
         Self {
             unanswered: Some(Box::new(agent::Failure::new(message).hint(hint))),
-            ..Self::failed(DEADLINE_EXCEEDED).hint(reason)
+            ..as_etcd
         }
     }
 
