@@ -222,7 +222,12 @@ impl<'a> Rights<'a> {
     /// outlast a restart.
     fn check_lock(&self, name: &str, value: &[u8], stored: &Stored) -> Result<(), String> {
         let held = lock::parse(name, value).filter(|(route, _)| lock::name(route) == name);
-        let (route, lock::Lock { service, .. }) = held.ok_or("it is not the lock of a route")?;
+        let (
+            route,
+            lock::Lock {
+                service, held_by, ..
+            },
+        ) = held.ok_or("it is not the lock of a route")?;
         self.check_limits(&service, std::slice::from_ref(&route))?;
         let records = stored.records(&[&route.host]);
         let claims = |record: &&Record| {
@@ -245,8 +250,9 @@ impl<'a> Rights<'a> {
             .chain(marked);
         match owners.find(|owner| *owner != service) {
             Some(owner) => Err(format!("route {route} belongs to service {owner}")),
-            // A refused record must not hold its route.
-            None if others.is_empty()
+            // A refused record must not hold its route, unless a wider route would answer in place of its protection.
+            None if held_by.is_none()
+                && others.is_empty()
                 && stored.get(format!("{LOCKS}{name}").as_bytes()).is_none() =>
             {
                 Err(format!("no record has the route {route}"))

@@ -496,6 +496,22 @@ fn a_lock_is_taken_only_if_no_other_host_has_the_route() {
 }
 
 #[test]
+fn a_protected_route_is_held_before_its_container_has_a_record() {
+    let held = json!({"service": "web", "held_by": {"host": "w", "container": "web-1"}});
+    for (fleet, expected) in [
+        (Fleet::new(), ALLOWED),
+        (
+            Fleet::new().with(&record("m", "shop", &["a.test"])),
+            "service shop",
+        ),
+        (Fleet::limited(&["b.test"], &[]), "only for b.test"),
+        (Fleet::limited(&[], &["db"]), "only the services db"),
+    ] {
+        fleet.put(&format!("{LOCKS}a.test/"), &held.to_string(), expected);
+    }
+}
+
+#[test]
 fn a_shared_route_keeps_the_options_of_a_member_or_an_older_worker() {
     let open = |node| record(node, "web", &["a.test"]);
     let closed = |node| {
