@@ -113,7 +113,7 @@ pub(crate) fn build(
         routes.push(route);
     }
     routes.extend(last);
-    selection.support.note_internal(&routes, output);
+    selection.support.close_internal(&mut routes, output);
     let (certificates, served) = https.apply(&mut routes, selection.per_host, output);
     for route in &mut routes {
         route.set_plain(certificates.is_on());

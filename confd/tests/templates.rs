@@ -406,22 +406,26 @@ fn every_switch_reads_no_and_off_as_false() {
 }
 
 #[test]
-fn a_template_without_address_lists_keeps_its_internal_routes_and_is_warned() {
+fn a_template_gets_the_instances_of_a_private_name_only_if_it_limits_the_clients() {
     let case = Case::read(
         "services: [{name: web, instance: a, address: 10.0.0.1, port: 80, route: 'a.internal,b.example'}]",
     );
     let tera =
         "{% for r in routes(ARGS) %}{{ r.instances | length }}:{{ r.allow | length }} {% endfor %}";
     let go = "{{range routes ARGS}}{{len .instances}}:{{len .allow}} {{end}}";
-    for (src, text, arguments, notes) in [
-        ("t.tera", tera, "", 1),
-        ("t.tera", tera, "enforces='allow'", 0),
-        ("t.tmpl", go, "", 1),
+    let fixed = "fixed=[{'host': 'f.localhost', 'path': '/', 'service': 'web'}]";
+    let by_name = "{% for r in routes(ARGS) %}{{ services(name=r.service) | length }} {% endfor %}";
+    for (src, text, arguments, expected, notes) in [
+        ("t.tera", tera, "", "0:9 1:0 ", 1),
+        ("t.tera", tera, "enforces='allow'", "1:9 1:0 ", 0),
+        ("t.tera", tera, "enforces='internal'", "1:9 1:0 ", 0),
+        ("t.tera", by_name, fixed, "0 0 1 ", 1),
+        ("t.tmpl", go, "", "0:9 1:0 ", 1),
     ] {
         let mut own = Shipped::read("nginx");
         own.resource.src = src.to_owned();
         own.sources = [(src.to_owned(), text.replace("ARGS", arguments).into())].into();
-        assert_eq!(own.text(&case), "1:9 1:0 ", "{src} {arguments}");
+        assert_eq!(own.text(&case), expected, "{src} {arguments}");
         assert_eq!(own.render(&case).notes.len(), notes, "{src} {arguments}");
     }
 }

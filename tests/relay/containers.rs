@@ -33,7 +33,7 @@ const HAPROXY: &str = r#"defaults
 frontend in
   bind :80
   use_backend %[req.hdr(host)]
-{{range routes}}
+{{range routes "/services" "" "" "internal"}}
 backend {{.host}}
 {{range $number, $s := .instances}}{{if eq .state "up"}}  server s{{$number}} {{.address}}:{{.port}}
 {{end}}{{end}}{{end}}

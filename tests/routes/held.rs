@@ -259,7 +259,7 @@ fn a_custom_template_gets_the_hold_of_a_protected_route_without_asking() {
         Confdir::new(),
     );
     echo::register(&store.endpoint(), "site", 1, &["a.test/"]);
-    let template = "{% for route in routes() %}{{ route.path }}={{ route.serving }} {% endfor %}";
+    let template = "{% for route in routes(enforces='internal') %}{{ route.path }}={{ route.serving }} {% endfor %}";
     confdir.add("routes", "/services", template, "");
     let mut confd = Agent::confd(MUSTER, confdir.path(), &store.endpoint()).started();
     confdir.becomes("routes", "/=1 ");

@@ -93,7 +93,7 @@ fn a_host_that_a_users_check_rejects_is_omitted_and_closes_a_later_wider_route()
     );
     let endpoint = store.endpoint();
     let add = |word: &str| {
-        let template = "{% for route in routes() %}{{ route.host }}{% for one in route.instances %}WORD{% endfor %};{% endfor %}";
+        let template = "{% for route in routes(enforces='internal') %}{{ route.host }}{% for one in route.instances %}WORD{% endfor %};{% endfor %}";
         let check = "check_cmd: \"! grep -e bad.test -e typo {{src}}\"";
         confdir.add("proxy", "/services", &template.replace("WORD", word), check);
     };
@@ -140,7 +140,7 @@ fn a_rejected_host_or_path_below_a_served_route_stops_no_other_route() {
         Confdir::new(),
     );
     let endpoint = store.endpoint();
-    let template = "{% for route in routes() %}{{ route.host }}{{ route.path }}{{ ' up' if route.instances else '' }};{% endfor %}";
+    let template = "{% for route in routes(enforces='internal') %}{{ route.host }}{{ route.path }}{{ ' up' if route.instances else '' }};{% endfor %}";
     confdir.add(
         "proxy",
         "/services",

@@ -75,6 +75,8 @@ pub struct RoutesRead {
     pub private_networks: Vec<String>,
     /// See [`catalog::agent::Proxy::private_domains`].
     pub private_domains: Vec<String>,
+    /// See [`catalog::agent::Proxy::closes_private_names`].
+    pub closes_private_names: bool,
     pub closed: Vec<catalog::agent::ClosedRoute>,
     /// Whether the locks of routes were read.
     pub(crate) has_locks: bool,

@@ -146,8 +146,8 @@ fn every_function_shows_another_host_s_instance_at_its_loopback_address() {
     let fields = "{{ s.address }} {{ s.addresses[0].address }} {{ s.port }} {{ s.hostport }};";
     for source in [
         format!("{{% for s in services() %}}{fields}{{% endfor %}}"),
-        format!("{{% for r in routes() %}}{{% for s in r.instances %}}{fields}{{% endfor %}}{{% endfor %}}"),
-        "{{range routes}}{{range .instances}}{{.address}} {{(index .addresses 0).address}} {{.port}} {{.hostport}};{{end}}{{end}}".to_owned(),
+        format!("{{% for r in routes(enforces='allow') %}}{{% for s in r.instances %}}{fields}{{% endfor %}}{{% endfor %}}"),
+        "{{range routes `/services` `` `` `allow`}}{{range .instances}}{{.address}} {{(index .addresses 0).address}} {{.port}} {{.hostport}};{{end}}{{end}}".to_owned(),
     ] {
         let rendered = machine.render(&Way::Loopback, &source, &records);
         assert_eq!(rendered.text(), Ok(&*expected), "{source}");
@@ -206,10 +206,10 @@ fn instances_by_name(records: &[Record]) -> [String; 6] {
         "{% for s in services(name='db') %}{{ s.instance }}{% endfor %}",
         r#"{{range services "db"}}{{.instance}}{{end}}"#,
         r#"{{range gets "/services/db/*"}}{{with json .Value}}{{if eq .state "up"}}{{.instance}}{{end}}{{end}}{{end}}"#,
-        "{% for r in routes(fixed=[{'host': 'f.test', 'path': '/', 'service': 'db'}]) %}{% if r.host == 'f.test' %}\
+        "{% for r in routes(enforces='allow', fixed=[{'host': 'f.test', 'path': '/', 'service': 'db'}]) %}{% if r.host == 'f.test' %}\
          {% for s in r.instances %}{{ s.instance }}{% endfor %}{% endif %}{% endfor %}",
         "{% for s in services(ambiguous=true) %}{{ s.instance }}{% endfor %}",
-        "{% for r in routes() %}{% for s in r.instances %}{{ s.instance }}{% endfor %}{% endfor %}",
+        "{% for r in routes(enforces='allow') %}{% for s in r.instances %}{{ s.instance }}{% endfor %}{% endfor %}",
     ]
     .map(|source| {
         let rendered = Machine::new().render(&Way::Direct, source, records);

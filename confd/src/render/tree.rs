@@ -239,6 +239,11 @@ impl Reader {
         (routes.private_networks, routes.private_domains) = (networks.to_vec(), domains.to_vec());
     }
 
+    pub(crate) fn record_closed_private_names(&mut self, domains: &[String]) {
+        let routes = self.reads.routes.get_or_insert_default();
+        (routes.closes_private_names, routes.private_domains) = (true, domains.to_vec());
+    }
+
     pub(crate) fn record_closed(&mut self, closed: catalog::agent::ClosedRoute) {
         let note = format!("{closed}; {}", closed.hint());
         if !self.notes.contains(&note) {

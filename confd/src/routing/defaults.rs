@@ -71,11 +71,3 @@ impl RouteDefaults {
         upstreams.collect()
     }
 }
-
-/// The note for a template that has private names and enforces no address list. Closing them would stop every site
-/// under `.localhost`.
-pub(super) fn unenforced_note() -> String {
-    "private names answer every client, because the template does not declare enforces=\"allow\"; \
-     apply the field `allow`, or accept that with --private-networks all"
-        .to_owned()
-}

@@ -1,12 +1,11 @@
 //! Pure: A route's protection as a template sees it. A template declares what it enforces, and a route that needs more
 //! keeps its place but leads nowhere.
 
-use catalog::route::{self, HASH_KINDS};
+use catalog::route::{self, HASH_KINDS, internal};
 use serde::Serialize;
 
-use super::defaults::unenforced_note;
 use super::servers::Tuning;
-use super::{Output, Route, SideFileKind, folder_name};
+use super::{Output, Route, SideFileKind, folder_name, id_of};
 
 const ALLOW: &str = "allow";
 const FORWARD_AUTH: &str = "forward-auth";
@@ -49,7 +48,12 @@ impl AuthSupport {
     ) -> Result<Self, String> {
         Ok(Self {
             kinds: words(kinds, "hash kind", &HASH_KINDS)?,
-            folder: folder.map(folder_name).transpose()?.map(str::to_owned),
+            // Go's arguments have no names, so a template must be able to skip this one.
+            folder: folder
+                .filter(|name| !name.is_empty())
+                .map(folder_name)
+                .transpose()?
+                .map(str::to_owned),
             enforces: words(
                 enforces,
                 "protection",
@@ -113,13 +117,24 @@ impl AuthSupport {
         self.enforces.iter().any(|one| one == INTERNAL)
     }
 
-    /// Notes that the proxy cannot limit the clients of its private names.
-    pub(super) fn note_internal(&self, all: &[Route], output: &mut Output) {
-        if !self.enforces_allow()
-            && !self.enforces_internal()
-            && all.iter().any(|route| route.internal)
-        {
-            output.note(unenforced_note());
+    /// Closes the routes of private names if the proxy cannot limit their clients.
+    pub(super) fn close_internal(&self, all: &mut [Route], output: &mut Output) {
+        let is_open = |route: &Route| route.internal && !route.closed;
+        if self.enforces_allow() || self.enforces_internal() || !all.iter().any(is_open) {
+            return;
+        }
+        output.note(format!(
+            "private names are closed: {}",
+            internal::CLOSED_HINT
+        ));
+        for route in all.iter_mut().filter(|route| is_open(route)) {
+            // A fixed route's upstream is called like its service, by which a template would still find the instances.
+            let upstream = if route.claimed {
+                route.upstream.clone()
+            } else {
+                format!("closed_{}", id_of(&format!("{}{}", route.host, route.path)))
+            };
+            route.close(upstream);
         }
     }
 

@@ -362,6 +362,9 @@ pub struct Proxy {
     /// The domains of its private names.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub private_domains: Vec<String>,
+    /// Whether its private names are closed, because its template cannot limit their clients.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub closes_private_names: bool,
     /// At most [`LEFT_OUT_MAX`].
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub closed: Vec<ClosedRoute>,

@@ -144,21 +144,36 @@ impl Routes {
         if !internal.any(|one| self.is_selected(&one.route.to_string(), one.service)) {
             return String::new();
         }
+        let treatment = |proxy: &catalog::agent::Proxy| {
+            if !proxy.private_networks.is_empty() {
+                0
+            } else if proxy.closes_private_names {
+                2
+            } else {
+                1
+            }
+        };
+        let closed_hint = format!("; {}", catalog::route::internal::CLOSED_HINT);
         let kinds = [
-            (false, "only to loopback and private networks"),
-            (true, "to every client"),
+            ("served only to loopback and private networks", ""),
+            ("served to every client", ""),
+            ("closed", &closed_hint),
         ];
-        let lines = kinds.into_iter().filter_map(|(is_open, clients)| {
-            let all = front_ends.iter();
-            let all = all.filter(|one| one.proxy.private_networks.is_empty() == is_open);
-            let names = Vec::from_iter(all.map(|one| one.name.as_str())).join(", ");
-            (!names.is_empty()).then(|| {
-                format!(
-                    "\nprivate names without an IP allowlist are served {clients} by {}\n",
-                    printable(&names)
-                )
-            })
-        });
+        let lines = kinds
+            .into_iter()
+            .enumerate()
+            .filter_map(|(kind, (state, hint))| {
+                let all = front_ends
+                    .iter()
+                    .filter(|one| treatment(&one.proxy) == kind);
+                let names = Vec::from_iter(all.map(|one| one.name.as_str())).join(", ");
+                (!names.is_empty()).then(|| {
+                    format!(
+                        "\nprivate names without an IP allowlist are {state} by {}{hint}\n",
+                        printable(&names)
+                    )
+                })
+            });
         lines.collect()
     }
 

@@ -85,6 +85,7 @@ impl Proxies {
             proxy
                 .private_domains
                 .clone_from(&routing.read.private_domains);
+            proxy.closes_private_names = routing.read.closes_private_names;
             proxy.closed = routing
                 .read
                 .closed

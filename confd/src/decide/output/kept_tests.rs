@@ -29,7 +29,7 @@ const HAPROXY: [&str; 2] = [
 ];
 const TERA: [&str; 2] = [
     "{src: t.tera, dest: /d, keys: [/services/]}",
-    "{{ services(state='all') }} {{ routes(held=true) }} {{ routes(per_host=true) }}",
+    "{{ services(state='all') }} {{ routes(held=true) }} {{ routes(per_host=true, enforces='allow') }}",
 ];
 const GO: [&str; 2] = [
     "{src: t.tmpl, dest: /d, keys: [/services/]}",

@@ -112,6 +112,8 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
         reader.record_private_networks(private_networks, private_domains);
     } else if request.support.enforces_internal() && !private_networks.is_empty() {
         reader.record_private_networks(&catalog::route::internal::networks(&[]), private_domains);
+    } else if !private_networks.is_empty() {
+        reader.record_closed_private_names(private_domains);
     }
     if let Some((served, supply)) = routing.served.take().zip(supply) {
         supply.set_served(served.ids);

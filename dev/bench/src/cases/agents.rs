@@ -57,7 +57,7 @@ pub(super) async fn confd(run: Run<'_>) -> Result<Figures> {
 pub(super) async fn routes(run: Run<'_>) -> Result<Figures> {
     let cluster = Cluster::start(run, 1).await?;
     let mut services = Services::register(&cluster, run.scaled(COUNT)).await?;
-    let template = "{% for route in routes() %}{{ route.host }} {{ route.instances[0].hostport }}\n{% endfor %}";
+    let template = "{% for route in routes(enforces='internal') %}{{ route.host }} {{ route.instances[0].hostport }}\n{% endfor %}";
     let (agent, mut files) =
         start_confd(run, &cluster, ("routes.tera", template), &["/".to_owned()]).await?;
     let client = async move || {

@@ -19,6 +19,10 @@ const NETWORKS: [&str; 9] = [
     "fe80::/10",
 ];
 
+/// The remedy for a template whose private names are closed.
+pub const CLOSED_HINT: &str = "let the template admit only the networks in a route's field `allow`, and declare \
+    enforces=\"internal\"; or admit every client with --private-networks all";
+
 /// The private networks and `further`, merged.
 #[must_use]
 pub fn networks(further: &[IpNet]) -> Vec<String> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use catalog::agent::{FrontEnd, MissingForAuth};
 use catalog::record::Record;
-use catalog::route::{Options, Route, lock};
+use catalog::route::{Options, Route, internal, lock};
 use catalog::table::ServedRoute;
 
 use super::{HUNG_PROXY, HUNG_PROXY_HINT, Trace, relays};
@@ -28,7 +28,7 @@ impl Trace {
 
     /// Whether a front end can enforce the protection of a route.
     fn enforces(&mut self, front_end: &FrontEnd, route: &Route) -> Option<()> {
-        self.internal_name(front_end, route);
+        self.internal_name(front_end, route)?;
         let asks = route.options.forward_auth.is_some() && route.options.redirect.is_none();
         if asks
             && front_end
@@ -68,7 +68,7 @@ impl Trace {
     }
 
     /// Reports which clients a front end admits to a private name.
-    fn internal_name(&mut self, front_end: &FrontEnd, route: &Route) {
+    fn internal_name(&mut self, front_end: &FrontEnd, route: &Route) -> Option<()> {
         let (name, networks) = (&front_end.name, &front_end.proxy.private_networks);
         let is_private = route.is_internal(&front_end.proxy.private_domains);
         let has_list = is_private && !networks.is_empty();
@@ -80,10 +80,16 @@ impl Trace {
                 networks.join(", ")
             );
             self.pass("allow", text);
+        } else if is_private && front_end.proxy.closes_private_names {
+            let text = format!(
+                "{name} closes this private name, because its template admits every client"
+            );
+            return self.fail("allow", text, internal::CLOSED_HINT);
         } else if is_private {
             let text = format!("{name} serves this private name to every client that sends it");
             self.note("allow", text);
         }
+        Some(())
     }
 
     /// Compares the status of a request without credentials with the one that the options demand.
