@@ -115,7 +115,7 @@ impl Site {
         let plain = block("Under --exec");
         // A container plays the host, so that the manual's paths apply.
         let as_host = |start| {
-            plain.replace(
+            plain.replace("--pid=host", "").replace(
                 "my-nginx",
                 &format!("--user=0 my-host sh -c '{start} && exec muster confd'"),
             )
@@ -136,7 +136,6 @@ impl Site {
                 .replace("--name=confd", "")
                 .replace("--publish 8080:8080", "")
                 .replace("=confd", &format!("={confd}"))
-                .replace(":confd", &format!(":{confd}"))
                 .replace(
                     "$GRANT",
                     &format!("--env=MUSTER_ENDPOINTS={}", self.endpoint),

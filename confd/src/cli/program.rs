@@ -243,9 +243,12 @@ async fn run_until_stopped(
 /// Reloads on `SIGHUP` until a shutdown signal arrives.
 async fn serve(agent: &Agent, signals: &mut Signals) {
     use rustix::process::Signal as Number;
-    // A sidecar may run in its proxy's image. A container's first process ignores a stop signal that it does not handle.
-    let is_first = rustix::process::getpid().is_init();
-    let others = is_first.then(ForwardedSignals::new).and_then(Result::ok);
+    // A sidecar may run in its proxy's image, and so get that image's stop signal. With the host's PID namespace it is not
+    // the first process.
+    let is_in_container = rustix::process::getpid().is_init() || place::here("").is_container;
+    let others = is_in_container
+        .then(ForwardedSignals::new)
+        .and_then(Result::ok);
     let mut others = others.unwrap_or_else(ForwardedSignals::disabled);
     loop {
         tokio::select! {
