@@ -109,3 +109,60 @@ fn a_render_with_too_much_output_keeps_the_file_and_is_reported() {
         shows("/readyz", "ok\n");
     }
 }
+
+/// Runs `confd render` on a template and a file of keys, and returns its error.
+fn refusal(template: &str, keys: &str, settings: &str) -> String {
+    let folder = tempfile::tempdir().unwrap();
+    let resource = format!("src: a.tera\ndest: /no/a\nkeys: [/]\n{settings}");
+    for (name, text) in [
+        ("templates/a.tera", template),
+        ("conf.d/a.yaml", &resource),
+        ("keys/a.yaml", keys),
+    ] {
+        let path = folder.path().join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
+    }
+    let mut command = std::process::Command::new(MUSTER);
+    command.args([
+        "confd",
+        "render",
+        "--confdir",
+        ".",
+        "--backend",
+        "file",
+        "--file",
+        "keys",
+    ]);
+    let output = command.current_dir(folder.path()).output().unwrap();
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+#[test]
+fn input_beyond_a_limit_is_refused_by_its_name() {
+    let (tags, comment, brackets) = (
+        "{{ 1 }}".repeat(300_000),
+        "#".repeat(17 << 20),
+        "[".repeat(500_000),
+    );
+    for (error, expected) in [
+        (refusal(&tags, "a: 1", ""), "the limit of 2 MiB in its tags"),
+        (
+            refusal("a", &comment, ""),
+            "a.yaml: is larger than the limit of 16 MiB",
+        ),
+        (
+            refusal(&brackets, "a: 1", "output_format: yaml"),
+            "the limit of 128 levels",
+        ),
+    ] {
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn a_command_does_not_wait_for_an_invalid_file_of_keys() {
+    let error = refusal("a", "a: [", "");
+    assert!(error.contains("error: keys/a.yaml: "), "{error}");
+}

@@ -57,7 +57,7 @@ fn a_file_past_a_limit_is_refused_within_a_second_and_100_mib() {
             "limit of 100000 names and values",
         ),
         ("a=1\n".repeat(2_000_000), "limit of 10000 settings"),
-        (text(9 << 20), "8 MiB, the limit of a file"),
+        (text(9 << 20), "larger than the limit of 8 MiB"),
     ] {
         let (seconds, mib) = refusal(&content, limit);
         eprintln!("{limit}: {seconds:.2} s, {mib:.0} MiB, of which {idle_mib:.0} idle");

@@ -13,7 +13,6 @@ mod store;
 mod survey;
 mod values;
 
-use std::io::Read as _;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -134,21 +133,9 @@ async fn propose_file(
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, Failure> {
-    let mut bytes = Vec::new();
     let read = match path.to_str() {
-        Some("-") => std::io::stdin()
-            .take(FILE_BYTES_MAX + 1)
-            .read_to_end(&mut bytes),
-        _ => std::fs::File::open(path)
-            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)),
+        Some("-") => agent::input::read_stream(std::io::stdin(), FILE_BYTES_MAX),
+        _ => agent::input::read_at_most(path, FILE_BYTES_MAX),
     };
-    match read.map_err(|error| Failure::during(&format!("read {}", path.display()), &error))? as u64
-    {
-        0..=FILE_BYTES_MAX => Ok(bytes),
-        _ => Err(Failure::new(format!(
-            "{} is larger than {} MiB, the limit of a file",
-            path.display(),
-            FILE_BYTES_MAX >> 20
-        ))),
-    }
+    read.map_err(|error| Failure::during(&format!("read {}", path.display()), &error))
 }

@@ -111,8 +111,7 @@ impl Files {
             }
             return Ok(());
         }
-        let text = std::fs::read(path).map_err(io)?;
-        let text = syntax::textfile::decode(text).map_err(|reason| fault(reason.to_string()))?;
+        let text = agent::input::read_text(path).map_err(io)?;
         let value = yaml::parse(&text, &|_| Scalars::Text)
             .or_else(|repeat| {
                 let value = yaml::parse_with_repeats(&text, &|_| Scalars::Text)?;

@@ -20,11 +20,13 @@ use std::sync::Arc;
 
 use agent::failure::FAILED;
 use agent::{Failure, chain};
-use store_client::mirror::{Event, KeyRange, Snapshot};
+use store_client::mirror::{Event, KeyRange, Reason, Snapshot};
 
+use crate::backends::BackendKind;
 use crate::daemon::run;
 use crate::daemon::run::instances::Instances;
-use crate::daemon::run::redact_output::redact_fault;
+use crate::daemon::run::preview::SecretsFinder;
+use crate::daemon::run::redact_output::hide;
 use crate::decide::agent::{Fault, Output};
 use crate::decide::for_each;
 use crate::decide::output::render;
@@ -173,7 +175,7 @@ pub(crate) async fn snapshot(
         let mut valid = compiled_resources.values().flatten();
         valid.all(|compiled| scope(compiled).may_render(keys))
     };
-    let mut part = None;
+    let (mut part, mut status) = (None, source.status());
     let complete = async {
         loop {
             match std::future::poll_fn(|context| source.poll_next(context)).await {
@@ -187,16 +189,31 @@ pub(crate) async fn snapshot(
             }
         }
     };
-    let problem = match tokio::time::timeout(config.startup_timeout, complete).await {
+    // A file does not come up like a server, so its error needs no wait.
+    let reads_only_files = matches!(config.backend, BackendKind::Files(_))
+        && compiled_resources
+            .values()
+            .flatten()
+            .all(|compiled| compiled.resource.layers.is_empty());
+    let outcome = tokio::select! {
+        // All arms only wait.
+        outcome = tokio::time::timeout(config.startup_timeout, complete) => outcome,
+        Ok(failed) = status.wait_for(|status| status.error.is_some()), if reads_only_files => {
+            // The hint for an invalid file is about the agent's last keys.
+            let hint = failed.hint.clone().filter(|_| failed.reason != Some(Reason::Invalid));
+            return Err(Fault::new(failed.error.clone().unwrap_or_default()).maybe_hint(hint));
+        }
+    };
+    let problem = match outcome {
         Ok(Some(snapshot)) => {
             // The agent makes the same check before it renders.
             let boot = agent::process::boot_id();
             return Ok(with_ended_down(boot, snapshot, place::is_present));
         }
         Ok(None) => "the backend has stopped".to_owned(),
-        Err(_) => source.status().borrow().error.clone().unwrap_or_default(),
+        Err(_) => status.borrow().error.clone().unwrap_or_default(),
     };
-    let hint = source.status().borrow().hint.clone();
+    let hint = status.borrow().hint.clone();
     let message = format!("no keys within {:?}: {problem}", config.startup_timeout);
     // A partial snapshot must at least contain the names of all `for_each` resources.
     let has_names = |keys: &Snapshot| {
@@ -251,7 +268,11 @@ fn scope(compiled: &CompiledResource) -> Scope {
 }
 
 /// The warnings of a rehearsal, with secrets redacted. It looks up no name and reads no file.
-fn rehearse(compiled: &CompiledResource, snapshot: &Snapshot) -> Vec<String> {
+fn rehearse(
+    compiled: &CompiledResource,
+    snapshot: &Snapshot,
+    finder: &mut SecretsFinder,
+) -> Vec<String> {
     let env = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let globals = Globals {
@@ -261,12 +282,17 @@ fn rehearse(compiled: &CompiledResource, snapshot: &Snapshot) -> Vec<String> {
         ..Globals::default()
     };
     let found = rehearsal::warnings(&compiled.resource, &*compiled.template, snapshot, &globals);
-    let hidden = run::preview::secrets(compiled, snapshot);
+    let hidden = finder.secrets(compiled, snapshot);
     found.iter().map(|text| hidden.redact(text)).collect()
 }
 
 /// Renders a resource and redacts secrets in its error.
-fn render_redacted(compiled: &CompiledResource, snapshot: &Snapshot, globals: &Globals) -> Output {
+fn render_redacted(
+    compiled: &CompiledResource,
+    snapshot: &Snapshot,
+    globals: &Globals,
+    finder: &mut SecretsFinder,
+) -> Output {
     if !scope(compiled).may_render(snapshot) {
         let fault = Fault::new(format!(
             "resource {}: its backends were not read",
@@ -281,7 +307,7 @@ fn render_redacted(compiled: &CompiledResource, snapshot: &Snapshot, globals: &G
     }
     let mut output = render(&compiled.resource, &*compiled.template, snapshot, globals);
     if let Err(fault) = &mut output.result {
-        redact_fault(fault, compiled, snapshot);
+        hide(fault, &finder.secrets(compiled, snapshot));
     }
     output
 }

@@ -15,6 +15,9 @@ use crate::render::tree::{Reader, Scope};
 /// The placeholders for the name.
 pub const NAME: [&str; 2] = ["{{name}}", "{{ name }}"];
 
+/// 50,000 files of one `for_each`, and as many resources: 25 times a large host's. Each costs memory, and work at every start.
+pub(crate) const FILES_MAX: usize = 50_000;
+
 /// A current or deleted name, and its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Item {
@@ -104,9 +107,28 @@ pub fn desired_items(
     items
 }
 
+/// Beyond [`FILES_MAX`], only names that have no file yet are left out. So the limit never deletes a file.
+fn within_limit(
+    base: &Resource,
+    mut names: BTreeSet<String>,
+    manifest: &Manifest,
+) -> BTreeSet<String> {
+    if names.len() > FILES_MAX {
+        let known: BTreeSet<&str> = manifest
+            .owned_by(&base.name)
+            .map(|(_, name)| name)
+            .collect();
+        let is_known = |name: &String| known.contains(name.as_str());
+        let mut room =
+            0..FILES_MAX.saturating_sub(names.iter().filter(|name| is_known(name)).count());
+        names.retain(|name| is_known(name) || room.next().is_some());
+    }
+    names
+}
+
 fn all_items(base: &Resource, snapshot: &Snapshot, manifest: &Manifest) -> BTreeMap<String, Item> {
     let mut wanted = BTreeMap::new();
-    for name in names(base, snapshot).0 {
+    for name in within_limit(base, names(base, snapshot).0, manifest) {
         let item = Item {
             dest: substitute(&base.dest.to_string_lossy(), &name).into(),
             name: name.clone(),
@@ -308,6 +330,25 @@ mod tests {
         assert_eq!(shown(&base("on_missing: keep"), &keys, &manifest), both);
         let made: Vec<String> = recorded_items(&sites, &manifest).into_keys().collect();
         assert_eq!(made, ["sites/a", "sites/old"]);
+    }
+
+    #[test]
+    fn a_name_that_has_a_file_keeps_it_beyond_the_limit() {
+        let new = (0..FILES_MAX).map(|at| format!("new{at}"));
+        let mut manifest = Manifest::default();
+        own(
+            &mut manifest,
+            "sites",
+            "old",
+            Path::new("/etc/sites/old.conf"),
+            "",
+        );
+        let kept = within_limit(
+            &base(""),
+            new.chain(["old".to_owned()]).collect(),
+            &manifest,
+        );
+        assert!(kept.len() == FILES_MAX && kept.contains("old"));
     }
 
     #[test]

@@ -68,11 +68,14 @@ impl Format {
             Self::Json => serde_json::from_str::<serde::de::IgnoredAny>(text)
                 .map(drop)
                 .map_err(|error| fault(&error)),
-            Self::Yaml => serde_yaml::Deserializer::from_str(text)
-                .try_for_each(|document| {
-                    serde::Deserialize::deserialize(document).map(|serde::de::IgnoredAny| ())
-                })
-                .map_err(|error| fault(&error)),
+            Self::Yaml => {
+                syntax::yaml::check_nesting(text).map_err(|cause| fault(&cause))?;
+                serde_yaml::Deserializer::from_str(text)
+                    .try_for_each(|document| {
+                        serde::Deserialize::deserialize(document).map(|serde::de::IgnoredAny| ())
+                    })
+                    .map_err(|error| fault(&error))
+            }
             Self::Env => dotenv::entries(text, Dialect::Literal)
                 .try_for_each(|entry| entry.map(drop))
                 .map_err(|cause| fault(&cause)),

@@ -3,7 +3,7 @@
 
 mod flaws;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use store_client::mirror::{KeyState, Snapshot};
@@ -194,11 +194,22 @@ fn with_instances(
     states: &[&str],
 ) -> Snapshot {
     let prefix = format!("{}{}", resource.space(), resource.prefix);
-    let mut entries =
-        BTreeMap::from_iter(keys.iter().map(|(key, entry)| (key.clone(), entry.clone())));
+    let mut entries = keys.clone();
     for root in BTreeSet::from_iter(reads.registries.iter().map(String::as_str).chain([ROOT])) {
         let folder = format!("{prefix}{root}/");
-        entries.retain(|key, _| !key.starts_with(folder.as_bytes()));
+        // The real instances make way, as far as the template reads them.
+        for read in reads.entries() {
+            let start = format!("{prefix}{}", read.literal_prefix());
+            let start = if folder.starts_with(&start) {
+                &folder
+            } else {
+                &start
+            };
+            let real = keys.prefix(start.as_bytes());
+            for (key, _) in real.take_while(|(key, _)| key.starts_with(folder.as_bytes())) {
+                entries.remove(key);
+            }
+        }
         for read in reads.entries() {
             let path = match read {
                 Read::Key(_) => continue,
@@ -220,7 +231,7 @@ fn with_instances(
             }
         }
     }
-    Snapshot::from_entries(1, entries.into_iter().collect())
+    entries
 }
 
 fn record(name: &str, state: &str, (id, address, port): (&str, &str, u16)) -> String {

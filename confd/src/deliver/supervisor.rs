@@ -329,8 +329,7 @@ impl Supervisor {
             return Ok(Vec::new());
         };
         let with_path = |cause: &dyn std::fmt::Display| format!("{}: {cause}", path.display());
-        let text = std::fs::read(path)
-            .and_then(|bytes| Ok(syntax::textfile::decode(bytes)?))
+        let text = agent::input::read_text(path)
             .map_err(|error| io::Error::new(error.kind(), with_path(&error)))?;
         let variable = |entry: Result<Entry<'_>, dotenv::Error>| match entry {
             Ok(Entry { name, value }) => Ok((name.to_owned(), value.unwrap_or_default())),

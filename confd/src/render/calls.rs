@@ -92,6 +92,8 @@ pub fn calls<'a>(
     let go = engine != EngineName::Tera;
     for (file, text) in sources {
         let tags = tags(text);
+        let line_ends: Vec<usize> = text.match_indices('\n').map(|(at, _)| at).collect();
+        let line_at = |offset: usize| line_ends.partition_point(|end| *end < offset) + 1;
         let lacks_states = engine != EngineName::ConsulTemplate && lacks_states(&tags, go);
         for (start, tag) in tags {
             for (at, function, kind) in function_names(tag) {
@@ -122,7 +124,7 @@ pub fn calls<'a>(
                 );
                 found.push(Call {
                     file: file.to_owned(),
-                    line: text[..start + at].matches('\n').count() + 1,
+                    line: line_at(start + at),
                     function,
                     kind,
                     path: path.filter(|_| !named),
@@ -132,7 +134,7 @@ pub fn calls<'a>(
             for (at, path) in if go { Vec::new() } else { key_tests(tag) } {
                 found.push(Call {
                     file: file.to_owned(),
-                    line: text[..start + at].matches('\n').count() + 1,
+                    line: line_at(start + at),
                     function: "is key",
                     kind: Kind::Key,
                     path,
@@ -168,6 +170,14 @@ fn lacks_states(tags: &[(usize, &str)], is_go: bool) -> bool {
         })
     };
     tags.iter().any(|(_, tag)| reads_state(tag)) && !tags.iter().any(|(_, tag)| has_states(tag))
+}
+
+/// The size of all tags with their delimiters, which decides the memory of a parser.
+pub(crate) fn tag_bytes(text: &str) -> usize {
+    tags(text)
+        .iter()
+        .map(|(_, tag)| tag.len() + "{{}}".len())
+        .sum()
 }
 
 /// The offset and contents of each `{{ … }}` and `{% … %}` tag.

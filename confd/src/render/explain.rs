@@ -1,5 +1,7 @@
 //! Pure: Reports which keys a render read, at which revisions and from which template lines, and lints these reads.
 
+use std::collections::BTreeMap;
+
 use store_client::mirror::Snapshot;
 use syntax::secret::names_secret;
 
@@ -35,11 +37,11 @@ pub fn rows(
     scope: &Scope,
     secrets: &Secrets,
 ) -> Vec<Row> {
-    let mut rows = Vec::new();
+    let (mut rows, calls) = (Vec::new(), by_request(calls));
     for read in reads.entries() {
-        let lines = lines(&read, calls);
+        let lines = lines(&read, &calls);
         let before = rows.len();
-        for (key, entry) in snapshot.iter() {
+        for (key, entry) in snapshot.prefix(scope.key(&read.literal_prefix()).as_bytes()) {
             let Some(path) = scope.path(key).filter(|path| read.covers(path)) else {
                 continue;
             };
@@ -75,30 +77,33 @@ fn describe_read(read: &Read<'_>) -> String {
     }
 }
 
-/// The lines of the calls whose literal path equals this read. Falls back to the calls with computed paths.
-fn lines(read: &Read<'_>, calls: &[Call]) -> Vec<String> {
-    let kind = match read {
-        Read::Key(_) => Kind::Key,
-        Read::Pattern(_) => Kind::Pattern,
-        Read::Names(_) => Kind::Names,
-        Read::Tree(_) => Kind::Tree,
-    };
-    let is_match = |path: &str| match read {
-        Read::Key(key) => absolute(path) == *key,
-        Read::Pattern(glob) => absolute(path) == glob.text(),
-        Read::Names(directory) | Read::Tree(directory) => {
-            absolute(path).trim_end_matches('/') == *directory
-        }
-    };
-    let matching_calls = || calls.iter().filter(move |call| call.kind == kind);
-    let mut found: Vec<&Call> = matching_calls()
-        .filter(|call| call.path.as_deref().is_some_and(is_match))
-        .collect();
-    if found.is_empty() {
-        found = matching_calls()
-            .filter(|call| call.path.is_none())
-            .collect();
+/// The calls by their kind and their literal path, in the form that a [`Read`] has.
+type Requests<'a> = BTreeMap<(Kind, Option<String>), Vec<&'a Call>>;
+
+fn by_request(calls: &[Call]) -> Requests<'_> {
+    let mut requests = Requests::new();
+    for call in calls {
+        let path = call.path.as_deref().map(|path| match call.kind {
+            Kind::Names | Kind::Tree => absolute(path).trim_end_matches('/').to_owned(),
+            _ => absolute(path),
+        });
+        requests.entry((call.kind, path)).or_default().push(call);
     }
+    requests
+}
+
+/// The lines of the calls whose literal path equals this read. Falls back to the calls with computed paths.
+fn lines(read: &Read<'_>, calls: &Requests<'_>) -> Vec<String> {
+    let (kind, path) = match *read {
+        Read::Key(path) => (Kind::Key, path),
+        Read::Pattern(glob) => (Kind::Pattern, glob.text()),
+        Read::Names(path) => (Kind::Names, path),
+        Read::Tree(path) => (Kind::Tree, path),
+    };
+    let literal = calls.get(&(kind, Some(path.to_owned())));
+    let found = literal
+        .or_else(|| calls.get(&(kind, None)))
+        .map_or(&[][..], Vec::as_slice);
     let mut lines: Vec<String> = found
         .iter()
         .map(|call| format!("{}:{}", call.file, call.line))

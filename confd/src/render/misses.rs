@@ -1,6 +1,7 @@
 //! Pure: Explains the reads of a render that found nothing, and names the nearest key or service.
 //! Such a read is no error, but often a misspelling.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use store_client::mirror::Snapshot;
@@ -21,7 +22,7 @@ pub(crate) fn unslashed_starts(
     scope: &Scope,
     prefix: &str,
 ) -> Vec<String> {
-    let misses = misses(reads, &paths(snapshot, scope)).into_iter();
+    let misses = misses(reads, snapshot, scope).into_iter();
     let starts = misses.map(|(_, start)| {
         format!("{prefix}{start}")
             .trim_start_matches('/')
@@ -38,8 +39,8 @@ pub(crate) fn warnings(
     prefix: &str,
     unslashed: &[String],
 ) -> Vec<String> {
-    let paths = paths(snapshot, scope);
-    let misses = misses(reads, &paths).into_iter();
+    let paths = LazyCell::new(|| paths(snapshot, scope));
+    let misses = misses(reads, snapshot, scope).into_iter();
     let warnings = misses.filter_map(|(read, start)| {
         let is_meant = |key: &&String| {
             let slashed = format!("/{key}");
@@ -98,14 +99,13 @@ fn paths<'a>(snapshot: &'a Snapshot, scope: &Scope) -> BTreeSet<&'a str> {
 }
 
 /// The reads that found nothing, each with the text that a matching path begins with.
-fn misses<'a>(reads: &'a ReadSet, paths: &BTreeSet<&str>) -> Vec<(Read<'a>, String)> {
+fn misses<'a>(reads: &'a ReadSet, snapshot: &Snapshot, scope: &Scope) -> Vec<(Read<'a>, String)> {
     let wanted = reads.entries().filter(|read| !reads.is_tag_query(*read));
     let misses = wanted.filter_map(|read| {
-        let start = match read {
-            Read::Pattern(glob) => glob.literal_prefix(),
-            Read::Key(path) | Read::Names(path) | Read::Tree(path) => path.to_owned(),
-        };
-        let is_found = starting(paths, &start).any(|path| read.covers(path));
+        let start = read.literal_prefix();
+        let is_found = snapshot
+            .prefix(scope.key(&start).as_bytes())
+            .any(|(key, _)| scope.path(key).is_some_and(|path| read.covers(path)));
         (!is_found).then_some((read, start))
     });
     misses.take(MISSES_MAX).collect()

@@ -1,9 +1,13 @@
 //! Pure: Redacts secrets from displayed output, wherever a template has put them and however it has quoted them.
 //! `syntax::secret` defines a secret.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
 
+use aho_corasick::{AhoCorasick, AhoCorasickKind};
 use syntax::secret::{self, REDACTED, credentials, hide_credentials, names_secret};
 
 use crate::render::engine::encoded_forms;
@@ -14,8 +18,65 @@ const LENGTH_MIN: usize = 4;
 /// The secret values of one resource.
 #[derive(Debug, Clone, Default)]
 pub struct Secrets {
-    /// Raw and escaped forms. Longest first, so that replacing one value cannot break up a longer one.
-    values: Vec<String>,
+    /// Resources that read the same keys share a set.
+    sets: Vec<Arc<Values>>,
+}
+
+/// Raw and escaped forms of secrets.
+#[derive(Debug)]
+struct Values {
+    all: BTreeSet<String>,
+    /// Built at the first search. `None` if the values are too large for it.
+    finder: OnceLock<Option<AhoCorasick>>,
+}
+
+impl Values {
+    /// Every occurrence, including those that overlap. Without a finder, the whole text counts as secret.
+    fn find(&self, text: &str) -> Vec<Range<usize>> {
+        let finder = self.finder.get_or_init(|| {
+            // The default, a DFA, takes up to a kilobyte for each byte of a value.
+            let kind = Some(AhoCorasickKind::NoncontiguousNFA);
+            AhoCorasick::builder().kind(kind).build(&self.all).ok()
+        });
+        match finder {
+            Some(finder) => finder
+                .find_overlapping_iter(text)
+                .map(|found| found.range())
+                .collect(),
+            None => std::iter::once(0..text.len()).collect(),
+        }
+    }
+}
+
+/// The text before and after a secret in a line.
+type Context<'a> = (&'a str, &'a str);
+
+/// The contexts of a diff, grouped by their lengths. Each has its rank.
+#[derive(Default)]
+struct Contexts<'a>(BTreeMap<(usize, usize), BTreeMap<Context<'a>, usize>>);
+
+impl<'a> Contexts<'a> {
+    fn new(all: impl Iterator<Item = Context<'a>>) -> Self {
+        let mut contexts = Self::default();
+        for (rank, (head, tail)) in all.enumerate() {
+            let group = contexts.0.entry((head.len(), tail.len())).or_default();
+            group.entry((head, tail)).or_insert(rank);
+        }
+        contexts
+    }
+
+    /// The first context that the line has around some other text.
+    fn around<'l>(&self, line: &'l str) -> Option<Context<'l>> {
+        let fitting = self
+            .0
+            .iter()
+            .filter(|((head, tail), _)| line.len() > head + tail);
+        let found = fitting.filter_map(|((head, tail), group)| {
+            let context = (line.get(..*head)?, line.get(line.len() - tail..)?);
+            Some((*group.get(&context)?, context))
+        });
+        found.min().map(|(_, context)| context)
+    }
 }
 
 impl Secrets {
@@ -38,10 +99,7 @@ impl Secrets {
             let parts = secrets.into_iter().chain(credentials(value));
             values.extend(parts.map(|at| value[at].to_owned()));
         }
-        let known = Self {
-            values: Vec::from_iter(encoded_urls),
-        };
-        known.with_values(values)
+        Self::default().with_forms(encoded_urls).with_values(values)
     }
 
     /// Adds more secret values.
@@ -49,7 +107,7 @@ impl Secrets {
     pub fn with_values(self, extra: impl IntoIterator<Item = String>) -> Self {
         let extra = extra.into_iter().collect::<Vec<_>>();
         let lines = extra.iter().flat_map(|value| value.lines());
-        let mut all: BTreeSet<String> = self.values.into_iter().collect();
+        let mut all = BTreeSet::new();
         for line in lines {
             let value = line.trim();
             if value.len() >= LENGTH_MIN {
@@ -57,16 +115,26 @@ impl Secrets {
                 all.insert(value.to_owned());
             }
         }
-        let mut values: Vec<String> = all.into_iter().collect();
-        values.sort_by_key(|value| std::cmp::Reverse(value.len()));
-        Self { values }
+        self.with_forms(all)
+    }
+
+    fn with_forms(mut self, all: BTreeSet<String>) -> Self {
+        if !all.is_empty() {
+            let finder = OnceLock::new();
+            self.sets.push(Arc::new(Values { all, finder }));
+        }
+        self
+    }
+
+    fn find(&self, text: &str) -> Vec<Range<usize>> {
+        self.sets.iter().flat_map(|set| set.find(text)).collect()
     }
 
     /// Adds the secrets of `other`.
     #[must_use]
     pub fn with_known(mut self, other: &Self) -> Self {
-        self.values.extend_from_slice(&other.values);
-        self.with_values([])
+        self.sets.extend_from_slice(&other.sets);
+        self
     }
 
     /// Redacts the secret values and the values of settings with secret names.
@@ -84,24 +152,14 @@ impl Secrets {
 
     /// Redacts a diff. An old secret is recognized by having the same surrounding text as a secret in an added line.
     pub fn redact_diff(&self, difference: &str) -> String {
-        let contexts: Vec<(&str, &str)> = difference
-            .lines()
-            .filter_map(|line| line.strip_prefix('+'))
-            .flat_map(|line| self.secret_contexts(line))
-            .collect();
+        let added = difference.lines().filter_map(|line| line.strip_prefix('+'));
+        let contexts = Contexts::new(added.flat_map(|line| self.secret_contexts(line)));
         let mut out = String::with_capacity(difference.len());
         // A private key spans lines.
         for line in hide_credentials(difference).split_inclusive('\n') {
             let body = line.trim_end_matches('\n');
             let old = body.strip_prefix('-').filter(|_| !body.starts_with("---"));
-            let context = old.and_then(|old| {
-                contexts.iter().find(|(head, tail)| {
-                    old.len() > head.len() + tail.len()
-                        && old.starts_with(head)
-                        && old.ends_with(tail)
-                })
-            });
-            match context {
+            match old.and_then(|old| contexts.around(old)) {
                 Some((head, tail)) => {
                     out.push_str(&self.redact_line(&format!("-{head}{REDACTED}{tail}\n")));
                 }
@@ -113,20 +171,29 @@ impl Secrets {
 
     /// The text before and after each secret in a line. A secret at the start of the line is skipped: it has too little
     /// context.
-    fn secret_contexts<'a>(&'a self, line: &'a str) -> impl Iterator<Item = (&'a str, &'a str)> {
-        self.values.iter().filter_map(|value| {
-            let (head, tail) = line.split_once(value.as_str())?;
-            (!head.trim().is_empty()).then_some((head, tail))
-        })
+    fn secret_contexts<'a>(&self, line: &'a str) -> impl Iterator<Item = Context<'a>> + use<'a> {
+        let mut found = self.find(line);
+        found.sort_by_key(|at| Reverse(at.len()));
+        let contexts = found
+            .into_iter()
+            .map(|at| (&line[..at.start], &line[at.end..]));
+        contexts.filter(|(head, _)| !head.trim_start().is_empty())
     }
 
     /// Redacts the known values and all credentials, not settings with secret names. For text that is not a configuration file.
     pub fn redact_values(&self, text: &str) -> String {
-        let hide = |text: String, value: &String| match text.contains(value.as_str()) {
-            true => text.replace(value.as_str(), REDACTED),
-            false => text,
-        };
-        hide_credentials(&self.values.iter().fold(text.to_owned(), hide))
+        let mut found = self.find(text);
+        found.sort_by_key(|at| at.start);
+        let (mut out, mut end) = (String::with_capacity(text.len()), 0);
+        for at in found {
+            // Overlapping values share one mark.
+            if let Some(before) = text.get(end..at.start) {
+                out.extend([before, REDACTED]);
+            }
+            end = end.max(at.end);
+        }
+        out.push_str(&text[end..]);
+        hide_credentials(&out)
     }
 
     fn redact_line(&self, line: &str) -> String {
@@ -222,6 +289,16 @@ mod tests {
         ] {
             assert_eq!(secrets.redact(text), expected);
         }
+    }
+
+    #[test]
+    fn no_part_of_overlapping_values_is_shown() {
+        let values = ["abcdef", "defghijk", "ghij"].map(str::to_owned);
+        let secrets = Secrets::default().with_values(values);
+        assert_eq!(
+            secrets.redact_values("é abcdefghijk é ghijghij"),
+            "é [redacted] é [redacted][redacted]"
+        );
     }
 
     /// Renders a template with `secret` as the value of `/pw`.

@@ -8,17 +8,19 @@ use std::sync::Arc;
 
 use crate::decide::agent::{Fault, LoadedResource};
 use crate::decide::defaults::Defaults;
+use crate::decide::for_each::FILES_MAX;
 use crate::decide::format::Format;
 use crate::decide::reader::Reader;
 use crate::decide::resource::{self, Definition, Part, Resource};
 use crate::decide::vars;
+use crate::render::calls::tag_bytes;
 use crate::render::engine::{self, CompileOptions, EngineName, Sources, Template};
 use crate::render::hash::ContentHash;
 use crate::render::mistakes;
 use crate::settings::language;
 
-/// Maximum size of a template or resource file. Anything above 16 MiB is there by mistake.
-const FILE_BYTES_MAX: u64 = 16 << 20;
+/// 2 MiB in the tags of one template, such as 90,000 calls of `getv`. A parser takes up to 170 times that much memory.
+const TAG_BYTES_MAX: usize = 2 << 20;
 /// Maximum depth of subdirectories. This also stops symlink loops.
 const DEPTH_MAX: usize = 8;
 
@@ -96,7 +98,12 @@ pub fn load(confdir: &Path, defaults: &Defaults) -> Result<CompiledResources, Co
             ));
             continue;
         }
-        let parts = read(&path)
+        let text = if units.len() < FILES_MAX {
+            read(&path)
+        } else {
+            Err(format!("conf.d exceeds the limit of {FILES_MAX} resources"))
+        };
+        let parts = text
             .map_err(|problem| Fault::new(format!("resource {name}: {problem}")))
             .and_then(|text| match resource::parse_all(&name, &text, defaults) {
                 Ok(parts) => Ok((Arc::<str>::from(text), parts)),
@@ -284,7 +291,7 @@ fn resolve_paths(
     if sources.contains_key(&resource.src) || !path.is_file() {
         return;
     }
-    match read_bytes(&path) {
+    match read_template(&path) {
         Ok(text) => drop(sources.insert(resource.src.clone(), text)),
         Err(problem) => drop(unreadable.insert(resource.src.clone(), problem)),
     }
@@ -310,7 +317,7 @@ fn add_hidden(
             continue;
         }
         if is_hidden(&name) && !sources.contains_key(&name) && templates.join(&name).is_file() {
-            match read_bytes(&templates.join(&name)) {
+            match read_template(&templates.join(&name)) {
                 Ok(text) => drop(sources.insert(name.clone(), text)),
                 Err(problem) => drop(unreadable.insert(name.clone(), problem)),
             }
@@ -459,7 +466,7 @@ fn compile_resource(
 fn sources(directory: &Path) -> Result<(Sources, BTreeMap<String, String>), ConfdirError> {
     let (mut sources, mut unreadable) = (Sources::new(), BTreeMap::new());
     for (name, path) in files(directory)? {
-        match read_bytes(&path) {
+        match read_template(&path) {
             Ok(text) => {
                 sources.insert(name, text);
             }
@@ -472,22 +479,24 @@ fn sources(directory: &Path) -> Result<(Sources, BTreeMap<String, String>), Conf
 }
 
 /// A Go template may be in any encoding that extends ASCII, and stays as it is. Only UTF-16 must be converted.
-fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
-    let meta = std::fs::metadata(path).map_err(|error| error.to_string())?;
-    if meta.len() > FILE_BYTES_MAX {
-        return Err(format!("is larger than {FILE_BYTES_MAX} bytes"));
+fn read_template(path: &Path) -> Result<Vec<u8>, String> {
+    let mut bytes = agent::input::read(path).map_err(|error| error.to_string())?;
+    if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] = bytes[..] {
+        bytes = syntax::textfile::decode(bytes)
+            .map_err(|error| error.to_string())?
+            .into_bytes();
     }
-    let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
-    match bytes[..] {
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => syntax::textfile::decode(bytes)
-            .map(String::into_bytes)
-            .map_err(|error| error.to_string()),
-        _ => Ok(bytes),
+    if bytes.len() > TAG_BYTES_MAX && tag_bytes(&String::from_utf8_lossy(&bytes)) > TAG_BYTES_MAX {
+        return Err(format!(
+            "has more than the limit of {} MiB in its tags; write a loop over keys instead",
+            TAG_BYTES_MAX >> 20
+        ));
     }
+    Ok(bytes)
 }
 
 fn read(path: &Path) -> Result<String, String> {
-    syntax::textfile::decode(read_bytes(path)?).map_err(|reason| reason.to_string())
+    agent::input::read_text(path).map_err(|error| error.to_string())
 }
 
 /// Lists regular files by relative path, following symlinks. Skips names that start with a dot, such as editor files

@@ -27,7 +27,7 @@ exit $status"#;
 
 /// Decrypts a value. The error is a one-line message.
 pub(crate) fn open(keyring: &Path, sealed: &str) -> Result<String, String> {
-    let keys = std::fs::read(keyring)
+    let keys = agent::input::read(keyring)
         .map_err(|error| format!("read the keyring {}: {error}", keyring.display()))?;
     let hash = ContentHash::of(&[&keys[..], sealed.as_bytes()].concat());
     if let Some(decrypted) = decrypted().get(&hash) {

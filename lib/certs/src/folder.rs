@@ -254,13 +254,9 @@ fn extension(path: &Path) -> String {
 }
 
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
-    let meta = path.metadata()?;
-    match meta.len() {
-        // Reading a pipe would never end.
-        _ if !meta.is_file() => Err(io::Error::other("it is not a regular file")),
-        0..=FILE_BYTES_MAX => std::fs::read(path),
-        bytes => Err(io::Error::other(format!(
-            "it has {bytes} bytes, more than {FILE_BYTES_MAX}"
-        ))),
+    // Reading a pipe would never end.
+    if !path.metadata()?.is_file() {
+        return Err(io::Error::other("it is not a regular file"));
     }
+    agent::input::read_at_most(path, FILE_BYTES_MAX)
 }

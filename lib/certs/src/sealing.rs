@@ -65,7 +65,7 @@ impl SealingKey {
 
     pub fn read(path: &Path) -> Result<Self, KeyFileError> {
         let bytes =
-            std::fs::read(path).map_err(|error| KeyFileError::Read(path.to_owned(), error))?;
+            agent::input::read(path).map_err(|error| KeyFileError::Read(path.to_owned(), error))?;
         let text = syntax::textfile::decode(bytes).unwrap_or_default();
         Self::parse(&text).ok_or_else(|| KeyFileError::Content(path.to_owned()))
     }

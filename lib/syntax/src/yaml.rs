@@ -16,7 +16,7 @@ use serde::de::{
 use serde_yaml::value::{Tag, TaggedValue};
 use serde_yaml::{Error, Mapping, Value};
 
-pub use self::limits::{Size, check};
+pub use self::limits::{Size, check, check_nesting};
 pub use self::paths::{Visit, walk};
 
 const MERGE: &str = "<<";

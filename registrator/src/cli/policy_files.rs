@@ -166,7 +166,7 @@ fn guess(text: &str) -> Format {
 }
 
 fn text(path: &Path) -> Result<String, String> {
-    compose::read_text(path).map_err(|error| format!("read {}: {error}", path.display()))
+    agent::input::read_text(path).map_err(|error| format!("read {}: {error}", path.display()))
 }
 
 /// Reads a `usersFile`. Its path is usually one inside Traefik's container, so the end of that path is also looked for

@@ -148,7 +148,7 @@ impl Engine {
         let Some((path, rules)) = self.services.as_deref() else {
             return Vec::new();
         };
-        let text = std::fs::read(path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
+        let text = agent::input::read_text(path);
         let mut known = self.static_services.lock();
         let faults = match text {
             Ok(text) => known.services.update(&text, rules),

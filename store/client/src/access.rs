@@ -234,7 +234,7 @@ impl ConnectionArgs {
             identity: self.cert.zip(self.key),
         };
         let read = |path: &PathBuf| {
-            std::fs::read(path).map_err(|source| AccessError::Read {
+            agent::input::read(path).map_err(|source| AccessError::Read {
                 path: path.clone(),
                 source,
             })

@@ -69,11 +69,12 @@ impl Tls {
     #[must_use]
     pub fn reload(&self) -> Self {
         let mut fresh = self.clone();
-        if let Some(Ok(ca)) = self.files.ca.as_ref().map(std::fs::read) {
+        if let Some(Ok(ca)) = self.files.ca.as_ref().map(agent::input::read) {
             fresh.ca_pem = Some(ca);
         }
         if let Some((certificate, key)) = &self.files.identity
-            && let (Ok(certificate), Ok(key)) = (std::fs::read(certificate), std::fs::read(key))
+            && let (Ok(certificate), Ok(key)) =
+                (agent::input::read(certificate), agent::input::read(key))
         {
             fresh.identity_pem = Some((certificate, key));
         }

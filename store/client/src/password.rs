@@ -26,7 +26,7 @@ impl PasswordError {
 
 /// Returns the file's text without a byte order mark and final line breaks. Spaces belong to the password.
 pub fn read(path: &Path) -> Result<String, PasswordError> {
-    let text = std::fs::read(path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
+    let text = agent::input::read_text(path);
     let text = text.map_err(|cause| PasswordError::Read {
         path: path.to_owned(),
         reason: cause.to_string(),

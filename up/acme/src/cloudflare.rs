@@ -26,14 +26,10 @@ impl Cloudflare {
             let names = ["CF", "CLOUDFLARE"].map(|prefix| format!("{prefix}_{name}"));
             let given = |name: &String| variable(name).filter(|value| !value.trim().is_empty());
             let text = match names.iter().find_map(|name| given(&format!("{name}_FILE"))) {
-                Some(file) => {
-                    let bytes =
-                        std::fs::read(&file).map_err(|error| format!("read {file}: {error}"))?;
-                    Some(
-                        syntax::textfile::decode(bytes)
-                            .map_err(|error| format!("read {file}: {error}"))?,
-                    )
-                }
+                Some(file) => Some(
+                    agent::input::read_text(&file)
+                        .map_err(|error| format!("read {file}: {error}"))?,
+                ),
                 None => names.iter().find_map(given),
             };
             Ok(text.map(|text| text.trim().to_owned()))

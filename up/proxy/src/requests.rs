@@ -1,7 +1,7 @@
 //! How the built-in proxy treats requests: the operator's settings, and what this host and program allow. Both become
 //! variables of the shipped templates.
 
-use std::io::{self, Read as _};
+use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
@@ -215,14 +215,10 @@ pub(crate) fn create_log(path: &Path) -> Result<(), &'static str> {
 }
 
 pub(crate) fn read_page(path: &Path) -> Result<Vec<u8>, &'static str> {
-    let mut page = Vec::new();
-    let read = std::fs::File::open(path)
-        .and_then(|file| file.take(PAGE_BYTES_MAX + 1).read_to_end(&mut page));
-    match read {
-        Err(_) => Err("cannot be read"),
-        Ok(bytes) if bytes as u64 > PAGE_BYTES_MAX => Err("is larger than 32 KiB"),
-        Ok(_) => Ok(page),
-    }
+    agent::input::read_at_most(path, PAGE_BYTES_MAX).map_err(|error| match error.kind() {
+        io::ErrorKind::FileTooLarge => "is larger than 32 KiB",
+        _ => "cannot be read",
+    })
 }
 
 #[cfg(test)]

@@ -32,8 +32,7 @@ impl FleetArgs {
             return Ok(None);
         };
         let read = |path: &str| {
-            let text = std::fs::read(path)
-                .and_then(|bytes| syntax::textfile::decode(bytes).map_err(std::io::Error::other));
+            let text = agent::input::read_text(path);
             text.map_err(|error| Failure::usage(format!("--join: read {path}: {error}")))
         };
         let text = given

@@ -1,8 +1,6 @@
 //! `publish` and `subscribe`. A subscriber reads the value once, watches it from the next revision, and can run a
 //! command for each change.
 
-use std::io::Read as _;
-
 use bytes::Bytes;
 use clap::Args;
 use store_client::link::Retry;
@@ -81,10 +79,10 @@ pub(super) fn value(arg: Option<std::ffi::OsString>) -> Result<Bytes, Failure> {
     match arg {
         Some(value) => Ok(value.into_encoded_bytes().into()),
         None => {
-            let mut value = Vec::new();
-            let read = std::io::stdin().lock().read_to_end(&mut value);
-            read.map_err(|cause| Failure::io(format!("read stdin: {cause}")))?;
-            Ok(value.into())
+            let read = agent::input::read_value();
+            Ok(read
+                .map_err(|cause| Failure::io(format!("read stdin: {cause}")))?
+                .into())
         }
     }
 }

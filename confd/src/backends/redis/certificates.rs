@@ -20,7 +20,7 @@ impl Certificates {
             return Client::open(server);
         };
         let read = |path: &PathBuf| {
-            std::fs::read(path).map_err(|error| {
+            agent::input::read(path).map_err(|error| {
                 io::Error::new(error.kind(), format!("{}: {error}", path.display()))
             })
         };

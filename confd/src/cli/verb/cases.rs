@@ -118,8 +118,9 @@ fn files(config: &Config) -> Result<BTreeMap<String, String>, Fault> {
         let path = entry.map_err(failed)?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         if name.ends_with(".yaml") || name.ends_with(".yml") {
-            let text = std::fs::read(&path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
-            let text = text.map_err(failed)?;
+            let text = agent::input::read_text(&path);
+            let text =
+                text.map_err(|error| Fault::new(format!("read {}: {error}", path.display())))?;
             found.insert(name.into_owned(), text);
         }
     }
@@ -138,8 +139,15 @@ impl Case {
             (Bytes::from(key.clone()), entry)
         });
         let snapshot = Snapshot::from_entries(1, entries.collect());
-        let expanded =
-            super::expand_for_each(compiled_resources.clone(), &snapshot, &Manifest::default());
+        // The resource has the fixture's name, or a start of it if it uses `for_each`.
+        let ends = self
+            .resource
+            .match_indices('/')
+            .map(|(at, _)| at)
+            .chain([self.resource.len()]);
+        let named = ends.filter_map(|end| compiled_resources.get_key_value(&self.resource[..end]));
+        let named = named.map(|(name, compiled)| (name.clone(), compiled.clone()));
+        let expanded = super::expand_for_each(named.collect(), &snapshot, &Manifest::default());
         let compiled = match expanded.get(&self.resource) {
             None if compiled_resources.contains_key(&self.resource) => {
                 return Err(Fault::new(
@@ -156,7 +164,8 @@ impl Case {
             timer: Some(crate::daemon::run::time_limit()),
             ..Globals::default()
         };
-        let result = super::render_redacted(compiled, &snapshot, &globals).result;
+        let result =
+            super::render_redacted(compiled, &snapshot, &globals, &mut Default::default()).result;
         let result = result.map(|text| String::from_utf8_lossy(&text).into_owned());
         let text = match (result, &self.fails) {
             (Err(fault), Some(part)) if fault.message.contains(part.as_str()) => return Ok(()),

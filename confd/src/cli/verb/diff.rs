@@ -124,7 +124,7 @@ fn compare(
     let text = match resource.deleted {
         true => Default::default(),
         false => {
-            let output = super::render_redacted(compiled, snapshot, globals);
+            let output = super::render_redacted(compiled, snapshot, globals, finder);
             if let Some(key) = output.waits_for {
                 return Ok(Outcome::Waits { key });
             }

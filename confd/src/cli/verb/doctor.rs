@@ -85,7 +85,7 @@ fn report(config: &Config) -> String {
         out.push_str(&format!("  {FILES}\n"));
     }
     if let Some(file) = config.settings_file()
-        && let Ok(text) = std::fs::read_to_string(&file)
+        && let Ok(text) = agent::input::read_text(&file)
     {
         let name = file.strip_prefix(&config.confdir).unwrap_or(&file);
         add_section(
@@ -180,7 +180,7 @@ pub(super) fn resources(directory: &Path, prefix: &str) -> BTreeMap<String, Stri
         if entry.path().is_dir() && prefix.matches('/').count() < 8 {
             found.extend(resources(&entry.path(), &format!("{name}/")));
         } else if crate::decide::resource::is_resource_file(&name)
-            && let Ok(text) = std::fs::read_to_string(entry.path())
+            && let Ok(text) = agent::input::read_text(entry.path())
         {
             found.insert(name, text);
         }

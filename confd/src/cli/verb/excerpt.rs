@@ -14,7 +14,7 @@ pub(super) fn excerpt(confdir: &Path, location: Option<&Location>) -> Option<Str
 
 /// The text of a file in the template directory, or else of a built-in part.
 pub(super) fn template_text(confdir: &Path, name: &str) -> Option<String> {
-    let own = std::fs::read_to_string(confdir.join("templates").join(name)).ok();
+    let own = agent::input::read_text(confdir.join("templates").join(name)).ok();
     own.or_else(|| built_in_part(name).map(str::to_owned))
 }
 

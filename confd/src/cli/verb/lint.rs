@@ -74,7 +74,11 @@ pub(super) async fn run(config: &Config) -> Result<u8, Fault> {
         }
         let mut one = compiled.clone();
         one.resource = sample.map_or(one.resource, Into::into);
-        let rehearsed = super::rehearse(&one, &Snapshot::from_entries(1, Vec::new()));
+        let rehearsed = super::rehearse(
+            &one,
+            &Snapshot::from_entries(1, Vec::new()),
+            &mut Default::default(),
+        );
         for warning in rehearsed.into_iter().chain(delivery_warning(&one.resource)) {
             line(name, false, &warning);
         }

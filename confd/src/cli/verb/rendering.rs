@@ -9,13 +9,14 @@ use store_client::mirror::Snapshot;
 use super::FAILED;
 use crate::backends::{BackendKind, sample_keys};
 use crate::daemon::run;
-use crate::daemon::run::preview::secrets;
+use crate::daemon::run::preview::SecretsFinder;
 use crate::decide::agent::{Fault, Output, Phase};
 use crate::decide::plan::Manifest;
 use crate::deliver::drivers;
 use crate::render::calls::{Call, calls};
 use crate::render::engine::EngineName;
 use crate::render::explain;
+use crate::render::redact::Secrets;
 use crate::render::{misses, mistakes};
 use crate::settings::confdir::{CompiledResource, CompiledResources};
 use crate::settings::config::Config;
@@ -33,7 +34,7 @@ pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
         None => Err(Fault::new("no agent address given")
             .with_hint("pass the running agent's address with --listen ADDRESS")),
     };
-    let mut faults = 0;
+    let (mut faults, mut finder) = (0, SecretsFinder::default());
     for (name, compiled) in &compiled_resources {
         let compiled = match compiled {
             Ok(compiled) => compiled,
@@ -43,10 +44,16 @@ pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
                 continue;
             }
         };
-        let output = super::render_redacted(compiled, &snapshot, &globals);
+        let output = super::render_redacted(compiled, &snapshot, &globals, &mut finder);
         faults += usize::from(output.result.is_err());
         if explained {
-            let text = explanation(config, compiled, &output, &snapshot);
+            let text = explanation(
+                config,
+                compiled,
+                &output,
+                &snapshot,
+                &finder.secrets(compiled, &snapshot),
+            );
             super::print(&format!(
                 "{text}{}\n",
                 agent_status(sets.get(name).unwrap_or(name), &status)
@@ -54,17 +61,24 @@ pub(super) async fn run(config: &Config, explained: bool) -> Result<u8, Fault> {
         }
         let notes = output.notes.iter().filter(|_| !explained).cloned();
         let unslashed = unslashed_keys(config, compiled, &output, &snapshot).await;
-        for warning in notes.chain(warnings(config, compiled, &output, &snapshot, &unslashed)) {
+        for warning in notes.chain(warnings(
+            config,
+            compiled,
+            &output,
+            &snapshot,
+            &unslashed,
+            &mut finder,
+        )) {
             eprintln!(
                 "warning: {name}: {}",
-                secrets(compiled, &snapshot).redact(&warning)
+                finder.secrets(compiled, &snapshot).redact(&warning)
             );
         }
         match &output.result {
             // Redact only with `--explain`: plain output may be redirected into a real file.
             Ok(text) if explained => {
                 let text = String::from_utf8_lossy(text);
-                super::print(&secrets(compiled, &snapshot).redact(&text));
+                super::print(&finder.secrets(compiled, &snapshot).redact(&text));
             }
             Ok(text) => super::print_bytes(text),
             Err(fault) => super::print_error(config, &with_form(config, compiled, fault)),
@@ -110,6 +124,7 @@ fn warnings(
     output: &Output,
     snapshot: &Snapshot,
     unslashed: &[String],
+    finder: &mut SecretsFinder,
 ) -> Vec<String> {
     let resource = &compiled.resource;
     let mut found = resource.warnings.clone();
@@ -135,9 +150,9 @@ fn warnings(
              case, such as .address".to_owned(),
         );
     }
-    // A rehearsal copies all keys, which is too slow for each name of a `for_each`. `lint` rehearses one of them.
+    // A rehearsal takes six renders, which is too slow for each name of a `for_each`. `lint` rehearses one of them.
     if resource.expanded_from.is_none() {
-        found.extend(super::rehearse(compiled, snapshot));
+        found.extend(super::rehearse(compiled, snapshot, finder));
     }
     found
 }
@@ -173,15 +188,15 @@ fn explanation(
     compiled: &CompiledResource,
     output: &Output,
     snapshot: &Snapshot,
+    hidden: &Secrets,
 ) -> String {
     let calls = calls_of(&config.confdir, compiled);
-    let hidden = secrets(compiled, snapshot);
     let rows = explain::rows(
         &output.reads,
         &calls,
         snapshot,
         &super::scope(compiled),
-        &hidden,
+        hidden,
     );
     let mut cells = vec![["key", "value", "revision", "asked for", "read by"].map(str::to_owned)];
     for row in rows {

@@ -249,13 +249,11 @@ fn list(folder: &Path) -> io::Result<Vec<String>> {
 
 fn text(path: &Path) -> Result<String, String> {
     let file = path.metadata().map_err(|error| error.to_string())?;
-    if !file.is_file() || file.len() > FILE_BYTES_MAX {
-        return Err(format!(
-            "it must be a regular file of at most {} MiB",
-            FILE_BYTES_MAX >> 20
-        ));
+    if !file.is_file() {
+        return Err("it must be a regular file".to_owned());
     }
-    let bytes = fs::read(path).map_err(|error| error.to_string())?;
+    let bytes =
+        agent::input::read_at_most(path, FILE_BYTES_MAX).map_err(|error| error.to_string())?;
     let text = syntax::textfile::decode(bytes).map_err(|error| error.to_string())?;
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
 }

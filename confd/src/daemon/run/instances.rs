@@ -172,6 +172,17 @@ impl Instances {
                     );
                 }
             }
+            if self
+                .wanted
+                .get(name)
+                .is_some_and(|items| items.len() >= for_each::FILES_MAX)
+            {
+                let limit = for_each::FILES_MAX;
+                tracing::warn!(
+                    resource = name,
+                    "has reached the limit of {limit} files; further names get none"
+                );
+            }
             for (part, one) in self.wanted.get(name).into_iter().flatten() {
                 let compiled = expand_item(base, part, one);
                 compiled_resources.insert(part.clone(), Ok(compiled));

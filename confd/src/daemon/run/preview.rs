@@ -16,7 +16,7 @@ use crate::system::keyring;
 pub(super) fn print_diff(
     disk: &dyn Disk,
     compiled: &CompiledResource,
-    snapshot: Option<&Snapshot>,
+    secrets: &Secrets,
     text: &[u8],
 ) -> Result<bool, Fault> {
     let parts = split(&compiled.resource, text).unwrap_or_default();
@@ -24,18 +24,12 @@ pub(super) fn print_diff(
     for (part, text) in parts {
         let difference = files::diff(disk, part, &text.unwrap_or_default())?;
         if let Some(difference) = &difference {
-            let secrets = snapshot.map(|snapshot| secrets(compiled, snapshot));
-            let display_text = secrets.unwrap_or_default().redact_diff(difference);
+            let display_text = secrets.redact_diff(difference);
             agent::output::Stream::Stdout.print(colourize(&display_text, has_colours()));
             changes = true;
         }
     }
     Ok(changes)
-}
-
-/// The secrets among the keys and variables that a resource may see.
-pub(crate) fn secrets(compiled: &CompiledResource, snapshot: &Snapshot) -> Secrets {
-    SecretsFinder::default().secrets(compiled, snapshot)
 }
 
 /// Finds the secrets of many resources. Those with the same view share one look at its keys.
@@ -46,7 +40,7 @@ pub(crate) struct SecretsFinder {
 }
 
 impl SecretsFinder {
-    /// Like [`secrets`].
+    /// The secrets among the keys and variables that a resource may see.
     pub(crate) fn secrets(&mut self, compiled: &CompiledResource, snapshot: &Snapshot) -> Secrets {
         let (resource, scope) = (&compiled.resource, compiled.resource.scope());
         let is_vault = resource.other_backends.as_deref() == Some("vault");

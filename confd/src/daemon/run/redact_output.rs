@@ -3,7 +3,7 @@
 
 use store_client::mirror::Snapshot;
 
-use super::preview::{SecretsFinder, secrets};
+use super::preview::SecretsFinder;
 use crate::decide::agent::{Done, Fault, Output};
 use crate::render::redact::Secrets;
 use crate::settings::confdir::CompiledResource;
@@ -42,11 +42,12 @@ pub(super) fn redact(
 }
 
 /// Redacts the resource's current secrets in an error.
-pub(crate) fn redact_fault(fault: &mut Fault, compiled: &CompiledResource, keys: &Snapshot) {
-    hide(fault, &secrets(compiled, keys));
+pub(super) fn redact_fault(fault: &mut Fault, compiled: &CompiledResource, keys: &Snapshot) {
+    hide(fault, &SecretsFinder::default().secrets(compiled, keys));
 }
 
-fn hide(fault: &mut Fault, secrets: &Secrets) {
+/// Redacts `secrets` in an error.
+pub(crate) fn hide(fault: &mut Fault, secrets: &Secrets) {
     fault.message = secrets.redact_values(&fault.message);
     fault.hint = fault
         .hint

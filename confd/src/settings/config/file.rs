@@ -158,8 +158,7 @@ impl File {
         let name = path.display().to_string();
         let lenient = !is_yaml(&path);
         let mut is_missing = false;
-        let text = match std::fs::read(&path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?))
-        {
+        let text = match agent::input::read_text(&path) {
             Ok(text) => text,
             Err(error)
                 if (named.is_none() || lenient) && error.kind() == std::io::ErrorKind::NotFound =>

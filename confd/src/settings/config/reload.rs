@@ -82,7 +82,7 @@ impl Args {
         let mut all = file.fingerprint().into_bytes();
         for path in given.cloned().chain(file.certificates()) {
             // An unreadable file has been reported already, or the value is a Redis password.
-            all.extend(std::fs::read(path).unwrap_or_default());
+            all.extend(agent::input::read(path).unwrap_or_default());
             all.push(0);
         }
         ContentHash::of(&all)

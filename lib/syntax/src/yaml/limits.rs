@@ -77,6 +77,26 @@ struct Meter {
 
 /// Fails if the text exceeds `size_max`, or the limits of depth and aliases. Invalid syntax is left to the reader.
 pub fn check(text: &str, size_max: Size) -> Result<(), String> {
+    let mut meter = Meter::default();
+    measure(text, |event| {
+        meter.count(event).and_then(|()| meter.judge(size_max))
+    })
+}
+
+/// Like [`check`], for a text whose syntax is only checked, so that no alias is ever expanded.
+pub fn check_nesting(text: &str) -> Result<(), String> {
+    let mut meter = Meter::default();
+    measure(text, |event| match event {
+        Event::Open { .. } => meter.start(None, 0, 1),
+        Event::Close => meter.count(event),
+        _ => Ok(()),
+    })
+}
+
+fn measure(
+    text: &str,
+    mut count: impl FnMut(&Event<'_>) -> Result<(), String>,
+) -> Result<(), String> {
     let starts_line =
         |at: usize| at == 0 || text[..at].ends_with(['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}']);
     if text
@@ -89,13 +109,10 @@ pub fn check(text: &str, size_max: Size) -> Result<(), String> {
             "the file exceeds the limit of {TAG_DIRECTIVES_MAX} %TAG lines"
         ));
     }
-    let mut meter = Meter::default();
     let text = crate::textfile::json_as_yaml(text);
-    let problem = events::read(&text, |line, event| {
-        match meter.count(&event).and_then(|()| meter.judge(size_max)) {
-            Ok(()) => ControlFlow::Continue(()),
-            Err(problem) => ControlFlow::Break(format!("line {line}: {problem}")),
-        }
+    let problem = events::read(&text, |line, event| match count(&event) {
+        Ok(()) => ControlFlow::Continue(()),
+        Err(problem) => ControlFlow::Break(format!("line {line}: {problem}")),
     });
     problem.map_or(Ok(()), Err)
 }

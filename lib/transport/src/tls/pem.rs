@@ -9,24 +9,12 @@ use tokio_rustls::rustls;
 
 use super::error::TlsError;
 
-/// Far larger than any CA bundle, but still safe to read into memory.
-const FILE_BYTES_MAX: u64 = 16 << 20;
-
 pub(super) fn read(purpose: &'static str, path: &Path) -> Result<Vec<u8>, TlsError> {
-    let failed = |source| TlsError::Read {
+    agent::input::read(path).map_err(|source| TlsError::Read {
         purpose,
         path: path.to_owned(),
         source,
-    };
-    let bytes = std::fs::metadata(path).map_err(failed)?.len();
-    if bytes > FILE_BYTES_MAX {
-        return Err(content_error(
-            purpose,
-            path,
-            "the file is larger than 16 MiB",
-        ));
-    }
-    std::fs::read(path).map_err(failed)
+    })
 }
 
 /// Reads all certificates in a file. Fails if it has none.

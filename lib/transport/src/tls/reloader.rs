@@ -206,7 +206,7 @@ async fn content(files: &[PathBuf]) -> Content {
     let files = files.to_vec();
     let read = tokio::task::spawn_blocking(move || {
         let read = |file: PathBuf| {
-            let bytes = std::fs::read(&file).ok();
+            let bytes = agent::input::read(&file).ok();
             (file, bytes)
         };
         files.into_iter().map(read).collect()

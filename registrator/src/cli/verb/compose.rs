@@ -141,14 +141,10 @@ pub(in crate::cli) fn read_at(
     let folder = path.parent().unwrap_or(Path::new(""));
     let surroundings = Surroundings {
         variable: &|name| std::env::var(name).ok(),
-        file: &|name| read_text(&folder.join(name)),
+        file: &|name| agent::input::read_text(folder.join(name)),
         stand_in,
     };
     read(text, &surroundings).map_err(|reason| format!("{}: {reason}", path.display()))
-}
-
-pub(in crate::cli) fn read_text(path: &Path) -> io::Result<String> {
-    Ok(syntax::textfile::decode(std::fs::read(path)?)?)
 }
 
 /// Reads all services. The process's variables win over those in `.env`.

@@ -212,8 +212,7 @@ pub(super) async fn container(config: &Config, name: &str, json: bool) -> VerbRe
 
 /// Lints a Compose file.
 pub(super) fn file(path: &str, context: Context, json: bool) -> VerbResult {
-    let text =
-        compose::read_text(path.as_ref()).map_err(|error| format!("read {path}: {error}"))?;
+    let text = agent::input::read_text(path).map_err(|error| format!("read {path}: {error}"))?;
     let services = compose::read_at(path.as_ref(), &text, compose::valid_stand_in)?;
     let folder = Path::new(path).parent().unwrap_or(Path::new(""));
     let mut remarks = Remarks::default();
@@ -245,14 +244,19 @@ fn check_services(
     let files = mounted::read(&claims, folder, remarks);
     let has_default =
         (claims.iter().flat_map(|(_, claims)| claims.routes())).any(|route| route.host == ANY_HOST);
-    let mut found = BTreeMap::new();
+    let (mut found, leaving) = (BTreeMap::new(), departing(&services, &context));
     for (service, claims) in &claims {
         remarks.warnings.extend(service.warnings.iter().cloned());
         let all = [
             service.faults.clone(),
             check(service, remarks),
             mounted::faults(&files, claims, remarks),
-            departing(service, claims, &services, &context),
+            (leaving.iter())
+                .filter(|(key, _)| {
+                    !service.is_replaced_proxy() && claims.references.names.contains(key)
+                })
+                .map(|(_, text)| text.clone())
+                .collect(),
             default_host(&service.image, &service.environment())
                 .filter(|_| !has_default)
                 .into_iter()
@@ -280,8 +284,9 @@ fn claims_of(service: &Service, context: &Context) -> Claims {
     claims
 }
 
-/// Reports the middlewares and snippets that a service takes from the labels of the proxy that muster replaces.
-fn departing(own: &Service, claims: &Claims, all: &[Service], context: &Context) -> Vec<String> {
+/// The middlewares and snippets that only the labels of the proxy that muster replaces define, each with the report for a
+/// service that uses it.
+fn departing(all: &[Service], context: &Context) -> Vec<(String, String)> {
     let (proxies, staying): (Vec<&Service>, Vec<&Service>) =
         all.iter().partition(|one| one.is_replaced_proxy());
     let kept = staying
@@ -289,17 +294,14 @@ fn departing(own: &Service, claims: &Claims, all: &[Service], context: &Context)
         .flat_map(|one| policy::in_labels(&one.labels));
     let kept: BTreeSet<String> = kept.map(|(key, ..)| key).collect();
     let mut faults = Vec::new();
-    for proxy in proxies.iter().filter(|_| !own.is_replaced_proxy()) {
+    for proxy in proxies {
         for (key, name, _) in policy::in_labels(&proxy.labels) {
-            if claims.references.names.contains(&key)
-                && !kept.contains(&key)
-                && !context.definitions.policies.contains_key(&name)
-            {
-                faults.push(format!(
+            if !kept.contains(&key) && !context.definitions.policies.contains_key(&name) {
+                faults.push((key, format!(
                     "{name} is defined in the labels of {}, so the routes that use it close when that container stops; run \
                      `muster policy apply` on this file",
                     proxy.name
-                ));
+                )));
             }
         }
     }

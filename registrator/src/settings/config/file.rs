@@ -174,7 +174,7 @@ impl<'de> serde::de::Visitor<'de> for TextVisitor {
 }
 
 pub(super) fn read_file(path: &Path) -> Result<File, ConfigError> {
-    let text = std::fs::read(path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
+    let text = agent::input::read_text(path);
     let text = text.map_err(|source| ConfigError::Read {
         path: path.to_owned(),
         source,

@@ -2,7 +2,7 @@
 //! `txn.rs` reuses their flags and request builders.
 
 use std::ffi::OsString;
-use std::io::{IsTerminal as _, Read as _};
+use std::io::IsTerminal as _;
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::Duration;
 
@@ -268,12 +268,11 @@ impl Put {
 
     pub(super) async fn run(self, globals: &Globals, printer: &Printer) -> Result<(), Failure> {
         let request = self.request(|| {
-            let mut value = Vec::new();
-            let read = std::io::stdin().lock().read_to_end(&mut value);
-            if value.is_empty() && read.is_ok() {
+            let value = agent::input::read_value()
+                .map_err(|cause| Failure::io(format!("read the value from stdin: {cause}")))?;
+            if value.is_empty() {
                 return Err(no_value());
             }
-            read.map_err(|cause| Failure::io(format!("read the value from stdin: {cause}")))?;
             Ok(value)
         })?;
         globals.check_request_size(&request)?;

@@ -1,8 +1,6 @@
 //! Keys and directories: `mk mkdir set setdir update updatedir rm rmdir get ls`.
 //! Each command is one request to `/v2/keys`.
 
-use std::io::Read as _;
-
 use clap::Args;
 use hyper::Method;
 use serde_json::Value;
@@ -94,9 +92,10 @@ impl Write {
         if let Some(value) = self.args.get(1) {
             return Ok((key, value.clone()));
         }
-        let mut value = String::new();
-        let read = std::io::stdin().lock().read_to_string(&mut value);
-        if read.is_err() || value.is_empty() {
+        let value = agent::input::read_value()
+            .map_err(|cause| Failure::error(format!("read the value from stdin: {cause}")))?;
+        let value = String::from_utf8(value).unwrap_or_default();
+        if value.is_empty() {
             return Err(Failure::error(" value required"));
         }
         Ok((key, value))

@@ -95,11 +95,8 @@ pub(super) fn settings(
         path: path.to_owned(),
         reason,
     };
-    let size = std::fs::metadata(path).map_err(|error| failed(error.to_string()))?;
-    if size.len() > FILE_BYTES_MAX {
-        return Err(failed("the file is larger than 1 MiB".to_owned()));
-    }
-    let text = std::fs::read(path).and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
+    let text = agent::input::read_at_most(path, FILE_BYTES_MAX)
+        .and_then(|bytes| Ok(syntax::textfile::decode(bytes)?));
     let text = text.map_err(|error| failed(error.to_string()))?;
     read(&text, warnings).map_err(failed)
 }

@@ -180,8 +180,9 @@ impl Jobs {
         let (mut compiled, keys) = (job.compiled.clone(), job.snapshot.clone());
         compiled.resource = Arc::new(marked(&compiled.resource, &job.secret_files));
         let disk = self.storage.disk.clone();
+        let secrets = keys.map(|keys| self.secrets.secrets(&compiled, &keys));
         self.spawn_blocking(name, pass, move || {
-            let differs = print_diff(&*disk, &compiled, keys.as_ref(), &text);
+            let differs = print_diff(&*disk, &compiled, &secrets.unwrap_or_default(), &text);
             (Done::Compared(differs), Vec::new())
         });
     }

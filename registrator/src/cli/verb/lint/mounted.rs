@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use catalog::route::Route;
 
 use super::Remarks;
-use crate::cli::verb::compose::{self, Mount, Service};
+use crate::cli::verb::compose::{Mount, Service};
 use crate::rules::routes::Claims;
 
 const ROOT: &str = "/etc/nginx";
@@ -51,7 +51,7 @@ impl File {
             CERTIFICATES => (Some(name.strip_suffix(".ca.crt")?), Effect::MayRestrict),
             _ => (
                 Some(host_of(name)).filter(|host| *host != "default"),
-                match compose::read_text(path).is_ok_and(|text| !may_refuse(&text)) {
+                match agent::input::read_text(path).is_ok_and(|text| !may_refuse(&text)) {
                     true => Effect::Harmless,
                     false => Effect::MayRestrict,
                 },

@@ -141,7 +141,7 @@ pub(super) fn key<K>(
     path: &PathBuf,
     parse: impl FnOnce(&[u8]) -> jsonwebtoken::errors::Result<K>,
 ) -> Result<K, JwtError> {
-    let bytes = std::fs::read(path).map_err(|source| JwtError::Read {
+    let bytes = agent::input::read(path).map_err(|source| JwtError::Read {
         path: path.clone(),
         source,
     })?;
