@@ -167,13 +167,30 @@ pub(crate) async fn resolve_endpoints(globals: &mut Globals) -> Result<(), Failu
 }
 
 async fn check(args: &Args) -> Vec<Finding> {
+    let folder = args.data_dir.clone();
+    let disk = tokio::task::spawn_blocking(move || match &folder {
+        Some(folder) => disk::check(folder),
+        None => disk::check_default(),
+    });
+    let disk = disk.await.ok();
+    // The disk test stalls processes, and would distort the clock check. The other checks run meanwhile.
+    let clock = tokio::task::spawn_blocking(clock::check);
+    let mut found = Vec::from_iter(disk);
+    found.extend(check_host(args).await);
+    let first = Box::pin(check_store(args, &mut found)).await;
+    let position = usize::from(!found.is_empty());
+    found.splice(position..position, clock.await.ok());
+    [first, found].concat()
+}
+
+/// Adds to `found`, and returns the warnings about services: the cause of a failing route belongs on the first screen.
+async fn check_store(args: &Args, found: &mut Vec<Finding>) -> Vec<Finding> {
     let globals = &args.globals;
-    let mut found = check_host(args).await;
     let store = match Box::pin(identify(globals)).await {
         Ok(store) => store,
         Err(finding) => {
             found.push(finding);
-            return found;
+            return Vec::new();
         }
     };
     let (keys, mut routed) = Box::pin(survey(&store, globals)).await;
@@ -185,8 +202,6 @@ async fn check(args: &Args) -> Vec<Finding> {
     let named = Vec::from_iter(calls.map(|one| one.service.clone()));
     let selected = services::check(&verdict, drains(globals).await, args.strict);
     let (warnings, notes): (Vec<_>, Vec<_>) = selected.into_iter().partition(Finding::is_warning);
-    // The cause of a failing route belongs on the first screen.
-    found.splice(..0, warnings);
     found.extend(Box::pin(engine::awaited(&args.docker_host, &keys, globals)).await);
     found.extend(Box::pin(engine::forbidden(&args.docker_host, &keys)).await);
     routed.retain(|one| !one.routes.is_empty());
@@ -222,7 +237,7 @@ async fn check(args: &Args) -> Vec<Finding> {
     if args.json || args.keys_max != KEYS_MAX_DEFAULT || found.iter().any(lacks_space) {
         found.extend(largest(args).await);
     }
-    found
+    warnings
 }
 
 /// The keys that the findings follow from, and all records, even if they may be out of date.
@@ -303,18 +318,8 @@ async fn check_cluster(listed: &[Member], globals: &Globals) -> Vec<Finding> {
 
 /// Runs the checks that need no running store.
 async fn check_host(args: &Args) -> Vec<Finding> {
-    let mut found = Vec::new();
-    let folder = args.data_dir.clone();
-    // Run sequentially: the disk test stalls processes and would distort the clock check.
-    let measured = tokio::task::spawn_blocking(move || {
-        let disk = match &folder {
-            Some(folder) => disk::check(folder),
-            None => disk::check_default(),
-        };
-        [disk, clock::check()]
-    });
-    found.extend(measured.await.into_iter().flatten());
-    found.push(engine::check(&args.docker_host, args.docker_host != DOCKER_HOST_DEFAULT).await);
+    let mut found =
+        vec![engine::check(&args.docker_host, args.docker_host != DOCKER_HOST_DEFAULT).await];
     let listen = args.listen_client_urls.iter().chain(&args.listen_peer_urls);
     let listen = listen.filter(|url| !url.is_empty());
     found.extend(listen.map(|url| addresses::check_bindable(url)));

@@ -50,9 +50,11 @@ async fn within_timeout(
 }
 
 pub(crate) async fn connect(at: SocketAddr) -> Result<TcpStream, String> {
-    TcpStream::connect(at)
+    // Otherwise a request waits 40 ms for the acknowledgement of the TLS handshake's last message.
+    let stream = TcpStream::connect(at)
         .await
-        .map_err(|error| format!("connect to {at}: {error}"))
+        .and_then(|stream| stream.set_nodelay(true).map(|()| stream));
+    stream.map_err(|error| format!("connect to {at}: {error}"))
 }
 
 /// Sends the address as `Host`, and then the `name` if the application refuses that.

@@ -70,6 +70,7 @@ impl WriteSchedule {
     /// When to write `status`; `None` if it is already stored.
     fn due(&self, status: &StatusValue) -> Option<Duration> {
         match &self.written {
+            None if !status.urgent_part.is_empty() => Some(self.started_at),
             None => Some(self.started_at + FIRST_DELAY),
             Some((_, written)) if written.value == status.value => None,
             Some((at, written))

@@ -318,6 +318,6 @@ async fn await_hosts(
             }
             return Ok(survey);
         }
-        tokio::time::sleep(POLL_PAUSE).await;
+        tokio::time::sleep(started.elapsed().min(POLL_PAUSE)).await;
     }
 }

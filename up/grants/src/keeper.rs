@@ -331,8 +331,10 @@ impl Keeper {
             stable_part: value.clone(),
             value,
             // A drain does not wait for a host that names no prefix of the instance, nor for idle connections.
+            // `muster grant` waits for the revision.
             urgent_part: format!(
-                "{:?} {:?}",
+                "{} {:?} {:?}",
+                usage.revision,
                 usage.drains.prefixes,
                 Vec::from_iter(has_calls)
             ),

@@ -30,6 +30,8 @@ use crate::store_socket::{Served, Sockets};
 const STOP_ORDER: [Kind; 3] = [Kind::Confd, Kind::Registrator, Kind::Store];
 /// 1 s between polls of the store's status, because the store has no status channel.
 const STORE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Each poll builds the whole status display again, so each further this many records add an interval.
+const RECORDS_PER_INTERVAL: usize = 250;
 /// How long the proxy waits for a connected registrator's first writes. A write that takes longer is being refused.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a new proxy's ports stay closed for them. They usually take a few milliseconds.
@@ -347,6 +349,9 @@ impl Parts {
 
     /// Waits until an agent's status changes or the next store poll is due. Cancel-safe.
     pub(crate) async fn changed(&mut self) {
+        let records =
+            (self.registrator.as_ref()).map_or(0, |(_, status, _)| status.borrow().records.len());
+        let intervals = 1 + records / RECORDS_PER_INTERVAL;
         let registrator = async {
             match &mut self.registrator {
                 Some((_, status, _)) => drop(status.changed().await),
@@ -370,7 +375,7 @@ impl Parts {
             () = registrator => {}
             () = confd => {}
             () = dns => {}
-            () = tokio::time::sleep(STORE_POLL_INTERVAL) => {}
+            () = tokio::time::sleep(STORE_POLL_INTERVAL * intervals as u32) => {}
         }
     }
 

@@ -6,23 +6,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent::clock::unix_seconds;
-use catalog::agent::{CERTIFICATE_FILES_MAX, CONFD_PREFIX, FrontEnd};
+use catalog::agent::{CERTIFICATE_FILES_MAX, CONFD_PREFIX, FrontEnd, Proxy, RESOURCES_MAX};
 use catalog::certificate::order::{Account, ELECTION, ORDER_PREFIX, Order};
 use catalog::certificate::{
     CHALLENGE_KEY, Challenge, IMPORTED_PREFIX, ORDERED_PREFIX, PREFIX, Stored, is_managed,
     is_untrusted_key, is_within, names_for,
 };
 use catalog::record::Record;
-use catalog::route::{ANY_HOST, Tls, lock};
+use catalog::route::{ANY_HOST, Tls, covers, lock};
 use catalog::table::{Claim, Table};
 use certs::Leaf;
+use certs::authority::LOCAL_ISSUER;
 use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use store_client::dial::reachable;
 use store_client::link::{Link, Retry};
 use store_client::mirror::KeyRange;
 use store_client::ops;
 use store_ctl::failure::Failure;
 use store_proto::mvccpb::KeyValue;
+use tokio::time::error::Elapsed;
 use transport::Stream;
 use transport::dial::{self, Destination};
 use transport::tls::rustls::ClientConfig;
@@ -218,26 +221,57 @@ impl Survey {
         let (hosts, config) = (&self.facts.hosts, &config);
         let looks = self.front_ends.iter().map(|one| async move {
             let address = reachable(&link.options().endpoints, one.proxy.https?).await;
-            let handshakes = hosts
-                .keys()
-                .map(|host| async move { (host, presented(address, host, config.clone()).await) });
-            // A front end that does not answer would cost the timeout for every host.
-            let answers = futures::stream::iter(handshakes).buffer_unordered(HANDSHAKES_MAX);
-            let answers = answers.take_while(|(_, answer)| std::future::ready(answer.is_ok()));
-            Some((&one.name, answers.collect::<Vec<_>>().await))
+            let ask = |host| presented(address, host, config.clone());
+            Some((&one.name, ask_all(&one.proxy, hosts.keys(), ask).await))
         });
         for (front_end, answers) in futures::future::join_all(looks).await.into_iter().flatten() {
             self.facts.front_ends.insert(front_end.clone());
-            for (host, answer) in answers {
-                if let Ok(Some(leaf)) = answer {
-                    self.facts
-                        .seen
-                        .entry(host.clone())
-                        .or_default()
-                        .insert(front_end.clone(), leaf);
+            for (host, leaf) in answers {
+                let seen = self.facts.seen.entry(host).or_default();
+                seen.insert(front_end.clone(), leaf);
+            }
+        }
+    }
+}
+
+/// The certificate that a proxy has for each host.
+///
+/// A leaf of the local CA answers for all its names, which saves most handshakes: confd signs it for exactly the hosts that
+/// get it in the same render. Only an addition can give one of those hosts another certificate.
+async fn ask_all<'a, Answer: Future<Output = Result<Option<Leaf>, Elapsed>>>(
+    proxy: &Proxy,
+    hosts: impl Iterator<Item = &'a String>,
+    ask: impl Fn(&'a str) -> Answer,
+) -> BTreeMap<String, Leaf> {
+    let may_differ = |host: &str| {
+        proxy.additions.len() >= RESOURCES_MAX
+            || proxy
+                .additions
+                .values()
+                .any(|addition| covers(&addition.host, host))
+    };
+    let mut waiting: BTreeSet<&str> = hosts.map(String::as_str).collect();
+    let (mut found, mut running) = (BTreeMap::new(), FuturesUnordered::new());
+    loop {
+        while running.len() < HANDSHAKES_MAX
+            && let Some(host) = waiting.pop_first()
+        {
+            let answer = ask(host);
+            running.push(async move { (host, answer.await) });
+        }
+        // A proxy that does not answer would cost the timeout for every host.
+        let Some((host, Ok(leaf))) = running.next().await else {
+            return found;
+        };
+        let Some(leaf) = leaf else { continue };
+        if leaf.issuer.starts_with(LOCAL_ISSUER) && !may_differ(host) {
+            for name in &leaf.names {
+                if !may_differ(name) && waiting.remove(name.as_str()) {
+                    found.insert(name.clone(), leaf.clone());
                 }
             }
         }
+        found.insert(host.to_owned(), leaf);
     }
 }
 
@@ -279,7 +313,7 @@ async fn presented(
     address: SocketAddr,
     host: &str,
     config: Arc<ClientConfig>,
-) -> Result<Option<Leaf>, tokio::time::error::Elapsed> {
+) -> Result<Option<Leaf>, Elapsed> {
     let (destination, name) = (
         Destination::Host(address.ip().to_string(), address.port()),
         host.replace('*', "any"),
@@ -298,4 +332,47 @@ async fn presented(
     Ok(first
         .and_then(|der| Leaf::parse(der))
         .filter(|leaf| leaf.covers(&name)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use catalog::agent::Addition;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_leaf_of_the_local_ca_answers_for_other_names() {
+        let hosts: Vec<String> = (100..200).map(|at| format!("h{at}.test")).collect();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let signed = rcgen::CertificateParams::new(hosts.clone())
+            .unwrap()
+            .self_signed(&key)
+            .unwrap();
+        let mut leaf = Leaf::parse(signed.der()).unwrap();
+        for (issuer, addition, expected) in [
+            (LOCAL_ISSUER, "", HANDSHAKES_MAX),
+            (LOCAL_ISSUER, "h199.test", HANDSHAKES_MAX + 1),
+            (LOCAL_ISSUER, ANY_HOST, hosts.len()),
+            ("another CA", "", hosts.len()),
+        ] {
+            issuer.clone_into(&mut leaf.issuer);
+            let (mut proxy, handshakes) = (Proxy::default(), Cell::new(0));
+            let host = addition.to_owned();
+            proxy.additions.insert(
+                "a.conf".to_owned(),
+                Addition {
+                    host,
+                    ..Addition::default()
+                },
+            );
+            let ask = |_| {
+                handshakes.set(handshakes.get() + 1);
+                std::future::ready(Ok(Some(leaf.clone())))
+            };
+            let found = ask_all(&proxy, hosts.iter(), ask).await;
+            assert_eq!((found.len(), handshakes.get()), (hosts.len(), expected));
+        }
+    }
 }

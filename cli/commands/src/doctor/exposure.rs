@@ -43,12 +43,15 @@ fn evaluate_published(routed: &[Record], containers: &[Value]) -> Vec<Finding> {
     const ADVICE: &str = "requests to it bypass the proxy's logins and limits, and Docker opens it in spite of ufw \
                           or firewalld: remove -p (ports: in Compose), or name a private address, as in \
                           -p 127.0.0.1:8000:80, or the address of --ip if you have set that";
-    let mut details = BTreeMap::new();
+    let by_id = containers
+        .iter()
+        .filter_map(|one| Some((one["Id"].as_str()?, one)));
+    let (by_id, mut details) = (BTreeMap::from_iter(by_id), BTreeMap::new());
     for record in routed {
         let Some(container) = &record.container else {
             continue;
         };
-        let local = containers.iter().find(|one| one["Id"] == container.id);
+        let local = by_id.get(container.id.as_str());
         let mut published = match local {
             Some(local) => published_at(local, container.port),
             // With `engine`, the address is the container's own.

@@ -39,7 +39,6 @@ pub(super) struct Absent {
     is_failing: bool,
     /// The hosts that cannot report their containers.
     silent: Vec<String>,
-    inspector: Option<Inspector>,
 }
 
 impl Absent {
@@ -119,11 +118,6 @@ impl Absent {
         self.able.push(container.name.clone());
     }
 
-    /// Lets [`Absent::report`] look for stopped containers.
-    pub(super) fn keep_engine(&mut self, inspector: Inspector) {
-        self.inspector = Some(inspector);
-    }
-
     pub(super) fn is_empty(&self) -> bool {
         self.withheld.is_empty() && self.unable.is_empty()
     }
@@ -134,6 +128,7 @@ impl Absent {
         trace: &mut Trace,
         table: &Table<'_>,
         requested: &Route,
+        inspector: Option<&Inspector>,
     ) -> Option<()> {
         let is_match = |route: &Route| route.matches(&requested.host, &requested.path);
         let route = table.routes.iter().find(|served| is_match(served.route));
@@ -146,7 +141,7 @@ impl Absent {
             .retain(|name| registered().all(|container| container.name != *name));
         let is_running = !self.is_empty() || !self.able.is_empty();
         if !has_records && !is_running {
-            self.add_newest_stopped(requested).await;
+            self.add_newest_stopped(inspector, requested).await;
             self.note_unrouted(trace);
         }
         for (text, hint) in &self.ended {
@@ -191,11 +186,15 @@ impl Absent {
         }
     }
 
-    async fn add_newest_stopped(&mut self, requested: &Route) -> Option<Route> {
-        let inspector = self.inspector.take()?;
+    async fn add_newest_stopped(
+        &mut self,
+        inspector: Option<&Inspector>,
+        requested: &Route,
+    ) -> Option<Route> {
+        let inspector = inspector?;
         for id in inspector.engine.stopped_now(STOPPED_MAX).await {
             if let Ok(Some(container)) = inspector.engine.inspect_now(&id).await
-                && let Some(route) = self.add_if_unable(&inspector, &container, requested)
+                && let Some(route) = self.add_if_unable(inspector, &container, requested)
             {
                 return Some(route);
             }

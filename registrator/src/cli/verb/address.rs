@@ -67,7 +67,7 @@ pub async fn explain(args: &Args, name: &str, report: &mut Report) -> Option<Exi
     }
     Some(match request(name) {
         Ok(requested) => {
-            exit_code(Box::pin(explain_address(&config, &requested, None, report)).await)
+            exit_code(Box::pin(explain_addresses(&config, &[(&requested, None)], report)).await)
         }
         Err(reason) => fail(2, &format!("{name:?} {reason}"), None),
     })
@@ -114,25 +114,53 @@ async fn explain_container(
     report.add("container", section, &text);
     let refusal = running_agent::refusal(config, &inspector.rules.node, &container.name).await;
     let is_withheld = refusal.is_some() || explanation.has_failing_check;
-    let mut status = if evaluation.wanted.is_empty() || lacks_route || is_withheld {
+    let status = if evaluation.wanted.is_empty() || lacks_route || is_withheld {
         FAILED
     } else {
         EXIT_SUCCESS
     };
-    for record in records(&evaluation) {
-        for route in &record.routes {
-            status = status.max(explain_address(config, route, Some(&record.name), report).await?);
-        }
-    }
-    Ok(status)
+    let routes = records(&evaluation).flat_map(|record| {
+        let service = Some(record.name.as_str());
+        record.routes.iter().map(move |route| (route, service))
+    });
+    let routes: Vec<_> = routes.collect();
+    Ok(status.max(Box::pin(explain_addresses(config, &routes, report)).await?))
 }
 
-async fn explain_address(
+/// The containers of this host, with what becomes of them.
+struct Host {
+    inspector: Inspector,
+    containers: Vec<(Container, Evaluation)>,
+}
+
+impl Host {
+    /// `None` if the engine is unreachable.
+    async fn read(config: &Config) -> Option<Self> {
+        let mut inspector = Inspector::new(config).await.ok()?;
+        let all = inspector.containers().await.ok()?;
+        inspector.read_definitions(config).await;
+        inspector.share(&all);
+        let evaluated = all.into_iter().map(|container| {
+            let evaluation = inspector.evaluate_healthy(&container);
+            (container, evaluation)
+        });
+        let containers = evaluated.collect();
+        Some(Self {
+            inspector,
+            containers,
+        })
+    }
+}
+
+/// Explains each address, with the service that claims it, from one reading of the store and the engine.
+async fn explain_addresses(
     config: &Config,
-    requested: &Route,
-    service: Option<&str>,
+    addresses: &[(&Route, Option<&str>)],
     report: &mut Report,
 ) -> VerbResult {
+    if addresses.is_empty() {
+        return Ok(EXIT_SUCCESS);
+    }
     let registry =
         front_ends::registry(config).ok_or("routes need the native layout in a store")?;
     let mut kv = match store(config).await {
@@ -154,16 +182,42 @@ async fn explain_address(
     // Without the permission to read these, routes are explained from the records alone.
     survey::read(&kv, &keys.prefixes(), &mut keys).await;
     let verdict = verdict::judge(&keys);
+    let (host, mut status) = (Box::pin(Host::read(config)).await, EXIT_SUCCESS);
+    for &address in addresses {
+        let trace = Box::pin(trace_address(
+            config,
+            address,
+            (&keys, &verdict),
+            host.as_ref(),
+            &mut kv,
+        ))
+        .await;
+        let subject = address.0.to_string();
+        report.add_trace("route", &subject, &trace, &subject);
+        if trace.has_failed {
+            status = FAILED;
+        }
+    }
+    Ok(status)
+}
+
+async fn trace_address(
+    config: &Config,
+    (requested, service): (&Route, Option<&str>),
+    (keys, verdict): (&Keys, &Verdict<'_>),
+    host: Option<&Host>,
+    kv: &mut KvClient,
+) -> Trace {
     let mut trace = Trace::default();
-    let absent = Absent::new(&keys, &verdict, requested);
-    let containers = trace_containers(&mut trace, config, requested, &verdict.table, absent);
+    let absent = Absent::new(keys, verdict, requested);
+    let containers = trace_containers(&mut trace, host, requested, &verdict.table, absent);
     if Box::pin(containers).await.is_some() {
         Box::pin(trace_route(
             &mut trace,
             config,
             (requested, service),
-            (&keys, &verdict),
-            &kv,
+            (keys, verdict),
+            kv,
         ))
         .await;
     }
@@ -180,20 +234,14 @@ async fn explain_address(
             trace.fail::<()>("fixed route", finding.text, finding.hint);
         }
     }
-    trace_order(&mut trace, &mut kv, &requested.host).await;
+    trace_order(&mut trace, kv, &requested.host).await;
     let mut served = verdict.table.routes.iter();
     let served = served.find(|one| one.route.matches(&requested.host, &requested.path));
     let awaited = verdict.route_for(requested).map(|one| one.service);
     if let Some(owner) = served.map(|one| one.service).or(awaited) {
         trace.calls(&verdict.graph.chain(owner), unix_nanos());
     }
-    let subject = requested.to_string();
-    report.add_trace("route", &subject, &trace, &subject);
-    Ok(if trace.has_failed {
-        FAILED
-    } else {
-        EXIT_SUCCESS
-    })
+    trace
 }
 
 /// Reports a failing order for the host, also while its earlier certificate still works.
@@ -221,7 +269,7 @@ async fn trace_order(trace: &mut Trace, kv: &mut KvClient, host: &str) -> Option
 /// The steps before the record.
 async fn trace_containers(
     trace: &mut Trace,
-    config: &Config,
+    host: Option<&Host>,
     requested: &Route,
     table: &Table<'_>,
     mut absent: Absent,
@@ -229,13 +277,15 @@ async fn trace_containers(
     let is_served = table.routes.iter().any(|served| {
         !served.instances.is_empty() && served.route.matches(&requested.host, &requested.path)
     });
-    for (fault, hint) in labels(trace, config, requested, &mut absent).await {
+    for (fault, hint) in labels(trace, host, requested, &mut absent) {
         match is_served || !absent.is_empty() {
             true => trace.note("label", fault),
             false => trace.fail("label", fault, hint)?,
         }
     }
-    absent.report(trace, table, requested).await
+    absent
+        .report(trace, table, requested, host.map(|host| &host.inspector))
+        .await
 }
 
 async fn trace_route(
@@ -363,34 +413,31 @@ fn needs_dns(host: &str) -> bool {
 }
 
 /// Looks at the containers of this host. Returns why those that mention the host name have no route for it, with hints.
-async fn labels(
+fn labels(
     trace: &mut Trace,
-    config: &Config,
+    host: Option<&Host>,
     requested: &Route,
     absent: &mut Absent,
 ) -> Vec<(String, String)> {
-    let result = async {
-        let inspector = Inspector::new(config).await?;
-        Ok::<_, String>((inspector.containers().await?, inspector))
-    };
-    let Ok((containers, mut inspector)) = result.await else {
+    let Some(Host {
+        inspector,
+        containers,
+    }) = host
+    else {
         trace.note("label", "not checked: this host's engine is unreachable");
         return Vec::new();
     };
-    inspector.read_definitions(config).await;
-    inspector.share(&containers);
     let mut faults = Vec::new();
-    for container in containers {
-        let evaluation = inspector.evaluate_healthy(&container);
-        let routes: Vec<&Route> = records(&evaluation)
+    for (container, evaluation) in containers {
+        let routes: Vec<&Route> = records(evaluation)
             .flat_map(|record| &record.routes)
             .collect();
         let mut settings = container.labels.values().chain(&container.env);
-        let unable = absent.add_if_unable(&inspector, &container, requested);
+        let unable = absent.add_if_unable(inspector, container, requested);
         let is_match = |route: &&Route| route.matches(&requested.host, &requested.path);
         if let Some(route) = routes.iter().copied().find(is_match).or(unable.as_ref()) {
             if unable.is_none() {
-                absent.add_able(&container);
+                absent.add_able(container);
             }
             trace.pass(
                 "label",
@@ -401,14 +448,14 @@ async fn labels(
             && settings.any(|value| value.to_lowercase().contains(&requested.host))
         {
             let skipped = evaluation.skipped.iter().filter(|_| {
-                Claims::from_container(&container, &Context::for_all_proxies()).wants_route
+                Claims::from_container(container, &Context::for_all_proxies()).wants_route
             });
             let reasons = skipped
                 .map(ToString::to_string)
-                .chain(evaluation.warnings)
-                .chain(evaluation.unsupported);
+                .chain(evaluation.warnings.iter().cloned())
+                .chain(evaluation.unsupported.iter().cloned());
             let name = &container.name;
-            let hint = unrouted::remedy(&container).map_or_else(
+            let hint = unrouted::remedy(container).map_or_else(
                 || format!("correct that and create the container again; `muster explain {name}` has the details"),
                 str::to_owned,
             );
@@ -417,7 +464,6 @@ async fn labels(
             );
         }
     }
-    absent.keep_engine(inspector);
     faults
 }
 

@@ -85,10 +85,19 @@ impl Inspector {
 
     /// Inspects all running containers.
     pub(super) async fn containers(&self) -> Result<Vec<Container>, String> {
+        /// The engine gets this many calls at once.
+        const INSPECTIONS_MAX: usize = 8;
         let mut found = Vec::new();
-        for summary in self.engine.list_now().await? {
+        for batch in self.engine.list_now().await?.chunks(INSPECTIONS_MAX) {
+            let inspections = batch
+                .iter()
+                .map(|summary| self.engine.inspect_now(&summary.id));
             // Skip containers that were removed after the listing.
-            if let Some(container) = self.engine.inspect_now(&summary.id).await? {
+            for container in futures::future::try_join_all(inspections)
+                .await?
+                .into_iter()
+                .flatten()
+            {
                 found.push(self.with_shared_network(container).await?);
             }
         }
