@@ -43,9 +43,29 @@ pub struct Surroundings<'a> {
     /// The engine's running containers.
     pub containers: &'a [Container],
     /// Their records.
-    pub records: &'a [Record],
+    pub records: Option<&'a Records>,
     /// Those of them in which a confd renders instances. Empty if such a confd runs on the host itself.
     pub proxies: &'a [&'a Container],
+}
+
+/// Records by their service's name as a DNS label, so that similar names are together.
+#[derive(Debug, Default)]
+pub struct Records(std::collections::BTreeMap<String, Vec<Record>>);
+
+impl Records {
+    fn key(record: &Record) -> String {
+        catalog::instance::label(&record.name, catalog::instance::LABEL_BYTES_MAX)
+    }
+}
+
+impl<'a> Surroundings<'a> {
+    /// The records whose service has the same name as that of `record`, or a similar one.
+    fn namesakes(self, record: &Record) -> &'a [Record] {
+        let found = self
+            .records
+            .and_then(|records| records.0.get(&Records::key(record)));
+        found.map_or(&[], Vec::as_slice)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -150,12 +170,18 @@ fn with_passed_checks<'a>(
 }
 
 /// The records that the containers have while they are healthy.
-pub(crate) fn healthy_records(containers: &[Container], rules: &Rules) -> Vec<Record> {
-    let mut found = Vec::new();
+pub(crate) fn healthy_records(containers: &[Container], rules: &Rules) -> Records {
+    let mut found = Records::default();
     for container in containers {
         let evaluation = evaluate(container, rules, State::Up, "");
         let evaluation = with_passed_checks(container, rules, &evaluation);
-        found.extend(records(&evaluation).cloned());
+        for record in records(&evaluation) {
+            found
+                .0
+                .entry(Records::key(record))
+                .or_default()
+                .push(record.clone());
+        }
     }
     found
 }

@@ -112,7 +112,7 @@ impl Case {
             isolation: self.isolation,
             listeners: self.listeners.as_deref(),
             containers: &self.others,
-            records: &records,
+            records: Some(&records),
             proxies: &proxies.collect::<Vec<_>>(),
         };
         let evaluation = evaluate(&self.container, &self.rules, State::Up, "");

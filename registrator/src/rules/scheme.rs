@@ -228,9 +228,11 @@ impl Scheme {
                 labels.id = Some(render("id", text)?);
             }
             if let Some(texts) = &options.tags {
+                let mut known: std::collections::BTreeSet<String> =
+                    labels.tags.iter().cloned().collect();
                 for text in texts {
                     match render("tags", text) {
-                        Ok(tag) if labels.tags.contains(&tag) => {}
+                        Ok(tag) if !known.insert(tag.clone()) => {}
                         Ok(tag) => labels.tags.push(tag),
                         Err(reason) => labels.warnings.push(reason),
                     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use catalog::agent::{Agent, CONFD_PREFIX};
 use catalog::layout::{Kind, Layout};
-use catalog::record::{Record, State};
+use catalog::record::State;
 use tokio::time::timeout;
 
 use super::compose::Service;
@@ -34,9 +34,9 @@ pub(super) struct Advisor {
     rules: Rules,
     isolation: Option<Isolation>,
     containers: Vec<Container>,
-    records: Vec<Record>,
-    /// The node names of the confds that render instances.
-    readers: BTreeSet<String>,
+    records: advice::Records,
+    /// See [`Surroundings::proxies`].
+    proxies: Vec<Container>,
     /// The agent may run with other flags than `rules` has.
     has_unknown_flags: bool,
 }
@@ -58,7 +58,11 @@ impl Advisor {
         Self {
             records: advice::healthy_records(&containers, &rules),
             isolation: isolation.ok().flatten(),
-            readers: readers.ok().flatten().unwrap_or_default(),
+            proxies: proxies(
+                &containers,
+                &readers.ok().flatten().unwrap_or_default(),
+                &rules.node,
+            ),
             has_unknown_flags: has_unknown_flags.unwrap_or(true),
             containers,
             rules,
@@ -85,8 +89,8 @@ impl Advisor {
             isolation: self.isolation,
             listeners,
             containers: &self.containers,
-            records: &self.records,
-            proxies: &self.proxies(),
+            records: Some(&self.records),
+            proxies: &self.proxies.iter().collect::<Vec<_>>(),
         };
         let under = |rules: &Rules| {
             let evaluation = evaluate(container, rules, State::Up, "");
@@ -100,20 +104,6 @@ impl Advisor {
             found.retain(|warning| regardless.contains(warning));
         }
         found.into_iter().map(|warning| warning.text).collect()
-    }
-
-    /// See [`Surroundings::proxies`]. A container with a grant reaches services through that.
-    fn proxies(&self) -> Vec<&Container> {
-        let is_reader = |container: &&Container| {
-            container.setup.grants.is_empty()
-                && node_names(container).any(|name| self.readers.contains(name))
-        };
-        let found: Vec<&Container> = self.containers.iter().filter(is_reader).collect();
-        let mut names = found.iter().flat_map(|container| node_names(container));
-        let node = self.rules.node.as_str();
-        let is_on_host = (self.readers.contains(node) && names.all(|name| name != node))
-            || (found.iter()).any(|container| container.network_mode == NetworkMode::Host);
-        if is_on_host { Vec::new() } else { found }
     }
 
     /// The warnings about all containers. Each comes once, after the names of its containers.
@@ -151,6 +141,20 @@ impl Advisor {
     }
 }
 
+/// The containers in which one of the `readers` runs. A container with a grant reaches services through that.
+fn proxies(containers: &[Container], readers: &BTreeSet<String>, node: &str) -> Vec<Container> {
+    let is_reader = |container: &&Container| {
+        container.setup.grants.is_empty()
+            && node_names(container).any(|name| readers.contains(name))
+    };
+    let found: Vec<Container> = containers.iter().filter(is_reader).cloned().collect();
+    let is_on_host = (readers.contains(node)
+        && found.iter().flat_map(node_names).all(|name| name != node))
+        || (found.iter()).any(|container| container.network_mode == NetworkMode::Host);
+    if is_on_host { Vec::new() } else { found }
+}
+
+/// The node names of the confds that render instances.
 async fn readers(config: &Config) -> Option<BTreeSet<String>> {
     if config.registry != Registry::Etcd {
         return None;
@@ -175,7 +179,7 @@ pub(super) fn of_services(services: &[Service]) -> Vec<String> {
     let containers: Vec<Container> = services.iter().map(planned_container).collect();
     let records = advice::healthy_records(&containers, &rules);
     let surroundings = Surroundings {
-        records: &records,
+        records: Some(&records),
         ..Surroundings::default()
     };
     let mut found = Vec::new();

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use catalog::instance::{LABEL_BYTES_MAX, label};
 use catalog::merged;
 use catalog::record::{Record, WEIGHT_DEFAULT};
 
@@ -153,11 +152,8 @@ fn container_name(record: &Record) -> &str {
 
 /// `Web` beside `web`, or `my_web` beside `my-web`.
 fn similar_service(subject: &Subject<'_>, record: &Record) -> Option<String> {
-    let plain = |name: &str| label(name, LABEL_BYTES_MAX);
-    let mut others = subject.surroundings.records.iter().peekable();
-    others.peek()?;
-    let own = plain(&record.name);
-    let other = others.find(|other| other.name != record.name && plain(&other.name) == own)?;
+    let mut others = subject.surroundings.namesakes(record).iter();
+    let other = others.find(|other| other.name != record.name)?;
     Some(format!(
         "its service {} and the service {} of container {} are two services; if you meant one, spell muster.name or \
          SERVICE_NAME alike",
@@ -183,7 +179,7 @@ fn image_name(record: &Record) -> Option<&str> {
 
 /// Unrelated containers in one service, because a label was copied or no label names them.
 fn shared_service(subject: &Subject<'_>, record: &Record) -> Option<String> {
-    let records = subject.surroundings.records.iter();
+    let records = subject.surroundings.namesakes(record).iter();
     let mut same = records.filter(|other| other.name == record.name);
     if merged::unnamed_in(record).is_some() {
         return merged::Shared::of_records(same)
