@@ -6,6 +6,7 @@ mod caddy;
 mod effects;
 mod entry_points;
 pub(crate) mod handover;
+mod hosts;
 mod kinds;
 mod login_ports;
 mod middlewares;
@@ -35,6 +36,7 @@ use crate::rules::check::ProxyCheck;
 use crate::rules::container::{Container, NetworkMode, Port};
 use crate::rules::scheme::spelling::without_value;
 pub use entry_points::EntryPoints;
+use hosts::ByHost;
 use kinds::LabelKind;
 pub use kinds::LabelKinds;
 pub(crate) use native::{HEADER_LABELS, ROUTE_LABELS};
@@ -42,6 +44,8 @@ use policy::Definitions;
 
 /// The value that disables routes for a container or a whole agent.
 const NONE: &str = "none";
+/// 4,096 routes of one container, more than its port's record can hold. Some rules compare all routes of a host in pairs.
+const ROUTES_MAX: usize = 4096;
 /// Follows the name of a setting that changes neither the routes nor who may use them.
 const NOT_APPLIED: &str = "is not applied";
 
@@ -96,6 +100,8 @@ pub struct Claims {
     pub wants_route: bool,
     /// Whether the labels of any kind protect an address, whether or not it gets a route.
     has_protected_place: bool,
+    /// Whether routes beyond [`ROUTES_MAX`] were left out.
+    is_over_limit: bool,
     /// The first of the `faults` that costs a route.
     pub rejection: Option<String>,
 }
@@ -240,8 +246,7 @@ impl Claims {
 
     /// The claimed routes with the protections of the whole container, whether or not a port can serve them.
     pub(crate) fn routes(&self) -> impl Iterator<Item = Route> + '_ {
-        let published = self.claims.iter().filter(|claim| self.is_published(claim));
-        published.map(|claim| {
+        self.published().map(|claim| {
             let mut route = claim.route.clone();
             self.complete(&mut route.options);
             route
@@ -250,8 +255,7 @@ impl Claims {
 
     /// The first claimed route that matches a request, whether or not a port can serve it.
     pub(crate) fn matching(&self, request: &Route) -> Option<&Route> {
-        let published = self.claims.iter().filter(|claim| self.is_published(claim));
-        let mut routes = published.map(|claim| &claim.route);
+        let mut routes = self.published().map(|claim| &claim.route);
         routes.find(|route| route.matches(&request.host, &request.path))
     }
 
@@ -301,6 +305,8 @@ impl Claims {
         self.close_restricted();
         self.guard_other_kinds(registered);
         let mut routes: BTreeMap<Port, Vec<Route>> = BTreeMap::new();
+        // The port of each address, and its position among that port's routes.
+        let mut places: BTreeMap<_, (Port, usize)> = BTreeMap::new();
         let (mut claims, mut unserved) = (std::mem::take(&mut self.claims), Vec::new());
         claims.sort_by_key(|claim| self.is_unnamed(claim));
         for claim in claims {
@@ -324,23 +330,18 @@ impl Claims {
                     .map_err(|reason| self.skip_reason(&port, registered).unwrap_or(reason)),
                 false => Err("--routes of the agent does not allow it".to_owned()),
             };
-            let other = routes
-                .iter()
-                .find(|(_, taken)| {
-                    taken
-                        .iter()
-                        .any(|taken| taken.match_key() == route.match_key())
-                })
-                .map(|(port, _)| *port);
-            match (found, other) {
+            let address = (route.host.clone(), route.path.clone(), route.exact);
+            match (found, places.get(&address).copied()) {
                 (Ok(port), None) if is_unnamed => unserved.push((port, route)),
-                (Ok(port), None) => routes.entry(port).or_default().push(route),
+                (Ok(port), None) => {
+                    let taken = routes.entry(port).or_default();
+                    places.insert(address, (port, taken.len()));
+                    taken.push(route);
+                }
                 // A duplicate: separate routers for HTTP and HTTPS, or labels for two proxies.
-                (Ok(port), Some(other)) if port == other => {
-                    let mut taken = routes.entry(port).or_default().iter_mut();
+                (Ok(port), Some((other, position))) if port == other => {
                     // Merge the options: the HTTP router usually only redirects and has none.
-                    if let Some(first) = taken.find(|first| first.match_key() == route.match_key())
-                    {
+                    if let Some(first) = routes.entry(port).or_default().get_mut(position) {
                         first.strip |= route.strip;
                         let mut options = route.options;
                         if options.priority < first.options.priority {
@@ -351,7 +352,7 @@ impl Claims {
                     }
                 }
                 _ if is_unnamed => {}
-                (Ok(_), Some(other)) => {
+                (Ok(_), Some((other, _))) => {
                     self.reject(&label, format!("{route} leads to port {other} already"));
                 }
                 (Err(reason), _) => self.reject(&label, format!("{route}: {reason}")),
@@ -370,10 +371,11 @@ impl Claims {
     fn place_redirects(&mut self, registered: &[RegisteredPort<'_>]) {
         let mut served = self.claims.clone();
         served.retain(|one| one.port != PortSelector::Any && one.port.select(registered).is_ok());
+        let by_host = ByHost::new(&served);
         for claim in &mut self.claims {
             let is_same = |other: &&Claim| other.route.match_key() == claim.route.match_key();
             if claim.port == PortSelector::Any
-                && let Some(other) = served.iter().find(is_same).or(served.first())
+                && let Some(other) = by_host.near(&claim.route).find(is_same).or(served.first())
             {
                 claim.port = other.port.clone();
             }
@@ -403,6 +405,9 @@ impl Claims {
 
     fn claim(&mut self, route: Route, port: PortSelector, label: &str) {
         self.wants_route = true;
+        if self.claims.len() >= ROUTES_MAX {
+            return self.exceed_limit(label);
+        }
         let only_redirects = route.options.redirect.is_some();
         self.claims.push(Claim {
             route,
@@ -414,6 +419,15 @@ impl Claims {
             label: label.to_owned(),
             kind: LabelKind::default(),
         });
+    }
+
+    /// Closes all routes, because one that is left out may have protected a part of them.
+    fn exceed_limit(&mut self, label: &str) {
+        self.wants_route = true;
+        if !std::mem::replace(&mut self.is_over_limit, true) {
+            let reason = format!("the container exceeds the limit of {ROUTES_MAX} routes");
+            self.defaults.auth = Some(self.closed(label, reason));
+        }
     }
 
     /// Reports a label whose route is rejected.
@@ -460,7 +474,8 @@ impl Claims {
     fn ignore(&mut self, label: &str, reason: impl std::fmt::Display) {
         let text = format!("{label} {reason}");
         // A setting that closes a route is left unread too, and the reason has named it.
-        let is_cause = |known: &String| *known != text && known.contains(&format!(": {label} "));
+        let cause = format!(": {label} ");
+        let is_cause = |known: &String| *known != text && known.contains(&cause);
         if reason.to_string() == NOT_APPLIED && !self.unsupported.iter().any(is_cause) {
             self.harmless.insert(text.clone());
         }

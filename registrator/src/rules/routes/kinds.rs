@@ -1,7 +1,7 @@
 //! The four kinds of route labels, and which of them give routes.
 //! `mixed.rs` decides what they mean together on one container, and `unnamed.rs` what remains of the other kinds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::route::Route;
 
@@ -139,6 +139,7 @@ pub(super) fn read(
         .clone()
         .filter(|claim| claim.kind != LabelKind::Muster);
     let served: Vec<Route> = claimed.map(|claim| claim.route.clone()).collect();
+    let served: BTreeSet<_> = served.iter().map(Route::match_key).collect();
     if context.needs_traefik_enable()
         && context.labels.has(LabelKind::Traefik)
         && foreign
@@ -152,11 +153,7 @@ pub(super) fn read(
     for kind in unnamed {
         let mut alone = Claims::default();
         let reading = read(kind, &mut alone);
-        let is_served = |claim: &Claim| {
-            served
-                .iter()
-                .any(|route| route.match_key() == claim.route.match_key())
-        };
+        let is_served = |claim: &Claim| served.contains(&claim.route.match_key());
         if !reading.claims.iter().all(is_served) || (alone.wants_route && !found.wants_route) {
             missing.push(kind);
         }

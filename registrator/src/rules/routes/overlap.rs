@@ -3,9 +3,9 @@
 //! lies within a claimed one, and its owner is decided like that of any other.
 
 use catalog::certificate;
-use catalog::route::{Auth, Route, covers};
+use catalog::route::{Auth, Options, Route, covers};
 
-use super::{Claim, Claims, LabelKind, PortSelector, options};
+use super::{ByHost, Claim, Claims, LabelKind, PortSelector, ROUTES_MAX, options};
 
 impl Claims {
     pub(super) fn resolve_overlaps(&mut self) {
@@ -57,8 +57,14 @@ impl Claims {
     /// `*/admin` with a protection or a higher priority must win over `shop.test`, so it is repeated as `shop.test/admin`.
     fn repeat_for_narrower_hosts(&mut self) {
         let all = self.claims.clone();
-        for wide in &all {
-            for Claim { route: narrow, .. } in &all {
+        let by_host = ByHost::new(&all);
+        let lowest = all.iter().map(|claim| claim.route.options.priority).min();
+        let may_win = |wide: &&Claim| {
+            let options = &wide.route.options;
+            Some(options.priority) > lowest || !Options::default().has_protections_of(options)
+        };
+        for wide in all.iter().filter(may_win) {
+            for Claim { route: narrow, .. } in by_host.near(&wide.route) {
                 let guards = !narrow.options.has_protections_of(&wide.route.options)
                     && wide.route.path != narrow.path;
                 if (guards || outranks(&wide.route, narrow))
@@ -78,11 +84,20 @@ impl Claims {
     }
 
     fn remove_outranked(&mut self) {
+        let priority = |claim: &Claim| claim.route.options.priority;
+        if self
+            .claims
+            .windows(2)
+            .all(|pair| priority(&pair[0]) == priority(&pair[1]))
+        {
+            return;
+        }
         let all = std::mem::take(&mut self.claims);
+        let by_host = ByHost::new(&all);
         for claim in &all {
             let low = &claim.route;
             // The routers of one address and port are merged later.
-            let winner = all.iter().find(|high| {
+            let winner = by_host.near(low).find(|high| {
                 outranks(&high.route, low)
                     && contains(&high.route, low)
                     && (high.route.match_key() != low.match_key() || high.port != claim.port)
@@ -101,7 +116,9 @@ impl Claims {
     }
 
     fn add(&mut self, claim: Claim) {
-        if self
+        if self.claims.len() >= ROUTES_MAX {
+            self.exceed_limit(&claim.label);
+        } else if self
             .claims
             .iter()
             .all(|known| (&known.route, &known.port) != (&claim.route, &claim.port))
@@ -263,6 +280,44 @@ mod tests {
             muster.route=a.test; caddy=http://a.test; caddy.redir=https://a.test -> a.test
             muster.route=a.test; caddy=a.test; caddy.basic_auth.ann=x -> a.test (closed)",
         );
+    }
+
+    #[test]
+    fn too_many_routes_close_all_routes_of_the_container() {
+        let hosts = |count: usize| Vec::from_iter((0..count).map(|at| format!("h{at}.test")));
+        let list = |count| vec![("muster.route".to_owned(), hosts(count).join(","))];
+        let routers = hosts(ROUTES_MAX + 1).into_iter().enumerate();
+        let routers = routers.map(|(at, host)| {
+            (
+                format!("traefik.http.routers.r{at}.rule"),
+                format!("Host(`{host}`)"),
+            )
+        });
+        // These paths are repeated for each host.
+        let paths = [
+            ("muster.ports.a.route", "/x,/y"),
+            ("muster.ports.a.route.allow", "::1"),
+        ];
+        let paths = paths.map(|(label, value)| (label.to_owned(), value.to_owned()));
+        for (labels, is_closed) in [
+            (list(ROUTES_MAX), false),
+            (list(ROUTES_MAX + 1), true),
+            (routers.chain(list(1)).collect(), true),
+            (
+                list(ROUTES_MAX - 10).into_iter().chain(paths).collect(),
+                true,
+            ),
+        ] {
+            let claims = Claims::new(&labels.into_iter().collect(), &[]);
+            let closed: Vec<bool> = claims
+                .routes()
+                .map(|route| route.options.is_closed())
+                .collect();
+            assert!(closed.contains(&is_closed) && !closed.contains(&!is_closed));
+            let reports = claims.faults.iter().chain(&claims.unsupported);
+            let reports = reports.filter(|text| text.contains("limit of 4096 routes"));
+            assert_eq!(reports.count(), usize::from(is_closed));
+        }
     }
 
     #[test]

@@ -62,6 +62,11 @@ impl<'a> Settings<'a> {
             .collect()
     }
 
+    /// Whether [`Settings::groups`] has `name`.
+    pub(super) fn has_group(&self, prefix: &str, name: &str) -> bool {
+        !name.contains('.') && !self.below(&format!("{prefix}{name}.")).is_empty()
+    }
+
     /// Reads all settings below `prefix`.
     pub(super) fn take_below<'s>(&'s self, prefix: &str) -> Vec<(&'s str, &'s Setting<'a>)> {
         let all = self.below(prefix);

@@ -3,7 +3,7 @@
 use catalog::certificate::{NONE, covers};
 use catalog::route::{Options, Route, Tls};
 
-use super::{Claim, host, options};
+use super::{ByHost, Claim, host, options};
 
 /// Reported for a label that asks for a certificate.
 pub(super) const ACME_NOTE: &str =
@@ -63,9 +63,10 @@ pub(super) fn join_schemes(claims: &mut [Claim]) {
             && one.redirect == other.redirect
             && other.is_as_strict_as(one)
     };
+    let by_host = ByHost::new(&all);
     for claim in claims {
-        if all
-            .iter()
+        if by_host
+            .near(&claim.route)
             .any(|other| is_pair(claim, other) || is_pair(other, claim))
         {
             claim.route.options.tls = Tls::Optional;

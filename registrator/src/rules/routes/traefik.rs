@@ -6,9 +6,10 @@ mod entry_points;
 mod hidden;
 pub(super) mod neighbours;
 mod service;
+mod siblings;
 mod tcp;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use catalog::route::{ANY_HOST, Options, Route};
 
@@ -19,10 +20,11 @@ use super::mixed::Binds;
 use super::overlap::would_protect;
 use super::policy::Policy;
 use super::settings::Settings;
-use super::{Claim, Claims, Context, LabelKind, PortSelector, rule, tls};
+use super::{ByHost, Claim, Claims, Context, LabelKind, PortSelector, ROUTES_MAX, rule, tls};
 use crate::rules::scheme::spelling::is_typo;
 pub(super) use entry_points::guard_with_entry_points;
 use neighbours::Guard;
+use siblings::Siblings;
 
 const PREFIX: &str = "traefik.";
 /// Beginnings of router settings that cannot restrict access.
@@ -85,7 +87,8 @@ fn service_key(name: &str) -> String {
 
 pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: &mut Claims) {
     let settings = settings(labels);
-    let routers = settings.groups("http.routers.");
+    let all = Siblings::new(&settings);
+    let routers = &all.names;
     match settings.take("enable") {
         // That keeps the container from Traefik, and not from the proxy that muster replaces.
         Some(value) if is_false(value) && !context.labels.has(LabelKind::Traefik) => return,
@@ -121,23 +124,22 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
         let reason = "it is unknown, and may be a mistyped protection; correct or remove it";
         found.defaults.auth = Some(found.closed(label, reason));
     }
+    if routers.len() > ROUTES_MAX {
+        return found.exceed_limit("traefik.http.routers");
+    }
     let guards = neighbours::guards(labels, context, found);
-    for name in &routers {
+    for name in routers {
         found.notes.insert(NOTE.to_owned());
         let router = Router {
             name,
-            all: &routers,
+            all: &all,
             settings: &settings,
             context,
         };
         router.claim(&guards, found);
     }
     tls::join_schemes(&mut found.claims);
-    if routers.iter().all(|name| {
-        settings
-            .peek(&format!("http.routers.{name}.priority"))
-            .is_none()
-    }) {
+    if !all.has_priority {
         rank_by_length(&mut found.claims, &settings);
     }
     for key in ["swarm.network", "docker.network"] {
@@ -203,9 +205,10 @@ fn rank_by_length(claims: &mut [Claim], settings: &Settings<'_>) {
             .and_then(|key| settings.peek(key));
         i64::try_from(rule.map_or(0, str::len)).unwrap_or(i64::MAX)
     };
+    let by_host = ByHost::new(claims);
     let protects = |high: &Claim| {
-        let mut lower = claims.iter().filter(|low| length(low) < length(high));
-        lower.any(|low| would_protect(&high.route, &low.route))
+        let mut near = by_host.near(&high.route);
+        near.any(|low| would_protect(&high.route, &low.route) && length(low) < length(high))
     };
     if claims.iter().any(protects) {
         for claim in claims {
@@ -217,8 +220,7 @@ fn rank_by_length(claims: &mut [Claim], settings: &Settings<'_>) {
 #[derive(Clone, Copy)]
 struct Router<'s> {
     name: &'s str,
-    /// The names of all routers of the container.
-    all: &'s BTreeSet<&'s str>,
+    all: &'s Siblings<'s>,
     settings: &'s Settings<'s>,
     context: &'s Context,
 }
@@ -236,10 +238,6 @@ impl<'s> Router<'s> {
         self.settings.peek(&self.key(option))
     }
 
-    fn siblings(self) -> impl Iterator<Item = Self> {
-        self.all.iter().map(move |name| Self { name, ..self })
-    }
-
     fn claim(self, guards: &[Guard], found: &mut Claims) {
         let label = format!("{PREFIX}{}", self.key("rule"));
         let Some(rule) = self.take("rule") else {
@@ -247,7 +245,8 @@ impl<'s> Router<'s> {
                 let cause = format!("the router {} has middlewares and no rule", self.name);
                 found.hide(Vec::new(), &cause, Binds::All);
                 let (effects, applied) = self.middlewares(None, found);
-                if self.all.len() > 1 && (applied.is_err() || effects.options.is_protected()) {
+                if self.all.names.len() > 1 && (applied.is_err() || effects.options.is_protected())
+                {
                     let label = format!("{PREFIX}{}", self.key("middlewares"));
                     let reason =
                         "its router has no rule; correct the router's name, or add the rule";
@@ -411,17 +410,6 @@ impl<'s> Router<'s> {
             && (is_foreign || (is_everywhere && is_catch_all && has_pattern))
     }
 
-    /// Whether the router is for plain HTTP, and another one decides on this address for HTTPS.
-    fn yields_to_https(self, route: &Route) -> bool {
-        let others = self
-            .siblings()
-            .filter(|other| !other.is_only_on(Kind::Http));
-        let mut routes = others.flat_map(|other| {
-            rule::routes(other.peek("rule").unwrap_or_default()).unwrap_or_default()
-        });
-        self.is_only_on(Kind::Http) && routes.any(|other| other.matches(&route.host, &route.path))
-    }
-
     /// Why its routes must be closed. `applied` is the result of its middlewares.
     fn restriction(
         self,
@@ -435,34 +423,19 @@ impl<'s> Router<'s> {
             .or(applied.err())
     }
 
-    /// Names a setting that was not read and may restrict access. Traefik itself rejects all labels of a container with
-    /// an unknown section.
+    /// Names a setting that was not read and may restrict access.
     fn unknown_restriction(&self, service: Option<&str>) -> Option<String> {
         let own = self.settings.unread(&self.key("")).into_iter();
         let own = own.filter(|(key, _)| !IGNORABLE.iter().any(|start| key.starts_with(start)));
-        let is_known = |key: &str| {
-            let parts: Vec<&str> = key.splitn(3, '.').collect();
-            matches!(
-                parts[..],
-                [
-                    "routers" | "services" | "middlewares" | "serverstransports",
-                    _,
-                    _
-                ]
-            )
-        };
-        let sections = self.settings.below("http.").into_iter();
-        let sections = sections.filter(|(key, _)| !is_known(key));
-        let tls = self.settings.below("tls.options");
         let of_service = service
             .into_iter()
             .flat_map(|name| self.settings.unread(&format!("http.services.{name}.")));
         let own = own.chain(of_service.filter(|(key, _)| !key.starts_with("loadbalancer.")));
-        let (_, setting) = own.chain(sections).chain(tls).next()?;
-        Some(format!(
-            "{} is not supported and may restrict access",
-            setting.name
-        ))
+        let label = own
+            .map(|(_, setting)| setting.name)
+            .chain(self.all.unknown_label)
+            .next()?;
+        Some(format!("{label} is not supported and may restrict access"))
     }
 
     /// The kinds of its public entry points; `None` if it is on all of them.
@@ -480,22 +453,10 @@ impl<'s> Router<'s> {
             .is_some_and(|kinds| !kinds.is_empty() && kinds.iter().all(|one| *one == kind))
     }
 
-    /// Whether the router is for plain HTTP, and another one serves its rule over HTTPS.
-    fn has_https_twin(self) -> bool {
-        let is_twin =
-            |other: Self| other.peek("rule") == self.peek("rule") && other.schemes() == ["https"];
-        self.is_only_on(Kind::Http) && self.siblings().any(is_twin)
-    }
-
     /// Once a router of the container has a priority, the others get Traefik's default: the length of their rule.
     fn priority(self, rule: &str) -> Result<i64, String> {
         match self.take("priority").unwrap_or("0") {
-            "0" if self
-                .siblings()
-                .any(|other| other.peek("priority").is_some()) =>
-            {
-                Ok(i64::try_from(rule.len()).unwrap_or(i64::MAX))
-            }
+            "0" if self.all.has_priority => Ok(i64::try_from(rule.len()).unwrap_or(i64::MAX)),
             text => text
                 .parse()
                 .map_err(|_| format!("its priority {text:?} is not an integer")),

@@ -10,7 +10,7 @@ use catalog::route::{Auth, Options, Route, covers};
 
 use super::kinds::LabelKind;
 use super::overlap::intersection;
-use super::{Claim, Claims, PortSelector};
+use super::{ByHost, Claim, Claims, PortSelector};
 use crate::rules::container::Port;
 
 /// What a container has in the kinds of label that give no routes.
@@ -28,14 +28,21 @@ impl Claims {
         self.unnamed.kinds.contains(&claim.kind)
     }
 
-    /// Whether a kind that gives routes claims the address of `claim`.
-    pub(super) fn is_published(&self, claim: &Claim) -> bool {
+    /// Whether a kind that gives routes claims the address of `claim`. `by_host` has all claims.
+    fn is_published(&self, claim: &Claim, by_host: &ByHost<'_>) -> bool {
         let is_same = |other: &Claim| other.route.match_key() == claim.route.match_key();
         !self.is_unnamed(claim)
-            || self
-                .claims
-                .iter()
+            || by_host
+                .near(&claim.route)
                 .any(|other| !self.is_unnamed(other) && is_same(other))
+    }
+
+    /// The claims for addresses that a kind that gives routes claims.
+    pub(super) fn published(&self) -> impl Iterator<Item = &Claim> {
+        let by_host = ByHost::new(&self.claims);
+        self.claims
+            .iter()
+            .filter(move |claim| self.is_published(claim, &by_host))
     }
 
     /// Takes what the reader of an unnamed kind has found about the whole container.
@@ -56,14 +63,14 @@ impl Claims {
     pub(super) fn reduce_unnamed(&mut self) {
         let priorities = self.claims.iter().filter(|claim| !self.is_unnamed(claim));
         let lowest = priorities.map(|claim| claim.route.options.priority).min();
-        let mut kept = Vec::new();
+        let (mut kept, by_host) = (Vec::new(), ByHost::new(&self.claims));
         for mut claim in self.claims.clone() {
             if self.is_unnamed(&claim) {
                 if let PortSelector::Number(number) = claim.port {
                     self.unnamed.ports.insert(number);
                 }
                 let options = &claim.route.options;
-                if !self.is_published(&claim) {
+                if !self.is_published(&claim, &by_host) {
                     if !options.is_protected() && options.closed_parts.is_empty() {
                         continue;
                     }

@@ -1,6 +1,6 @@
 //! What a Traefik router gets from its entry points and its TLS settings: schemes, certificates and protections.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use catalog::route::Auth;
 
@@ -15,7 +15,8 @@ use crate::rules::routes::{Claims, Context, options, static_config, tls};
 /// not get past their protections through the labels of another proxy.
 pub(in crate::rules::routes) fn guard_with_entry_points(context: &Context, found: &mut Claims) {
     let labels = BTreeMap::new();
-    let (all, settings) = (BTreeSet::new(), settings(&labels));
+    let settings = settings(&labels);
+    let all = super::Siblings::new(&settings);
     let everywhere = Router {
         name: "",
         all: &all,

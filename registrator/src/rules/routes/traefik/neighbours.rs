@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use catalog::certificate;
 use catalog::route::{ANY_HOST, Auth, Route, Tls, covers};
 
-use super::{PREFIX, Router, is_enabled, settings};
+use super::{PREFIX, Router, Siblings, is_enabled, settings};
 use crate::rules::routes::entry_points::Kind;
 use crate::rules::routes::middlewares::local_name;
 use crate::rules::routes::overlap::{close_part, intersection};
@@ -105,9 +105,7 @@ fn name_of(host: &str) -> Option<String> {
 }
 
 fn has_service(settings: &Settings<'_>, name: &str) -> bool {
-    settings
-        .groups("http.services.")
-        .contains(local_name(name).as_str())
+    settings.has_group("http.services.", &local_name(name))
 }
 
 /// One address of another container's router, with its protections. It has none if the router only leads elsewhere.
@@ -133,11 +131,11 @@ pub(super) fn guards(labels: &Fields, context: &Context, found: &mut Claims) -> 
     if hosts.is_empty() {
         return all;
     }
-    let (names, mut scratch) = (own.groups("http.routers."), Claims::default());
-    for name in &names {
+    let (siblings, mut scratch) = (Siblings::new(own), Claims::default());
+    for name in &siblings.names {
         let router = Router {
             name,
-            all: &names,
+            all: &siblings,
             settings: own,
             context,
         };
@@ -146,11 +144,11 @@ pub(super) fn guards(labels: &Fields, context: &Context, found: &mut Claims) -> 
     }
     for routers in context.definitions.routers_for(&hosts, found) {
         let (settings, mut scratch) = (settings(&routers.labels), Claims::default());
-        let names = settings.groups("http.routers.");
-        for name in &names {
+        let siblings = Siblings::new(&settings);
+        for name in &siblings.names {
             let router = Router {
                 name,
-                all: &names,
+                all: &siblings,
                 settings: &settings,
                 context,
             };
@@ -238,13 +236,11 @@ impl Router<'_> {
         label: &str,
         found: &mut Claims,
     ) {
+        let (rank, schemes) = (self.rank(), self.schemes());
         for guard in guards {
             let Guard { place, router, .. } = guard;
             if guard.upgrades {
-                if guard.priority > self.rank()
-                    && self.schemes().contains(&"http")
-                    && place.contains(route)
-                {
+                if guard.priority > rank && schemes.contains(&"http") && place.contains(route) {
                     route.options.tls = Tls::Required;
                     route
                         .options
@@ -255,13 +251,10 @@ impl Router<'_> {
             }
             // Between equal rules, Traefik's choice is arbitrary, and the owner decides here.
             let outranks = match place.match_key() == route.match_key() {
-                true => guard.priority > self.rank() && router != self.name,
-                false => guard.priority >= self.rank(),
+                true => guard.priority > rank && router != self.name,
+                false => guard.priority >= rank,
             };
-            let shares_requests = self
-                .schemes()
-                .iter()
-                .any(|scheme| guard.schemes.contains(scheme))
+            let shares_requests = schemes.iter().any(|scheme| guard.schemes.contains(scheme))
                 && (!guard.is_private || self.peek("entrypoints").is_none())
                 && intersection(route, place).is_some();
             let is_safe = route.options.is_closed()

@@ -21,7 +21,7 @@ const CHECK_DEFAULTS: [(&str, &str); 4] = [
 impl Router<'_> {
     /// The name of the router's service, which defaults to the container's only one. `None` if it defines none.
     pub(super) fn service_name(&self) -> Result<Option<String>, String> {
-        let services = self.settings.groups("http.services.");
+        let services = &self.all.services;
         match self.take("service") {
             Some(name) if services.contains(local_name(name).as_str()) => {
                 Ok(Some(local_name(name)))
