@@ -75,7 +75,7 @@ pub struct Claims {
     /// The ports of a container that has no other: those in the labels of unnamed proxies, and those at which it is asked as a
     /// login service.
     fallback_ports: BTreeSet<u16>,
-    /// The health checks in the labels of a proxy whose routes are served.
+    /// The health checks in another proxy's labels.
     checks: Vec<(PortSelector, ProxyCheck)>,
     /// Ports that are not registered, with their names and the reasons.
     skipped_ports: Vec<(Option<String>, Port, String)>,
@@ -259,9 +259,9 @@ impl Claims {
         routes.find(|route| route.matches(&request.host, &request.path))
     }
 
-    /// The health check of each registered port that has one.
+    /// The health check of each registered port that has one. Without a route here, the other proxy runs the check itself.
     pub(crate) fn checks(&self, registered: &[RegisteredPort<'_>]) -> BTreeMap<Port, ProxyCheck> {
-        let checks = self.checks.iter();
+        let checks = self.checks.iter().filter(|_| self.wants_route);
         checks
             .filter_map(|(port, check)| Some((port.select(registered).ok()?, check.clone())))
             .collect()

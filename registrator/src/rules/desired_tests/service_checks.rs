@@ -142,3 +142,30 @@ fn traefiks_health_check_is_run_at_the_port_of_its_service_if_it_is_a_plain_get(
         assert_eq!(evaluate(&container, &rules, State::Up, "now").checks, []);
     }
 }
+
+#[test]
+fn traefiks_health_check_is_run_beside_a_route_of_musters_own() {
+    let path = "services.a.loadbalancer.healthcheck.path=/up";
+    let rule = "routers.a.rule=Host(`a.test`)";
+    let header = "services.a.loadbalancer.healthcheck.headers.token=a";
+    for context in [Context::default(), Context::for_all_proxies()] {
+        for (settings, checks) in [(&[path][..], 1), (&[path, rule], 1), (&[path, header], 0)] {
+            let mut container = container("muster.route=m.test");
+            for setting in settings {
+                let (key, value) = setting.split_once('=').unwrap();
+                container
+                    .labels
+                    .insert(format!("traefik.http.{key}"), value.into());
+            }
+            let rules = Rules {
+                context: context.clone(),
+                ..internal(Kind::Native)
+            };
+            let evaluation = evaluate(&container, &rules, State::Up, "now");
+            assert_eq!(evaluation.checks.len(), checks, "{settings:?}");
+            let mut unsupported = evaluation.unsupported.iter();
+            let is_reported = unsupported.any(|text| text.contains("healthcheck.path"));
+            assert_eq!(is_reported, checks == 0, "{settings:?}");
+        }
+    }
+}

@@ -138,6 +138,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
         };
         router.claim(&guards, found);
     }
+    service::read_checks(&settings, found);
     tls::join_schemes(&mut found.claims);
     if !all.has_priority {
         rank_by_length(&mut found.claims, &settings);

@@ -52,10 +52,14 @@ impl Claims {
         self.defaults.auth = alone.defaults.auth.or(self.defaults.auth.take());
         self.default_auth = alone.default_auth.or(self.default_auth.take());
         self.network = self.network.take().or(alone.network);
+        self.checks.extend(alone.checks);
         if self.wants_route {
-            let closures = alone.unsupported.into_iter();
+            let is_check = |text: &String| text.to_ascii_lowercase().contains(".healthcheck.");
+            let matters = |text: &String| text.contains(" closes the route") || is_check(text);
             self.unsupported
-                .extend(closures.filter(|text| text.contains(" closes the route")));
+                .extend(alone.unsupported.into_iter().filter(matters));
+            self.harmless
+                .extend(alone.harmless.into_iter().filter(is_check));
         }
     }
 

@@ -8,6 +8,7 @@ use super::{PREFIX, Router, is_false, is_true};
 use crate::rules::check::ProxyCheck;
 use crate::rules::routes::effects::Effects;
 use crate::rules::routes::middlewares::local_name;
+use crate::rules::routes::settings::Settings;
 use crate::rules::routes::{Claims, PortSelector, number, options};
 
 /// Traefik's interval and timeout, and its single failure. The grace is that of `SERVICE_CHECK_*`.
@@ -17,6 +18,65 @@ const CHECK_DEFAULTS: [(&str, &str); 4] = [
     ("fall", "1"),
     ("grace", "30s"),
 ];
+
+/// Reads the health check of each service. It needs no router, because another kind of label may give the route.
+pub(super) fn read_checks(settings: &Settings<'_>, found: &mut Claims) {
+    for name in settings.groups("http.services.") {
+        let key = |option: &str| format!("http.services.{name}.loadbalancer.{option}");
+        let Ok(port) = settings.peek(&key("server.port")).map(number).transpose() else {
+            continue;
+        };
+        let scheme = settings.peek(&key("server.scheme"));
+        if settings.peek(&key("server.url")).is_none()
+            && let Some(check) = health_check(settings, &key("healthcheck."), scheme, port)
+        {
+            let selector = port.map_or(PortSelector::Lowest, PortSelector::Number);
+            found.checks.push((selector, check));
+        }
+    }
+}
+
+/// Reads the settings below `prefix`, if they ask for a plain GET at the service's port. In place of another request, that
+/// could take a healthy instance out, so such settings stay unread and are reported.
+fn health_check(
+    settings: &Settings<'_>,
+    prefix: &str,
+    scheme: Option<&str>,
+    port: Option<u16>,
+) -> Option<ProxyCheck> {
+    let peek = |name: &str| settings.peek(&format!("{prefix}{name}"));
+    let (path, scheme) = (peek("path")?, peek("scheme").or(scheme).unwrap_or("http"));
+    let is_plain = settings
+        .below(prefix)
+        .iter()
+        .all(|(name, setting)| match *name {
+            "path" | "scheme" | "hostname" | "interval" | "unhealthyinterval" | "timeout"
+            | "followredirects" => true,
+            "method" => matches!(setting.value, "GET" | "HEAD"),
+            "mode" => setting.value == "http",
+            "status" => matches!(setting.value.parse(), Ok(200..400_u16)),
+            "port" => setting.value.parse().is_ok_and(|own| port == Some(own)),
+            _ => false,
+        });
+    if !is_plain || !matches!(scheme, "http" | "https") {
+        return None;
+    }
+    settings.take_below(prefix);
+    let timing = ["interval", "timeout"]
+        .into_iter()
+        .filter_map(|name| Some((name, peek(name)?)));
+    let labels = CHECK_DEFAULTS
+        .into_iter()
+        .chain(timing)
+        .chain([(scheme, path)]);
+    let labels: BTreeMap<_, _> = labels
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .collect();
+    Some(ProxyCheck {
+        labels,
+        host: peek("hostname").map(str::to_owned),
+    })
+}
 
 impl Router<'_> {
     /// The name of the router's service, which defaults to the container's only one. `None` if it defines none.
@@ -76,55 +136,7 @@ impl Router<'_> {
             );
         }
         let port = take("server.port").map(number).transpose()?;
-        let selector = port.map_or(PortSelector::Lowest, PortSelector::Number);
-        let check = self.health_check(&key("healthcheck."), take("server.scheme"), port);
-        found
-            .checks
-            .extend(check.map(|check| (selector.clone(), check)));
-        Ok(selector)
-    }
-
-    /// Reads the settings below `prefix`, if they ask for a plain GET at the service's port. In place of another request, that
-    /// could take a healthy instance out, so such settings stay unread and are reported.
-    fn health_check(
-        &self,
-        prefix: &str,
-        scheme: Option<&str>,
-        port: Option<u16>,
-    ) -> Option<ProxyCheck> {
-        let peek = |name: &str| self.settings.peek(&format!("{prefix}{name}"));
-        let (path, scheme) = (peek("path")?, peek("scheme").or(scheme).unwrap_or("http"));
-        let is_plain = self
-            .settings
-            .below(prefix)
-            .iter()
-            .all(|(name, setting)| match *name {
-                "path" | "scheme" | "hostname" | "interval" | "unhealthyinterval" | "timeout"
-                | "followredirects" => true,
-                "method" => matches!(setting.value, "GET" | "HEAD"),
-                "mode" => setting.value == "http",
-                "status" => matches!(setting.value.parse(), Ok(200..400_u16)),
-                "port" => setting.value.parse().is_ok_and(|own| port == Some(own)),
-                _ => false,
-            });
-        if !is_plain || !matches!(scheme, "http" | "https") {
-            return None;
-        }
-        self.settings.take_below(prefix);
-        let timing = ["interval", "timeout"]
-            .into_iter()
-            .filter_map(|name| Some((name, peek(name)?)));
-        let labels = CHECK_DEFAULTS
-            .into_iter()
-            .chain(timing)
-            .chain([(scheme, path)]);
-        let labels: BTreeMap<_, _> = labels
-            .map(|(name, value)| (name.to_owned(), value.to_owned()))
-            .collect();
-        Some(ProxyCheck {
-            labels,
-            host: peek("hostname").map(str::to_owned),
-        })
+        Ok(port.map_or(PortSelector::Lowest, PortSelector::Number))
     }
 
     /// Reads the sticky cookie of a service from the settings at and below `key`.
