@@ -167,4 +167,5 @@ pub(super) fn read(
     }
     found.join(readings);
     native::close_for_invalid_label(labels, found);
+    native::close_for_variable(labels, env, found);
 }

@@ -92,6 +92,39 @@ pub(super) fn close_for_invalid_label(labels: &Fields, found: &mut Claims) {
     found.defaults.auth = Some(Auth::closed(&reason));
 }
 
+/// Closes all routes of a container whose protection is only an environment variable, as after a slip in a Compose file.
+pub(super) fn close_for_variable(labels: &Fields, env: &[String], found: &mut Claims) {
+    if found.claims.is_empty() {
+        return;
+    }
+    let is_misplaced = |(name, value): &(&str, &str)| {
+        let name = dotted(name);
+        !value.is_empty()
+            && is_protection(&name)
+            && labels.keys().all(|label| dotted(label) != name)
+    };
+    let mut variables = env.iter().filter_map(|variable| variable.split_once('='));
+    if let Some((name, _)) = variables.find(is_misplaced) {
+        let remedy = "a protection must be a label; move the variable to the labels, or remove it";
+        found
+            .faults
+            .push(format!("variable {name} closes the route: {remedy}"));
+        found.defaults.auth = Some(Auth::closed(&format!("variable {name}: {remedy}")));
+    }
+}
+
+/// The name of a label or variable in lower case, with dots between all its words.
+fn dotted(name: &str) -> String {
+    name.to_ascii_lowercase().replace(['_', '-'], ".")
+}
+
+/// Whether a [`dotted`] name is that of a label that protects a route.
+fn is_protection(name: &str) -> bool {
+    let has_option = |option: &&str| name.ends_with(&format!(".route.{}", dotted(option)));
+    (name.starts_with(PREFIX) && PROTECTIONS.iter().any(has_option))
+        || (name.starts_with("traefik.http.routers.") && name.ends_with(".middlewares"))
+}
+
 /// Reads the protections below `muster.route.`, which cover all routes of the container.
 fn read_defaults(labels: &Fields, definitions: &Definitions, found: &mut Claims) {
     let label = format!("{PREFIX}route");

@@ -255,3 +255,33 @@ fn a_mistyped_policy_of_an_entry_point_is_refused() {
     let error = parse("web@entrypoints").unwrap();
     assert!(error.ends_with("did you mean web@entrypoint?"), "{error}");
 }
+
+#[test]
+fn a_protection_in_a_variable_closes_the_routes() {
+    for (variable, is_closed) in [
+        ("muster.route.auth=ann:secret", true),
+        ("MUSTER_ROUTE_ALLOW=10.0.0.0/8", true),
+        ("MUSTER_ROUTE_FORWARD_AUTH=http://login/", true),
+        ("muster.ports.admin.route.policy=office", true),
+        ("traefik.http.routers.a.middlewares=office", true),
+        ("MUSTER_ROUTE_AUTH=", false),
+        // As from an `env_file` that also gives the label its value.
+        ("MUSTER_PORTS_WEB_ROUTE_ALLOW=::1", false),
+        ("MUSTER_ROUTE_TIMEOUT=30s", false),
+        ("ROUTE_AUTH=jwt", false),
+        ("TRAEFIK_ENTRYPOINTS_WEB_HTTP_MIDDLEWARES=office", false),
+    ] {
+        let labels = labels("muster.ports.web.route=m.test; muster.ports.web.route.allow=::1");
+        let env = [variable.to_owned()];
+        let claims = Claims::read(&labels, &env, &[], &Context::default());
+        let route = claims.routes().next().unwrap();
+        assert_eq!(route.options.is_closed(), is_closed, "{variable}");
+        let (name, _) = variable.split_once('=').unwrap();
+        assert_eq!(
+            claims.faults.concat().contains(name),
+            is_closed,
+            "{variable}"
+        );
+        assert!(!format!("{:?}{route:?}", claims.faults).contains("secret"));
+    }
+}
