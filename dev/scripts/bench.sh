@@ -33,7 +33,7 @@ case ${1-} in
         dev/scripts/deps.sh end-to-end pebble pip h2load socat
         dev/scripts/peers.sh
         bench --rounds 3 --seconds 2 \
-            --case=proxy-{http,https,post,large,handshake,hop,hop-post,hop-large,hop-closing,hop-far,hop-far-large,routes,change,certificate}
+            --case=proxy-{http,https,post,large,handshake,hop,hop-post,hop-large,hop-closing,hop-far,hop-far-large,routes,change-100,change-1k,change-10k,certificate}
         bench --rounds 1 --case=proxy-{hop-memory,names,sockets-9k,sockets-10k} --document $PAGE
         ;;
     templates)

@@ -3,6 +3,7 @@
 mod agents;
 mod certificates;
 mod chain;
+mod changes;
 mod failover;
 mod far;
 mod fleet;
@@ -369,11 +370,25 @@ pub(crate) const PROXY_CASES: &[ProxyCase] = &[
         run: |args, proxy| Box::pin(proxies::many_routes(args, proxy)),
     },
     ProxyCase {
-        name: "proxy-change",
-        about: "time until a new route responds, among 1,000 routes",
-        headline: &[Metric::MedianMs],
+        name: "proxy-change-100",
+        about: "among 100 routes: time until a new instance answers; with ten a second; until a new route answers",
+        headline: &[Metric::MedianMs, Metric::StreamMs, Metric::RouteMs],
         by_default: false,
-        run: |args, proxy| Box::pin(proxies::change(args, proxy)),
+        run: |args, proxy| Box::pin(changes::measure(args, proxy, 100)),
+    },
+    ProxyCase {
+        name: "proxy-change-1k",
+        about: "the same among 1,000 routes",
+        headline: &[Metric::MedianMs, Metric::StreamMs, Metric::RouteMs],
+        by_default: false,
+        run: |args, proxy| Box::pin(changes::measure(args, proxy, 1_000)),
+    },
+    ProxyCase {
+        name: "proxy-change-10k",
+        about: "the same among 10,000 routes",
+        headline: &[Metric::MedianMs, Metric::StreamMs, Metric::RouteMs],
+        by_default: false,
+        run: |args, proxy| Box::pin(changes::measure(args, proxy, 10_000)),
     },
     ProxyCase {
         name: "proxy-certificate",

@@ -2,6 +2,7 @@
 //!
 //! All proxies run with their default settings, except that Traefik and Caddy contact nothing outside.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -26,6 +27,8 @@ use crate::{Result, usage};
 pub(crate) const HOST: &str = "z.test";
 pub(crate) const PUBLIC_DOMAIN: &str = "example.com";
 pub(crate) const BODY: &str = "ok\n";
+/// The answer of a service's second instance.
+pub(crate) const SECOND_BODY: &str = "second\n";
 
 /// `/socket` accepts the WebSocket handshake of RFC 6455, 1.3. The connection then goes on with HTTP, which a proxy
 /// passes as it would pass frames.
@@ -43,6 +46,7 @@ const BACKEND: &str = r"user root; pid pid; events { worker_connections 12000; }
             return 101;
         }
     }
+    server { listen 127.0.0.2:PORT; return 200 'second\n'; }
 }";
 
 /// `Nginx` and `Haproxy` are run by `muster up --proxy`.
@@ -213,13 +217,36 @@ impl Front {
         self.setup.register(names).await
     }
 
+    /// Gives the route with this number a second instance.
+    pub(crate) async fn add_instance(&mut self, number: usize) -> Result<()> {
+        let setup = &mut self.setup;
+        let (name, second) = (setup.names[number].clone(), setup.second_instance());
+        setup.doubled.insert(name.clone());
+        match self.proxy {
+            Proxy::Traefik => setup.write_traefik_routes(),
+            Proxy::Caddy => setup.post_to_caddy(
+                &format!("routes/{number}/handle/0/upstreams"),
+                &json!({"dial": second}),
+            ),
+            Proxy::Nginx | Proxy::Haproxy => {
+                let put = registration(&name, &setup.host(&name), second);
+                setup.put(vec![put]).await
+            }
+        }
+    }
+
+    /// The host of the route with this number.
+    pub(crate) fn host(&self, number: usize) -> String {
+        self.setup.host(&self.setup.names[number])
+    }
+
     /// Hands a new route to the proxy.
     pub(crate) async fn add(&mut self, name: &str) -> Result<()> {
         let setup = &mut self.setup;
         setup.names.push(name.to_owned());
         match self.proxy {
             Proxy::Traefik => setup.write_traefik_routes(),
-            Proxy::Caddy => setup.post_caddy_route(name),
+            Proxy::Caddy => setup.post_to_caddy("routes", &setup.caddy_route(name)),
             Proxy::Nginx | Proxy::Haproxy => setup.register(&[name.to_owned()]).await,
         }
     }
@@ -240,6 +267,8 @@ impl Drop for Front {
 /// The surroundings of a proxy, and their description in its own configuration.
 struct Setup {
     names: Vec<String>,
+    /// The services with a second instance.
+    doubled: BTreeSet<String>,
     http: SocketAddr,
     https: SocketAddr,
     /// muster's store, or Caddy's admin API.
@@ -271,6 +300,7 @@ impl Setup {
         let others = (1..routes).map(|number| format!("s{number:05}"));
         Ok(Self {
             names: others.chain(["z".to_owned()]).collect(),
+            doubled: BTreeSet::new(),
             http,
             https,
             control,
@@ -315,18 +345,23 @@ impl Setup {
         }
     }
 
+    fn second_instance(&self) -> SocketAddr {
+        ([127, 0, 0, 2], self.backend.address().port()).into()
+    }
+
     async fn register(&self, names: &[String]) -> Result<()> {
+        let put = |name: &String| registration(name, &self.host(name), self.backend.address());
+        self.put(names.iter().map(put).collect()).await
+    }
+
+    async fn put(&self, records: Vec<PutRequest>) -> Result<()> {
         let mut client = Client::connect(self.control).await?;
-        for names in names.chunks(100) {
-            let put = |name: &String| RequestOp {
-                request: Some(Request::RequestPut(registration(
-                    name,
-                    &self.host(name),
-                    self.backend.address(),
-                ))),
+        for records in records.chunks(100) {
+            let put = |record: &PutRequest| RequestOp {
+                request: Some(Request::RequestPut(record.clone())),
             };
             let request = TxnRequest {
-                success: names.iter().map(put).collect(),
+                success: records.iter().map(put).collect(),
                 ..Default::default()
             };
             client.call::<()>(TXN, &request).await?;
@@ -362,10 +397,15 @@ impl Setup {
                 .map(|name| (name.clone(), value(name)))
                 .collect()
         };
-        let url = format!("http://{}", self.backend.address());
+        let servers = |name: &str| -> Value {
+            let second = self.doubled.contains(name).then(|| self.second_instance());
+            let all = [self.backend.address()].into_iter().chain(second);
+            all.map(|address| json!({"url": format!("http://{address}")}))
+                .collect()
+        };
         let mut config = json!({"http": {
             "routers": each(&|name| json!({"rule": format!("Host(`{name}.test`)"), "service": name})),
-            "services": each(&|_| json!({"loadBalancer": {"servers": [{"url": url}]}})),
+            "services": each(&|name| json!({"loadBalancer": {"servers": servers(name)}})),
         }});
         if let Some(pair) = &self.certificate {
             config["tls"] =
@@ -420,16 +460,17 @@ impl Setup {
         })
     }
 
-    fn post_caddy_route(&self, name: &str) -> Result<()> {
-        let (admin, route) = (self.control, self.caddy_route(name).to_string());
+    /// Appends to a list of Caddy's server.
+    fn post_to_caddy(&self, list: &str, item: &Value) -> Result<()> {
+        let (admin, item) = (self.control, item.to_string());
         let request = format!(
-            "POST /config/apps/http/servers/web/routes HTTP/1.1\r\nHost: {admin}\r\nConnection: close\r\n\
-             Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{route}",
-            route.len()
+            "POST /config/apps/http/servers/web/{list} HTTP/1.1\r\nHost: {admin}\r\nConnection: close\r\n\
+             Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{item}",
+            item.len()
         );
         match http::request(admin, &request)? {
             response if response.status == 200 => Ok(()),
-            response => Err(format!("Caddy refused a route: {}", response.body).into()),
+            response => Err(format!("Caddy refused a change: {}", response.body).into()),
         }
     }
 }
@@ -444,16 +485,17 @@ pub(crate) fn write_backend(folder: &Path) -> Result<&'static str> {
 /// so the proxy makes the guard's tests.
 pub(crate) fn registration(name: &str, host: &str, instance: SocketAddr) -> PutRequest {
     let address = instance.ip();
+    let id = format!("{name}-{address}");
     let process = agent::process::run_name(std::process::id().cast_signed());
     let record = json!({
-        "container": {"id": name, "name": name, "image": "app", "port": instance.port(), "started_at": "2026-01-01T00:00:00Z", "process": process},
-        "version": 1, "id": name, "instance": name, "name": name, "node": "n", "state": "up",
+        "container": {"id": id, "name": id, "image": "app", "port": instance.port(), "started_at": "2026-01-01T00:00:00Z", "process": process},
+        "version": 1, "id": id, "instance": id, "name": name, "node": "n", "state": "up",
         "address": address, "addresses": [{"address": address, "family": "ipv4"}],
         "port": instance.port(), "proto": "tcp", "port_name": "80", "weight": 100, "priority": 10, "tags": [], "meta": {},
         "routes": [{"host": host, "path": "/"}], "updated_at": "2026-01-01T00:00:00.000Z",
     });
     PutRequest {
-        key: format!("/services/{name}/{name}").into(),
+        key: format!("/services/{name}/{id}").into(),
         value: record.to_string().into(),
         ..Default::default()
     }

@@ -58,6 +58,9 @@ impl From<Proxy> for Subject {
 pub(crate) enum Metric {
     PerSecond,
     MedianMs,
+    /// The median of a steady stream of changes, and that of new routes.
+    StreamMs,
+    RouteMs,
     P99Ms,
     /// CPU time of the measured process per operation.
     CpuUs,
@@ -115,6 +118,8 @@ impl Metric {
         let unit = match self {
             Self::PerSecond => "/s",
             Self::MedianMs
+            | Self::StreamMs
+            | Self::RouteMs
             | Self::P99Ms
             | Self::StartMs
             | Self::OutageMs
@@ -259,7 +264,14 @@ impl Measurement {
     ) -> String {
         let line = |subject: S, metric| {
             let median = self.median(subject, metric);
-            let is_time = matches!(metric, Metric::CpuUs | Metric::ChangeMs | Metric::MedianMs);
+            let is_time = matches!(
+                metric,
+                Metric::CpuUs
+                    | Metric::ChangeMs
+                    | Metric::MedianMs
+                    | Metric::StreamMs
+                    | Metric::RouteMs
+            );
             match quantile(&mut self.ratios([subjects[0], subject], metric), 0.5) {
                 Some(ratio) if is_time && subject != subjects[0] => {
                     format!("{median} ({ratio:.2})")

@@ -2,22 +2,19 @@
 
 use std::net::SocketAddr;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use end_to_end::{http, wait};
 use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::two_hosts::{self, Kind};
+use crate::Result;
 use crate::args::Args;
-use crate::proxy::{BODY, Front, HOST, Proxy, Scheme};
+use crate::proxy::{Front, HOST, Proxy, Scheme};
 use crate::report::{Figures, Metric};
-use crate::{Result, load};
 
-/// Routes that one run adds, one after the other.
-const CHANGES: usize = 3;
 /// Requests that are sent while the sockets are open.
 const NEW_REQUESTS: usize = 10;
 /// A response takes a millisecond; a proxy that needs this long has stopped accepting connections.
@@ -99,38 +96,6 @@ pub(super) fn successes(summary: &str) -> Option<f64> {
     let (_, rest) = summary.split_once(" 0 failed, 0 errored, 0 timeout\nstatus codes: ")?;
     let (count, _) = rest.split_once(" 2xx, 0 3xx, 0 4xx, 0 5xx")?;
     count.parse().ok().filter(|count| *count > 0.0)
-}
-
-pub(super) async fn change(args: &Args, proxy: Proxy) -> Result<Figures> {
-    let mut front = Front::start(args, proxy, Scheme::Http, 1_000).await?;
-    // No change waits for an earlier one. A replaced file is two events for Traefik, which pauses 2 s after each.
-    let pause = Duration::from_millis(if proxy == Proxy::Traefik {
-        4_500
-    } else {
-        1_500
-    });
-    let mut latencies = Vec::new();
-    for number in 0..CHANGES {
-        tokio::time::sleep(pause).await;
-        let (host, address, started) = (format!("new{number}.test"), front.http(), Instant::now());
-        // Polls from the start, because Caddy may serve the route before its API responds.
-        let served = tokio::task::spawn_blocking(move || {
-            while started.elapsed() < wait::LONG {
-                if http::get_from(address, &host, "/").is_ok_and(|response| response.body == BODY) {
-                    return Some(started.elapsed());
-                }
-                std::thread::sleep(Duration::from_millis(2));
-            }
-            None
-        });
-        front.add(&format!("new{number}")).await?;
-        latencies.push(load::millis(
-            served.await?.ok_or("the new route was not served")?,
-        ));
-    }
-    // Lets the last reload finish before the proxy is stopped.
-    tokio::time::sleep(Duration::from_millis(500)).await;
-    load::summarize(latencies)
 }
 
 /// Opens sockets until there are `count` or one fails, sends new requests, and then checks each socket.

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use end_to_end::consul::Consul;
 use end_to_end::haproxy::Haproxy;
 use end_to_end::process::Process;
-use end_to_end::{http, port, wait};
+use end_to_end::{port, wait};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use store_proto::etcdserverpb::PutRequest;
@@ -20,6 +20,7 @@ use tokio::time::{interval, sleep};
 
 use super::Run;
 use super::agents::Files;
+use super::changes::{STREAM_PERIOD, poll};
 use crate::args::Args;
 use crate::cluster::{Cluster, Store};
 use crate::grpc::{Client, PUT};
@@ -34,8 +35,6 @@ const PAUSE: Duration = Duration::from_millis(250);
 
 /// Each service behind haproxy has two instances, and gets a third.
 const PROXIED_SERVICES: usize = 100;
-const STEADY_PERIOD: Duration = Duration::from_millis(100);
-const POLL_PAUSE: Duration = Duration::from_millis(2);
 
 /// The limit of a transaction in Consul.
 const OPERATIONS_MAX: usize = 64;
@@ -120,22 +119,23 @@ pub(super) async fn haproxy(args: &Args, renderer: Renderer) -> Result<Figures> 
         _ => json!({"driver": "haproxy_runtime", "socket": socket, "master": master}),
     };
     let agent = registry.agent(args, renderer, folder.path(), &head, resource)?;
-    let served = await_body(front, &instance(0, old).service(), "old");
+    let served = poll(front, instance(0, old).service(), "old").await?;
     served.map_err(|error| format!("{error}\n{}", agent.tail()))?;
     sleep(8 * PAUSE).await;
 
     let reloads = master_state(&master)?.1;
-    let (mut ticks, mut polls) = (interval(STEADY_PERIOD), JoinSet::new());
+    let (mut ticks, mut polls) = (interval(STREAM_PERIOD), Vec::new());
     for change in 0..PROXIED_SERVICES {
         ticks.tick().await;
-        let (added, started) = (instance(2 * PROXIED_SERVICES + change, new), Instant::now());
+        let added = instance(2 * PROXIED_SERVICES + change, new);
+        polls.push(poll(front, added.service(), "new"));
         registry.add(vec![added]).await?;
-        polls.spawn_blocking(move || {
-            await_body(front, &added.service(), "new").map(|()| load::millis(started.elapsed()))
-        });
     }
-    let latencies: std::result::Result<_, _> = polls.join_all().await.into_iter().collect();
-    let mut figures = load::summarize(latencies?)?;
+    let mut latencies = Vec::new();
+    for served in polls {
+        latencies.push(served.await??);
+    }
+    let mut figures = load::summarize(latencies)?;
     figures.insert(
         Metric::Reloads,
         f64::from(master_state(&master)?.1 - reloads),
@@ -158,21 +158,6 @@ fn haproxy_head(socket: &Path, [front, old, new]: [SocketAddr; 3]) -> String {
         answer("old", old),
         answer("new", new),
     )
-}
-
-/// Each poll has one request for each instance of the service.
-fn await_body(front: SocketAddr, service: &str, body: &str) -> std::result::Result<(), String> {
-    let deadline = Instant::now() + wait::LONG;
-    let answers = |_| http::get_from(front, service, "/").is_ok_and(|answer| answer.body == body);
-    while !(0..3).any(answers) {
-        if Instant::now() > deadline {
-            return Err(format!(
-                "haproxy does not use the {body} instance of {service}"
-            ));
-        }
-        std::thread::sleep(POLL_PAUSE);
-    }
-    Ok(())
 }
 
 /// The PID of haproxy's master, and its number of reloads.
