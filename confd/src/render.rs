@@ -6,6 +6,7 @@ pub(crate) mod directives;
 pub mod engine;
 pub mod explain;
 pub(crate) mod fleet;
+pub(crate) mod fragments;
 pub mod glob;
 pub mod hash;
 pub(crate) mod instances;

@@ -5,6 +5,7 @@
 //!   Registry, Https ─► build ─► Routing: a Route for each host and path, with its Servers ─► Proxy: hosts, upstreams, listeners
 //! ```
 
+mod claimed;
 mod defaults;
 mod fixed;
 mod hosts;
@@ -26,15 +27,14 @@ mod servers;
 use std::collections::BTreeSet;
 
 use catalog::reach;
-use catalog::table::ServedRoute;
 
+pub(crate) use self::claimed::Claimed;
 pub use self::defaults::RouteDefaults;
 pub(crate) use self::hosts::Certificate;
 pub use self::https::{Expiry, HttpsRead};
 pub(crate) use self::https::{Https, PortCertificates, Served, Setup};
 pub(crate) use self::listeners::Addresses;
 pub(crate) use self::listing::Format;
-use self::login::Login;
 pub(crate) use self::output::{Output, SideFileKind, folder_name, id_of};
 pub(crate) use self::protection::AuthSupport;
 pub(crate) use self::proxy::Proxy;
@@ -79,6 +79,7 @@ pub(crate) fn build(
     registry: &Registry<'_>,
     https: &Https<'_>,
     selection: Selection<'_>,
+    kept: Option<&mut Claimed>,
     output: &mut Output,
 ) -> Routing {
     let folders = [selection.support.folder.as_deref(), selection.map_folder];
@@ -87,31 +88,8 @@ pub(crate) fn build(
         output.folder(folder);
     }
     let (mut routes, last) = fixed::routes(registry, selection, output);
-    for (host, served, places) in claims(registry, selection) {
-        let mut route = Route::claimed(host, served, places);
-        selection.defaults.apply(&mut route, &served.route.host);
-        let login = Login::find(served, registry);
-        if let Some(login) = &login {
-            route.forward_auth = Some(login.view(served, output));
-        }
-        let instances = served.instances.iter();
-        route.instances = instances.filter_map(|one| registry.position(one)).collect();
-        route.set_servers(registry, selection.spans_hosts);
-        if let Some(place) = selection.guarded {
-            let own = route
-                .instances
-                .clone()
-                .into_iter()
-                .map(|at| &registry.registrations[at]);
-            let logins = login.iter().flat_map(|login| &login.instances);
-            route.set_processes(own, logins, place);
-        }
-        if let Some(roster) = &mut output.roster {
-            roster::add(roster, &mut route, served, registry);
-        }
-        selection.support.protect(&mut route, served.route, output);
-        routes.push(route);
-    }
+    let claims = claims(registry, selection);
+    routes.extend(claimed::routes(claims, registry, selection, kept, output));
     routes.extend(last);
     selection.support.close_internal(&mut routes, output);
     let (certificates, served) = https.apply(&mut routes, selection.per_host, output);
@@ -133,10 +111,7 @@ pub(crate) fn build(
 }
 
 /// The claimed routes, each with the host that it is listed for and the places that no earlier route has.
-fn claims<'a>(
-    registry: &Registry<'a>,
-    selection: Selection<'a>,
-) -> Vec<(&'a str, &'a ServedRoute<'a>, Vec<Place>)> {
+fn claims<'a>(registry: &Registry<'a>, selection: Selection<'a>) -> Vec<claimed::Claim<'a>> {
     let fixed = selection.fixed.iter();
     let mut taken = BTreeSet::from_iter(fixed.map(|one| (&*one.host, Place::below(&one.path))));
     let own = registry.table.routes.iter();

@@ -2,6 +2,7 @@
 //! position. `tera.rs` is the engine for new templates; `gotmpl.rs` runs the Go templates of existing confd setups.
 
 mod filters;
+mod fragments;
 mod frame;
 mod functions;
 mod gotmpl;
@@ -27,8 +28,8 @@ pub use self::gotmpl::GoTemplates;
 pub(crate) use self::gotmpl::with_ctmpl_hint;
 pub use self::host::{EmptyHost, Host, Lookup, SrvRecord};
 pub use self::limits::Timer;
-pub use self::parts::built_in_part;
 pub(crate) use self::parts::source;
+pub use self::parts::{HAPROXY_TEMPLATE, NGINX_TEMPLATE, built_in_part};
 pub(crate) use self::quote::encoded_forms;
 pub use self::quote::shell_quote;
 pub use self::tera::Tera;

@@ -1,4 +1,5 @@
-//! Pure: What a resource's renders keep for the next one: the folders of `records.rs`, and each engine's values of routes.
+//! Pure: What a resource's renders keep for the next one: the folders of `records.rs`, the routes and each engine's values
+//! of them, and the texts of `fragments.rs`.
 //! A result is reused only for an equal input, never for an equal revision, which a restored store may repeat.
 //! [`Kept::sweep`] drops the results that no render has used since the last sweep.
 
@@ -11,9 +12,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use store_client::mirror::KeyState;
 
+use crate::render::fragments::Fragments;
 use crate::render::records::Folder;
 use crate::render::tree::Scope;
-use crate::routing::{Registration, Route};
+use crate::routing::{Claimed, Registration, Route};
 
 /// A shared handle. The default keeps nothing, for a single render.
 #[derive(Clone, Default)]
@@ -22,6 +24,8 @@ pub struct Kept(Option<Arc<Results>>);
 #[derive(Default)]
 pub(crate) struct Results {
     folders: Mutex<Folders>,
+    claimed: Mutex<Claimed>,
+    fragments: Mutex<Fragments>,
     tera: Converted<tera::Value>,
     go: Converted<gotemplate::Value>,
 }
@@ -61,6 +65,7 @@ impl Kept {
                 .folders
                 .lock()
                 .retain(|_, (_, is_used)| std::mem::take(is_used));
+            results.claimed.lock().sweep();
             results.tera.sweep();
             results.go.sweep();
         }
@@ -87,6 +92,23 @@ impl Kept {
         let folder = Arc::new(Folder::new(scope, keys, None));
         folders.insert(name.to_vec(), (folder.clone(), true));
         folder
+    }
+
+    /// `build` must not call this method.
+    pub(crate) fn with_claimed<T>(&self, build: impl FnOnce(Option<&mut Claimed>) -> T) -> T {
+        let mut claimed = self.0.as_ref().map(|results| results.claimed.lock());
+        build(claimed.as_deref_mut())
+    }
+
+    pub(crate) fn take_fragments(&self) -> Fragments {
+        let take = |results: &Arc<Results>| std::mem::take(&mut *results.fragments.lock());
+        self.0.as_ref().map(take).unwrap_or_default()
+    }
+
+    pub(crate) fn keep_fragments(&self, fragments: Fragments) {
+        if let Some(results) = &self.0 {
+            *results.fragments.lock() = fragments;
+        }
     }
 
     /// `convert` may depend on nothing but the route's fields and `instances`, and must not call this method.

@@ -49,7 +49,7 @@ impl RouteDefaults {
     pub(super) fn apply(&self, route: &mut Route, host: &str) {
         let allow = self.allow(host);
         if !allow.is_empty() && route.allow.is_empty() {
-            route.allow = allow.to_vec();
+            route.allow = allow.into();
             route.internal = true;
         }
         route.timeout_seconds = route.timeout_seconds.or(self.timeout_seconds);

@@ -102,6 +102,19 @@ impl<'a, R: Clone> Proxy<'a, R> {
             .map(|(route, value)| (route, value.clone()))
             .unzip();
         let internal = distinct.iter().find(|one| one.internal);
+        let internal_admits = internal.is_some_and(|route| admits_reserved(route));
+        let admitting = distinct.iter().filter(|route| {
+            if route.internal {
+                internal_admits
+            } else {
+                admits_reserved(route)
+            }
+        });
+        let mut zone_kib = ZONE_KIB + distinct.iter().copied().map(zone_kib).sum::<usize>();
+        if on.iter().any(|name| name == "built_in") {
+            // Every upstream names the size, and would otherwise be rendered again for each new instance.
+            zone_kib = zone_kib.next_power_of_two();
+        }
         let is_last_resort = |one: &Route| one.any_host && one.path == "/" && !one.claimed;
         Ok(Self {
             listeners,
@@ -119,12 +132,10 @@ impl<'a, R: Clone> Proxy<'a, R> {
             },
             first_internal: internal.map(|one| one.id.as_str()),
             balancer_networks: &routing.balancer_networks,
-            admit_reserved: (distinct.iter().filter(|route| admits_reserved(route)))
-                .map(|route| route.id.as_str())
-                .collect(),
+            admit_reserved: admitting.map(|route| route.id.as_str()).collect(),
             thumbprint: all.iter().find_map(|one| one.thumbprint.as_deref()),
             has_last_resort: all.iter().any(is_last_resort),
-            zone_kib: ZONE_KIB + distinct.iter().copied().map(zone_kib).sum::<usize>(),
+            zone_kib,
             log_names: (distinct.iter().flat_map(|route| &route.servers))
                 .filter_map(|one| Some((one.hostport.as_str(), one.log_name.as_deref()?)))
                 .collect(),

@@ -33,12 +33,11 @@ pub struct ListedServer {
 }
 
 /// Lists the route, and gives its servers what the access log calls them.
-pub(super) fn add(
-    roster: &mut Roster,
+pub(super) fn entry(
     route: &mut Route,
     served: &ServedRoute<'_>,
     registry: &Registry<'_>,
-) {
+) -> (String, ListedRoute) {
     let mut own = Vec::from_iter(
         route
             .instances
@@ -77,7 +76,7 @@ pub(super) fn add(
         service: catalog::agent::line(served.service),
         names: vec![route.id.clone(), route.upstream.clone()],
     };
-    roster.insert(served.route.to_string(), listed);
+    (served.route.to_string(), listed)
 }
 
 /// Keeps the characters that haproxy allows in the name of a server.

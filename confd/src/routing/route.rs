@@ -1,6 +1,8 @@
 //! Pure: A route as templates get it. `docs/reference/functions.md` describes each field. Custom templates read the fields
 //! that it describes, so a change to one needs an upgrade step in the changelog.
 
+use std::sync::Arc;
+
 use catalog::route::lookalike::Lookalike;
 use catalog::route::{self, ANY_HOST, Headers, Keep, SameSite, Tls};
 use catalog::table::ServedRoute;
@@ -47,7 +49,8 @@ pub(crate) struct Route {
     pub(super) id: String,
     pub(super) log_name: String,
     pub(super) protected: bool,
-    pub(super) allow: Vec<String>,
+    #[serde(serialize_with = "as_list")]
+    pub(super) allow: Arc<[String]>,
     pub(super) forward_auth: Option<ForwardAuth>,
     pub(super) redirect: Option<Redirect>,
     pub(super) rate_limit: Option<RateLimit>,
@@ -187,7 +190,7 @@ impl Route {
             prefix: options.prefix.clone(),
             timeout_seconds: route.timeout_seconds,
             body_bytes_max: route.body_bytes_max,
-            allow: options.allow.clone(),
+            allow: options.allow.as_slice().into(),
             compress: options.compress,
             rate_limit: options.rate_limit.map(RateLimit::new),
             redirect: redirect.map(|one| Redirect::new(one, &route.path)),
@@ -305,6 +308,10 @@ impl FixedRoute {
             service: service.to_owned(),
         }
     }
+}
+
+fn as_list<S: serde::Serializer>(list: &Arc<[String]>, serializer: S) -> Result<S::Ok, S::Error> {
+    list[..].serialize(serializer)
 }
 
 /// Route and service as two words that need no escaping in a proxy's configuration or log.

@@ -7,7 +7,7 @@ use gotemplate::Size;
 use syntax::depth::DEPTH_MAX;
 use tera::{Context, Kwargs, State, Tera, TeraResult, Value};
 
-use crate::instrument::{Insertions, instrument};
+use crate::instrument::{Insertions, condition_filters, instrument};
 use crate::limits::{self, Account, Exceeded, charge};
 
 /// Tera's parser takes over 10 KiB of stack for each `elif` in a debug build. A source with more than 32 is compiled on a
@@ -75,6 +75,20 @@ pub fn compile_with_conditions(
     })
 }
 
+/// Like [`compile_with_conditions`], for sources that are known to need no limit but that of the output. `additions` gives
+/// further insertions for a source, each with its offset.
+pub fn compile_trusted(
+    tera: &mut Tera,
+    sources: &[(&str, &str)],
+    condition: Option<&str>,
+    additions: impl Fn(&str) -> Vec<(usize, String)>,
+) -> TeraResult<Vec<Insertions>> {
+    let insert = |(_, text): &(&str, &str)| {
+        Insertions::new([condition_filters(text, condition), additions(text)].concat())
+    };
+    add_with(tera, sources, sources.iter().map(insert).collect())
+}
+
 fn add_instrumented(
     tera: &mut Tera,
     sources: &[(&str, &str)],
@@ -84,6 +98,14 @@ fn add_instrumented(
     let texts: Vec<&str> = sources.iter().map(|(_, text)| *text).collect();
     let (insertions, sites) = instrument(&texts, condition);
     register(tera, sites);
+    add_with(tera, sources, insertions)
+}
+
+fn add_with(
+    tera: &mut Tera,
+    sources: &[(&str, &str)],
+    insertions: Vec<Insertions>,
+) -> TeraResult<Vec<Insertions>> {
     let instrumented = sources.iter().zip(&insertions);
     tera.add_raw_templates(instrumented.map(|((name, text), added)| (*name, added.apply(text))))?;
     Ok(insertions)

@@ -53,6 +53,12 @@ pub fn check_nesting(source: &str) -> Result<(), (usize, String)> {
 pub struct Insertions(Vec<(usize, String)>);
 
 impl Insertions {
+    /// Insertions at one offset keep their order.
+    pub(crate) fn new(mut insertions: Vec<(usize, String)>) -> Self {
+        insertions.sort_by_key(|(at, _)| *at);
+        Self(insertions)
+    }
+
     /// Maps an offset in the instrumented source to the original one.
     pub fn original_offset(&self, offset: usize) -> usize {
         let mut inserted = 0;
@@ -73,6 +79,18 @@ impl Insertions {
         }
         text + &source[copied..]
     }
+}
+
+/// The insertions that pass each value which is tested for truth through the filter `condition`.
+pub(crate) fn condition_filters(source: &str, condition: Option<&str>) -> Vec<(usize, String)> {
+    let Some(filter) = condition else {
+        return Vec::new();
+    };
+    let operands = operands(source).into_iter();
+    let tested = operands.filter(|operand| operand.usage == Usage::Tested);
+    tested
+        .map(|operand| (operand.end, format!("|{filter} ")))
+        .collect()
 }
 
 /// Returns the insertions for the valid sources of one template, and the number of sites for `__keep` and `__item`.
@@ -128,14 +146,7 @@ struct Group {
 impl Scanner {
     fn source(&mut self, source: &str, condition: Option<&str>) -> Insertions {
         // First, so that the filter comes before other insertions at its offset.
-        if let Some(filter) = condition {
-            for operand in operands(source)
-                .iter()
-                .filter(|one| one.usage == Usage::Tested)
-            {
-                self.insert(operand.end, format!("|{filter} "));
-            }
-        }
+        self.insertions.extend(condition_filters(source, condition));
         let pieces = tokenize(source);
         let statements = pieces.iter().filter(|(kind, _)| *kind == Kind::Statement);
         let mut first_words =
@@ -169,9 +180,7 @@ impl Scanner {
             let end = source.strip_suffix('{').unwrap_or(source).len();
             self.insert(end, format!("{{{{{text_bytes}|__text}}}}"));
         }
-        // The sort is stable, so insertions at one offset keep their order.
-        self.insertions.sort_by_key(|(at, _)| *at);
-        Insertions(std::mem::take(&mut self.insertions))
+        Insertions::new(std::mem::take(&mut self.insertions))
     }
 
     fn counts_writes(&self) -> bool {

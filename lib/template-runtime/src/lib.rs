@@ -11,5 +11,5 @@ pub mod limits;
 pub mod tags;
 pub mod time;
 
-pub use hooks::{compile, compile_with_conditions, render};
+pub use hooks::{compile, compile_trusted, compile_with_conditions, render};
 pub use instrument::{Insertions, check_nesting};

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use confd::decide::child::Settings;
-use confd::render::engine::{Sources, shell_quote};
+use confd::render::engine::{HAPROXY_TEMPLATE, NGINX_TEMPLATE, Sources, shell_quote};
 use ipnet::IpNet;
 use serde_json::{Value, json};
 
@@ -230,12 +230,12 @@ impl Front {
             Proxy::Nginx => (
                 include_str!("../../../templates/nginx/nginx.yaml"),
                 "nginx.conf.tera",
-                include_str!("../../../templates/nginx/nginx.conf.tera"),
+                NGINX_TEMPLATE,
             ),
             Proxy::Haproxy => (
                 include_str!("../../../templates/haproxy/haproxy.yaml"),
                 "haproxy.cfg.tera",
-                include_str!("../../../templates/haproxy/haproxy.cfg.tera"),
+                HAPROXY_TEMPLATE,
             ),
         };
         // Cannot fail: a test parses both shipped resources.

@@ -52,6 +52,14 @@ impl Host for Machine {
         Some(&self.supply)
     }
 
+    fn place(&self) -> catalog::reach::Place {
+        catalog::reach::Place {
+            node: "here".to_owned(),
+            boot: "boot".to_owned(),
+            ..Default::default()
+        }
+    }
+
     fn fleet_node(&self) -> Option<&str> {
         Some("here")
     }
@@ -74,7 +82,8 @@ fn sealing_key() -> SealingKey {
 
 pub(super) fn compiled([resource, text]: [&str; 2]) -> (Resource, Box<dyn Template>) {
     let mut resource = parse("r.yaml", resource, &Defaults::default()).unwrap();
-    let more = json!({"listen_tls": ["0.0.0.0:443"], "built_in": true});
+    let more = json!({"listen_tls": ["0.0.0.0:443"], "built_in": true, "additions": true, "guarded": true,
+        "access_log": "/log", "log_containers": true, "count_mark": "m", "temp_dir": "/t"});
     resource.vars.extend(more.as_object().unwrap().clone());
     let sources = [(resource.src.clone(), text.as_bytes().to_vec())].into();
     let options = CompileOptions { trim_blocks: true };
@@ -110,6 +119,7 @@ fn record_changes() -> impl Strategy<Value = Change> {
         json!({"state": "draining"}),
         json!({"port": 81}),
         json!({"weight": 5}),
+        json!({"container": {"id": "c", "name": "c", "image": "i", "port": 80, "started_at": "", "process": "boot/n/1/2"}}),
         json!({"tags": ["new"]}),
         json!({"port": "damaged"}),
     ]);
@@ -119,9 +129,13 @@ fn record_changes() -> impl Strategy<Value = Change> {
         json!({"host": "a.test", "path": "/api", "strip": true}),
         json!({"host": "*.test", "path": "/any"}),
         json!({"host": "shop.example.com", "path": "/"}),
+        json!({"host": "b.test", "path": "/", "options": {"sticky": {"cookie": "id"}}}),
+        json!({"host": "b.test", "path": "/admin", "options": {"allow": ["10.0.0.0/8"]}}),
+        json!({"host": "a.test", "path": "/", "options": {"auth": {"users": {"ann": "{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ="}}}}),
+        json!({"host": "_", "path": "/"}),
     ]);
     let place = (
-        select(&["web", "api"][..]),
+        select(&["web", "api", "shop"][..]),
         select(&["a", "b"][..]),
         select(&["here", "there"][..]),
     );
@@ -132,7 +146,7 @@ fn record_changes() -> impl Strategy<Value = Change> {
                     service,
                     instance,
                     node,
-                    &[fields, json!({"routes": [route]})],
+                    &[fields, json!({"protected_routes": [route]})],
                 )
             });
             Change::Key(format!("/services/{service}/{instance}"), value)
@@ -179,6 +193,9 @@ fn a_render_with_kept_results_equals_a_fresh_one() {
         supply: Supply::new(Some(sealing_key()), Vec::new()),
     });
     let templates = [NGINX, HAPROXY, TERA, GO].map(compiled);
+    // With a comment, a shipped template is a user's, whose loops are not kept.
+    let edit = |[resource, text]: [&str; 2]| compiled([resource, &format!("{text}{{# #}}")]).1;
+    let edited = [Some(edit(NGINX)), Some(edit(HAPROXY)), None, None];
     let mut runner = TestRunner::new(Config {
         cases: 6,
         rng_seed: RngSeed::Fixed(1),
@@ -204,7 +221,7 @@ fn a_render_with_kept_results_equals_a_fresh_one() {
                     });
                 }
             }
-            for ((resource, template), kept) in templates.iter().zip(&kept) {
+            for (((resource, template), kept), whole) in templates.iter().zip(&kept).zip(&edited) {
                 let resource = Resource {
                     reach: reach.clone(),
                     ..resource.clone()
@@ -219,7 +236,12 @@ fn a_render_with_kept_results_equals_a_fresh_one() {
                     (text, output.reads, output.notes)
                 });
                 kept.sweep();
-                prop_assert_eq!(found, expected);
+                prop_assert_eq!(&found, &expected);
+                if let Some(whole) = whole {
+                    let output = render(&resource, &**whole, &snapshot(&keys), &fresh);
+                    let text = output.result.unwrap();
+                    prop_assert_eq!(str::from_utf8(&text).unwrap(), found.0);
+                }
             }
         }
         Ok(())

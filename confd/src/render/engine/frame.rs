@@ -6,6 +6,7 @@
 use std::cell::RefCell;
 
 use super::{Globals, Host, Lookup};
+use crate::render::fragments::Assembly;
 use crate::render::redact::is_secret_variable;
 use crate::render::tree::{ReadLog, Reader};
 use crate::routing::PortCertificates;
@@ -16,6 +17,8 @@ pub(super) struct Frame {
     pub(super) globals: Globals,
     /// The value of `route_certificates()`, once `routes()` has been called.
     pub(super) certificates: Option<PortCertificates>,
+    /// Only the shipped proxy templates have loops in it.
+    pub(super) assembly: Assembly,
 }
 
 impl Frame {
@@ -70,6 +73,7 @@ impl FrameGuard {
             reader,
             globals,
             certificates: None,
+            assembly: Assembly::default(),
         }));
         Self
     }

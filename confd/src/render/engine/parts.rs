@@ -19,6 +19,23 @@ const PARTS: &[(&str, &str)] = parts! {
     "haproxy": ["values", "global", "defaults", "listeners", "headers", "routes", "backends", "access", "forward"],
 };
 
+/// The main files of the built-in proxies, which include the parts.
+pub const NGINX_TEMPLATE: &str = include_str!("../../../../templates/nginx/nginx.conf.tera");
+pub const HAPROXY_TEMPLATE: &str = include_str!("../../../../templates/haproxy/haproxy.cfg.tera");
+
+/// Whether the template of this name is one of those main files, and none of its `parts` has been replaced.
+pub(super) fn is_shipped<'a>(
+    sources: &super::Sources,
+    name: &str,
+    mut parts: impl Iterator<Item = &'a str>,
+) -> bool {
+    let is_main = |text: &str| source(sources, name) == Some(text.as_bytes());
+    [NGINX_TEMPLATE, HAPROXY_TEMPLATE].into_iter().any(is_main)
+        && parts.all(|part| {
+            part == name || source(sources, part) == built_in_part(part).map(str::as_bytes)
+        })
+}
+
 /// The text of a built-in part, by its name below the template directory.
 #[must_use]
 pub fn built_in_part(name: &str) -> Option<&'static str> {

@@ -104,7 +104,8 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
         spans_hosts: own.is_some(),
         guarded: guarded.as_ref(),
     };
-    let mut routing = routing::build(&registry, &https, selection, &mut output);
+    let mut routing = (reader.kept)
+        .with_claimed(|kept| routing::build(&registry, &https, selection, kept, &mut output));
 
     let private_networks = &globals.route_defaults.private_networks;
     let private_domains = &globals.route_defaults.private_domains;

@@ -12,7 +12,7 @@ use super::limits::limited;
 use super::lines::Trimmed;
 use super::{
     CompileOptions, Engine, Globals, Location, Rendered, Sources, Template, TemplateError, filters,
-    functions, parts, zeros,
+    fragments, functions, parts, zeros,
 };
 use crate::render::tree::Reader;
 
@@ -29,6 +29,8 @@ struct Compiled {
     name: String,
     sources: Vec<(String, Trimmed)>,
     files: BTreeSet<String>,
+    /// See [`parts::is_shipped`].
+    is_shipped: bool,
 }
 
 struct Program {
@@ -42,6 +44,7 @@ impl Program {
         name: &str,
         sources: &[(String, Trimmed)],
         has_zeros: bool,
+        is_shipped: bool,
     ) -> Result<Self, TemplateError> {
         let mut tera = tera::Tera::new();
         tera.autoescape_on(Vec::<&'static str>::new());
@@ -53,8 +56,13 @@ impl Program {
             .map(|(name, source)| (name.as_str(), source.text.as_str()))
             .collect();
         let condition = has_zeros.then_some(zeros::FILTER);
-        let insertions = template_runtime::compile_with_conditions(&mut tera, &texts, condition)
-            .map_err(|error| fault(name, sources, &[], &error))?;
+        let insertions = if is_shipped {
+            tera.register_filter(fragments::FILTER, fragments::changed);
+            template_runtime::compile_trusted(&mut tera, &texts, condition, fragments::insertions)
+        } else {
+            template_runtime::compile_with_conditions(&mut tera, &texts, condition)
+        };
+        let insertions = insertions.map_err(|error| fault(name, sources, &[], &error))?;
         Ok(Self { tera, insertions })
     }
 }
@@ -68,13 +76,15 @@ impl Engine for Tera {
     ) -> Result<Box<dyn Template>, TemplateError> {
         let mut used = Vec::new();
         collect_sources(name, name, sources, options, 0, &mut used)?;
-        let files = used.iter().map(|(name, _)| name.clone()).collect();
+        let files: BTreeSet<String> = used.iter().map(|(name, _)| name.clone()).collect();
+        let is_shipped = parts::is_shipped(sources, name, files.iter().map(String::as_str));
         Ok(Box::new(Compiled {
-            plain: Program::new(name, &used, false)?,
+            plain: Program::new(name, &used, false, is_shipped)?,
             with_zeros: OnceLock::new(),
             name: name.to_owned(),
             sources: used,
             files,
+            is_shipped,
         }))
     }
 }
@@ -153,6 +163,21 @@ fn referenced_templates(text: &str) -> Vec<String> {
     names
 }
 
+impl Compiled {
+    /// Completes the output of a shipped template with the unchanged items of its loops.
+    fn assemble(&self, output: Vec<u8>, globals: &Globals) -> Result<Vec<u8>, TemplateError> {
+        if !self.is_shipped {
+            return Ok(output);
+        }
+        let assembly = frame::with_frame(|frame| std::mem::take(&mut frame.assembly));
+        let fragments = (assembly.and_then(|assembly| assembly.finish(&output)))
+            .ok_or_else(|| TemplateError::in_file(&self.name, "a value has a NUL character"))?;
+        let text = fragments.text().to_vec();
+        globals.kept.keep_fragments(fragments);
+        Ok(text)
+    }
+}
+
 impl Template for Compiled {
     fn render(&self, reader: Reader, globals: &Globals) -> Rendered {
         let mut context = Context::new();
@@ -160,7 +185,7 @@ impl Template for Compiled {
             let vars = Value::try_from_serializable(&globals.vars);
             (Ok(&self.plain), vars.unwrap_or_else(|_| Value::none()))
         } else {
-            let compile = || Program::new(&self.name, &self.sources, true);
+            let compile = || Program::new(&self.name, &self.sources, true, self.is_shipped);
             let paths: Vec<&[String]> = globals.zeros.iter().map(Vec::as_slice).collect();
             let vars = zeros::marked(&globals.vars.clone().into(), &paths);
             (self.with_zeros.get_or_init(compile).as_ref(), vars)
@@ -172,6 +197,7 @@ impl Template for Compiled {
                 template_runtime::render(&program.tera, &self.name, &context)
                     .map_err(|error| fault(&self.name, &self.sources, &program.insertions, &error))
             });
+            let result = result.and_then(|output| self.assemble(output, globals));
             Rendered::new(result, slot.empty())
         })
     }

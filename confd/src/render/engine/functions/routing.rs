@@ -7,8 +7,10 @@ use tera::{Error, Kwargs, State, TeraResult, Value};
 
 use super::lists::{addresses, certificates, fixed_routes, switches};
 use super::{SERVICES_ROOT, check, service_value};
+use crate::render::engine::fragments;
 use crate::render::engine::routes::{Request, find};
 use crate::render::engine::tera::with_frame;
+use crate::render::fragments::Assembly;
 use crate::routing::{AuthSupport, FixedRoute, Format, Proxy, Route, folder_name};
 
 /// The arguments of both functions.
@@ -73,7 +75,12 @@ pub(super) fn routing(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     let convert =
         |route: &Route| (found.kept).route(route, None, || Value::try_from_serializable(route));
     let proxy = Proxy::new(&found.routing, &addresses, switches(&vars), convert)?;
-    Value::try_from_serializable(&proxy)
+    let proxy = Value::try_from_serializable(&proxy)?;
+    let shared = fragments::shared(kwargs.get("https")?.unwrap_or_default(), &vars, &proxy);
+    with_frame(|frame| {
+        frame.assembly = Assembly::new(shared, found.kept.take_fragments());
+        Ok(proxy)
+    })
 }
 
 /// Whether a record fits the argument `protected` of `services()`. Reports a protected service that it leaves out.
