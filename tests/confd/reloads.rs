@@ -1,6 +1,8 @@
 //! confd's reload drivers on a real nginx and a real haproxy: their responses under load during changes, that a reload which was
 //! refused silently is noticed and taken back, and that server lines change without a reload.
 
+mod runtime;
+
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener};
@@ -305,6 +307,11 @@ impl Balanced {
 
     /// The same where its file is one of a set.
     fn with_files(driver: &str, others: &str) -> Self {
+        Self::with(driver, others, "quiet_min: 0s\n")
+    }
+
+    /// The same with these further settings.
+    fn with(driver: &str, others: &str, settings: &str) -> Self {
         let fixture = Fixture::new();
         let folder = tempfile::tempdir().expect("a folder");
         let file = folder.path().join("haproxy.cfg");
@@ -322,7 +329,7 @@ impl Balanced {
             others => format!("files:\n  - {{src: haproxy.tera, dest: FILE}}\n{others}"),
         };
         let resource =
-            format!("{files}keys: [/servers, /retries]\nquiet_min: 0s\nreload: {{{driver}}}\n");
+            format!("{files}keys: [/servers, /retries]\n{settings}reload: {{{driver}}}\n");
         let master = Haproxy::master_socket(&file);
         let resource = resource
             .replace("FILE", &file.display().to_string())

@@ -97,6 +97,7 @@ pub enum Done {
     RenderedOlder(Output, Box<Fault>),
     /// The render or check was cancelled; see [`Machine::is_render_outdated`] and [`Machine::should_give_way`].
     Superseded,
+    Sent(Sent),
     /// True if the file on disk already has the desired content, mode and owner. Nothing is staged then.
     Staged(Result<bool, Fault>),
     Checked(Result<(), Fault>),
@@ -111,6 +112,15 @@ pub enum Done {
     Compared(Result<bool, Fault>),
     /// The `--exec` service has started. This result belongs to no resource or pass.
     Started,
+}
+
+/// How much of a render haproxy has taken through its runtime API. Anything but all of it needs a reload.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Sent {
+    All,
+    /// It has refused a command, or has not answered.
+    Some,
+    None,
 }
 
 /// A file was put in place.
@@ -460,8 +470,12 @@ impl Machine {
             }
         }
         let peers = self.peers(now, name, done, ended.len());
-        // Only a file that is about to be replaced waits for those that are merely slower.
-        let may_replace = matches!(done, Done::Staged(Ok(false)) | Done::Checked(Ok(())));
+        // Only a file that is about to be replaced, or to send its servers, waits for those that are merely slower.
+        let may_replace = match done {
+            Done::Rendered(_) => (self.reconcilers.get(name))
+                .is_some_and(|reconciler| reconciler.resource().has_runtime_api()),
+            _ => matches!(done, Done::Staged(Ok(false)) | Done::Checked(Ok(()))),
+        };
         let mut orders = Orders::default();
         for (name, pass) in ended {
             let holders = self.holders_of(&name, !may_replace);

@@ -57,6 +57,9 @@ pub(super) fn loaded(name: &str, words: &[&str]) -> LoadedResource {
             "shared" => text.push_str("reload_cmd: reload\n"),
             "waiting" => text.push_str("reload_cmd: pkill -HUP app; sleep 8\n"),
             "driver" => text.push_str("reload: {driver: signal, pid_file: /pid}\n"),
+            "runtime" => {
+                text.push_str("reload: {driver: haproxy_runtime, socket: /s, master: /m}\n");
+            }
             "verify" => text.push_str("verify_cmd: verify\n"),
             "forward" => text.push_str("rollback: false\n"),
             "hasty" => text.push_str("quiet_min: 0\n"),
@@ -272,6 +275,11 @@ impl Script {
                         "fault" => Err(fault("boom")),
                         head => Ok(head == "same"),
                     }),
+                    "sent" => Done::Sent(match head {
+                        "all" => Sent::All,
+                        "some" => Sent::Some,
+                        _ => Sent::None,
+                    }),
                     "cancelled" => Done::Superseded,
                     "compared" => Done::Compared(Ok(head == "differs")),
                     "checked" => Done::Checked(result(head)),
@@ -373,12 +381,21 @@ impl Script {
                     let text = String::from_utf8_lossy(&text);
                     writeln!(out, "stage {name} {text}").unwrap();
                 }
+                Effect::SendServers { name, text, .. } => {
+                    let text = String::from_utf8_lossy(&text);
+                    writeln!(out, "save, send the servers of {name} {text}").unwrap();
+                }
                 Effect::Check { name, .. } => writeln!(out, "check {name}").unwrap(),
                 Effect::Replace { name, manifest, .. } => {
                     let save = if manifest.is_some() { "save, " } else { "" };
                     writeln!(out, "{save}replace {name}").unwrap();
                 }
-                Effect::Reload { name, .. } => writeln!(out, "reload {name}").unwrap(),
+                Effect::Reload { name, running, .. } => {
+                    let compares = self.agent.reconcilers[&*name].resource().has_runtime_api();
+                    let running = running.filter(|_| compares);
+                    let base = running.map(|hash| format!(" from {hash:?}"));
+                    writeln!(out, "reload {name}{}", base.unwrap_or_default()).unwrap();
+                }
                 Effect::Verify { name, .. } | Effect::VerifyStart { name, .. } => {
                     writeln!(out, "verify {name}").unwrap();
                 }
@@ -501,6 +518,8 @@ struct World {
     poison: Option<u8>,
     // The steps that currently fail:
     broken: [bool; 5],
+    /// The service is a haproxy with the runtime API, and the values below 2 differ only in their servers.
+    has_runtime_api: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -519,8 +538,9 @@ enum Move {
 }
 
 impl World {
-    fn new() -> Self {
+    fn new(has_runtime_api: bool) -> Self {
         let mut world = Self {
+            has_runtime_api,
             agent: Machine::new(options(), Manifest::default()),
             now: Duration::ZERO,
             value: 0,
@@ -543,10 +563,12 @@ impl World {
         self.effects.clear();
         self.staged = None;
         self.agent = Machine::new(options(), Manifest::from_json(&self.saved.to_json()));
-        let resources = BTreeMap::from([(
-            "web".to_owned(),
-            Ok(loaded("web", &["check", "reload", "verify"])),
-        )]);
+        let words = if self.has_runtime_api {
+            ["check", "runtime", "eager"]
+        } else {
+            ["check", "reload", "verify"]
+        };
+        let resources = BTreeMap::from([("web".to_owned(), Ok(loaded("web", &words)))]);
         self.step(Input::Resources(resources));
         self.keys.clear();
         self.store();
@@ -703,6 +725,24 @@ impl World {
                 self.disk = None;
                 (name, pass, Done::Withdrawn(Ok(())))
             }
+            Effect::SendServers {
+                name,
+                pass,
+                text,
+                running,
+                manifest,
+            } => {
+                let text: Arc<str> = String::from_utf8_lossy(&text).into();
+                let old = self.kept.get(&running).cloned();
+                let is_similar = |text: &str| text != "value 2" && text != "edited";
+                let mut sent = Sent::None;
+                if old.is_some_and(|old| is_similar(&old) && is_similar(&text)) {
+                    self.save(&manifest);
+                    self.service = Some(text);
+                    sent = if broken[4] { Sent::Some } else { Sent::All };
+                }
+                (name, pass, Done::Sent(sent))
+            }
             Effect::Save { manifest } => return self.save(&manifest),
             Effect::Discard { .. } => return self.staged = None,
             Effect::Compare { .. }
@@ -826,11 +866,21 @@ proptest! {
     fn the_agent_converges_after_any_failures_and_crashes(moves in moves()) {
         live(moves);
     }
+
+    #[test]
+    fn haproxy_returns_to_its_file_after_any_failures_and_crashes(mut moves in moves()) {
+        // Only a verification would notice that the service has loaded an edit.
+        moves.retain(|one| !matches!(one, Move::Edit));
+        live_in(World::new(true), moves);
+    }
 }
 
 /// Runs these moves, then a phase without faults.
 fn live(moves: Vec<Move>) {
-    let mut world = World::new();
+    live_in(World::new(false), moves);
+}
+
+fn live_in(mut world: World, moves: Vec<Move>) {
     for one in moves {
         match one {
             Move::Write(value) => {

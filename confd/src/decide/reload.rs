@@ -2,7 +2,7 @@
 //! hold the logic for nginx and haproxy; `deliver/drivers.rs` performs the I/O.
 
 pub(crate) mod command;
-pub mod haproxy;
+pub(crate) mod haproxy;
 pub mod master;
 pub mod nginx;
 
@@ -106,11 +106,6 @@ impl Driver {
                     ..
                 }
         )
-    }
-
-    /// Whether the driver needs the running configuration to compute a diff.
-    pub fn needs_running_config(&self) -> bool {
-        matches!(self, Self::HaproxyRuntime { .. })
     }
 }
 

@@ -218,11 +218,16 @@ impl Resource {
     /// on the individual file has no group.
     pub fn group(&self) -> Option<String> {
         match (&self.reload, &self.reload_cmd) {
-            (Some(driver), _) if driver.needs_running_config() => None,
+            _ if self.has_runtime_api() => None,
             (Some(driver), _) => Some(format!("{driver:?}")),
             (None, Some(command)) if !command.contains("{{") => Some(command.clone()),
             _ => None,
         }
+    }
+
+    /// Whether its driver changes servers without a reload, for which it compares with the running configuration.
+    pub(crate) fn has_runtime_api(&self) -> bool {
+        matches!(self.reload, Some(Driver::HaproxyRuntime { .. }))
     }
 
     pub fn is_verified(&self) -> bool {

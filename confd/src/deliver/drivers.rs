@@ -13,9 +13,9 @@ mod in_flight;
 mod includes;
 mod peers;
 mod process;
+mod runtime;
 mod systemd;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -28,20 +28,27 @@ pub(crate) use self::in_flight::{in_flight, relayed_in_flight};
 pub(crate) use self::includes::Includes;
 pub(crate) use self::peers::{request_peers, sees_proxy};
 pub(crate) use self::process::{nginx_master, signal_number};
+pub(crate) use self::runtime::Runtime;
 use crate::decide::agent::{Fault, FaultKind};
 use crate::decide::reload::Driver;
+use crate::decide::reload::haproxy::Backend;
 use crate::decide::resource::Resource;
 use crate::deliver::command;
 
-/// Reloads the service. `running` is the content that it is known to be using. Fails if the reload is rejected or
-/// cannot be confirmed.
+/// For the driver `haproxy_runtime`: the result of [`Runtime::plan`] for the file in place.
+pub(crate) struct Planned {
+    pub(crate) runtime: Runtime,
+    pub(crate) backends: Result<Vec<Backend>, String>,
+}
+
+/// Reloads the service. Fails if the reload is rejected or cannot be confirmed.
 pub(crate) async fn reload(
     resource: &Resource,
     driver: &Driver,
-    running: Option<Arc<[u8]>>,
+    planned: Option<Planned>,
 ) -> Result<(), Fault> {
     let limit = resource.reload_cmd_timeout;
-    match tokio::time::timeout(limit, perform(resource, driver, running)).await {
+    match tokio::time::timeout(limit, perform(resource, driver, planned)).await {
         Ok(result) => result,
         Err(_) => Err(Fault::new(format!("the reload timed out after {limit:?}"))
             .with_hint("check whether the service hangs, or raise reload_cmd_timeout")),
@@ -88,7 +95,7 @@ pub(crate) async fn await_service(driver: Driver) -> Option<Duration> {
 async fn perform(
     resource: &Resource,
     driver: &Driver,
-    running: Option<Arc<[u8]>>,
+    planned: Option<Planned>,
 ) -> Result<(), Fault> {
     let limit = resource.reload_cmd_timeout;
     match driver {
@@ -110,11 +117,14 @@ async fn perform(
             may_be_absent,
         } => haproxy::reload_master(socket, *may_be_absent, limit).await,
         Driver::HaproxyRuntime { socket, master } => {
-            let Err(reason) = haproxy::apply_at_runtime(resource, socket, running.as_deref()).await
-            else {
-                return Ok(());
-            };
-            tracing::info!(resource = resource.name, "reload needed: {reason}");
+            if let Some(Planned { runtime, backends }) = planned {
+                let Err(reason) = async { runtime.apply(socket, &backends?).await }.await else {
+                    tracing::info!(resource = resource.name, "changed without a reload");
+                    return Ok(());
+                };
+                tracing::info!(resource = resource.name, "reload needed: {reason}");
+                runtime.forget().await;
+            }
             match (master, &resource.reload_cmd) {
                 (Some(master), _) => haproxy::reload_master(master, false, limit).await,
                 (None, Some(command)) => {

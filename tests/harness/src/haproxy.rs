@@ -1,6 +1,7 @@
 //! An haproxy of the test's own in master-worker mode: own folder, own configuration, own sockets. The machine's haproxy
 //! service is never touched.
 
+use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -61,16 +62,49 @@ impl Haproxy {
     }
 
     fn try_worker(&self) -> Option<u32> {
-        let mut stream = UnixStream::connect(&self.master).ok()?;
-        let _ = stream.set_read_timeout(Some(Duration::from_secs(5)));
-        stream.write_all(b"show proc\n").ok()?;
-        // It waits for more input until the write side is closed.
-        stream.shutdown(std::net::Shutdown::Write).ok()?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).ok()?;
+        let answer = ask(&self.master, "show proc").ok()?;
         let workers = answer.split("# workers").nth(1)?;
         workers.split_whitespace().next()?.parse().ok()
     }
+}
+
+/// The settings of a running server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServerState {
+    pub address: String,
+    pub weight: String,
+    pub is_in_maintenance: bool,
+}
+
+/// The servers of the haproxy with this admin socket, by `BACKEND/SERVER`.
+///
+/// # Errors
+/// When it does not answer.
+pub fn server_states(socket: &Path) -> Result<BTreeMap<String, ServerState>, String> {
+    let answer = ask(socket, "show servers state").map_err(|error| error.to_string())?;
+    let rows = answer.strip_prefix("1\n").ok_or("no states")?.lines();
+    let rows = rows.filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let state = |line: &str| {
+        let row: Vec<&str> = line.split(' ').collect();
+        let state = ServerState {
+            address: format!("{}:{}", row[4], row[18]),
+            weight: row[7].to_owned(),
+            is_in_maintenance: row[6].parse::<u8>().is_ok_and(|flags| flags & 1 == 1),
+        };
+        (format!("{}/{}", row[1], row[3]), state)
+    };
+    Ok(rows.map(state).collect())
+}
+
+fn ask(socket: &Path, command: &str) -> std::io::Result<String> {
+    let mut stream = UnixStream::connect(socket)?;
+    stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+    writeln!(stream, "{command}")?;
+    // The master waits for more input until the write side is closed.
+    stream.shutdown(std::net::Shutdown::Write)?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer)?;
+    Ok(answer)
 }
 
 impl Drop for Haproxy {

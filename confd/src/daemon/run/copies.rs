@@ -5,7 +5,7 @@ use std::io;
 
 use super::staging;
 use crate::decide::agent::Fault;
-use crate::decide::bundle::bundle;
+use crate::decide::bundle::{bundle, split};
 use crate::decide::resource::Resource;
 use crate::deliver::disk::Disk;
 use crate::deliver::generations::Generations;
@@ -33,6 +33,12 @@ pub(super) fn check_guard(
             )),
         ),
     }
+}
+
+/// Applies the guards of all files of a resource to its new content.
+pub(super) fn check_guards(disk: &dyn Disk, resource: &Resource, text: &[u8]) -> Result<(), Fault> {
+    let mut parts = split(resource, text).into_iter().flatten();
+    parts.try_for_each(|(part, text)| check_guard(disk, resource, part, &text.unwrap_or_default()))
 }
 
 /// Saves the original file before confd first replaces it.
@@ -76,7 +82,7 @@ fn write(
 }
 
 /// Reads the current content, bundled for a set. Returns `None` if it is missing or unreadable.
-fn read_current(disk: &dyn Disk, resource: &Resource) -> Option<Vec<u8>> {
+pub(super) fn read_current(disk: &dyn Disk, resource: &Resource) -> Option<Vec<u8>> {
     if !resource.is_set() {
         return disk.read(&resource.dest).ok();
     }

@@ -1,9 +1,10 @@
 //! Runs the machine's effects without blocking the agent's task, and collects their results.
 //!
 //! Templates and file operations use the blocking pool; commands and drivers are spawned as tasks. Each pass keeps the
-//! version of the resource that it started with. `steps.rs` has one method per effect, and `log.rs` logs the results.
+//! version of the resource that it started with. `steps.rs` and `servers.rs` have one method per effect, and `log.rs` logs the results.
 
 mod log;
+mod servers;
 mod steps;
 mod storage;
 
@@ -29,7 +30,7 @@ use crate::decide::agent::{Done, Effect, Fault};
 use crate::decide::resource::Resource;
 use crate::decide::secrecy::marked;
 use crate::deliver::disk::Disk;
-use crate::deliver::drivers::Includes;
+use crate::deliver::drivers::{Includes, Runtime};
 use crate::deliver::files::Staged;
 use crate::deliver::generations::Generations;
 use crate::deliver::state::{self, StateFile};
@@ -70,6 +71,10 @@ struct Job {
     globals: Arc<Globals>,
     /// Passes on to the next job.
     kept: Kept,
+    /// Passes on too.
+    runtime: Runtime,
+    /// The pass has offered its servers to haproxy, so its check gives way to the next change at once.
+    is_ahead: bool,
     side_files: SideFiles,
     /// The files in which the last successful render has put a secret.
     secret_files: BTreeSet<PathBuf>,
@@ -309,6 +314,13 @@ impl Jobs {
             } => self.probe(name, pass, left_out),
             Effect::Warn { name, text } => tracing::warn!(resource = %name, "{text}"),
             Effect::Compare { name, pass, text } => self.compare(name, pass, text),
+            Effect::SendServers {
+                name,
+                pass,
+                text,
+                running,
+                manifest,
+            } => self.send_servers(name, pass, text, running, manifest),
             Effect::Stage { name, pass, text } => self.stage(name, pass, text),
             Effect::Check { name, pass } => self.check(name, pass),
             Effect::Replace {
@@ -424,16 +436,29 @@ impl Jobs {
         done: fn(Result<(), Fault>) -> Done,
         step: impl Future<Output = Outcome> + Send + 'static,
     ) {
+        self.spawn_step(name, pass, async move {
+            let (result, output) = step.await;
+            (done(result), output)
+        });
+    }
+
+    /// The same for a step with any result, and the output for its log line.
+    fn spawn_step(
+        &mut self,
+        name: String,
+        pass: u64,
+        step: impl Future<Output = (Done, String)> + Send + 'static,
+    ) {
         self.running_steps += 1;
         let results_tx = self.results_tx.clone();
         tokio::spawn(async move {
-            let (result, output) = step.await;
+            let (done, output) = step.await;
             // Fails only if the agent has stopped.
             let _ = results_tx
                 .send(StepResult {
                     name,
                     pass,
-                    done: done(result),
+                    done,
                     output,
                     staged: Vec::new(),
                     elapsed: Duration::ZERO,

@@ -22,7 +22,7 @@ fn fault(done: &mut Done) -> Option<&mut Fault> {
         | Done::Withdrawn(result) => result.as_mut().err(),
         Done::Replaced(result) => result.as_mut().err(),
         Done::RenderedOlder(_, fault) => Some(fault),
-        Done::Started | Done::Superseded => None,
+        Done::Started | Done::Superseded | Done::Sent(_) => None,
     }
 }
 

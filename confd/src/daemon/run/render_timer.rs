@@ -99,7 +99,7 @@ impl PassTimer {
         self.0.is_hurried.send_replace(true);
     }
 
-    /// Returns when a hurried step has had its time. Cancel safe.
+    /// Returns when a hurried check has had its grace period. Cancel safe.
     pub(super) async fn hurried(&self) {
         // Cannot fail: this timer has the sender.
         let _ = self
@@ -108,7 +108,7 @@ impl PassTimer {
             .subscribe()
             .wait_for(|is_hurried| *is_hurried)
             .await;
-        tokio::time::sleep_until((self.0.started + GRACE_MIN).into()).await;
+        tokio::time::sleep_until(self.0.grace_end.into()).await;
     }
 
     /// Whether a render was cancelled.

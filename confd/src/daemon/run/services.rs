@@ -4,7 +4,6 @@
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{mpsc, oneshot};
@@ -17,7 +16,7 @@ use crate::decide::output::is_hash;
 use crate::decide::reload::Driver;
 use crate::decide::resource::Resource;
 use crate::deliver::command::{self, CommandError, Placeholders};
-use crate::deliver::drivers;
+use crate::deliver::drivers::{self, Planned};
 use crate::deliver::files::Staged;
 use crate::deliver::supervisor::{Change, Link};
 use crate::deliver::switch;
@@ -152,11 +151,10 @@ fn link_set(resource: &Resource, staged: &[Staged], folder: &Path) -> std::io::R
     Ok(())
 }
 
-/// Reloads the service; `running` is the content that it is confirmed to run on.
-pub(crate) async fn reload(resource: &Resource, running: Option<Arc<[u8]>>) -> Outcome {
+pub(crate) async fn reload(resource: &Resource, planned: Option<Planned>) -> Outcome {
     match (&resource.reload, &resource.reload_cmd) {
         (Some(driver), _) => (
-            drivers::reload(resource, driver, running).await,
+            drivers::reload(resource, driver, planned).await,
             String::new(),
         ),
         (None, Some(command)) => {
@@ -240,11 +238,11 @@ pub(super) async fn reload_exec(exec: Link, limit: Duration) -> Outcome {
 /// restart, so the supervisor then starts it on the new file.
 pub(crate) async fn reload_or_start(
     resource: &Resource,
-    running: Option<Arc<[u8]>>,
+    planned: Option<Planned>,
     exec: Option<Link>,
 ) -> Outcome {
     let Some(mut exec) = exec else {
-        return reload(resource, running).await;
+        return reload(resource, planned).await;
     };
     if exec.running.borrow().is_leaving {
         return (
@@ -262,7 +260,7 @@ pub(crate) async fn reload_or_start(
     };
     tokio::select! {
         // Cancelled only when no nginx is left to reload.
-        outcome = reload(resource, running) => if !is_down(&exec.failure.borrow()) {
+        outcome = reload(resource, planned) => if !is_down(&exec.failure.borrow()) {
             return outcome;
         },
         // Only observes.

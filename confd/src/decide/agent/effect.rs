@@ -31,6 +31,15 @@ pub enum Effect {
     },
     /// Log a warning.
     Warn { name: String, text: String },
+    /// If the text differs from the content `running` only in its servers, and passes the guard, send those servers to haproxy.
+    SendServers {
+        name: String,
+        pass: u64,
+        text: Arc<[u8]>,
+        running: ContentHash,
+        /// The manifest to save before the first command. It marks the reload as unconfirmed.
+        manifest: Arc<Manifest>,
+    },
     /// If the text differs from the file, write it next to the destination and sync it.
     Stage {
         name: String,

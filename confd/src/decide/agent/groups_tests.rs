@@ -167,6 +167,7 @@ impl Shop {
             Effect::Save { .. } | Effect::Discard { .. } => return,
             Effect::Compare { .. }
             | Effect::Probe { .. }
+            | Effect::SendServers { .. }
             | Effect::Warn { .. }
             | Effect::AwaitService { .. }
             | Effect::Revive

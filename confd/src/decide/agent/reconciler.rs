@@ -5,9 +5,10 @@
 //!   render ─► stage ─► check ─► replace ─► reload ─► verify         `steps.rs`; the last two candidates begin at replace
 //! ```
 //! [`Reconciler::on_step_done`] is the whole sequence. `placement.rs` records the file, and `ending.rs` plans the next pass.
-//! `accepted.rs` keeps the inputs that worked, and `rejection.rs` those that failed.
+//! `accepted.rs` keeps the inputs that worked, and `rejection.rs` those that failed. `ahead.rs` adds a step for haproxy.
 
 mod accepted;
+mod ahead;
 mod baseline;
 mod candidates;
 mod ending;
@@ -27,6 +28,7 @@ mod version;
 
 use std::mem;
 use std::ops::ControlFlow::{self, Break, Continue};
+use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::hash::fnv_1a;
@@ -35,8 +37,9 @@ use store_client::mirror::{ChangeKind, Snapshot};
 use self::accepted::History;
 pub use self::accepted::{Accepted, FileInputs};
 
+use self::ahead::Ahead;
 use self::baseline::Baseline;
-use self::candidates::{Candidate, Ending, Followed, Pass};
+use self::candidates::{Candidate, Ending, Followed, Pass, Purpose};
 pub(super) use self::group::{Activity, Peers};
 use self::hold::Hold;
 pub(super) use self::hold::{Holder, Lag};
@@ -73,6 +76,7 @@ pub(super) struct Reconciler {
     failure: Option<KnownFailure>,
     hold: Hold,
     service: Service,
+    ahead: Option<Ahead>,
     pub(super) schedule: Schedule,
     pub(super) culprits: Culprits,
     pub(super) exec: ExecLink,
@@ -118,6 +122,7 @@ enum PassStep {
         /// Changes that arrived during the render. They are matched against its reads when it ends.
         buffered: Vec<(String, ChangeKind)>,
     },
+    SendServers(ContentHash, Arc<[u8]>),
     /// With `--noop`, this only compares, and is the last step.
     Stage(ContentHash),
     Check(ContentHash),
@@ -182,7 +187,7 @@ impl Reconciler {
 
     /// Advances the pass with the result of its step.
     pub(super) fn on_step_done(&mut self, done: Done, context: &mut Context<'_>) {
-        use PassStep::{Check, Reload, Render, Replace, Search, Stage, Verify};
+        use PassStep::{Check, Reload, Render, Replace, Search, SendServers, Stage, Verify};
         let State::Trying {
             candidate,
             step,
@@ -194,6 +199,9 @@ impl Reconciler {
         let peers = context.peers;
         let rejected = |step, fault| Break(Ending::rejected(step, fault, peers));
         let flow = match (step, done) {
+            (Check(_), Done::Superseded) if self.pass.purpose != Purpose::Retry => {
+                Break(Ending::Postponed)
+            }
             (Render { .. } | Check(_), Done::Superseded) => Break(Ending::Inconclusive),
             (Render { edit, buffered }, Done::Rendered(output)) => {
                 self.activate(edit, context);
@@ -202,6 +210,9 @@ impl Reconciler {
             (Render { edit, buffered }, Done::RenderedOlder(output, fault)) => {
                 self.on_edit_failed(context.now, edit.as_ref(), *fault, &output.reads);
                 self.on_rendered(candidate, output, &buffered, context)
+            }
+            (SendServers(content, text), Done::Sent(sent)) => {
+                self.on_sent(content, text, sent, context)
             }
             (Stage(_), Done::Compared(Ok(differs))) => {
                 self.status.would_change = differs;
@@ -321,6 +332,7 @@ impl Reconciler {
             failure: None,
             hold: Hold::default(),
             service: Service::Listening,
+            ahead: None,
             culprits: Culprits::default(),
             exec: ExecLink::default(),
             trial: None,

@@ -19,9 +19,32 @@ listen admin
 /// The commands, or a part of the reason against them.
 type Expected = Result<&'static [&'static str], &'static str>;
 
+/// What haproxy reports of a backend that it has read from a file.
+fn states_of(servers: &backends::Servers) -> States {
+    let rows = servers.iter().map(|(name, line)| {
+        let (address, port) = backends::socket(&line.address).unwrap_or(("-".to_owned(), 0));
+        let (admin, weight) = (u8::from(line.is_disabled()) * 5, line.effective_weight());
+        format!(
+            "3 b 1 {name} {address} 2 {admin} {weight} 1 5 1 0 2 0 0 0 0 - {port} - 0 0 - - 0\n"
+        )
+    });
+    parse_states(&format!(
+        "1\n# be_id be_name\n{}\n",
+        rows.collect::<String>()
+    ))
+    .unwrap()
+}
+
+fn changed(old: &str, new: &str) -> Result<Vec<Backend>, String> {
+    changed_backends(old, new, &Default::default())
+}
+
 fn between(old: &str, new: &str) -> Result<Vec<String>, String> {
-    let moves = server_changes(old, new)?;
-    Ok(moves.iter().flat_map(ServerChange::commands).collect())
+    let mut commands = Vec::new();
+    for backend in changed(old, new)? {
+        commands.extend(Ledger::default().commands(&backend, &states_of(&backend.old))?);
+    }
+    Ok(commands)
 }
 
 #[test]
@@ -120,6 +143,18 @@ fn changes_become_runtime_api_commands_or_require_a_reload() {
             Err("is defined twice"),
         ),
         ("mode http", "mode \"http", Err("not closed")),
+        // A new server comes before the removal of the old one.
+        (
+            "server a 10.0.0.1:80 check",
+            "server c 10.0.0.3:80",
+            Ok(&[
+                "add server shop/c 10.0.0.3:80 inter 1s weight 5",
+                "enable server shop/c",
+                "set server shop/a state maint",
+            ]),
+        ),
+        ("server a ", "server a;shutdown ", Err("cannot be sent")),
+        ("server a ", "server 'a b' ", Err("cannot be sent")),
     ];
     for (from, to, expected) in table {
         let new = FILE.replacen(from, to, usize::from(!from.is_empty()));
@@ -132,51 +167,67 @@ fn changes_become_runtime_api_commands_or_require_a_reload() {
     }
 }
 
-const STATE: &str = "1
-# be_id be_name srv_id srv_name srv_addr srv_op_state srv_admin_state srv_uweight srv_iweight srv_time_since_last_change srv_check_status srv_check_result srv_check_health srv_check_state srv_agent_state bk_f_forced_id srv_f_forced_id srv_fqdn srv_port srvrecord srv_use_ssl srv_check_port srv_check_addr srv_agent_addr srv_agent_port
-3 shop 1 a 10.0.0.1 2 0 5 5 5 1 0 2 0 0 0 0 - 80 - 0 0 - - 0
-3 shop 2 b 10.0.0.2 2 0 10 10 5 1 0 2 0 0 0 0 - 80 - 0 0 - - 0
-4 admin 1 self 127.0.0.1 2 0 5 5 5 1 0 2 0 0 0 0 - 9001 - 0 0 - - 0
-";
-
 #[test]
-fn running_server_state_is_compared_with_the_file() {
-    let now = parse_server_states(STATE);
-    assert_eq!(now.len(), 3);
-    assert!(mismatches(FILE, &now).unwrap().is_empty());
-    for (from, to, expected) in [
-        ("10.0.0.1 2 0", "10.0.0.1 2 1", "shop/a takes no requests"),
-        ("10.0.0.1", "10.0.0.7", "shop/a serves at 10.0.0.7:80"),
-        ("2 0 10 10", "2 0 3 10", "shop/b has weight 3"),
-        ("3 shop 2 b", "3 shop 2 c", "shop/b is missing"),
-    ] {
-        let mismatches = mismatches(FILE, &parse_server_states(&STATE.replace(from, to))).unwrap();
-        assert_eq!(mismatches[0], expected);
+fn a_backend_whose_running_servers_cannot_be_compared_is_reloaded() {
+    for line in ["server-template t 3 name:80", ".if defined(X)"] {
+        let old = FILE.replace("balance roundrobin", line);
+        let reason = between(&old, &old.replace("weight 10", "weight 20")).unwrap_err();
+        assert!(reason.starts_with("shop has a line with"), "{reason}");
     }
-    let disabled = FILE.replace("10.0.0.1:80 check", "10.0.0.1:80 check disabled");
-    assert_eq!(
-        mismatches(&disabled, &now).unwrap(),
-        ["shop/a takes requests"]
-    );
-    let resting = parse_server_states(&STATE.replace("10.0.0.1 2 0", "10.0.0.1 0 5"));
-    assert!(mismatches(&disabled, &resting).unwrap().is_empty());
-    let back = server_changes(&disabled, FILE).unwrap();
-    assert_eq!(back[0].commands(), ["set server shop/a state ready"]);
-    let without = FILE.replace("  server a 10.0.0.1:80 check\n", "");
-    assert_eq!(
-        mismatches(&without, &now).unwrap(),
-        ["shop/a still takes requests"]
-    );
-    let leaving = parse_server_states(&STATE.replace("10.0.0.1 2 0", "10.0.0.1 0 1"));
-    assert!(mismatches(&without, &leaving).unwrap().is_empty());
 }
 
 #[test]
-fn a_server_that_comes_back_before_it_is_gone_is_a_reload() {
+fn the_commands_follow_from_the_running_states() {
+    let disabled = FILE.replace("10.0.0.1:80 check", "10.0.0.1:80 check disabled");
+    let shop = changed(&disabled, FILE).unwrap().remove(0);
+    let commands = |running: &str| {
+        let running = changed_backends(running, running, &["shop".to_owned()].into()).unwrap();
+        let commands = Ledger::default().commands(&shop, &states_of(&running[0].new));
+        commands.unwrap().join(", ")
+    };
+    assert_eq!(commands(FILE), "");
+    assert_eq!(commands(&disabled), "set server shop/a state ready");
+    for (from, to, expected) in [
+        (
+            ".0.1:80",
+            ".0.7:80",
+            "set server shop/a addr 10.0.0.1 port 80",
+        ),
+        ("weight 10", "weight 3", "set server shop/b weight 10"),
+        (
+            "listen",
+            "server x 10.0.0.9:80\nlisten",
+            "set server shop/x state maint",
+        ),
+        ("listen", "server x 10.0.0.9:80 disabled\nlisten", ""),
+    ] {
+        assert_eq!(commands(&FILE.replace(from, to)), expected);
+    }
+    assert!(parse_states("Can't find backend.\n").is_err());
+}
+
+#[test]
+fn a_removed_server_is_deleted_after_its_file_and_enabled_if_it_returns() {
     let without = FILE.replace("  server a 10.0.0.1:80 check\n", "");
-    let changes = server_changes(&without, FILE).unwrap();
-    let reason = check_additions(&changes, &parse_server_states(STATE)).unwrap_err();
-    assert_eq!(reason, "shop/a was removed earlier and is still draining");
+    let (mut ledger, server) = (Ledger::default(), ("shop".to_owned(), "a".to_owned()));
+    let removal = changed(FILE, &without).unwrap();
+    ledger.ahead.insert("shop".to_owned());
+    ledger.note_sent(&removal[0], &states_of(&removal[0].old));
+    assert_eq!(ledger.deletion(&server), None);
+    ledger.settle(&removal);
+    assert_eq!(ledger.removed(), std::slice::from_ref(&server));
+    assert_eq!(ledger.deletion(&server).unwrap(), "del server shop/a");
+    ledger.note_deletion(&server, "Server still has connections attached to it");
+
+    let resting = FILE.replace("10.0.0.1:80 check", "10.0.0.1:80 check disabled");
+    let states = states_of(&changed(FILE, &resting).unwrap()[0].new);
+    let commands = |new: &str| ledger.commands(&changed(&without, new).unwrap()[0], &states);
+    assert_eq!(commands(FILE).unwrap(), ["set server shop/a state ready"]);
+    let other_options = commands(&FILE.replace(":80 check", ":80")).unwrap();
+    assert_eq!(other_options[0], "del server shop/a");
+
+    ledger.note_deletion(&server, "Server deleted.");
+    assert_eq!(ledger.removed(), []);
 }
 
 #[test]

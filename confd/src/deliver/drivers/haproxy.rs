@@ -1,7 +1,5 @@
-//! Client for haproxy's two sockets: the master CLI, which reloads, and the runtime API, which changes servers without
-//! a reload.
+//! Sends commands to haproxy's sockets, and reloads it through its master. `runtime.rs` changes servers without a reload.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -11,21 +9,12 @@ use tokio::time::Instant;
 
 use super::{POLL_INTERVAL, RESUME_HINT, busy_max, fault, fault_with_hint};
 use crate::decide::agent::Fault;
-use crate::decide::bundle;
-use crate::decide::reload::haproxy::{
-    ServerChange, ServerState, check_additions, concatenate, mismatches, parse_server_states,
-    server_changes, without_user_timeout,
-};
 use crate::decide::reload::master::{
     Processes, Verdict, infer_verdict, parse_processes, parse_verdict,
 };
-use crate::decide::resource::Resource;
 
 /// Maximum response size. 16 MiB holds the states of 100,000 servers.
 const RESPONSE_BYTES_MAX: u64 = 16 << 20;
-/// How long to retry deleting removed servers. Idle connections close within 1 s. A server that is still busy stays in
-/// maintenance, where it gets no new requests.
-const REMOVAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// haproxy responds within milliseconds unless it is reloading.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The master executes itself twice per reload and refuses connections for some milliseconds each time. The second time
@@ -181,101 +170,6 @@ pub(super) async fn reload_master(
                 idle_polls += usize::from(!response.is_empty());
             }
         }
-    }
-}
-
-/// Applies the new file through the runtime API. An error gives the reason why a reload is needed instead.
-pub(super) async fn apply_at_runtime(
-    resource: &Resource,
-    socket: &Path,
-    old: Option<&[u8]>,
-) -> Result<(), String> {
-    let (old, new) = old_and_new_config(resource, old)?;
-    // First, because most files that need a reload are known without the states of all servers.
-    let changes = server_changes(&old, &new)?;
-    let now = states(socket).await.map_err(|fault| fault.message)?;
-    check_additions(&changes, &now)?;
-    let steps = changes.len();
-    let mut removed = Vec::new();
-    for one in changes {
-        for command in one.commands() {
-            let mut response = send_command(socket, &command).await;
-            if let Some(shorter) =
-                without_user_timeout(&command, response.as_deref().unwrap_or_default())
-            {
-                response = send_command(socket, &shorter).await;
-            }
-            let response = response.map_err(|fault| fault.message)?;
-            // Other commands may print text on success, so their effect is verified against the server states below.
-            if command.starts_with("add server") && !response.contains("registered") {
-                return Err(format!("{command}: {}", response.trim()));
-            }
-        }
-        if let ServerChange::Remove { server } = one {
-            removed.push(server);
-        }
-    }
-    remove(socket, &removed).await?;
-    let now = states(socket).await.map_err(|fault| fault.message)?;
-    match mismatches(&new, &now)?.first() {
-        Some(first) => Err(first.clone()),
-        None => {
-            tracing::info!(resource = resource.name, steps, "changed without a reload");
-            Ok(())
-        }
-    }
-}
-
-/// Returns the running configuration and the one on disk. The files of a set are concatenated.
-fn old_and_new_config(resource: &Resource, old: Option<&[u8]>) -> Result<(String, String), String> {
-    let old = old.and_then(|old| bundle::split(resource, old));
-    let old = old.ok_or("haproxy's running configuration is unknown")?;
-    let mut files = Vec::new();
-    for (part, old_content) in old {
-        let now = std::fs::read_to_string(&part.dest);
-        let now = now.map_err(|error| format!("{}: {error}", part.dest.display()))?;
-        let old_content = old_content.unwrap_or_default();
-        files.push((String::from_utf8_lossy(&old_content).into_owned(), now));
-    }
-    match files.as_slice() {
-        [(old, new)] => Ok((old.clone(), new.clone())),
-        files => concatenate(files.iter().map(|(old, new)| (old.as_str(), new.as_str()))),
-    }
-}
-
-/// Deletes servers once they have no connections left.
-async fn remove(socket: &Path, removed: &[String]) -> Result<(), String> {
-    let end = Instant::now() + REMOVAL_TIMEOUT;
-    for server in removed {
-        loop {
-            let response = send_command(socket, &format!("del server {server}")).await;
-            let response = response.map_err(|fault| fault.message)?;
-            if response.contains("deleted") || response.contains("No such server") {
-                break;
-            }
-            if Instant::now() >= end {
-                tracing::info!(
-                    server,
-                    "cannot delete the server, so it stays in maintenance: {}",
-                    response.trim()
-                );
-                break;
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    }
-    Ok(())
-}
-
-async fn states(socket: &Path) -> Result<BTreeMap<String, ServerState>, Fault> {
-    let response = send_command(socket, "show servers state").await?;
-    let states = parse_server_states(&response);
-    match states.is_empty() && !response.starts_with('1') {
-        true => Err(fault(format!(
-            "unexpected response from haproxy: {:?}",
-            response.trim()
-        ))),
-        false => Ok(states),
     }
 }
 

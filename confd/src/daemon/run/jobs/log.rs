@@ -76,7 +76,9 @@ impl Jobs {
             Done::Superseded => {
                 let elapsed = finished.elapsed;
                 // Only renders are timed.
-                if elapsed.is_zero() {
+                if elapsed.is_zero() && job.is_some_and(|job| job.is_ahead) {
+                    tracing::debug!(%resource, "cancelled a check because more servers have changed");
+                } else if elapsed.is_zero() {
                     tracing::info!(%resource, "cancelled a repeated check because its input has changed");
                 } else {
                     tracing::warn!(%resource, "cancelled a render after {elapsed:.1?} because its input has changed");
@@ -93,6 +95,7 @@ impl Jobs {
                 return;
             }
             Done::Staged(Ok(_))
+            | Done::Sent(_)
             | Done::Checked(Ok(()))
             | Done::Probed(_)
             | Done::Compared(Ok(_))

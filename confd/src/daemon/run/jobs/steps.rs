@@ -54,6 +54,10 @@ impl Jobs {
             (self.jobs.get(&name)).map_or_else(Kept::between_renders, |last| last.kept.clone());
         let job = Job {
             kept: kept.clone(),
+            runtime: (self.jobs.get(&name))
+                .map(|last| last.runtime.clone())
+                .unwrap_or_default(),
+            is_ahead: false,
             compiled: delivered.clone(),
             snapshot: Some(snapshot.clone()),
             accepted: accepted.map(|_| (compiled.clone(), snapshot.clone())),
@@ -224,7 +228,8 @@ impl Jobs {
         let Some(resource) = self.resource(&name).filter(|_| !staged.is_empty()) else {
             return self.fail_without_pass(name, pass, Done::Checked);
         };
-        let timer = PassTimer::new(GRACE_MIN);
+        let is_ahead = self.jobs.get(&name).is_some_and(|job| job.is_ahead);
+        let timer = PassTimer::new(if is_ahead { Duration::ZERO } else { GRACE_MIN });
         self.timers.insert(name.clone(), timer.clone());
         let check = async move {
             tokio::select! {
@@ -295,18 +300,12 @@ impl Jobs {
             let reload = services::reload_exec(exec, resource.reload_cmd_timeout);
             return self.spawn(name, pass, Done::Reloaded, reload);
         }
-        let compares = resource
-            .reload
-            .as_ref()
-            .is_some_and(Driver::needs_running_config);
-        let running = running.filter(|_| compares);
-        // Reads one small file inline. Without the copy, the driver does a full reload.
-        let running = running.and_then(|hash| self.storage.generations.content(hash).ok());
+        let planned = self.plan_reload(&resource, running);
         let exec = self.exec.clone();
         let (dests, reaches_fleet) = self.files_of_driver(&resource);
         let includes = self.includes.clone();
         let reload = async move {
-            let outcome = services::reload_or_start(&resource, running, exec).await;
+            let outcome = services::reload_or_start(&resource, planned.await, exec).await;
             match (&outcome.0, &resource.reload) {
                 (Ok(()), Some(Driver::Nginx(nginx))) => {
                     // Only logged: a problem in the status would change the result of `doctor --strict`.
@@ -458,7 +457,7 @@ impl Jobs {
     }
 
     /// Returns a function that blocks until the resource's last file is copied, and its last staged file is gone.
-    fn earlier_writes(&self, name: &str) -> impl FnOnce() + use<> {
+    pub(super) fn earlier_writes(&self, name: &str) -> impl FnOnce() + use<> {
         let (writer, name) = (self.writer.clone(), name.to_owned());
         move || writer.await_resource(&name)
     }

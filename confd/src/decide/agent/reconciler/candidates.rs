@@ -57,6 +57,8 @@ pub(super) enum Ending {
     Held,
     /// It was cancelled, or a search has changed its routes. The next pass repeats it.
     Inconclusive,
+    /// Its reload waits for the quiet period, or its check has given way to more servers (`ahead.rs`).
+    Postponed,
 }
 
 #[derive(Debug, Clone)]
@@ -160,6 +162,11 @@ impl Pass {
         })
     }
 
+    pub(super) fn is_postponed(&self) -> bool {
+        let last = self.attempts.last();
+        last.is_some_and(|attempt| matches!(attempt.ending, Ending::Postponed))
+    }
+
     pub(super) fn follows_exit(&self) -> bool {
         self.rejection()
             .is_some_and(|(_, failure)| failure.fault.kind == FaultKind::Exit)
@@ -215,7 +222,7 @@ impl Reconciler {
         match &last.ending {
             Ending::Held if is_current => Some(Candidate::Held),
             Ending::Held => Some(Candidate::Followed),
-            Ending::Accepted | Ending::Pending => None,
+            Ending::Accepted | Ending::Pending | Ending::Postponed => None,
             // Only the service can take back its rejection. Until it does, it must not find those inputs at its start.
             Ending::Unheard(_) if is_current && self.pass.was_suspect => {
                 followed().or_else(earlier_file)
@@ -287,7 +294,9 @@ impl Reconciler {
             true
         } else if record.applied == Some(good.hash) {
             let may_be_edited = record.has_rejection() && self.history.must_compare;
-            let is_reload_due = record.has_rejection() || !self.exec.state.is_enabled();
+            // The built-in proxy's guard may have taken ended containers out, which must stay out.
+            let is_ahead = self.ahead.is_some() && !self.resource().reach.is_built_in();
+            let is_reload_due = record.has_rejection() || is_ahead || !self.exec.state.is_enabled();
             may_be_edited || (record.reloaded.is_none() && is_reload_due)
         } else {
             // A newer file with known inputs is only waiting for its service.
@@ -447,6 +456,7 @@ impl Reconciler {
             Ending::Rejected(failure) => matches!(failure.step, Step::Check | Step::Replace),
             Ending::Held => content.is_some() && self.history.settled != content,
             Ending::Inconclusive => content.is_some() && !self.pass.has_searched,
+            Ending::Postponed => true,
             _ => false,
         };
         if may_be_staged {

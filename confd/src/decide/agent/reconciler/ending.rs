@@ -27,6 +27,10 @@ impl Reconciler {
         let was_failing = matches!(self.service, Service::Failing { .. });
         let was_isolated = std::mem::take(&mut self.pass.is_isolated);
         self.hold.end_pass();
+        if self.pass.is_postponed() {
+            self.pass.is_isolated = was_isolated;
+            return;
+        }
         self.record_placement(&last, context);
         self.note_attempts(&last);
         if last.candidate.has_current_settings() && last.ending.is_placed() {

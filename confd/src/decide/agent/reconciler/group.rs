@@ -4,7 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::PassStep::{AwaitPeers, Check, Reload, Render, Replace, Search, Stage, Verify};
+use super::PassStep::{
+    AwaitPeers, Check, Reload, Render, Replace, Search, SendServers, Stage, Verify,
+};
 use super::schedule::RETRY_MAX;
 use super::{Occasion, Reconciler, State};
 use crate::decide::plan::Manifest;
@@ -52,7 +54,9 @@ impl Reconciler {
                 Render { .. } => Activity::Working(*since + SLOW_AFTER),
                 Stage(_) | Replace { .. } => Activity::Working(Duration::MAX),
                 Reload(_) if self.group().is_some() => Activity::Sharing,
-                AwaitPeers | Check(_) | Search(..) | Reload(_) | Verify => Activity::Waiting,
+                AwaitPeers | SendServers(..) | Check(_) | Search(..) | Reload(_) | Verify => {
+                    Activity::Waiting
+                }
             },
         }
     }
@@ -105,9 +109,10 @@ impl Reconciler {
     pub(in crate::decide::agent) fn may_reload_from(&self) -> Option<Duration> {
         match self.trying() {
             None => self.due().filter(|_| !self.pass.is_isolated),
-            Some((_, AwaitPeers | Render { .. } | Stage(_) | Check(_) | Replace { .. })) => {
-                Some(Duration::ZERO)
-            }
+            Some((
+                _,
+                AwaitPeers | Render { .. } | SendServers(..) | Stage(_) | Check(_) | Replace { .. },
+            )) => Some(Duration::ZERO),
             // Its rejected file is still in place, and another member's rollback must not load that.
             Some((_, Search(_, Occasion::ReloadFailed(..)))) => Some(Duration::ZERO),
             Some((_, Search(..) | Reload(_) | Verify)) => None,

@@ -334,6 +334,11 @@ impl Reconciler {
         holders.filter(objects).cloned().collect()
     }
 
+    /// Whether one of these holders does not admit an instance of the last render.
+    pub(super) fn is_objected_to(&self, holders: &[Holder]) -> bool {
+        !self.objecting(holders.iter(), &self.pass.keys).is_empty()
+    }
+
     fn models<'a>(&'a self, holder: &'a Holder) -> &'a Snapshot {
         let first = self.hold.first_keys.as_ref();
         let newer = first.filter(|first| first.revision() > holder.keys.revision());

@@ -170,7 +170,7 @@ impl Reconciler {
     pub(super) fn find_suspects(&mut self, attempt: &Attempt, context: &mut Context<'_>) {
         let is_by_service = attempt.ending.service_failure().is_some();
         let base = match attempt.ending {
-            Ending::Accepted | Ending::Pending | Ending::Held => return,
+            Ending::Accepted | Ending::Pending | Ending::Held | Ending::Postponed => return,
             Ending::Unheard(_) if !self.pass.was_suspect => return,
             Ending::Unheard(_) => {
                 self.pass.purpose = Purpose::AwaitService;
@@ -236,15 +236,16 @@ impl Reconciler {
         }
     }
 
-    /// Whether the running render or check only repeats a failure, while a change waits.
+    /// Whether the running render or check only repeats a failure or delays servers, while a change waits.
     pub(in crate::decide::agent) fn should_give_way(&self) -> bool {
         let is_slow_step = |(candidate, step): (Candidate, &PassStep)| {
             candidate.has_current_settings()
                 && matches!(step, PassStep::Render { .. } | PassStep::Check(_))
         };
-        self.pass.purpose == Purpose::Retry
+        let repeats_failure = self.pass.purpose == Purpose::Retry
             && self.trying().is_some_and(is_slow_step)
-            && (self.schedule.is_debouncing() || self.schedule.is_urgent())
+            && (self.schedule.is_debouncing() || self.schedule.is_urgent());
+        repeats_failure || self.is_check_in_the_way()
     }
 
     pub(in crate::decide::agent) fn has_proven_rejection(&self, manifest: &Manifest) -> bool {

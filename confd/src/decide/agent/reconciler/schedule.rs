@@ -25,6 +25,8 @@ pub(in crate::decide::agent) struct Schedule {
     /// Why, unless the resource was loaded.
     urgent_cause: Option<&'static str>,
     quiet: QuietPeriod,
+    /// `None` unless only reloads wait for the quiet period (`ahead.rs`).
+    eagerness: Option<Eagerness>,
     /// For the built-in proxy, unless its user has asked for a least delay.
     pub(super) turnover: Option<Turnover>,
     /// Path and revision of the change that started the quiet period.
@@ -43,12 +45,23 @@ pub(in crate::decide::agent) struct Schedule {
     pub(in crate::decide::agent) not_before: Option<Duration>,
 }
 
+#[derive(Debug, Default)]
+struct Eagerness {
+    /// The first change that no pass has rendered yet.
+    since: Option<Duration>,
+    /// Only such a change has started the running pass, which has therefore not waited.
+    may_postpone: bool,
+    /// A reload is waiting. Any later render would need it too.
+    is_postponed: bool,
+}
+
 impl Schedule {
     pub(super) fn new(now: Duration, resource: &Resource, seed: u64, failures: Failures) -> Self {
         Self {
             urgent_since: Some(now),
             urgent_cause: None,
             quiet: QuietPeriod::new(resource.quiet_first, resource.quiet_min, resource.quiet_max),
+            eagerness: eagerness(resource),
             turnover: turnover(resource),
             first_change: None,
             splay: Splay::new(seed, resource.splay),
@@ -67,7 +80,7 @@ impl Schedule {
         let was_debouncing = self.is_debouncing();
         self.splay = Splay::new(self.seed, resource.splay);
         self.quiet = QuietPeriod::new(resource.quiet_first, resource.quiet_min, resource.quiet_max);
-        self.turnover = turnover(resource);
+        (self.eagerness, self.turnover) = (eagerness(resource), turnover(resource));
         if was_debouncing {
             self.debounce(now);
         }
@@ -102,6 +115,13 @@ impl Schedule {
 
     /// Clears all deadlines, because one pass serves them all.
     pub(super) fn pass_started(&mut self, now: Duration) {
+        if let Some(eagerness) = self.eagerness.take() {
+            let has_other_cause = self.is_debouncing() || self.due().is_some_and(|due| due <= now);
+            self.eagerness = Some(Eagerness {
+                may_postpone: eagerness.since.is_some() && !has_other_cause,
+                ..Eagerness::default()
+            });
+        }
         self.quiet.fire(now);
         self.turnover.iter_mut().for_each(|one| one.fire(now));
         self.splay.randomize();
@@ -131,18 +151,52 @@ impl Schedule {
         let revision = entry.map_or(0, |entry| entry.mod_revision);
         self.first_change
             .get_or_insert_with(|| (path.to_owned(), revision));
-        if !self
-            .turnover
-            .as_mut()
-            .is_some_and(|one| one.take(now, change))
-        {
+        let turnover = self.turnover.as_mut();
+        if turnover.is_some_and(|turnover| turnover.take(now, change)) {
+            self.note_eager_change(now);
+        } else {
             self.debounce(now);
         }
     }
 
-    /// Starts or extends the quiet period.
+    /// Starts or extends the quiet period, unless the change is rendered at once.
     pub(in crate::decide::agent) fn debounce(&mut self, now: Duration) {
+        if !self.note_eager_change(now) {
+            self.quiet.record_change(now);
+        }
+    }
+
+    /// Returns whether the change is rendered at once.
+    fn note_eager_change(&mut self, now: Duration) -> bool {
+        let eagerness = self.eagerness.as_mut();
+        let eagerness = eagerness.filter(|eagerness| !eagerness.is_postponed);
+        eagerness
+            .map(|eagerness| eagerness.since.get_or_insert(now))
+            .is_some()
+    }
+
+    fn eager_change(&self) -> Option<Duration> {
+        self.eagerness.as_ref()?.since
+    }
+
+    pub(super) fn has_eager_change(&self) -> bool {
+        self.eager_change().is_some()
+    }
+
+    /// Call this if the running pass needs a reload. Returns whether it has to wait for the quiet period, which then begins.
+    pub(super) fn postpone(&mut self, now: Duration) -> bool {
+        let eagerness = self.eagerness.as_mut();
+        let Some(eagerness) = eagerness.filter(|eagerness| eagerness.may_postpone) else {
+            return false;
+        };
         self.quiet.record_change(now);
+        eagerness.is_postponed = self.quiet.due() > Some(now);
+        if eagerness.is_postponed {
+            eagerness.since = None;
+        } else {
+            self.quiet.fire(now);
+        }
+        eagerness.is_postponed
     }
 
     pub(in crate::decide::agent) fn is_debouncing(&self) -> bool {
@@ -151,7 +205,8 @@ impl Schedule {
 
     fn quiet_end(&self) -> Option<Duration> {
         let own = self.turnover.as_ref().and_then(Turnover::due);
-        let due = self.quiet.due().into_iter().chain(own).min()?;
+        let all = [self.quiet.due(), own, self.eager_change()];
+        let due = all.into_iter().flatten().min()?;
         Some(due + self.splay.delay())
     }
 
@@ -199,6 +254,11 @@ impl Schedule {
     pub(super) fn is_resync_due(&self, now: Duration) -> bool {
         self.is_resync_requested || self.resync_at.is_some_and(|at| at <= now)
     }
+}
+
+fn eagerness(resource: &Resource) -> Option<Eagerness> {
+    (resource.has_runtime_api() && resource.quiet_first.is_zero() && resource.splay.is_zero())
+        .then(Eagerness::default)
 }
 
 fn turnover(resource: &Resource) -> Option<Turnover> {

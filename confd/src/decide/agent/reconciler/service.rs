@@ -194,6 +194,7 @@ impl Reconciler {
                 step,
                 PassStep::AwaitPeers
                     | PassStep::Render { .. }
+                    | PassStep::SendServers(..)
                     | PassStep::Stage(_)
                     | PassStep::Check(_)
             )

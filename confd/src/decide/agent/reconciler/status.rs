@@ -261,7 +261,10 @@ impl Reconciler {
 
     /// Whether the service runs on the last render of the current inputs.
     pub(in crate::decide::agent) fn is_applied(&self) -> bool {
-        !self.is_busy() && !self.pass.has_searched && self.status.stale.is_none()
+        !self.is_busy()
+            && !self.pass.has_searched
+            && !self.pass.is_postponed()
+            && self.status.stale.is_none()
     }
 
     /// The result of the passes after number `pass`; `None` until one has ended.

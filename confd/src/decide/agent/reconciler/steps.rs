@@ -30,8 +30,8 @@ impl Reconciler {
         } else {
             self.take_current_render(output, context)?
         };
-        let (name, pass) = self.id();
         if self.options.noop {
+            let (name, pass) = self.id();
             let compare = Effect::Compare { name, pass, text };
             context.orders.effects.push(compare);
             return Continue(PassStep::Stage(content));
@@ -49,6 +49,19 @@ impl Reconciler {
             self.await_failing_holders(candidate, context)?;
             return Break(Ending::Accepted);
         }
+        if candidate == Candidate::Current {
+            return self.send_servers(content, text, context);
+        }
+        self.stage(content, text, context)
+    }
+
+    pub(super) fn stage(
+        &mut self,
+        content: ContentHash,
+        text: Arc<[u8]>,
+        context: &mut Context<'_>,
+    ) -> Flow {
+        let (name, pass) = self.id();
         // Staging also writes the side files of routes.
         let reads = self.current.reads.as_ref();
         self.history
@@ -162,7 +175,7 @@ impl Reconciler {
         self.history.settled = None;
         self.exec.read_at_start = false;
         let (manifest, dest) = (&mut *context.manifest, &self.resource().dest);
-        let running = self.running(manifest);
+        let running = (self.running(manifest)).or(self.ahead.map(|ahead| ahead.running));
         let unaccepted = self.applied(manifest).filter(|_| running.is_none());
         manifest.begin_replace(dest, content, self.pass.keys.revision());
         manifest.set_basis(dest, self.basis(candidate, content));
@@ -265,6 +278,7 @@ impl Reconciler {
         running: Option<ContentHash>,
         context: &mut Context<'_>,
     ) -> Flow {
+        let running = running.or(self.ahead.take().map(|ahead| ahead.running));
         if !self.has_service() {
             return Break(Ending::Accepted);
         }

@@ -97,6 +97,7 @@ impl Renderer {
             | Effect::SaveCopy { .. }
             | Effect::Discard { .. }
             | Effect::Probe { .. }
+            | Effect::SendServers { .. }
             | Effect::Warn { .. }
             | Effect::VerifyStart { .. }
             | Effect::AwaitService { .. }
