@@ -29,6 +29,7 @@ mod rejected;
 mod reloads;
 mod renames;
 mod requests;
+mod runtime;
 pub(crate) mod service;
 mod settings;
 mod spellings;

@@ -1,7 +1,7 @@
 //! Many changes under the built-in proxy, while WebSockets keep its old workers alive.
 
 use std::io::Write as _;
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 
 use agent::process::listed_children;
 use end_to_end::{http, wait};
@@ -11,8 +11,8 @@ use super::fronts::{Front, Kind};
 use super::service::Service;
 use super::{echo, prints};
 
-fn open_socket(front: &Front) -> TcpStream {
-    let mut socket = TcpStream::connect(front.plain).unwrap();
+pub(super) fn open_socket(proxy: SocketAddr) -> TcpStream {
+    let mut socket = TcpStream::connect(proxy).unwrap();
     socket.set_read_timeout(Some(wait::LONG)).unwrap();
     let request = "GET /socket HTTP/1.1\r\nHost: chat.test\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
         Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
@@ -60,7 +60,7 @@ fn memory_is_bounded(proxy: &'static str, changes: usize, limit_mib: u64) {
     );
     let (mut sockets, mut peak) = (Vec::new(), 0);
     for change in 0..changes {
-        sockets.push(open_socket(&front));
+        sockets.push(open_socket(front.plain));
         let host = format!("v{change}.test");
         echo::put(
             &store,

@@ -18,6 +18,8 @@ use crate::ports::{Listen, Wanted};
 const PAGE_BYTES_MAX: u64 = 32 << 10;
 /// Open files of one proxy process; a request needs two. nginx reserves 400 bytes for each, in every worker.
 const FILES_MAX: u64 = 65_536;
+/// haproxy's files for its listeners and sockets, and for the checks that run at one moment.
+const SPARE_FILES: u64 = 128;
 /// The first nginx with the directive `http2`.
 const HTTP2_DIRECTIVE: [u32; 3] = [1, 25, 1];
 /// The first nginx with `keepalive_time`.
@@ -147,12 +149,8 @@ impl Requests {
             vars["keepalive"] = json!(0);
         }
         let Some(nginx) = &self.nginx else {
-            // With 0, haproxy derives the number from the hard limit, which may be a billion.
-            vars["maxconn"] = json!(if self.files < FILES_MAX {
-                0
-            } else {
-                FILES_MAX / 2
-            });
+            // Otherwise haproxy would set a file aside for each server's check, and refuse to load with more servers than files.
+            vars["maxconn"] = json!((self.files.saturating_sub(SPARE_FILES) / 2).max(1));
             vars["access_log"] = json!(access_log.as_ref().map(|_| "fd@3"));
             return;
         };
