@@ -55,6 +55,6 @@ vars:
 check_cmd: nginx -t -q -c {{src}}
 # `nginx -s reload` exits with 0 even if nginx then refuses the configuration, hence the check before.
 reload_cmd: nginx -s reload
-# Each reload starts new workers and drops open connections to the services. Reload at most every two seconds under
+# Each reload starts new workers and drops open connections to the services. Reload at most twice a second under
 # churn, but promptly after a quiet period.
-quiet_max: 2s
+quiet_max: 500ms
