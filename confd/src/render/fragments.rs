@@ -18,6 +18,9 @@ pub(crate) const END_MARK: &str = "\0]";
 /// The fields that tell the items of a loop apart: those of a host, a route and a process. They only speed up the search.
 const NAME_FIELDS: [&str; 3] = ["name", "id", "flag"];
 
+/// To run this many items of a loop again costs less than to index all by their names.
+const MISSES_MAX: usize = 3;
+
 /// One render's text, and the place of each item in it.
 #[derive(Default)]
 pub(crate) struct Fragments {
@@ -51,11 +54,15 @@ impl Assembly {
     pub(crate) fn changed(&mut self, items: &[Value]) -> Vec<Value> {
         let last = self.last.loops.get(self.loops.len());
         let last = last.map_or(&[][..], Vec::as_slice);
-        let (mut next, mut positions) = (0, None);
+        let (mut next, mut misses, mut positions) = (0, 0, None);
         let mut find = |item: &Value| {
             let is_at = |at: &usize| last.get(*at).is_some_and(|(old, _)| is_same(old, item));
             // Most items follow the same item as before.
-            let at = [next, next + 1].into_iter().find(is_at).or_else(|| {
+            let at = (next..=next + MISSES_MAX).find(is_at).or_else(|| {
+                misses += 1;
+                if misses <= MISSES_MAX {
+                    return None;
+                }
                 let positions: &BTreeMap<_, _> = positions.get_or_insert_with(|| {
                     let all = last.iter().enumerate().rev();
                     all.map(|(at, (old, _))| (name(old), at)).collect()
@@ -160,9 +167,9 @@ mod tests {
     fn only_new_items_are_run_until_a_shared_value_changes() {
         let last = &mut Fragments::default();
         assert_eq!(render(last, "", "a b c d e"), "a b c d e");
-        assert_eq!(render(last, "", "a x b e y d"), "x y");
-        assert_eq!(render(last, "", "d a"), "");
-        assert_eq!(render(last, "other", "d a"), "d a");
+        assert_eq!(render(last, "", "a x b e y"), "x y");
+        assert_eq!(render(last, "", "1 2 3 y e a"), "1 2 3");
+        assert_eq!(render(last, "other", "e a"), "e a");
     }
 
     #[test]
