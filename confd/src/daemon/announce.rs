@@ -29,6 +29,9 @@ const CONTENT_DIGITS: usize = 12;
 /// Interval for counting requests in flight. 250 ms, because each count reads the process table.
 const RECOUNT_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Most passes end within this time, so that they cost one summary instead of one for each step.
+const PASS_WAIT: Duration = Duration::from_millis(10);
+
 /// Builds the summary from the agent's identity and status.
 struct Summarizer {
     node: String,
@@ -111,6 +114,10 @@ impl Announcement {
                     },
                     () = tokio::time::sleep(RECOUNT_INTERVAL), if is_counting => {}
                     () = summarizer.presence.changed() => {}
+                }
+                let is_working = |one: &Resource| one.state == Phase::Working;
+                if status.borrow().resources.iter().any(is_working) {
+                    tokio::time::sleep(PASS_WAIT).await;
                 }
                 let routings = proxies::routings(&status.borrow_and_update());
                 let relayings = drains::relayings(&status.borrow());

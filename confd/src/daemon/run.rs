@@ -358,6 +358,7 @@ impl Runner {
 
     fn event(&mut self, event: Event, effects: &mut Vec<Effect>) {
         self.publish_now = false;
+        self.note_new_inputs(Some(&event));
         let (before, manifest) = (self.machine.snapshot(), self.machine.manifest());
         let is_outdated = (self.instances).is_outdated_by(before, event.snapshot(), manifest);
         self.machine
@@ -387,6 +388,7 @@ impl Runner {
     }
 
     fn loaded(&mut self, compiled_resources: CompiledResources, effects: &mut Vec<Effect>) {
+        self.note_new_inputs(None);
         self.instances.log_new_problems(&compiled_resources);
         if let Some(addresses) = &mut self.addresses {
             addresses.retain(&compiled_resources);

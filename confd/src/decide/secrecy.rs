@@ -7,6 +7,7 @@ use store_client::mirror::Snapshot;
 use syntax::secret::{credentials, has_secret};
 
 use crate::decide::resource::{Resource, Secrecy};
+use crate::render::octets::lossy;
 use crate::render::reads::{Read, ReadSet};
 use crate::render::redact::is_instance;
 
@@ -25,7 +26,7 @@ pub(super) fn is_secret(
                 .iter()
                 .any(|(name, value)| has_secret_text(name, value))
             || has_secret_key(resource, snapshot, reads)
-            || !credentials(&String::from_utf8_lossy(text)).is_empty())
+            || !credentials(&lossy(text)).is_empty())
 }
 
 /// Only texts count: `pass_credentials: true` is a switch.
@@ -45,6 +46,7 @@ fn has_secret_key(resource: &Resource, snapshot: &Snapshot, reads: &ReadSet) -> 
     let scope = resource.scope();
     reads.entries().any(|read| {
         let start = match read {
+            Read::Tree(_) if !reads.has_tree_of_keys => return false,
             Read::Key(path) | Read::Tree(path) => path.to_owned(),
             Read::Pattern(glob) => glob.literal_prefix(),
             Read::Names(_) => return false,

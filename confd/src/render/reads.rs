@@ -33,6 +33,8 @@ pub struct ReadSet {
     names: BTreeSet<String>,
     /// Paths whose whole subtree was read.
     trees: BTreeSet<String>,
+    /// Whether the template got the values of such a subtree as they are, and not only the valid records in it.
+    pub(crate) has_tree_of_keys: bool,
     /// Whether the template read the time. The passing of time does not trigger a render.
     time: bool,
     /// Whether the template queried the host. The results can change without notification.
@@ -170,6 +172,12 @@ impl ReadSet {
 
     /// Records a read of everything at and below `path`.
     pub fn record_tree(&mut self, path: &str) {
+        self.has_tree_of_keys = true;
+        self.record_records(path);
+    }
+
+    /// The same if the template gets only the valid records.
+    pub(crate) fn record_records(&mut self, path: &str) {
         self.trees.insert(trimmed(path).to_owned());
     }
 
@@ -212,6 +220,7 @@ impl ReadSet {
 
     /// Adds the reads of `other`.
     pub fn merge(&mut self, other: Self) {
+        self.has_tree_of_keys |= other.has_tree_of_keys;
         self.exact.extend(other.exact);
         self.globs.extend(other.globs);
         self.names.extend(other.names);

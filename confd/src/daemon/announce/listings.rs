@@ -95,8 +95,9 @@ impl Listings {
 impl Tracked {
     async fn adopt(&mut self, files: &Files, dest: String) {
         let (listing, to_count) = files.listing();
-        self.listing = listing;
-        self.listing.contents = files.contents();
+        let known = std::mem::replace(&mut self.listing, listing).contents;
+        let known = known.filter(|_| self.files.running == files.running);
+        self.listing.contents = known.or_else(|| files.contents());
         if let Some(contents) = &self.listing.contents {
             let read: BTreeSet<&str> = files
                 .running

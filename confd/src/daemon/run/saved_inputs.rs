@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use store_client::mirror::KeyRange;
+use store_client::mirror::{Change, Event, KeyRange};
 use tokio::time::Instant;
 
 use super::instances::expand_item;
@@ -18,6 +18,7 @@ use crate::decide::for_each::Item;
 use crate::decide::reader::Reader;
 use crate::decide::saved_inputs::InputsFile;
 use crate::deliver::saved_file::SavedFile;
+use crate::render::redact::is_instance;
 use crate::settings::confdir::{CompiledResource, CompiledResources};
 use crate::settings::config::Config;
 use crate::settings::layers;
@@ -28,7 +29,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 /// With many files, the pause is this many times as long as the agent took to collect their inputs. Encoding them takes up to ten
 /// times as long.
 const PAUSE_FACTOR: u32 = 50;
-/// One stall of the agent must not leave the saved inputs outdated for long.
+/// One stall of the agent must not leave the saved inputs outdated for long. This is also the pause while nothing fails and only
+/// instances change, because a save costs several times as much as such a change.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
 pub(super) struct InputsSaver {
@@ -39,6 +41,9 @@ pub(super) struct InputsSaver {
     refused: Vec<KeyRange>,
     was_empty: bool,
     not_before: Instant,
+    saved_at: Instant,
+    /// More than instances have changed, and the passes for that may not be saved yet.
+    has_new_settings: bool,
 }
 
 impl Runner {
@@ -86,6 +91,8 @@ impl Runner {
             refused: Vec::new(),
             was_empty: false,
             not_before: Instant::now(),
+            saved_at: Instant::now(),
+            has_new_settings: true,
         });
     }
 
@@ -96,11 +103,31 @@ impl Runner {
         {
             return None;
         }
-        if Instant::now() < saver.not_before {
-            return Some(saver.not_before);
+        let is_routine = !saver.has_new_settings
+            && !self.machine.has_failure()
+            && saver.refused == self.refused_ranges();
+        let due = if is_routine {
+            saver.saved_at + PAUSE_MAX
+        } else {
+            saver.not_before
+        };
+        if Instant::now() < due {
+            return Some(due);
         }
         self.save_inputs();
         None
+    }
+
+    /// Call this when resources are loaded, and for each event of the keys.
+    pub(super) fn note_new_inputs(&mut self, event: Option<&Event>) {
+        let is_of_instance = |change: &Change| {
+            let mut states = change.before.iter().chain(&change.after);
+            states.all(|state| str::from_utf8(&state.value).is_ok_and(is_instance))
+        };
+        let has_only_instances = matches!(event, Some(Event::Advanced { changes, .. }) if changes.iter().all(is_of_instance));
+        if let Some(saver) = &mut self.inputs {
+            saver.has_new_settings |= !has_only_instances;
+        }
     }
 
     pub(super) fn save_inputs(&mut self) {
@@ -122,6 +149,8 @@ impl Runner {
             saver.file.save(encode);
         }
         (saver.version, saver.refused, saver.was_empty) = (version, refused, is_empty);
+        saver.has_new_settings &= self.jobs.running_steps() > 0 || self.machine.is_debouncing();
+        saver.saved_at = started;
         saver.not_before = started + (started.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
     }
 }

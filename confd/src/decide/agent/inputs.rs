@@ -102,6 +102,12 @@ impl Machine {
         self.reconcilers.index.inputs_version
     }
 
+    /// Whether any file depends on its accepted inputs now.
+    pub fn has_failure(&self) -> bool {
+        let furthest = self.reconcilers.index.behind.keys().next_back();
+        !self.broken.is_empty() || furthest.is_some_and(|(lag, _)| lag.is_failing)
+    }
+
     /// Save the manifest together with them.
     pub fn saved_inputs(&self) -> SavedInputs {
         let mut saved = self.dormant.clone();

@@ -15,6 +15,7 @@ use crate::decide::reload::haproxy::{
     Backend, Ledger, States, changed_backends, concatenate, parse_states, without_user_timeout,
 };
 use crate::decide::resource::Resource;
+use crate::render::octets::lossy;
 
 /// Between two attempts to delete a busy server. Its idle connections close within this time.
 const DELETION_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,7 +48,7 @@ impl Runtime {
         };
         let (old, new) = (texts(old)?, texts(new)?);
         let files: Vec<_> = (old.iter().zip(&new))
-            .map(|(old, new)| (text(old), text(new)))
+            .map(|(old, new)| (lossy(old), lossy(new)))
             .collect();
         if let [(old, new)] = files.as_slice() {
             return changed_backends(old, new, &ahead);
@@ -87,11 +88,6 @@ impl Runtime {
     pub(super) async fn forget(&self) {
         self.0.lock().await.ledger = Ledger::default();
     }
-}
-
-fn text(bytes: &[u8]) -> Cow<'_, str> {
-    // The lossy conversion is several times slower for valid text.
-    str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
 }
 
 async fn update(ledger: &mut Ledger, socket: &Path, backends: &[Backend]) -> Result<(), String> {

@@ -46,7 +46,7 @@ impl Reader {
         let root = clean(root);
         let directory = format!("{root}{}", clean(name.unwrap_or_default()));
         self.reads.registries.insert(root);
-        self.reads.record_tree(&directory);
+        self.reads.record_records(&directory);
         if !self.record_instances(&directory) {
             self.note(format!(
                 "no services: the resource's keys do not include {directory}"
