@@ -30,7 +30,7 @@ kept="the earlier backups in $root are kept"
     fail "the store could not be saved" "$kept; check the free space there, and \`muster status\`"
 # A restore reads every key, and checks the file's hash.
 muster utl snapshot restore "$new/store.db" --data-dir "$new/trial" >/dev/null ||
-    fail "the saved store could not be restored" "$kept; the trial needs free space for a second copy, and 70 MB more"
+    fail "the saved store could not be restored" "$kept; the test needs free space for a second copy, and 70 MB more"
 rm -rf "$new/trial"
 
 # A host outside a fleet has no folder `fleet`.

@@ -86,7 +86,7 @@ fn a_change_repairs_failing_agents_and_names_an_older_one() {
 
 #[test]
 fn a_change_says_once_that_it_cannot_see_the_responses_of_a_front_end() {
-    const NOTE: &str = "note: 5xx responses may go unseen: this store cannot ask the front ends";
+    const NOTE: &str = "note: 5xx responses may go unseen: this store cannot ask the proxies";
     let shop = Shop::new(1);
     let notes = |flags: &str| {
         let printed = shop.ok(&format!("config set /shop/workers={flags}"));

@@ -145,9 +145,9 @@ fn a_killed_update_is_undone_and_a_good_version_replaces_a_failing_one() {
     let shop = Shop::start();
     let (site, old) = (&shop.site, shop.site.containers());
     let mut killed = site.spawn("INSTANCE=v2 STATUS=404 MONITOR=5s --link-wait=0s");
-    killed.wait_line("watching the new version for", wait::LONG);
+    killed.wait_line("monitoring the new version for", wait::LONG);
     killed.signal(Signal::HUP);
-    killed.wait_line("watching the new version alone", wait::LONG);
+    killed.wait_line("monitoring the new version alone", wait::LONG);
     killed.kill();
     shop.answers(404, "");
     shop.answers(200, "v1");

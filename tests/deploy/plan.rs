@@ -84,11 +84,11 @@ services:
     );
 
     site.write_project(file);
-    let inferred = "without a gap; two copies then write to /code";
+    let inferred = "without downtime; two copies then write to /code";
     let output = site.deploy(
         "--dry-run --yes",
         0,
-        &[inferred, "cron: start; it can be updated with a gap"],
+        &[inferred, "cron: start; it can be updated with downtime"],
     );
     assert!(!output.contains("refused"), "{output}");
     site.compose("up --detach");

@@ -6,7 +6,7 @@ fn update_without_loss(site: &Site, replicas: usize) {
     let line = "INSTANCE=v2 START_MS=300";
     let versions = site.without_loss(|| {
         let parts = [
-            "without a gap",
+            "without downtime",
             "0 of them with 5xx",
             "up to date",
             " served, 0 queued, 0 failed",

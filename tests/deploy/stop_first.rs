@@ -39,7 +39,7 @@ fn a_bad_version_is_replaced_by_the_old_one_with_its_volumes_even_if_the_tag_has
             "INSTANCE=v2 START_MS=2000",
             0,
             &[
-                "with a gap",
+                "with downtime",
                 " 0 of them with 5xx",
                 "; the longest wait was about",
             ],

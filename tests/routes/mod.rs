@@ -437,7 +437,7 @@ fn explain_stops_at_the_step_that_fails() {
         "ok record",
         "ok owner",
         "ok instances",
-        "ok front end",
+        "ok proxy",
         "ok response 200 OK",
     ];
     fixture.prints(

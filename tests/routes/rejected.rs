@@ -58,7 +58,7 @@ fn a_rejected_route_is_held(program: &str) {
         &endpoint,
         &["explain", "a.test/late"],
         1,
-        &["FAILED front end", "leaves out a.test/late"],
+        &["FAILED proxy", "leaves out a.test/late"],
     );
     prints(&endpoint, &["explain", "b.test"], 0, &["ok response"]);
 

@@ -12,7 +12,7 @@ pub(crate) const SCREENS: [Screen<Deployment>; 4] = [
     ("Each container gets a record under a lease", registration),
     ("A template follows the records", rendered_file),
     ("An update loses no request", update),
-    ("A bad setting is taken back", bad_setting),
+    ("A bad setting is rolled back", bad_setting),
 ];
 
 fn registration(demo: &mut Deployment) -> Result<(), String> {

@@ -207,7 +207,7 @@ impl<'a> Graph<'a> {
         if causes.len() > CAUSES_MAX {
             let more = causes.len() - CAUSES_MAX;
             chain.unseen.push(format!(
-                "{more} more calls may fail; `muster doctor` lists the faults"
+                "{more} more calls may fail; `muster doctor` lists the problems"
             ));
         }
         chain.causes = causes

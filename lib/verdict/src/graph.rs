@@ -154,7 +154,7 @@ impl<'a> Graph<'a> {
             line(reason)
         );
         let hint = format!(
-            "`muster explain {service}` lists its instances, and `muster hosts` the faults between hosts"
+            "`muster explain {service}` lists its instances, and `muster hosts` the problems between hosts"
         );
         Some(cause(text, hint, evidence))
     }

@@ -402,11 +402,11 @@ impl<'a> Verdict<'a> {
             let hint = format!(
                 "start muster's proxy again; if another proxy has replaced it, `muster ctl del {key}` dismisses this warning"
             );
-            trace.fail::<()>("front end", "no proxy reports any more", hint);
+            trace.fail::<()>("proxy", "no proxy reports any more", hint);
             (way.is_open, way.culprit) = (false, Some((Kind::FrontEnd, "proxy".to_owned())));
         } else if self.front_ends.is_empty() {
             let text = "no confd announces that it serves routes; `muster up --proxy` starts one";
-            trace.warn("front end", text);
+            trace.warn("proxy", text);
         }
         for front_end in &self.front_ends {
             // It serves on with its last good file.

@@ -14,6 +14,6 @@ fn line(status: &Status) -> String {
     match &status.faults[..] {
         [] if status.is_ready() => format!("{} containers registered", status.containers),
         [] => "waiting for engine and store".to_owned(),
-        [fault, ..] => format!("{} faults, the first: {}", status.faults.len(), fault.text),
+        [fault, ..] => format!("{} problems, the first: {}", status.faults.len(), fault.text),
     }
 }

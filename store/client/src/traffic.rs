@@ -125,7 +125,7 @@ async fn ask_own_host(
 ) -> Result<Summary, String> {
     if contacts.is_empty() {
         return Err(format!(
-            "this store cannot ask the front ends, and none has announced itself: `muster up --proxy` does that if its user may write below {PREFIX}"
+            "this store cannot ask the proxies, and none has announced itself: `muster up --proxy` does that if its user may write below {PREFIX}"
         ));
     }
     let (mut own, mut silent) = (None, BTreeMap::new());

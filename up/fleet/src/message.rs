@@ -17,7 +17,7 @@ use crate::wire;
 
 pub(crate) const PROTOCOL: u32 = 1;
 /// A working fleet's answer to the hosts of a restore.
-pub(crate) const RESTORE_REFUSAL: &str = "it refuses this restore, because the fleet was running; to go back to the backup, \
+pub(crate) const RESTORE_REFUSAL: &str = "it refuses this restore, because the fleet was running; to roll back to the backup, \
     stop muster on all members, restore again, and start this host first";
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -347,7 +347,7 @@ impl Granted {
             Some(Agent::Confd(status)) => {
                 let mut proxies = status.resources.iter().filter_map(|one| one.proxy.as_ref());
                 if !status.drains.is_empty() || !proxies.all(is_plain) {
-                    return Err("a container with a grant is not a front end".to_owned());
+                    return Err("a container with a grant may not run a proxy".to_owned());
                 }
                 let mut prefixes = status
                     .listings

@@ -95,11 +95,11 @@ async fn restore(backup: &Path, args: &RecoverArgs) -> Result<(), Failure> {
 fn describe(restore: &Restore) {
     if restore.hosts.is_empty() {
         println!(
-            "The backup is of a host without a fleet. This host goes back to it, and every later write is lost."
+            "The backup is of a host without a fleet. This host is rolled back to it, and every later write is lost."
         );
     } else {
         println!(
-            "No host that this one reaches has a majority. The whole fleet goes back to this backup, and every \
+            "No host that this one reaches has a majority. The whole fleet is rolled back to this backup, and every \
              later write is lost."
         );
         println!(

@@ -291,7 +291,7 @@ async fn find_orphans(
         let name = names(std::slice::from_ref(one));
         let line = match (removes, one.is_running() && context.is_served(one)) {
             (true, true) if one.holds_resources() => {
-                format!("remove the orphan {name} first, with a gap")
+                format!("remove the orphan {name} first, with downtime")
             }
             (true, _) => format!("remove the orphan {name}"),
             (false, true) => format!(

@@ -419,7 +419,7 @@ impl View for Routes {
                 self.prefixes().join(", ")
             ),
             false => render_table(
-                &["ROUTE", "SERVICE", "INSTANCES", "FRONT ENDS"],
+                &["ROUTE", "SERVICE", "INSTANCES", "PROXIES"],
                 &cells,
                 style,
             ),
@@ -609,7 +609,7 @@ mod tests {
         assert_eq!(
             view(&[]).page(&rows, 0, Style::default()),
             "\
-ROUTE          SERVICE  INSTANCES         FRONT ENDS
+ROUTE          SERVICE  INSTANCES         PROXIES
 shop.site/api  api      1 down            n1/b (stale: check fails), n1/a (left out: no)
 shop.site      web      1 up, 1 draining  n1/a, n1/b (stale: check fails)
 wiki.site      wiki     none (held)       n1/a, n1/b (stale: check fails)

@@ -190,9 +190,9 @@ impl Options {
             }
         }
         let results = [
-            ("address list", Some(check_networks(&self.allow))),
+            ("IP allowlist", Some(check_networks(&self.allow))),
             (
-                "login service",
+                "forward auth service",
                 self.forward_auth.as_ref().map(ForwardAuth::check),
             ),
             ("prefix", Some(check_prefix(&self.prefix))),

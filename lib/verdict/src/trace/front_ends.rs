@@ -166,7 +166,7 @@ impl Trace {
         if let Some(reason) = front_end.proxy.left_out.get(&lock::name(route)) {
             let hint = "the proxy rejects this route and serves the others; correct its labels or the template";
             return self.fail(
-                "front end",
+                "proxy",
                 format!("{name} leaves out {route}: {reason}"),
                 hint,
             );
@@ -177,7 +177,7 @@ impl Trace {
             return self.fail(&failure.step, format!("{name}: {}", failure.message), hint);
         }
         self.pass(
-            "front end",
+            "proxy",
             format!("{name} has rendered, checked and reloaded {dest}"),
         );
         self.additions(front_end, route)

@@ -303,7 +303,7 @@ async fn trace_route(
     trace.login(served, table, &verdict.records)?;
     if keys.unread.iter().any(|prefix| prefix == CONFD_PREFIX) {
         let hint = "grant the user read access to /muster/status/";
-        return trace.fail("front end", format!("cannot read {CONFD_PREFIX}"), hint);
+        return trace.fail("proxy", format!("cannot read {CONFD_PREFIX}"), hint);
     } else if keys.proxies.is_empty() && is_proxied(keys, served.service) {
         trace.note(
             "proxy",
@@ -313,7 +313,7 @@ async fn trace_route(
     } else if keys.proxies.is_empty() {
         let hint = "start `muster confd --proxy` or `muster up --proxy`";
         return trace.fail(
-            "front end",
+            "proxy",
             "no confd announces that it serves routes",
             hint,
         );

@@ -22,7 +22,7 @@ impl Claims {
         match (&options.forward_auth, more.forward_auth) {
             (None, login) => options.forward_auth = login,
             (Some(known), Some(login)) if *known != login => {
-                conflict = Some("the address has two different login services");
+                conflict = Some("the address has two different forward auth services");
             }
             (Some(_), _) => {}
         }
@@ -58,7 +58,7 @@ pub(super) fn narrow(options: &mut Options, allow: &[String]) -> Option<&'static
     } else if !allow.is_empty() && options.allow != allow {
         match intersection(&options.allow, allow) {
             common if common.is_empty() => {
-                return Some("its address lists have no address in common");
+                return Some("its IP allowlists have no address in common");
             }
             common => options.allow = common,
         }

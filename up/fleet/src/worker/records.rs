@@ -286,7 +286,7 @@ impl Rights<'_> {
         };
         match logins(others).find(answers) {
             Some(login) if !self.is_named(&record.name) => Err(format!(
-                "it would answer for the login service {}; that needs an invitation with --services {}",
+                "it would answer for the forward auth service {}; that needs an invitation with --services {}",
                 login.host, record.name
             )),
             _ => Ok(()),
@@ -323,7 +323,7 @@ fn check_login(route: &Route, others: &[Other]) -> Result<(), String> {
     let mut own = parts.filter_map(|part| part.options.forward_auth.as_ref());
     match own.find(|own| !logins(others).any(|login| login == *own)) {
         Some(login) => Err(format!(
-            "route {route} has the login service {}; a worker may use only one that a member's route uses alike",
+            "route {route} has the forward auth service {}; a worker may use only one that a member's route uses alike",
             login.host
         )),
         None => Ok(()),

@@ -278,7 +278,7 @@ impl<'a> Rights<'a> {
             Agent::Confd(status) => {
                 let mut proxies = status.resources.iter().filter_map(|one| one.proxy.as_ref());
                 if proxies.any(is_front_end) {
-                    return Err("a worker is not a front end".to_owned());
+                    return Err("a worker may not run a proxy".to_owned());
                 }
                 status.node
             }

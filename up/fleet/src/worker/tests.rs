@@ -271,8 +271,8 @@ fn a_status_may_not_offer_a_certificate_authority_or_another_hosts_address() {
     let common = r#""version":1,"node":"w","program":"","since":"","revision":1"#;
     for (proxy, expected) in [
         ("", ALLOWED),
-        (r#""authority":"PEM""#, "front end"),
-        (r#""http":"10.0.0.9:80""#, "front end"),
+        (r#""authority":"PEM""#, "run a proxy"),
+        (r#""http":"10.0.0.9:80""#, "run a proxy"),
     ] {
         let resource =
             format!(r#"{{"name":"p","dest":"","state":"","revision":1,"proxy":{{{proxy}}}}}"#);
@@ -575,7 +575,7 @@ fn a_worker_neither_chooses_nor_plays_a_login_service() {
     let own = |host| with_login(record("w", "web", &["a.test"]), host);
     let fleet = Fleet::new().with(&guarded("login"));
     fleet.register(&own("login"), ALLOWED);
-    fleet.register(&own("10.0.0.1"), "has the login service");
+    fleet.register(&own("10.0.0.1"), "has the forward auth service");
     fleet.register(&record("w", "Login", &[]), "--services Login");
     let container = changed(own("login"), |one| {
         one.container.as_mut().unwrap().name = "login".to_owned();

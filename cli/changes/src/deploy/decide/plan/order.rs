@@ -228,8 +228,8 @@ pub(crate) fn expected_containers(project: &Project, name: &str, image: &Value) 
 impl fmt::Display for Order {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::StartFirst => "without a gap",
-            Self::StopFirst => "with a gap (stop-first)",
+            Self::StartFirst => "without downtime",
+            Self::StopFirst => "with downtime (stop-first)",
         })
     }
 }

@@ -336,7 +336,7 @@ impl fmt::Display for Step {
             Action::Run if self.is_recreated => f.write_str("start, and wait for its end")?,
             Action::Run => f.write_str("unchanged; run it again, as Compose does")?,
             Action::Await => f.write_str("still runs; wait for its end")?,
-            Action::Restart => write!(f, "restart {}, with a gap", names(&self.kept))?,
+            Action::Restart => write!(f, "restart {}, with downtime", names(&self.kept))?,
             Action::Follow => {
                 return write!(
                     f,

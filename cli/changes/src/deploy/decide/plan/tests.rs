@@ -59,7 +59,7 @@ fn plan(services: &Value, containers: &[Container], dry_run: &str) -> String {
 
 #[test]
 fn a_gap_or_a_second_writer_must_be_asked_for() {
-    const FREE: &str = "without a gap";
+    const FREE: &str = "without downtime";
     let volume = |source: &str, read_only: bool| json!({"volumes": [{"type": "bind", "source": source, "target": "/d", "read_only": read_only}]});
     for (service, by_default, start_first) in [
         (json!({}), FREE, FREE),
@@ -112,7 +112,7 @@ fn a_gap_or_a_second_writer_must_be_asked_for() {
         for (order, expected) in [
             (None, by_default),
             (Some("start-first"), start_first),
-            (Some("stop-first"), "with a gap"),
+            (Some("stop-first"), "with downtime"),
         ] {
             let mut services = json!({"web": service});
             services["web"]["deploy"] = json!({"update_config": {"order": order}});
@@ -240,7 +240,7 @@ fn composes_dry_run_decides_which_containers_go() {
 fn a_volume_is_safe_for_two_copies_if_a_running_service_of_the_same_image_shares_it() {
     let data = json!({"volumes": [{"type": "volume", "source": "data", "target": "/d"}]});
     for (image, status, expected) in [
-        ("same", "running", "without a gap"),
+        ("same", "running", "without downtime"),
         ("other", "running", "writable volume"),
         ("same", "exited", "writable volume"),
     ] {
@@ -260,8 +260,8 @@ fn a_volume_is_safe_for_two_copies_if_a_running_service_of_the_same_image_shares
 fn muster_knows_the_order_of_its_own_links_and_sidecars() {
     let services = json!({"web": {"routed": false}});
     for (arguments, expected) in [
-        (json!(["link", "db"]), "without a gap"),
-        (json!(["confd", "--watch"]), "with a gap"),
+        (json!(["link", "db"]), "without downtime"),
+        (json!(["confd", "--watch"]), "with downtime"),
         (json!(["confd", "--exec", "app"]), "has no route"),
     ] {
         let mut old = container("a", "running");
@@ -278,11 +278,11 @@ fn an_unchanged_service_is_renewed_only_for_what_it_refers_to() {
         (json!({"depends_on": needs(false)}), "unchanged"),
         (
             json!({"depends_on": needs(true)}),
-            "replace a with 1 new container, without a gap, because it depends on api",
+            "replace a with 1 new container, without downtime, because it depends on api",
         ),
         (
             json!({"depends_on": needs(true), "routed": false}),
-            "restart a, with a gap",
+            "restart a, with downtime",
         ),
         (
             json!({"depends_on": needs(false), "links": ["api"]}),
@@ -290,7 +290,7 @@ fn an_unchanged_service_is_renewed_only_for_what_it_refers_to() {
         ),
         (
             json!({"depends_on": needs(false), "links": ["api:backend"]}),
-            "replace a with 1 new container, without a gap, because its `links`",
+            "replace a with 1 new container, without downtime, because its `links`",
         ),
         (
             json!({"depends_on": needs(false), "pid": "service:api"}),
@@ -354,7 +354,7 @@ fn the_order_of_later_updates_is_known_before_the_first_start() {
         (
             json!({"tmpfs": ["/data:size=1m"]}),
             &declaring,
-            "without a gap",
+            "without downtime",
         ),
         (
             json!({"volumes": data, "scale": 2}),
@@ -364,7 +364,7 @@ fn the_order_of_later_updates_is_known_before_the_first_start() {
         (
             json!({"volumes": data, "command": ["link", "db"]}),
             &json!({"Entrypoint": ["/muster"]}),
-            "without a gap",
+            "without downtime",
         ),
     ] {
         let project = &project(&json!({"web": web}));

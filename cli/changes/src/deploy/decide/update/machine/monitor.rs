@@ -243,7 +243,7 @@ impl Update {
         self.grace = STOP_GRACE;
         self.effects
             .extend([Effect::StopOld, Effect::ReloadCallers]);
-        self.say("watching the new version alone");
+        self.say("monitoring the new version alone");
         Ok(None)
     }
 
@@ -298,12 +298,12 @@ impl Update {
         let line = match (has_route, requests, self.was_called) {
             (_, 0, false) if is_proxied && !self.options.is_first => Some(format!("muster does not see the responses of your own proxy, so it checked {checked}")),
             (true, 0, _) if uncounted.is_some() => None,
-            (true, 0, _) => Some(format!("no request came during the watch, so muster checked only {checked}")),
+            (true, 0, _) => Some(format!("no request came during the monitoring period, so muster checked only {checked}")),
             (true, ..) => Some(format!("the new version answered {requests} requests, {errors} of them with 5xx{refused}")),
             _ if self.options.is_first => None,
             (false, _, true) if !self.restarted.is_empty() => Some("warning: its callers failed requests until they were restarted".to_owned()),
             _ if harm.is_some() => None,
-            (false, _, true) => Some("it has no route, so muster watched those of its callers; their share of 5xx did not rise during the watch".to_owned()),
+            (false, _, true) => Some("it has no route, so muster monitored those of its callers; their share of 5xx did not rise during the monitoring period".to_owned()),
             (false, _, false) => Some(format!("muster saw none of its responses, and checked only {checked}")),
         };
         let uncounted =
