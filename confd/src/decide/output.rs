@@ -8,6 +8,7 @@ use store_client::mirror::Snapshot;
 use crate::decide::agent::{Fault, FaultKind, Output};
 use crate::decide::format::{EMPTY_UPSTREAM_HINT, empty_upstream};
 use crate::decide::numbers::render_with_numbers;
+use crate::decide::reader::is_for_proxy;
 use crate::decide::resource::{MissingKeys, Resource};
 use crate::decide::secrecy::is_secret;
 use crate::decide::vars::zeros;
@@ -71,6 +72,7 @@ pub fn render(
         let globals = Globals {
             vars,
             zeros: zeros(&resource.written_numbers),
+            is_for_proxy: is_for_proxy(resource),
             ..globals.clone()
         };
         template.render(reader.with_default(resource.missing_keys.value()), &globals)
@@ -207,6 +209,38 @@ mod tests {
         let other = of("b {{ config_hash() }}\n", "b {{configHash}}\n");
         assert!(!other.contains(hash) && !is_hash("x") && !is_hash(&"x".repeat(32)));
         assert_eq!(of("a\n", "a\n"), "a\n");
+    }
+
+    #[test]
+    fn a_proxy_gets_a_protected_service_only_if_its_template_asks() {
+        let routes = serde_json::json!({"protected_routes": [{"host": "a.example", "path": "/",
+            "options": {"allow": ["10.0.0.0/8"]}}]});
+        let record = kept_tests::record("web", "a", "here", &[routes]);
+        let keys = kept_tests::snapshot(&[("/services/web/a".to_owned(), record)].into());
+        let nginx = "reload: {driver: nginx}";
+        for (src, settings, text, expected) in [
+            ("t.tera", "", "{{ services() | length }}", "1"),
+            ("t.tera", nginx, "{{ services() | length }}", "0"),
+            (
+                "t.tera",
+                nginx,
+                "{{ services(protected='any') | length }}",
+                "1",
+            ),
+            ("t.tmpl", "", "{{len services}}", "1"),
+            (
+                "t.tmpl",
+                "reload_cmd: pkill haproxy",
+                "{{len services}}",
+                "0",
+            ),
+        ] {
+            let resource = format!("src: {src}\ndest: /d\nkeys: [/services/]\n{settings}");
+            let (resource, template) = kept_tests::compiled([&resource, text]);
+            let output = render(&resource, &*template, &keys, &Globals::default());
+            assert_eq!(&*output.result.unwrap(), expected.as_bytes(), "{text}");
+            assert_eq!(output.notes.concat().contains("left out"), expected == "0");
+        }
     }
 
     /// The output of a template without any keys under this policy, in both languages.

@@ -113,6 +113,8 @@ pub struct Globals {
     pub route_defaults: Arc<RouteDefaults>,
     /// For the built-in proxy.
     pub additions: Arc<super::additions::Additions>,
+    /// Whether nginx or haproxy reads the file, so that a list of instances could bypass the protection of their routes.
+    pub is_for_proxy: bool,
     /// Limits the time of each render; `None` for no limit.
     pub timer: Option<Arc<dyn Timer>>,
 }
@@ -130,6 +132,7 @@ impl Default for Globals {
             kept: Kept::default(),
             route_defaults: Arc::default(),
             additions: Arc::default(),
+            is_for_proxy: false,
             timer: None,
         }
     }

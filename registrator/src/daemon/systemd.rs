@@ -14,6 +14,10 @@ fn line(status: &Status) -> String {
     match &status.faults[..] {
         [] if status.is_ready() => format!("{} containers registered", status.containers),
         [] => "waiting for engine and store".to_owned(),
-        [fault, ..] => format!("{} problems, the first: {}", status.faults.len(), fault.text),
+        [fault, ..] => format!(
+            "{} problems, the first: {}",
+            status.faults.len(),
+            fault.text
+        ),
     }
 }

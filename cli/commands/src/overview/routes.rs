@@ -418,11 +418,7 @@ impl View for Routes {
                 "no routes below {}; add one with the container label muster.route=NAME\n",
                 self.prefixes().join(", ")
             ),
-            false => render_table(
-                &["ROUTE", "SERVICE", "INSTANCES", "PROXIES"],
-                &cells,
-                style,
-            ),
+            false => render_table(&["ROUTE", "SERVICE", "INSTANCES", "PROXIES"], &cells, style),
         };
         [
             routes,

@@ -5,6 +5,10 @@
 
 use std::cell::RefCell;
 
+use catalog::record::Record;
+use catalog::route::fixed::ClosedRoute;
+use catalog::table::protected_paths;
+
 use super::{Globals, Host, Lookup};
 use crate::render::fragments::Assembly;
 use crate::render::redact::is_secret_variable;
@@ -26,6 +30,11 @@ impl Frame {
     pub(super) fn host(&mut self) -> &dyn Host {
         self.reader.record_host();
         &*self.globals.host
+    }
+
+    /// The argument `protected` of `services()` if the template does not give it; `None` takes all records.
+    pub(super) fn default_protection(&self) -> Option<bool> {
+        self.globals.is_for_proxy.then_some(false)
     }
 
     /// Decrypts a value with the PGP keyring.
@@ -96,6 +105,23 @@ impl Drop for FrameGuard {
 /// Runs `call` with the current render's frame. Returns `None` outside a render.
 pub(super) fn with_frame<T>(call: impl FnOnce(&mut Frame) -> T) -> Option<T> {
     FRAME.with_borrow_mut(|frame| frame.as_mut().map(call))
+}
+
+/// Whether a record fits the argument `protected` of `services()`. Reports a protected service that it leaves out.
+pub(super) fn has_protection(record: &Record, wanted: Option<bool>) -> bool {
+    let Some(wanted) = wanted else {
+        return true;
+    };
+    let is_protected = !protected_paths([record]).is_empty();
+    if is_protected && !wanted {
+        with_frame(|frame| {
+            frame.reader.record_closed(ClosedRoute {
+                service: record.name.clone(),
+                ..ClosedRoute::default()
+            });
+        });
+    }
+    is_protected == wanted
 }
 
 /// Records the input of a function that fails without quoting it, so that the error can name its key.

@@ -13,6 +13,7 @@ use jiff::tz::TimeZone;
 use tera::{Error, Kwargs, Map, State, Tera, TeraResult, Value};
 
 use self::routing::{route_allow, route_certificates, routes, routing};
+use super::frame::has_protection;
 use super::host::{SrvRecord, sorted_services, srv_name};
 use super::tera::with_frame;
 use crate::render::tree::{Node, Pair, ReadError, Reader, Registration, TOO_DEEP_HINT};
@@ -26,6 +27,8 @@ pub(super) const SERVICES_ROOT: &str = "/services";
 const STATES: [&str; 5] = ["starting", "up", "draining", "down", "maintenance"];
 /// Stands for all [`STATES`].
 const ALL_STATES: &str = "all";
+/// For a proxy's template that protects the services itself.
+const ANY_PROTECTION: &str = "any";
 
 /// Our functions and Tera's, for "did you mean" hints.
 pub(super) const NAMES: &[&str] = &[
@@ -408,7 +411,11 @@ fn services(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     let root: &str = kwargs.get("root")?.unwrap_or(SERVICES_ROOT);
     let name: Option<&str> = kwargs.get("name")?;
     let states = states(&kwargs)?;
-    let protected: Option<bool> = kwargs.get("protected")?;
+    let protected = match kwargs.get::<Value>("protected")? {
+        None => with_frame(|frame| Ok(frame.default_protection()))?,
+        Some(value) if value.as_str() == Some(ANY_PROTECTION) => None,
+        Some(_) => kwargs.get("protected")?,
+    };
     let has_ambiguous: bool = kwargs.get("ambiguous")?.unwrap_or(false);
     let wants_scraped: bool = kwargs.get("scraped")?.unwrap_or(false);
     let lists = with_frame(|frame| {
@@ -423,7 +430,7 @@ fn services(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     let mut values = Vec::with_capacity(lists.iter().map(|list| list.entries.len()).sum());
     for entry in lists.iter().flat_map(|list| &list.entries) {
         if states.contains(&entry.record().state.to_string().as_str())
-            && routing::has_protection(entry.record(), protected)?
+            && has_protection(entry.record(), protected)
         {
             let value = if let Some(value) = entry.tera.get() {
                 value

@@ -312,11 +312,7 @@ async fn trace_route(
         return Some(());
     } else if keys.proxies.is_empty() {
         let hint = "start `muster confd --proxy` or `muster up --proxy`";
-        return trace.fail(
-            "proxy",
-            "no confd announces that it serves routes",
-            hint,
-        );
+        return trace.fail("proxy", "no confd announces that it serves routes", hint);
     }
     relays::trace(trace, fleet, served).await;
     let ask = async |front_end: &FrontEnd, mut trace: Trace| {

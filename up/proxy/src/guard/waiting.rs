@@ -73,7 +73,9 @@ pub(crate) fn is_connecting(old: &[(i32, u64)], address: &str) -> bool {
 /// The inodes of this host's sockets that are connected, or connecting, to one of `peers`.
 fn sockets_to(peers: &BTreeSet<String>) -> io::Result<BTreeSet<u64>> {
     if peers.contains(ANY_PEER) {
-        return Err(io::Error::other("a forward auth service has no known address"));
+        return Err(io::Error::other(
+            "a forward auth service has no known address",
+        ));
     }
     let is_wanted = |one: &Entry| peers.contains(&one.peer.to_string());
     let tcp = socket_table::tcp(OWN, is_wanted)?.into_iter();

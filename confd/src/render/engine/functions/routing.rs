@@ -1,8 +1,5 @@
 //! Pure: The Tera functions that return routes: `routes()` for a list, and `routing()` for a whole proxy.
 
-use catalog::record::Record;
-use catalog::route::fixed::ClosedRoute;
-use catalog::table::protected_paths;
 use tera::{Error, Kwargs, State, TeraResult, Value};
 
 use super::lists::{addresses, certificates, fixed_routes, switches};
@@ -81,24 +78,6 @@ pub(super) fn routing(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
         frame.assembly = Assembly::new(shared, found.kept.take_fragments());
         Ok(proxy)
     })
-}
-
-/// Whether a record fits the argument `protected` of `services()`. Reports a protected service that it leaves out.
-pub(super) fn has_protection(record: &Record, wanted: Option<bool>) -> TeraResult<bool> {
-    let Some(wanted) = wanted else {
-        return Ok(true);
-    };
-    let is_protected = !protected_paths([record]).is_empty();
-    if is_protected && !wanted {
-        with_frame(|frame| {
-            frame.reader.record_closed(ClosedRoute {
-                service: record.name.clone(),
-                ..ClosedRoute::default()
-            });
-            Ok(())
-        })?;
-    }
-    Ok(is_protected == wanted)
 }
 
 /// The clients of a host that a template serves without `routes()`; empty for all.

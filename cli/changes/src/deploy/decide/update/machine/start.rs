@@ -143,7 +143,10 @@ impl Update {
         if monitor.is_zero() && observation.old.is_empty() {
             return Ok(Some(Decision::Passed));
         }
-        self.say(format!("monitoring the new version for {}", format(monitor)));
+        self.say(format!(
+            "monitoring the new version for {}",
+            format(monitor)
+        ));
         if observation.old.is_empty() {
             self.enter(Phase::MonitoringAlone, monitor, now, observation);
             self.grace = self.recovery();
