@@ -60,7 +60,7 @@ deploy=(env "PATH=${compose%/*}" "$program" deploy --node h0)
 interrupt() {
     describe new 10m "$1"
     "${deploy[@]}" >"$1.log" 2>&1 &
-    until grep -qs watching "$1.log"; do kill -0 $! && sleep 0.1 || { cat "$1.log" >&2; exit 1; }; done
+    until grep -qsE 'watching|monitoring the' "$1.log"; do kill -0 $! && sleep 0.1 || { cat "$1.log" >&2; exit 1; }; done
     # shellcheck disable=SC2046 # One word for each child.
     kill -KILL $(cat /proc/$!/task/*/children) $!
     wait $! 2>/dev/null || true

@@ -37,7 +37,7 @@ fn the_old_version_answers_for_one_that_dies_during_the_watch() {
     let site = Site::serving("nginx", "services: {}");
     let answers = site.under(&["GET /"], || {
         let mut run = site.spawn("INSTANCE=v2 MONITOR=100s");
-        run.wait_line("watching", wait::LONG);
+        run.wait_line("monitoring the", wait::LONG);
         site.await_only("v2");
         docker(&["kill", &format!("{}-web-2", site.name)]);
         ends(run, 1, &[STAYS]);

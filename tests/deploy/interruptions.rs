@@ -11,7 +11,7 @@ use super::site::{Site, ends};
 const STEPS: [&str; 5] = [
     "web: replace",
     "web: starting",
-    "web: watching",
+    "web: monitoring",
     "web: draining",
     "web: removing",
 ];
@@ -38,7 +38,7 @@ fn a_second_run_is_refused_and_a_killed_one_returns_the_traffic_by_itself() {
     let line = "INSTANCE=v2 MONITOR=10m";
     site.without_loss(|| {
         let mut first = site.spawn(line);
-        first.wait_line("watching", wait::LONG);
+        first.wait_line("monitoring the", wait::LONG);
         site.deploy("INSTANCE=v3", 1, &["another `muster deploy` is updating"]);
         site.await_only("v2");
         first.kill();
@@ -61,7 +61,7 @@ fn without_a_majority_no_container_is_removed_or_started() {
     let mut voter = site.hosts.remove(0);
     site.without_loss(|| {
         let mut run = site.spawn("INSTANCE=v2 MONITOR=10m");
-        run.wait_line("watching", wait::LONG);
+        run.wait_line("monitoring the", wait::LONG);
         voter.kill();
         ends(
             run,

@@ -188,7 +188,7 @@ fn a_killed_stop_first_update_is_resumed_and_judged_as_it_began() {
         killed.kill();
     };
     let bad = "INSTANCE=v2 STATUS=500 MONITOR=6s";
-    kill_at(bad, "watching");
+    kill_at(bad, "monitoring the");
     shop.answers(500, "");
     // The user's next run comes before the watchdog.
     let parts = ["resuming", "it may call the new", "old version runs again"];
@@ -197,12 +197,12 @@ fn a_killed_stop_first_update_is_resumed_and_judged_as_it_began() {
     site.assert_tidy(1);
 
     // Most requests of the last minute have failed, which must not excuse this version.
-    kill_at(bad, "watching");
+    kill_at(bad, "monitoring the");
     shop.answers(500, "");
     shop.answers(200, "v1");
     shop.await_tidy();
 
-    kill_at("INSTANCE=v3", "watching");
+    kill_at("INSTANCE=v3", "monitoring the");
     shop.await_tidy();
     shop.answers(200, "v3");
 }

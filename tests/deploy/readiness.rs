@@ -56,7 +56,7 @@ services:
     let mut run = site.spawn("VERSION=v2 --yes");
     run.wait_line("a: up to date", wait::LONG);
     // Neither a monitoring period nor the engine's first check ends within this test.
-    run.wait_line("web: watching", wait::LONG);
+    run.wait_line("web: monitoring", wait::LONG);
     site.await_only("v2");
     run.signal(Signal::INT);
     ends(

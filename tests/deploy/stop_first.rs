@@ -98,7 +98,7 @@ fn a_version_that_has_failed_gets_no_second_trial_after_a_kill() {
 fn the_watchdog_of_a_killed_run_keeps_a_version_that_was_started_later() {
     let site = Site::serving("nginx", SINGLE);
     let mut run = site.spawn("INSTANCE=v2 MONITOR=5s");
-    run.wait_line("watching", wait::LONG);
+    run.wait_line("monitoring the", wait::LONG);
     // The watchdog waits for this key to go. Without its lease, the key stays until the user has finished.
     let key = Target::update(&site.host().name, &site.name).key();
     run.kill();

@@ -83,7 +83,7 @@ fn the_old_version_returns_with_its_settings_and_files_and_nothing_of_the_new_fi
     let moved = FILE.replace("./key", "./moved");
     site.write_project(&moved);
     let mut run = site.spawn("VERSION=v3 MONITOR=10m");
-    run.wait_line("watching", wait::LONG);
+    run.wait_line("monitoring the", wait::LONG);
     assert_eq!(site.containers().len(), 2);
     for id in site.containers() {
         assert!(
