@@ -199,6 +199,11 @@ fn haproxy_takes_more_instances_than_it_may_open_files() {
     up.write(&records);
     up.write(&[site("new", port)]);
     up.serves("new.test");
+    assert!(
+        !up.process.tail().contains("ALERT"),
+        "{}",
+        up.process.tail()
+    );
 }
 
 #[test]

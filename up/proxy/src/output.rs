@@ -26,8 +26,12 @@ const PIPE_BYTES: usize = 1 << 20;
 /// Spares the proxy a wake-up of the reader for each request. A pipe holds 10 ms of 400,000 requests per second.
 const READ_PAUSE: Duration = Duration::from_millis(10);
 /// Harmless lines of each reload that no setting prevents: haproxy's for each route, and nginx's if there is a gRPC route.
-/// nginx also reports each write to a full pipe.
-const NOISE: [&str; 3] = [
+/// nginx also reports each write to a full pipe, and haproxy asks for a file for each server, which it needs only during a check.
+/// confd repeats a command without the option that haproxy has not accepted.
+const NOISE: [&str; 6] = [
+    "'tcp-ut' option is not accepted for dynamic server",
+    "] Cannot raise FD limit to ",
+    ") too low for maxconn=",
     "write() to \"\" failed",
     " stopped (cumulated conns: ",
     "optimal grpc_headers_hash",
