@@ -80,6 +80,21 @@ impl Dependency {
     }
 }
 
+/// The names that one or more steps lead to.
+fn reachable<'a, I: IntoIterator<Item = &'a str>>(
+    from: &[&str],
+    mut step: impl FnMut(&str) -> I,
+) -> BTreeSet<&'a str> {
+    let mut found = BTreeSet::new();
+    let mut open = Vec::from_iter(from.iter().flat_map(|name| step(name)));
+    while let Some(next) = open.pop() {
+        if found.insert(next) {
+            open.extend(step(next));
+        }
+    }
+    found
+}
+
 impl Project {
     /// Sorts services so that each follows its dependencies, and otherwise by `rank`. Compose has refused cycles.
     pub(crate) fn in_order<'a>(
@@ -88,38 +103,48 @@ impl Project {
         rank: impl Fn(&str) -> u8,
     ) -> Vec<&'a str> {
         left.sort_by_key(|name| (rank(name), *name));
-        let needs = BTreeMap::from_iter(left.iter().map(|name| (*name, self.needs_of_group(name))));
+        let listed = BTreeSet::from_iter(left.iter().copied());
+        let waiting = |name| (name, &self.needs_of_group(name) & &listed);
+        let mut left = Vec::from_iter(left.into_iter().map(waiting));
         let mut ordered = Vec::new();
         while !left.is_empty() {
-            let is_free = |name: &&str| !left.iter().any(|other| needs[name].contains(other));
-            ordered.push(left.remove(left.iter().position(is_free).unwrap_or(0)));
+            let free = left.iter().position(|(_, needs)| needs.is_empty());
+            let (name, _) = left.remove(free.unwrap_or(0));
+            for (_, needs) in &mut left {
+                needs.remove(name);
+            }
+            ordered.push(name);
         }
         ordered
     }
 
     /// The services that this one depends on, directly or not.
     pub(crate) fn needs(&self, name: &str) -> BTreeSet<&str> {
-        let (mut found, mut open) = (BTreeSet::new(), vec![name]);
-        while let Some(next) = open.pop() {
-            let direct = self
-                .services
-                .get(next)
-                .into_iter()
-                .flat_map(|one| one.depends_on.keys());
-            for need in direct {
-                if found.insert(need.as_str()) {
-                    open.push(need);
-                }
+        reachable(&[name], |next| {
+            let service = self.services.get(next).into_iter();
+            service.flat_map(|one| one.depends_on.keys().map(String::as_str))
+        })
+    }
+
+    /// The services that depend on one of these, directly or not.
+    pub(crate) fn needed_by(&self, names: &[&str]) -> BTreeSet<&str> {
+        let mut direct = BTreeMap::<&str, Vec<&str>>::new();
+        for (name, service) in &self.services {
+            for need in service.depends_on.keys() {
+                direct.entry(need).or_default().push(name);
             }
         }
-        found
+        reachable(names, |next| direct.remove(next).unwrap_or_default())
     }
 
     /// The members of a group start together, so all their dependencies come first, except those that need this service.
     fn needs_of_group(&self, name: &str) -> BTreeSet<&str> {
         let group = self.group(name);
         let mut all = BTreeSet::from_iter(group.iter().flat_map(|member| self.needs(member)));
-        all.retain(|other| *other != name && !self.needs(other).contains(name));
+        if group.len() > 1 {
+            let dependents = self.needed_by(&[name]);
+            all.retain(|other| *other != name && !dependents.contains(other));
+        }
         all
     }
 

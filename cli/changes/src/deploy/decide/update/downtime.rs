@@ -22,15 +22,8 @@ const DRAIN_SHARE: u32 = 6;
 /// The services outside the group of `name` that depend on a member of the group, as an inner proxy does.
 pub(crate) fn dependents<'a>(project: &'a Project, name: &str) -> Vec<&'a str> {
     let group = project.group(name);
-    let depends = |other: &&str| {
-        !group.contains(other) && project.needs(other).iter().any(|need| group.contains(need))
-    };
-    project
-        .services
-        .keys()
-        .map(String::as_str)
-        .filter(depends)
-        .collect()
+    let all = project.needed_by(&group).into_iter();
+    all.filter(|other| !group.contains(other)).collect()
 }
 
 /// Whether the record belongs to a container or a static instance that gets new TCP connections.
