@@ -115,6 +115,12 @@ fn custom_templates_follow_this_hosts_containers_without_the_store_and_publish_n
     voter.muster().wait_line("muster is up", wait::LONG);
     voter.run("muster ctl put /closed/office yes");
     voter.run("muster ctl put /motd hello");
+    let long = format!(
+        "muster invite --worker --routes {}",
+        ["shop.example.com"; 800].join(",")
+    );
+    let refusal = voter.try_run(&long).unwrap_err();
+    assert!(refusal.contains("limit of 8 KiB"), "{refusal}");
     let token = voter.run("muster invite --quiet");
     survivor.start(&format!(
         "muster up --internal --confdir confd --join {token}"

@@ -54,6 +54,11 @@ impl Drop for Control {
 
 /// Sends a command to the `muster up` that runs with this data folder.
 pub async fn ask(folder: &Folder, command: &Command) -> Result<Outcome, Failure> {
+    if serde_json::to_vec(command).is_ok_and(|json| json.len() > wire::OTHER_BYTES_MAX) {
+        let limit = wire::OTHER_BYTES_MAX >> 10;
+        let problem = format!("the arguments are larger than the limit of {limit} KiB");
+        return Err(Failure::new(problem).hint("replace a list of host names with a wildcard"));
+    }
     let path = folder.0.display();
     let stream = connect(folder).map_err(|error| match error.kind() {
         io::ErrorKind::PermissionDenied => {
