@@ -143,7 +143,7 @@ impl Table {
             "  service   {}, {count}",
             names.map_or("", String::as_str)
         );
-        let notes = service.shared().notes();
+        let (notes, ambiguous) = (service.shared().notes(), service.ambiguous());
         for note in &notes {
             let _ = writeln!(text, "  service   {note}");
         }
@@ -158,19 +158,17 @@ impl Table {
                 address.unwrap_or_default(),
                 instance.port,
                 instance.node,
-                state(member, best, !notes.is_empty())
+                state(member, best, ambiguous.contains(label))
             );
         }
     }
 }
 
 /// Describes whether an instance appears in answers, or why it does not.
-fn state(member: &Member, best: Option<u32>, is_shared: bool) -> String {
+fn state(member: &Member, best: Option<u32>, is_ambiguous: bool) -> String {
     let priority = member.instance.priority;
     match member.weight {
-        _ if is_shared && member.instance.is_unnamed => {
-            "left out: only its image names the service".to_owned()
-        }
+        _ if is_ambiguous => "left out: only its image names the service".to_owned(),
         0 if member.instance.v4.is_none() && member.instance.v6.is_none() => {
             "left out: its address is in a local network of this host or of another".to_owned()
         }

@@ -37,7 +37,7 @@ pub(crate) struct Instance {
     /// See [`Member::project`]; `None` without the record of a container.
     project: Option<Box<str>>,
     /// See [`Member::is_unnamed`].
-    pub(crate) is_unnamed: bool,
+    is_unnamed: bool,
     /// Whether its host has left the fleet since the registration was written.
     pub(crate) is_of_former_host: bool,
     /// The addresses to serve; `reach.rs` selects them.

@@ -38,8 +38,8 @@ pub(crate) struct Cache {
 pub(crate) struct Selection {
     /// Labels of the selected members, including those without traffic.
     labels: Vec<String>,
-    /// Whether the query names a service that several Compose projects share, and so means none of its unnamed members.
-    is_shared: bool,
+    /// Those that a query for the whole service does not mean; see [`Shared::leaves_out`].
+    ambiguous: BTreeSet<String>,
     /// Whether the query leaves the port to the service, and so means no secondary one.
     is_for_main_port: bool,
     v4: OnceLock<Pool<IpAddr>>,
@@ -75,6 +75,15 @@ impl Service {
         )
     }
 
+    /// The labels of the members that the name of the service may not mean.
+    pub(crate) fn ambiguous(&self) -> BTreeSet<String> {
+        let shared = self.shared();
+        let members = self.members.iter().filter(|(_, member)| {
+            (member.instance.member()).is_some_and(|member| shared.leaves_out(&member))
+        });
+        members.map(|(label, _)| label.clone()).collect()
+    }
+
     fn labels(&self) -> &BTreeSet<String> {
         self.cache.labels.get_or_init(|| {
             let instances = self.members.values().map(|member| &member.instance);
@@ -96,7 +105,7 @@ impl Service {
                 Arc::new(Selection {
                     is_for_main_port: filter.port.is_none()
                         && filter.proto.is_none_or(|proto| proto == Proto::Tcp),
-                    is_shared: !self.shared().is_empty(),
+                    ambiguous: self.ambiguous(),
                     ..filter.apply(self.members.iter())
                 })
             })
@@ -126,9 +135,9 @@ impl Selection {
         let members = self
             .labels
             .iter()
+            .filter(|label| !self.ambiguous.contains(*label))
             .filter_map(|label| service.members.get(label));
-        members
-            .filter(|member| member.weight > 0 && !(self.is_shared && member.instance.is_unnamed))
+        members.filter(|member| member.weight > 0)
     }
 
     /// The addresses of one family with the best priority. Instances that share an address add up their weights.

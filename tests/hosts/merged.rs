@@ -93,6 +93,28 @@ fn staging_does_not_get_the_name_of_its_image_when_production_ends() {
 }
 
 #[test]
+fn staging_does_not_get_the_name_of_a_stopped_project_but_a_renamed_project_keeps_it() {
+    let net = Net::new(1);
+    let [mut host] = hosts_in::<1>(&net);
+    let mut engine = PlayedEngine::start(&mut host);
+    host.start("muster up --internal");
+    let records = "muster ctl get --prefix /services/";
+    engine.run_unnamed("prod", "db");
+    engine.run_unnamed("old", "queue");
+    await_text(&host, records, "old-queue-1");
+    engine.remove(2);
+    engine.stop(1);
+    engine.run_unnamed("new", "queue");
+    engine.run_unnamed("staging", "db");
+    await_text(&host, "muster services", "project staging has shared");
+    let marks = host.run("muster ctl get --prefix /muster/overrides/");
+    assert!(
+        marks.contains("shared:db") && !marks.contains("shared:queue"),
+        "{marks}"
+    );
+}
+
+#[test]
 fn a_released_fleet_with_unnamed_compose_services_keeps_its_requests_drains_and_holders() {
     const UP: &str = "muster up --proxy --proxy-keep";
     let released = std::env::var_os("MUSTER_EARLIER").expect("the last release's binary");

@@ -79,10 +79,16 @@ impl<'a> Member<'a> {
     }
 }
 
-/// The services that several Compose projects share or have shared, although a member has not chosen the name. A reader that goes by that name
-/// leaves such members out. A container outside Compose is no project: it may be a client such as `docker run postgres psql`.
+/// The services that several Compose projects share or have shared, although a member has not chosen the name. A reader that goes
+/// by that name leaves such members out. A container outside Compose is no project, because it may be a client such as
+/// `docker run postgres psql`. Beside a project, it is left out unless a label names it.
 #[derive(Debug)]
-pub struct Shared<'a>(BTreeMap<&'a str, BTreeSet<&'a str>>);
+pub struct Shared<'a> {
+    /// Each with its projects.
+    services: BTreeMap<&'a str, BTreeSet<&'a str>>,
+    /// All services with a member of a project.
+    in_compose: BTreeSet<&'a str>,
+}
 
 impl<'a> Shared<'a> {
     pub fn new(members: impl Iterator<Item = Member<'a>>) -> Self {
@@ -96,10 +102,14 @@ impl<'a> Shared<'a> {
             unnamed.extend(member.is_unnamed.then_some(member.service));
             marked.extend(member.has_shared.then_some(member.service));
         }
+        let in_compose = services.keys().copied().collect();
         services.retain(|service, projects| {
             (projects.len() > 1 || marked.contains(service)) && unnamed.contains(service)
         });
-        Self(services)
+        Self {
+            services,
+            in_compose,
+        }
     }
 
     pub fn of_records(records: impl Iterator<Item = &'a Record>) -> Self {
@@ -108,20 +118,26 @@ impl<'a> Shared<'a> {
 
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.services.is_empty()
     }
 
     /// Whether the name of its service does not say that this record is meant: it may be of another project, or is another port.
     #[must_use]
     pub fn is_ambiguous(&self, record: &Record) -> bool {
-        record.is_secondary()
-            || (self.0.contains_key(record.name.as_str()) && unnamed_in(record).is_some())
+        record.is_secondary() || Member::of(record).is_some_and(|member| self.leaves_out(&member))
+    }
+
+    /// Whether the member may be of another project than the name of its service means.
+    #[must_use]
+    pub fn leaves_out(&self, member: &Member<'_>) -> bool {
+        let is_stray = member.project.is_empty() && self.in_compose.contains(member.service);
+        member.is_unnamed && (is_stray || self.services.contains_key(member.service))
     }
 
     /// A message for each service.
     #[must_use]
     pub fn messages(self) -> BTreeMap<&'a str, String> {
-        let messages = self.0.into_iter().map(|(service, projects)| {
+        let messages = self.services.into_iter().map(|(service, projects)| {
             let is_alone = projects.len() == 1;
             let projects = Vec::from_iter(projects).join(", ");
             let text = if is_alone {
@@ -170,6 +186,10 @@ mod tests {
                 ("library/redis:7".into(), project.map(Into::into));
             record
         };
+        let (project, stray) = (record("redis", Some("shop")), record("redis", None));
+        let beside = Shared::of_records([&project, &stray].into_iter());
+        assert!(beside.is_ambiguous(&stray) && !beside.is_ambiguous(&project));
+        assert!(!Shared::of_records([&stray, &stray].into_iter()).is_ambiguous(&stray));
         for (name, other, expected) in [
             (
                 "redis",

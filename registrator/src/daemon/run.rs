@@ -306,7 +306,7 @@ async fn run(
         () = engine.follow() => {}
         () = follow_networks => {}
         () = Box::pin(super::single::claim_all(&config, publish.subscribe(), &inputs)) => {}
-        () = Box::pin(super::shared_names::remember(&config, publish.subscribe())) => {}
+        () = Box::pin(super::shared_names::remember(&config, &engine, publish.subscribe())) => {}
         () = Box::pin(keeper.run()) => {}
         () = Box::pin(super::drains::delete_obsolete(overrides, id, &engine, publish.subscribe())) => {}
         () = registry.run() => {}

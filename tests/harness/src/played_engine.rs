@@ -88,6 +88,16 @@ impl PlayedEngine {
         self.engine.emit_action("start", &id);
     }
 
+    /// Stops the container, and keeps it.
+    pub fn stop(&self, number: u32) {
+        let id = self.id(number);
+        let mut container = fake_engine::container(&id, &id, "", None);
+        container["State"]["Running"] = false.into();
+        container["State"]["Status"] = "exited".into();
+        self.engine.put(container);
+        self.engine.emit_action("die", &id);
+    }
+
     pub fn remove(&self, number: u32) {
         self.engine.remove(&self.id(number));
         self.engine.emit_action("destroy", &self.id(number));
