@@ -8,9 +8,9 @@ use store_client::mirror::Snapshot;
 use crate::decide::agent::{Fault, FaultKind, Output};
 use crate::decide::format::{EMPTY_UPSTREAM_HINT, empty_upstream};
 use crate::decide::numbers::render_with_numbers;
-use crate::decide::reader::is_for_proxy;
 use crate::decide::resource::{MissingKeys, Resource};
 use crate::decide::secrecy::is_secret;
+use crate::decide::servers::is_for_proxy;
 use crate::decide::vars::zeros;
 use crate::render::engine::{Globals, Template};
 use crate::render::hash::{ContentHash, HASH_PLACEHOLDER};
@@ -63,7 +63,7 @@ pub fn render(
 ) -> Output {
     let scope = resource.scope();
     let unlisted = scope.unlisted(snapshot);
-    let render_with = |vars| {
+    let render_with = |vars, is_for_proxy| {
         let reader =
             Reader::new(snapshot.clone(), scope.clone()).with_left_out(globals.left_out.clone());
         let reader = reader.with_host(globals.host.clone());
@@ -72,17 +72,23 @@ pub fn render(
         let globals = Globals {
             vars,
             zeros: zeros(&resource.written_numbers),
-            is_for_proxy: is_for_proxy(resource),
+            is_for_proxy,
             ..globals.clone()
         };
         template.render(reader.with_default(resource.missing_keys.value()), &globals)
     };
-    let mut rendered = render_with(resource.vars.clone());
-    if rendered.result.is_err()
-        && !rendered.is_over_limit
-        && let Some(computed) = render_with_numbers(&resource.vars, render_with)
-    {
-        rendered = computed;
+    let render_as = |is_for_proxy| {
+        let render_with = |vars| render_with(vars, is_for_proxy);
+        let rendered = render_with(resource.vars.clone());
+        if rendered.result.is_ok() || rendered.is_over_limit {
+            return rendered;
+        }
+        render_with_numbers(&resource.vars, render_with).unwrap_or(rendered)
+    };
+    let mut rendered = render_as(false);
+    // Only the text shows who reads it.
+    if rendered.reads.has_protected_instance && rendered.result.as_deref().is_ok_and(is_for_proxy) {
+        rendered = render_as(true);
     }
     if let Some(routes) = &mut rendered.reads.routes {
         let folders = std::mem::take(&mut routes.side_files).into_iter();
@@ -217,29 +223,60 @@ mod tests {
             "options": {"allow": ["10.0.0.0/8"]}}]});
         let record = kept_tests::record("web", "a", "here", &[routes]);
         let keys = kept_tests::snapshot(&[("/services/web/a".to_owned(), record)].into());
-        let nginx = "reload: {driver: nginx}";
-        for (src, settings, text, expected) in [
-            ("t.tera", "", "{{ services() | length }}", "1"),
-            ("t.tera", nginx, "{{ services() | length }}", "0"),
+        let consul = "src: t.tmpl\nengine: consul-template";
+        for (settings, text, expected) in [
+            ("src: t.tera", "count {{ services() | length }}", "count 1"),
             (
-                "t.tera",
-                nginx,
-                "{{ services(protected='any') | length }}",
-                "1",
+                "src: t.tera",
+                "server {{ services() | length }}",
+                "server 0",
             ),
-            ("t.tmpl", "", "{{len services}}", "1"),
             (
-                "t.tmpl",
-                "reload_cmd: pkill haproxy",
-                "{{len services}}",
-                "0",
+                "src: t.tera",
+                "server {{ services(protected='any') | length }}",
+                "server 1",
             ),
+            (
+                "src: t.tera",
+                "count {{ services(protected=false) | length }}",
+                "count 0",
+            ),
+            ("src: t.tmpl", "count {{len services}}", "count 1"),
+            ("src: t.tmpl", "proxy_pass {{len services}}", "proxy_pass 0"),
+            (consul, "count {{len (service \"web\")}}", "count 1"),
+            (consul, "server {{len (service \"web\")}}", "server 0"),
         ] {
-            let resource = format!("src: {src}\ndest: /d\nkeys: [/services/]\n{settings}");
+            let resource = format!("{settings}\ndest: /d\nkeys: [/services/]");
             let (resource, template) = kept_tests::compiled([&resource, text]);
             let output = render(&resource, &*template, &keys, &Globals::default());
             assert_eq!(&*output.result.unwrap(), expected.as_bytes(), "{text}");
-            assert_eq!(output.notes.concat().contains("left out"), expected == "0");
+            assert_eq!(
+                output.notes.concat().contains("left out"),
+                expected.ends_with('0')
+            );
+        }
+    }
+
+    #[test]
+    fn the_examples_for_one_route_do_not_serve_a_site_with_a_protected_path() {
+        let root = serde_json::json!({"host": "web.example", "path": "/"});
+        let admin = serde_json::json!({"host": "web.example", "path": "/admin", "options": {"allow": ["10.0.0.0/8"]}});
+        let open = serde_json::json!({"routes": [root]});
+        let protected = serde_json::json!({"protected_routes": [admin]});
+        for text in [
+            include_str!("../../../deploy/own-proxy/nginx-routes.tera"),
+            include_str!("../../../deploy/own-proxy/haproxy-routes.tera"),
+        ] {
+            let resource = "src: t.tera\ndest: /d\nkeys: [/services/]";
+            let (resource, template) = kept_tests::compiled([resource, text]);
+            let is_served = |fields: &[serde_json::Value]| {
+                let record = kept_tests::record("web", "a", "here", fields);
+                let keys = kept_tests::snapshot(&[("/services/web/a".to_owned(), record)].into());
+                let output = render(&resource, &*template, &keys, &Globals::default());
+                String::from_utf8_lossy(&output.result.unwrap()).contains("10.1.0.2")
+            };
+            assert!(is_served(std::slice::from_ref(&open)));
+            assert!(!is_served(&[open.clone(), protected.clone()]));
         }
     }
 

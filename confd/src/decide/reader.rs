@@ -21,10 +21,11 @@ pub(crate) struct Reader {
 
 impl Reader {
     pub(crate) fn of(resource: &Resource) -> Self {
+        let mut files = std::iter::once(resource).chain(&resource.files);
         Self {
             reload: resource.group(),
             is_passive: !resource.has_reload(),
-            proxy: proxy_of_any(resource),
+            proxy: files.find_map(proxy_of),
         }
     }
 
@@ -44,16 +45,6 @@ impl Reader {
             || (self.proxy.is_some() && self.proxy == other.proxy)
             || (has_exec && self.is_passive && other.is_passive)
     }
-}
-
-/// Whether the resource shows that nginx or haproxy reads its files.
-pub(crate) fn is_for_proxy(resource: &Resource) -> bool {
-    resource.is_in_proxy_set || proxy_of_any(resource).is_some()
-}
-
-fn proxy_of_any(resource: &Resource) -> Option<&'static str> {
-    let mut files = std::iter::once(resource).chain(&resource.files);
-    files.find_map(proxy_of)
 }
 
 fn proxy_of(resource: &Resource) -> Option<&'static str> {

@@ -70,8 +70,6 @@ pub struct Resource {
     /// Permission bits to set; `None` keeps those of the existing file, or 0644 for a new one, but see `secrecy`.
     pub mode: Option<u32>,
     pub secrecy: Secrecy,
-    /// Set for a file of a set that nginx or haproxy reads, because only the set has the reload.
-    pub(crate) is_in_proxy_set: bool,
     /// Owner to set; `None` keeps that of the existing file.
     pub owner: Option<Account>,
     /// Group to set; `None` keeps that of the existing file.

@@ -113,7 +113,7 @@ pub struct Globals {
     pub route_defaults: Arc<RouteDefaults>,
     /// For the built-in proxy.
     pub additions: Arc<super::additions::Additions>,
-    /// Whether nginx or haproxy reads the file, so that a list of instances could bypass the protection of their routes.
+    /// Whether an earlier render has shown that nginx or haproxy reads the file, so that a list of instances could bypass the protection of their routes.
     pub is_for_proxy: bool,
     /// Limits the time of each render; `None` for no limit.
     pub timer: Option<Arc<dyn Timer>>,

@@ -45,6 +45,8 @@ pub struct ReadSet {
     pub(crate) has_fleet: bool,
     /// Whether the template got a secret other than a key's value: decrypted, from the environment, or with a route.
     pub(crate) has_secret: bool,
+    /// Whether the template got an instance with a protection, without asking for such instances.
+    pub(crate) has_protected_instance: bool,
     /// The destinations that have no `mode`, and whose render has read a secret.
     pub(crate) secret_files: BTreeSet<PathBuf>,
     /// The roots below which the template looked for services.

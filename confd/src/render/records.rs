@@ -9,6 +9,7 @@ use bytes::Bytes;
 use catalog::merged::Shared;
 use catalog::reach::{Network, Place};
 use catalog::record::Record;
+use catalog::table::protected_paths;
 use parking_lot::Mutex;
 use store_client::mirror::KeyState;
 
@@ -67,6 +68,7 @@ pub(crate) struct Entry {
     pub(crate) tera: OnceLock<tera::Value>,
     pub(crate) go: OnceLock<gotemplate::Value>,
     pub(crate) consul: OnceLock<gotemplate::Value>,
+    is_protected: OnceLock<bool>,
     /// See [`Entry::seen_as`].
     seen: Mutex<Option<Arc<Entry>>>,
 }
@@ -226,6 +228,7 @@ impl Entry {
             tera: OnceLock::new(),
             go: OnceLock::new(),
             consul: OnceLock::new(),
+            is_protected: OnceLock::new(),
             seen: Mutex::default(),
         })
     }
@@ -248,6 +251,12 @@ impl Entry {
 
     pub(crate) fn record(&self) -> &Record {
         &self.registration.record
+    }
+
+    /// Whether it has a path that only protected routes lead to.
+    pub(crate) fn is_protected(&self) -> bool {
+        let find = || !protected_paths([self.record()]).is_empty();
+        *self.is_protected.get_or_init(find)
     }
 
     /// The entry of this record as the host sees it, for example with the relay's address. The last such entry is kept.

@@ -244,6 +244,10 @@ impl Reader {
         (routes.closes_private_names, routes.private_domains) = (true, domains.to_vec());
     }
 
+    pub(crate) fn record_protected_instance(&mut self) {
+        self.reads.has_protected_instance = true;
+    }
+
     pub(crate) fn record_closed(&mut self, closed: catalog::agent::ClosedRoute) {
         let note = format!("{closed}; {}", closed.hint());
         if !self.notes.contains(&note) {

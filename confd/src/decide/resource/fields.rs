@@ -104,7 +104,6 @@ impl Fields<'_> {
             definition: None,
             mode: self.mode()?,
             secrecy: super::Secrecy::Undecided,
-            is_in_proxy_set: false,
             owner: self.account("uid", "owner")?,
             group: self.account("gid", "group")?,
             check_cmd: self.command("check_cmd")?,

@@ -96,10 +96,6 @@ impl Fields<'_> {
         self.map.insert("keys".to_owned(), keys.into());
         let mut whole = self.resource(defaults)?;
         whole.files = parts;
-        let is_for_proxy = crate::decide::reader::is_for_proxy(&whole);
-        for part in &mut whole.files {
-            part.is_in_proxy_set = is_for_proxy;
-        }
         Ok(whole)
     }
 

@@ -5,12 +5,11 @@
 
 use std::cell::RefCell;
 
-use catalog::record::Record;
 use catalog::route::fixed::ClosedRoute;
-use catalog::table::protected_paths;
 
 use super::{Globals, Host, Lookup};
 use crate::render::fragments::Assembly;
+use crate::render::records::Entry;
 use crate::render::redact::is_secret_variable;
 use crate::render::tree::{ReadLog, Reader};
 use crate::routing::PortCertificates;
@@ -30,11 +29,6 @@ impl Frame {
     pub(super) fn host(&mut self) -> &dyn Host {
         self.reader.record_host();
         &*self.globals.host
-    }
-
-    /// The argument `protected` of `services()` if the template does not give it; `None` takes all records.
-    pub(super) fn default_protection(&self) -> Option<bool> {
-        self.globals.is_for_proxy.then_some(false)
     }
 
     /// Decrypts a value with the PGP keyring.
@@ -107,21 +101,35 @@ pub(super) fn with_frame<T>(call: impl FnOnce(&mut Frame) -> T) -> Option<T> {
     FRAME.with_borrow_mut(|frame| frame.as_mut().map(call))
 }
 
-/// Whether a record fits the argument `protected` of `services()`. Reports a protected service that it leaves out.
-pub(super) fn has_protection(record: &Record, wanted: Option<bool>) -> bool {
-    let Some(wanted) = wanted else {
-        return true;
-    };
-    let is_protected = !protected_paths([record]).is_empty();
-    if is_protected && !wanted {
-        with_frame(|frame| {
+/// Which instances a list of a service has: the argument `protected` of `services()`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Protection {
+    /// All, unless the file is for a proxy, which would bypass their protections.
+    Default,
+    Any,
+    With,
+    Without,
+}
+
+impl Protection {
+    /// Reports a protected service that it leaves out.
+    pub(super) fn admits(self, entry: &Entry) -> bool {
+        if !entry.is_protected() {
+            return self != Self::With;
+        }
+        let admits = |frame: &mut Frame| {
+            if self == Self::Default && !frame.globals.is_for_proxy {
+                frame.reader.record_protected_instance();
+                return true;
+            }
             frame.reader.record_closed(ClosedRoute {
-                service: record.name.clone(),
+                service: entry.record().name.clone(),
                 ..ClosedRoute::default()
             });
-        });
+            false
+        };
+        matches!(self, Self::Any | Self::With) || with_frame(admits) == Some(true)
     }
-    is_protected == wanted
 }
 
 /// Records the input of a function that fails without quoting it, so that the error can name its key.

@@ -13,7 +13,7 @@ use jiff::tz::TimeZone;
 use tera::{Error, Kwargs, Map, State, Tera, TeraResult, Value};
 
 use self::routing::{route_allow, route_certificates, routes, routing};
-use super::frame::has_protection;
+use super::frame::Protection;
 use super::host::{SrvRecord, sorted_services, srv_name};
 use super::tera::with_frame;
 use crate::render::tree::{Node, Pair, ReadError, Reader, Registration, TOO_DEEP_HINT};
@@ -411,10 +411,11 @@ fn services(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     let root: &str = kwargs.get("root")?.unwrap_or(SERVICES_ROOT);
     let name: Option<&str> = kwargs.get("name")?;
     let states = states(&kwargs)?;
-    let protected = match kwargs.get::<Value>("protected")? {
-        None => with_frame(|frame| Ok(frame.default_protection()))?,
-        Some(value) if value.as_str() == Some(ANY_PROTECTION) => None,
-        Some(_) => kwargs.get("protected")?,
+    let protection = match kwargs.get::<Value>("protected")? {
+        None => Protection::Default,
+        Some(value) if value.as_str() == Some(ANY_PROTECTION) => Protection::Any,
+        Some(_) if kwargs.must_get::<bool>("protected")? => Protection::With,
+        Some(_) => Protection::Without,
     };
     let has_ambiguous: bool = kwargs.get("ambiguous")?.unwrap_or(false);
     let wants_scraped: bool = kwargs.get("scraped")?.unwrap_or(false);
@@ -429,9 +430,7 @@ fn services(kwargs: Kwargs, _: &State) -> TeraResult<Value> {
     })?;
     let mut values = Vec::with_capacity(lists.iter().map(|list| list.entries.len()).sum());
     for entry in lists.iter().flat_map(|list| &list.entries) {
-        if states.contains(&entry.record().state.to_string().as_str())
-            && has_protection(entry.record(), protected)
-        {
+        if states.contains(&entry.record().state.to_string().as_str()) && protection.admits(entry) {
             let value = if let Some(value) = entry.tera.get() {
                 value
             } else {

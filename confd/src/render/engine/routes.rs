@@ -58,7 +58,7 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
         .filter(|_| request.is_built_in);
     // A worker is no front end, also with a separate `muster confd --proxy`.
     let is_worker = own.is_some_and(|own| own.role == Role::Worker);
-    let mut registrations = reader.services(request.root, None);
+    let mut registrations = reader.routed_services(request.root);
     if is_worker {
         registrations.clear();
     }

@@ -10,13 +10,29 @@ use store_client::mirror::KeyState;
 use super::{Reader, Registration, clean};
 use crate::render::records::{Folder, List};
 
+/// What a template does with the records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Wanted {
+    All,
+    Scraped,
+    Routed,
+}
+
+fn registrations(lists: &[Arc<List>]) -> Vec<Registration> {
+    let entries = lists.iter().flat_map(|list| &list.entries);
+    entries.map(|entry| entry.registration.clone()).collect()
+}
+
 impl Reader {
     /// The native records of one or all services below `root`, sorted by service and instance. An invalid record is
     /// skipped with a note, so that one bad writer cannot break the whole configuration.
     pub fn services(&mut self, root: &str, name: Option<&str>) -> Vec<Registration> {
-        let lists = self.service_lists(root, name);
-        let entries = lists.iter().flat_map(|list| &list.entries);
-        entries.map(|entry| entry.registration.clone()).collect()
+        registrations(&self.service_lists(root, name))
+    }
+
+    /// All records for the routes. A route's label asks for its container just as a service's name does.
+    pub(crate) fn routed_services(&mut self, root: &str) -> Vec<Registration> {
+        registrations(&self.lists(root, None, Wanted::Routed))
     }
 
     /// Like [`Reader::service_lists`], for a template that goes by the names of services.
@@ -33,15 +49,16 @@ impl Reader {
 
     /// The records of [`Reader::services`], in consecutive parts. With a name, there is at most one part.
     pub(crate) fn service_lists(&mut self, root: &str, name: Option<&str>) -> Vec<Arc<List>> {
-        self.lists(root, name, false)
+        self.lists(root, name, Wanted::All)
     }
 
     /// Like [`Reader::service_lists`], for a template that wants only the records with [`is_scraped`].
     pub(crate) fn scraped_lists(&mut self, root: &str, name: Option<&str>) -> Vec<Arc<List>> {
-        self.lists(root, name, true)
+        self.lists(root, name, Wanted::Scraped)
     }
 
-    fn lists(&mut self, root: &str, name: Option<&str>, wants_scraped: bool) -> Vec<Arc<List>> {
+    fn lists(&mut self, root: &str, name: Option<&str>, wanted: Wanted) -> Vec<Arc<List>> {
+        let wants_scraped = wanted == Wanted::Scraped;
         self.fleet();
         let root = clean(root);
         let directory = format!("{root}{}", clean(name.unwrap_or_default()));
@@ -70,7 +87,7 @@ impl Reader {
         let notes = self.reach.mark(
             &mut found,
             &self.scope.prefix,
-            wants_scraped || name.is_some(),
+            wanted != Wanted::All || name.is_some(),
         );
         self.notes.extend(notes);
         // The marking drops some records, and keeps the order of the others.

@@ -298,7 +298,7 @@ impl Trace {
             if is_stale {
                 self.warn("file", text);
             } else {
-                let hint = "if it should, check the names, tags and states that its template selects; confd's status may be 3 s old, and only ADDRESS:PORT is recognised";
+                let hint = "if it should, check the names, tags and states that its template selects, and whether confd's log calls the service protected; confd's status may be 3 s old, and only ADDRESS:PORT is recognised";
                 self.note_with_hint("file", text, hint);
             }
         }

@@ -3,7 +3,7 @@
 
 use gotemplate::{Failure, Layout, Struct, Type, Value};
 
-use super::super::frame::{has_protection, with_frame};
+use super::super::frame::Protection;
 use super::super::functions::{SERVICES_ROOT, named_states};
 use super::arguments::{Arguments, Function, error_with_hint, strings, variadic};
 use super::functions::read;
@@ -58,11 +58,10 @@ fn services(args: &Arguments<'_>) -> Result<Value, Failure> {
     let states = named_states(names.map(str::trim))
         .map_err(|(message, hint)| error_with_hint(message, hint))?;
     let lists = read(|reader| Ok(reader.unambiguous_lists(&root, name.as_deref())))?;
-    let protected = with_frame(|frame| frame.default_protection()).flatten();
     let entries = lists.iter().flat_map(|list| &list.entries);
     let values: Vec<Value> = entries
         .filter(|one| states.contains(&one.record().state.to_string().as_str()))
-        .filter(|entry| has_protection(entry.record(), protected))
+        .filter(|entry| Protection::Default.admits(entry))
         .map(|one| one.go.get_or_init(|| record(&one.registration)).clone())
         .collect();
     Ok(Value::list(values))

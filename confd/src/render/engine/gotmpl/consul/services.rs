@@ -10,6 +10,7 @@ use template_runtime::limits;
 use super::super::arguments::{Arguments, Function, error_with_hint, function, strings, variadic};
 use super::super::functions::read;
 use super::{ANY, Result, STRING, field, pointer, reject_selectors, text_map};
+use crate::render::engine::frame::Protection;
 use crate::render::engine::functions::SERVICES_ROOT;
 
 const INSTANCE: Layout = Layout {
@@ -100,6 +101,7 @@ fn service(args: &Arguments<'_>) -> Result {
         let record = entry.record();
         (filters.contains(&"any") || filters.contains(&status(record)))
             && (tag.is_empty() || record.tags.iter().any(|own| own.eq_ignore_ascii_case(tag)))
+            && Protection::Default.admits(entry)
     });
     let values = selected.map(|entry| {
         // `eq` compares instances by their pointers, which differ between two calls.
