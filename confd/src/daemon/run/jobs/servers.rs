@@ -8,9 +8,11 @@ use crate::daemon::run::{copies, staging};
 use crate::decide::agent::{Done, Sent};
 use crate::decide::plan::Manifest;
 use crate::decide::reload::Driver;
+use crate::decide::reload::haproxy::adds_guarded_server;
 use crate::decide::resource::Resource;
 use crate::deliver::drivers::Planned;
 use crate::render::hash::ContentHash;
+use crate::render::octets::lossy;
 
 impl Jobs {
     pub(super) fn send_servers(
@@ -40,6 +42,9 @@ impl Jobs {
         let plan = tokio::task::spawn_blocking(move || {
             await_writes();
             let old = storage.generations.content(running).ok()?;
+            if adds_guarded_server(&lossy(&old), &lossy(&text)) {
+                return None;
+            }
             let backends = planner.plan(&resource, &old, &text).ok()?;
             // The stage step reports the violation.
             if is_guarded {
