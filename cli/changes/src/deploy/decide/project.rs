@@ -122,7 +122,7 @@ impl Project {
     pub(crate) fn needs(&self, name: &str) -> BTreeSet<&str> {
         reachable(&[name], |next| {
             let service = self.services.get(next).into_iter();
-            service.flat_map(|one| one.depends_on.keys().map(String::as_str))
+            service.flat_map(|service| service.depends_on.keys().map(String::as_str))
         })
     }
 

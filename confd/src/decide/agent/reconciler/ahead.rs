@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use super::{Context, Ending, Flow, PassStep, Reconciler, Service};
 use crate::decide::agent::{Effect, Sent};
+use crate::decide::plan::Manifest;
 use crate::render::hash::ContentHash;
 
 /// haproxy may have other servers than the file in place.
@@ -28,6 +29,12 @@ pub(super) struct Ahead {
 }
 
 impl Reconciler {
+    /// The content that the service runs on, apart from any servers that it has got ahead.
+    pub(super) fn running_file(&self, manifest: &Manifest) -> Option<ContentHash> {
+        let before = self.ahead.map(|ahead| ahead.running);
+        self.running(manifest).or(before)
+    }
+
     /// The step after a render of the current inputs.
     pub(super) fn send_servers(
         &mut self,
@@ -35,8 +42,7 @@ impl Reconciler {
         text: Arc<[u8]>,
         context: &mut Context<'_>,
     ) -> Flow {
-        let running = self.running(context.manifest);
-        let running = running.or(self.ahead.map(|ahead| ahead.running));
+        let running = self.running_file(context.manifest);
         let Some(running) = running.filter(|_| self.may_send(content, context)) else {
             return self.await_quiet_period(content, text, context);
         };

@@ -175,7 +175,7 @@ impl Reconciler {
         self.history.settled = None;
         self.exec.read_at_start = false;
         let (manifest, dest) = (&mut *context.manifest, &self.resource().dest);
-        let running = (self.running(manifest)).or(self.ahead.map(|ahead| ahead.running));
+        let running = self.running_file(manifest);
         let unaccepted = self.applied(manifest).filter(|_| running.is_none());
         manifest.begin_replace(dest, content, self.pass.keys.revision());
         manifest.set_basis(dest, self.basis(candidate, content));
