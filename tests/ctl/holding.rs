@@ -244,6 +244,22 @@ fn slowly(command: &Command, input: &str) -> Command {
 }
 
 #[test]
+fn an_endless_line_on_standard_input_is_refused() {
+    let store = Store::start(StoreKind::Muster(env!("CARGO_BIN_EXE_muster").into()));
+    for words in [&["txn"][..], &["watch", "--interactive"]] {
+        let endless = std::fs::File::open("/dev/zero").expect("a device");
+        let output = muster_ctl(&store, words).stdin(endless).output();
+        let output = output.expect("it runs");
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(3), "{error}");
+        assert!(
+            error.contains("larger than the limit of 128 MiB"),
+            "{error}"
+        );
+    }
+}
+
+#[test]
 fn a_killed_holder_takes_its_command_and_that_commands_children_with_it() {
     let store = Store::start(StoreKind::Muster(env!("CARGO_BIN_EXE_muster").into()));
     let hold = |name: &str, end: &str| {
@@ -262,22 +278,25 @@ fn a_killed_holder_takes_its_command_and_that_commands_children_with_it() {
     };
     let (mut finished, left) = hold("a", "true");
     assert!(finished.wait_exit(wait::LONG).success());
-    let (mut killed, writer) = hold("b", "wait");
-    // The guard starts right after the command.
-    wait::until("the guard", wait::LONG, || {
-        let tasks = std::fs::read_dir(format!("/proc/{}/task", killed.pid())).expect("threads");
-        let children = tasks
-            .flatten()
-            .flat_map(|task| std::fs::read_to_string(task.path().join("children")));
-        let children: String = children.collect();
-        (children.split_whitespace().count() == 2)
-            .then_some(())
-            .ok_or(children)
-    });
-    killed.kill();
-    wait::until("the writer's end", wait::LONG / 2, || {
-        (!runs(writer)).then_some(()).ok_or_else(String::new)
-    });
+    // The guard races with the holder's exit.
+    for round in 0..40 {
+        let (mut killed, writer) = hold(&round.to_string(), "wait");
+        // The guard starts right after the command.
+        wait::until("the guard", wait::LONG, || {
+            let tasks = std::fs::read_dir(format!("/proc/{}/task", killed.pid())).expect("threads");
+            let children = tasks
+                .flatten()
+                .flat_map(|task| std::fs::read_to_string(task.path().join("children")));
+            let children: String = children.collect();
+            (children.split_whitespace().count() == 2)
+                .then_some(())
+                .ok_or(children)
+        });
+        killed.kill();
+        wait::until("the writer's end", wait::LONG / 2, || {
+            (!runs(writer)).then_some(()).ok_or_else(String::new)
+        });
+    }
     assert!(runs(left), "a command that ends keeps its background job");
     end_to_end::process::kill_by_pid(left);
 }

@@ -2,7 +2,7 @@
 //! instead of the end of the memory. `docs/reference/limits.md` lists the limits.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
 /// 16 MiB, for a file without a limit of its own: far above any settings, Compose file, key or CA bundle.
@@ -30,20 +30,45 @@ pub fn read_at_most(path: impl AsRef<Path>, bytes_max: u64) -> io::Result<Vec<u8
     read_stream(File::open(path)?, bytes_max)
 }
 
+/// Standard input for a command that reads it line by line, within the limit of a value.
+pub fn lines() -> impl BufRead {
+    BufReader::new(Limited::new(io::stdin(), VALUE_BYTES_MAX))
+}
+
 /// Fails with [`io::ErrorKind::FileTooLarge`] beyond `bytes_max`, which is a whole number of KiB.
 pub fn read_stream(stream: impl Read, bytes_max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    if stream.take(bytes_max + 1).read_to_end(&mut bytes)? as u64 <= bytes_max {
-        return Ok(bytes);
+    Limited::new(stream, bytes_max).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+struct Limited<R> {
+    stream: io::Take<R>,
+    bytes_max: u64,
+}
+
+impl<R: Read> Limited<R> {
+    fn new(stream: R, bytes_max: u64) -> Self {
+        let stream = stream.take(bytes_max + 1);
+        Self { stream, bytes_max }
     }
-    let limit = match bytes_max >> 20 {
-        0 => format!("{} KiB", bytes_max >> 10),
-        mebibytes => format!("{mebibytes} MiB"),
-    };
-    Err(io::Error::new(
-        io::ErrorKind::FileTooLarge,
-        format!("is larger than the limit of {limit}"),
-    ))
+}
+
+impl<R: Read> Read for Limited<R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.stream.read(buffer)?;
+        if self.stream.limit() > 0 {
+            return Ok(count);
+        }
+        let limit = match self.bytes_max >> 20 {
+            0 => format!("{} KiB", self.bytes_max >> 10),
+            mebibytes => format!("{mebibytes} MiB"),
+        };
+        Err(io::Error::new(
+            io::ErrorKind::FileTooLarge,
+            format!("is larger than the limit of {limit}"),
+        ))
+    }
 }
 
 #[cfg(test)]

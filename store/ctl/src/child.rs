@@ -126,6 +126,7 @@ impl Job<'_> {
 }
 
 /// Stops each process before it lists that one's children, so that none starts another. In a terminal the child has no group of its own.
+/// It first waits for the holder's exit to finish: the kernel hangs up on a group that loses its parent while a member is stopped.
 const GUARD: &str = r#"end() {
     kill -s STOP "$1"
     for list in /proc/"$1"/task/*/children; do
@@ -134,7 +135,9 @@ const GUARD: &str = r#"end() {
     done
     kill -s KILL "$1"
 }
-read -r line; end "$0"; [ "$1" = false ] && kill -s KILL -- "-$0""#;
+read -r line
+while read -r _ _ _ parent _ </proc/self/stat && [ "$parent" = "$2" ]; do :; done
+end "$0"; [ "$1" = false ] && kill -s KILL -- "-$0""#;
 
 /// Starts a shell that kills the child's descendants and group if this process dies, which closes the shell's input. Dropping the
 /// result ends that shell first. The kernel's parent-death signal would miss the child's own children, such as a script's commands.
@@ -145,6 +148,7 @@ fn guard(child: &Child, is_interactive: bool) -> Option<Child> {
         GUARD,
         &child.id()?.to_string(),
         &is_interactive.to_string(),
+        &std::process::id().to_string(),
     ]);
     command
         .stdin(Stdio::piped())

@@ -32,7 +32,7 @@ impl Txn {
                 "txn command does not accept argument",
             ));
         }
-        let request = self.request(&mut std::io::stdin().lock())?;
+        let request = self.request(&mut agent::input::lines())?;
         globals.check_request_size(&request)?;
         let done = with_timeout(globals, kv::client(globals).await?.txn(request)).await?;
         printer.print(&CommandOutput::Txn(done))
@@ -68,7 +68,7 @@ fn paragraph<T>(
         let mut line = Vec::new();
         let read = input
             .read_until(b'\n', &mut line)
-            .map_err(|cause| Failure::invalid_input(cause.to_string()))?;
+            .map_err(|cause| Failure::invalid_input(format!("stdin: {cause}")))?;
         // Require the empty line, so that a truncated transaction is never sent.
         if read == 0 || !line.ends_with(b"\n") {
             return Err(Failure::invalid_input("EOF"));

@@ -81,7 +81,7 @@ fn lines() -> mpsc::Receiver<std::io::Result<Vec<u8>>> {
     // One buffered line is enough for typed input, and a pipe gets backpressure.
     let (sender, receiver) = mpsc::channel(1);
     std::thread::spawn(move || {
-        for line in std::io::stdin().lock().split(b'\n') {
+        for line in agent::input::lines().split(b'\n') {
             if sender.blocking_send(line).is_err() {
                 return;
             }
