@@ -51,7 +51,8 @@ fn labels_of_an_unnamed_proxy_publish_nothing_and_still_protect() {
     for name in ["variable", "router"] {
         becomes(&fixture, &host(name), "/", 404);
     }
-    fixture.prints(&["doctor"], 1, &[flag]);
+    // The text names only five containers, and the engine also has those of other tests.
+    fixture.prints(&["doctor", "--json"], 1, &[flag]);
     fixture.prints(&["explain", &host("variable")], 1, &[flag]);
     fixture.prints(&["explain", variable.id()], 1, &[flag]);
     fixture.prints(&["registrator", "lint", variable.id()], 1, &[flag]);
@@ -81,7 +82,7 @@ fn a_mistyped_label_closes_the_route_and_the_commands_name_the_fix() {
         becomes(&fixture, &host(name), "/", 403);
         fixture.prints(&["routes", &host(name)], 0, &["(closed)", label, fix]);
         fixture.prints(&["explain", &host(name)], 1, &[label, fix]);
-        fixture.prints(&["doctor"], 1, &[label, fix]);
+        fixture.prints(&["doctor", "--json"], 1, &[label, fix]);
     }
     fixture.stop();
 }
