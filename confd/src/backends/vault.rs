@@ -187,7 +187,7 @@ impl VaultReader {
         }
         let account = match login {
             Login::Kubernetes { token, .. } => {
-                let text = tokio::fs::read_to_string(token).await;
+                let text = agent::input::read_text(token);
                 text.map_err(|error| {
                     SourceError::hinted(
                         format!("Vault: {}: {error}", token.display()),

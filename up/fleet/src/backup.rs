@@ -43,7 +43,7 @@ pub(crate) fn unpack_keys(archive: &Path, to: &Folder) -> Result<(), Failure> {
 }
 
 fn read(archive: &Path) -> io::Result<Vec<(&'static str, String)>> {
-    let (bytes, mut files) = (std::fs::read(archive)?, Vec::new());
+    let (bytes, mut files) = (agent::input::read(archive)?, Vec::new());
     if !bytes.ends_with(&END) {
         return Err(io::Error::other("it is not a complete tar file"));
     }
