@@ -309,6 +309,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_shared_name_is_read_as_it_was_first_stored() {
+        let all = Overrides::read([("/muster/overrides/container/h/shared:db", &b"{}"[..])]);
+        assert!(all.is_shared("h", "db"));
+        assert!(!all.is_shared("h", "web") && !all.is_shared("g", "db"));
+    }
+
+    #[test]
     fn a_running_update_wins_over_its_fallback_and_an_id_over_a_name() {
         let stored = [
             (
