@@ -144,25 +144,21 @@ impl Routes {
         if !internal.any(|one| self.is_selected(&one.route.to_string(), one.service)) {
             return String::new();
         }
+        let closed_hint = format!("; {}", catalog::route::internal::CLOSED_HINT);
+        let limited = ("served only to loopback and private networks", "");
+        let (open, closed) = (("served to every client", ""), ("closed", &*closed_hint));
         let treatment = |proxy: &catalog::agent::Proxy| {
             if !proxy.private_networks.is_empty() {
-                0
+                limited
             } else if proxy.closes_private_names {
-                2
+                closed
             } else {
-                1
+                open
             }
         };
-        let closed_hint = format!("; {}", catalog::route::internal::CLOSED_HINT);
-        let kinds = [
-            ("served only to loopback and private networks", ""),
-            ("served to every client", ""),
-            ("closed", &closed_hint),
-        ];
-        let lines = kinds
+        let lines = [limited, open, closed]
             .into_iter()
-            .enumerate()
-            .filter_map(|(kind, (state, hint))| {
+            .filter_map(|kind @ (state, hint)| {
                 let all = front_ends
                     .iter()
                     .filter(|one| treatment(&one.proxy) == kind);
