@@ -6,8 +6,14 @@ pub(crate) mod haproxy;
 pub mod master;
 pub mod nginx;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+/// Beside the built-in haproxy's file: the servers that haproxy has got ahead of that file, for the proxy's guard. It exists from
+/// before their first command until haproxy runs on the file in place.
+pub fn ahead_file(dest: &Path) -> PathBuf {
+    dest.with_added_extension("ahead")
+}
 
 /// A way to make a service read its file.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use bstr::ByteSlice as _;
 use store_client::mirror::Snapshot;
 use syntax::secret::{credentials, has_secret};
 
 use crate::decide::resource::{Resource, Secrecy};
-use crate::render::octets::lossy;
 use crate::render::reads::{Read, ReadSet};
 use crate::render::redact::is_instance;
 
@@ -26,7 +26,7 @@ pub(super) fn is_secret(
                 .iter()
                 .any(|(name, value)| has_secret_text(name, value))
             || has_secret_key(resource, snapshot, reads)
-            || !credentials(&lossy(text)).is_empty())
+            || !credentials(&text.to_str_lossy()).is_empty())
 }
 
 /// Only texts count: `pass_credentials: true` is a switch.

@@ -4,9 +4,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use bstr::ByteSlice as _;
 use catalog::agent::Protocol;
-
-use crate::render::octets::lossy;
 
 /// How a file names an address. The last one wins if it does so in several ways.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,7 +17,7 @@ pub(crate) enum Mention {
 
 /// Whether it looks like a configuration of nginx or haproxy.
 pub(crate) fn is_for_proxy(text: &[u8]) -> bool {
-    let text = lossy(text);
+    let text = text.to_str_lossy();
     let mut directives =
         statements(&text).filter_map(|statement| statement.split_whitespace().next());
     directives.any(|word| is_server(word) || ["upstream", "backend", "listen"].contains(&word))
@@ -26,7 +25,7 @@ pub(crate) fn is_for_proxy(text: &[u8]) -> bool {
 
 pub(crate) fn mentions(text: &[u8]) -> BTreeMap<SocketAddr, Mention> {
     let mut found = BTreeMap::new();
-    for statement in statements(&lossy(text)) {
+    for statement in statements(&text.to_str_lossy()) {
         let words: Vec<&str> = statement.split_whitespace().collect();
         let is_disabled =
             |pair: &[&str]| matches!(pair, [_, "down" | "disabled"] | ["weight", "0"]);
@@ -45,7 +44,7 @@ pub(crate) fn mentions(text: &[u8]) -> BTreeMap<SocketAddr, Mention> {
 
 /// The protocol of each server for which the file states one, and the `server_name` below which nginx passes requests to it.
 pub(crate) fn protocols(text: &[u8]) -> BTreeMap<SocketAddr, (Protocol, Option<String>)> {
-    let text = lossy(text);
+    let text = text.to_str_lossy();
     // By upstream of nginx, or section of haproxy.
     let (mut servers, mut stated) = (Vec::new(), BTreeMap::new());
     let (mut section, mut found) = (("", ""), BTreeMap::new());

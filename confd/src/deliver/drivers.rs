@@ -16,6 +16,7 @@ mod process;
 mod runtime;
 mod systemd;
 
+use std::path::Path;
 use std::time::Duration;
 
 use rustix::process::Signal;
@@ -31,6 +32,7 @@ pub(crate) use self::process::{nginx_master, signal_number};
 pub(crate) use self::runtime::Runtime;
 use crate::decide::agent::{Fault, FaultKind};
 use crate::decide::reload::Driver;
+use crate::decide::reload::ahead_file;
 use crate::decide::reload::haproxy::Backend;
 use crate::decide::resource::Resource;
 use crate::deliver::command;
@@ -117,26 +119,42 @@ async fn perform(
             may_be_absent,
         } => haproxy::reload_master(socket, *may_be_absent, limit).await,
         Driver::HaproxyRuntime { socket, master } => {
-            if let Some(Planned { runtime, backends }) = planned {
-                let Err(reason) = async { runtime.apply(socket, &backends?).await }.await else {
-                    tracing::info!(resource = resource.name, "changed without a reload");
-                    return Ok(());
-                };
-                tracing::info!(resource = resource.name, "reload needed: {reason}");
-                runtime.forget().await;
+            update_haproxy(resource, socket, master.as_deref(), planned).await?;
+            if resource.reach.is_built_in() {
+                // It exists only if servers were sent ahead.
+                let _ = std::fs::remove_file(ahead_file(&resource.dest));
             }
-            match (master, &resource.reload_cmd) {
-                (Some(master), _) => haproxy::reload_master(master, false, limit).await,
-                (None, Some(command)) => {
-                    let command = command::expand(command, &resource.dest, &resource.dest);
-                    Ok(command::run("reload_cmd", &command, limit).await?)
-                }
-                // Unreachable: parsing rejects such a resource.
-                (None, None) => Err(fault(
-                    "cannot reload haproxy: neither `master` nor `reload_cmd` is set",
-                )),
-            }
+            Ok(())
         }
+    }
+}
+
+/// Brings haproxy to the file in place, without a reload if possible.
+async fn update_haproxy(
+    resource: &Resource,
+    socket: &Path,
+    master: Option<&Path>,
+    planned: Option<Planned>,
+) -> Result<(), Fault> {
+    let limit = resource.reload_cmd_timeout;
+    if let Some(Planned { runtime, backends }) = planned {
+        let Err(reason) = async { runtime.apply(socket, &backends?).await }.await else {
+            tracing::info!(resource = resource.name, "changed without a reload");
+            return Ok(());
+        };
+        tracing::info!(resource = resource.name, "reload needed: {reason}");
+        runtime.forget().await;
+    }
+    match (master, &resource.reload_cmd) {
+        (Some(master), _) => haproxy::reload_master(master, false, limit).await,
+        (None, Some(command)) => {
+            let command = command::expand(command, &resource.dest, &resource.dest);
+            Ok(command::run("reload_cmd", &command, limit).await?)
+        }
+        // Unreachable: parsing rejects such a resource.
+        (None, None) => Err(fault(
+            "cannot reload haproxy: neither `master` nor `reload_cmd` is set",
+        )),
     }
 }
 

@@ -10,11 +10,6 @@ fn is_escaped_byte(char: char) -> bool {
     u32::from(char) >= ESCAPE_BASE
 }
 
-/// Like [`String::from_utf8_lossy`], which is several times slower for a large valid text.
-pub(crate) fn lossy(bytes: &[u8]) -> Cow<'_, str> {
-    str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
-}
-
 /// Encodes each invalid byte as one character. Valid characters in the reserved range are encoded byte by byte too.
 pub(crate) fn text(bytes: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = std::str::from_utf8(bytes)

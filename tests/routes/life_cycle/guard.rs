@@ -6,6 +6,7 @@ mod tls_client;
 
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::Command;
@@ -144,6 +145,61 @@ fn an_ended_container_gets_no_requests_however_muster_is_away_and_returns_with_i
         assert!(site.stop_proxy().status.success());
         await_end(last);
     }
+}
+
+#[test]
+fn a_container_that_haproxy_has_got_ahead_of_its_file_is_guarded() {
+    let programs = tempfile::tempdir().unwrap();
+    let (wrapper, pause) = (
+        programs.path().join("haproxy"),
+        programs.path().join("pause"),
+    );
+    let script = format!(
+        "#!/bin/sh\nwhile [ \"$1\" = -c ] && [ -e {} ]; do sleep 0.1; done\nPATH=${{PATH#*:}}:/usr/sbin exec haproxy \"$@\"\n",
+        pause.display()
+    );
+    std::fs::write(&wrapper, script).unwrap();
+    std::fs::set_permissions(&wrapper, PermissionsExt::from_mode(0o755)).unwrap();
+    let mut site = Site::new(Shape::Up, "haproxy");
+    site.prelude = format!("PATH={}:$PATH", programs.path().display());
+    site.start(&[KEEP]);
+    site.follows("pair");
+    guard(&site, 0);
+    let (port, held) = holding_server();
+    let (file, address) = (
+        site.folder().unwrap().join("haproxy.cfg"),
+        format!(":{port} "),
+    );
+    wait::until("the first instance in the file", wait::LONG, || {
+        let listed = site.run(&["agents"]);
+        let is_settled = listed.contains("current") && read(&file).contains("pair.test");
+        is_settled.then_some(()).ok_or(listed)
+    });
+
+    std::fs::write(&pause, "").unwrap();
+    site.run_instance("gone", ("pair", port));
+    drop(held_request(&site, "pair.test", &held));
+    site.end(Signal::KILL);
+    assert!(!read(&file).contains(&address));
+    site.end_container("gone");
+    // From here on, that address answers like a stranger.
+    std::thread::spawn(move || {
+        for mut stream in held {
+            let _ = write!(
+                stream,
+                "HTTP/1.1 418 Stranger\r\nConnection: close\r\nContent-Length: 0\r\n\r\n"
+            );
+        }
+    });
+    site.answers("pair.test", 200);
+
+    std::fs::remove_file(&pause).unwrap();
+    site.start(&[KEEP]);
+    site.follows("later");
+    wait::until("the end of the list", wait::LONG, || {
+        let list = read(&file.with_added_extension("ahead"));
+        list.is_empty().then_some(()).ok_or(list)
+    });
 }
 
 #[test]
@@ -352,58 +408,39 @@ fn the_guard_also_works_on_a_file_with_additions() {
 }
 
 #[test]
-fn a_proxy_that_cannot_drop_a_reused_address_is_stopped() {
-    let mut site = Site::new(Shape::Up, "nginx");
-    site.start(&[KEEP]);
-    site.follows("gone");
-    let pid = guard(&site, 0);
-    site.end(Signal::TERM);
-    let file = site.folder().unwrap().join("nginx.cfg");
-    std::fs::write(&file, read(&file) + "no_such_directive;\n").unwrap();
-    site.end_container("gone");
-    await_end(pid);
-    assert!(http::get_from(site.address, "gone.test", "/").is_err());
-    site.start(&[]);
-    site.answers(HOST, 200);
-}
+fn nginx_that_cannot_load_its_file_closes_only_the_route_of_a_reused_address() {
+    // Its master rejects a missing file, and sleeps until a pipe has a writer.
+    for is_slow in [false, true] {
+        let mut site = Site::new(Shape::Up, "nginx");
+        let folder = tempfile::tempdir().unwrap();
+        let (additions, included) = (folder.path().join("nginx"), folder.path().join("included"));
+        std::fs::create_dir(&additions).unwrap();
+        std::fs::write(&included, "").unwrap();
+        let snippet = format!("ssl_password_file {};\n", included.display());
+        std::fs::write(additions.join("http.conf"), snippet).unwrap();
+        site.start(&[KEEP, "--proxy-include", folder.path().to_str().unwrap()]);
+        site.follows("gone");
+        await_servers(&site, 2);
+        site.end(Signal::TERM);
+        std::fs::remove_file(&included).unwrap();
+        if is_slow {
+            let made = Command::new("mkfifo").arg(&included).status();
+            assert!(made.unwrap().success());
+        }
 
-#[test]
-fn a_proxy_whose_reload_was_only_slow_keeps_running() {
-    let mut site = Site::new(Shape::Up, "nginx");
-    site.start(&[KEEP]);
-    guard(&site, 0);
-    let port = port::free();
-    site.run_instance("gone", ("gone", port));
-    site.follows("barrier");
-    await_servers(&site, 3);
-    site.end(Signal::TERM);
-    // The master sleeps until this pipe has a writer.
-    let [file, pipe] = ["nginx.cfg", "slow"].map(|name| site.folder().unwrap().join(name));
-    assert!(
-        Command::new("mkfifo")
-            .arg(&pipe)
-            .status()
-            .unwrap()
-            .success()
-    );
-    std::fs::write(
-        &file,
-        format!("{}include {};\n", read(&file), pipe.display()),
-    )
-    .unwrap();
-    site.end_container("gone");
-    // The fault: four times as long as the guard waits for an idle master.
-    std::thread::sleep(Duration::from_secs(2));
-    let _writer = std::fs::File::options()
-        .read(true)
-        .write(true)
-        .open(&pipe)
-        .unwrap();
-    let stranger = TcpListener::bind(("127.0.0.1", port)).unwrap();
-    // The guard's time to see the stranger, and to stop the proxy by mistake.
-    std::thread::sleep(Duration::from_secs(2));
-    assert_taken_out(&site, "gone.test");
-    drop(stranger);
-    site.end_container("barrier");
-    assert_taken_out(&site, "barrier.test");
+        site.end_container("gone");
+        wait::until(
+            "the end of the stranger's answers",
+            wait::LONG,
+            || match http::get_from(site.address, "gone.test", "/") {
+                Ok(response) if response.status == 200 => Err("it answers".to_owned()),
+                _ => Ok(()),
+            },
+        );
+        site.answers(HOST, 200);
+        if is_slow {
+            std::fs::write(&included, "").unwrap();
+            assert_taken_out(&site, "gone.test");
+        }
+    }
 }

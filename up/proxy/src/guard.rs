@@ -1,8 +1,8 @@
 //! The proxy's guard: a small process that lives as long as the proxy does, and takes a server out when its container has
 //! ended. An engine gives that address to the next container, which would get the route's requests.
 //!
-//! confd does the same, but may be stopped, hang, or fail to replace the file. The guard needs only that file (`marks.rs`).
-//! `stale.rs` covers the workers that still run on an earlier one.
+//! confd does the same, but may be stopped, hang, or fail to replace the file. The guard needs only that file (`marks.rs`),
+//! and the list of servers that haproxy has got ahead of it. `stale.rs` covers the workers that still run on an earlier file.
 
 mod exits;
 mod marks;
@@ -22,6 +22,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use confd::decide::reload::ahead_file;
 use rustix::fs::inotify::{self, CreateFlags, WatchFlags};
 use rustix::process::{Pid, Resource, getppid, getrlimit, setrlimit};
 
@@ -29,7 +30,7 @@ use self::exits::{Exits, POLL_INTERVAL};
 use self::marks::{Mark, marks};
 use self::reuse::accepting;
 use self::stale::Stale;
-use self::take_out::{Haproxy, Nginx};
+use self::take_out::{Haproxy, edit_nginx};
 use crate::output;
 use crate::process::{self, Process};
 use crate::proxy::Proxy;
@@ -59,7 +60,6 @@ struct Guard<'a> {
     proxy: Process,
     master: String,
     exits: Exits,
-    nginx: Nginx,
     haproxy: Haproxy,
     stale: Stale,
     /// When the file first named a process that has ended, if the guard has yet to act.
@@ -113,7 +113,6 @@ pub fn run(args: &Args) {
         master: agent::process::run_name(proxy.pid).unwrap_or_default(),
         proxy,
         exits: Exits::default(),
-        nginx: Nginx::default(),
         haproxy: Haproxy::default(),
         stale: Stale::load(&args.folder),
         due_since: None,
@@ -160,9 +159,12 @@ impl Guard<'_> {
     fn step(&mut self) -> io::Result<Option<Duration>> {
         let (folder, kind) = (&self.args.folder, self.proxy.kind());
         let path = kind.file_in(folder);
+        // In this order, because confd removes the list after it has replaced the file.
+        let ahead = fs::read_to_string(ahead_file(&path)).unwrap_or_default();
         let mut file = File::options().read(true).write(true).open(path)?;
         let mut text = String::new();
         file.read_to_string(&mut text)?;
+        text.extend(["\n", &ahead]);
         let all = marks(&text);
         let stat = file.metadata()?;
         // A rename keeps the time of the last write.
@@ -183,17 +185,22 @@ impl Guard<'_> {
             &text,
             (&self.exits, &mut self.haproxy),
         );
-        let current = self.take_out((&file, stat.ino(), &text), &ended);
+        let current = self.take_out((&file, stat.ino()), [&text, &ahead], &ended);
         Ok(stale.into_iter().chain(current).min())
     }
 
     /// Acts on the servers of the current file whose processes have ended. Returns the same as [`Self::step`].
     fn take_out(
         &mut self,
-        (file, inode, text): (&File, u64, &str),
+        (file, inode): (&File, u64),
+        texts @ [text, _]: [&str; 2],
         ended: &[Mark<'_>],
     ) -> Option<Duration> {
         let (folder, kind) = (&self.args.folder, self.proxy.kind());
+        let act = |guard: &mut Self| match kind {
+            Proxy::Nginx => edit_nginx(&guard.proxy, (file, text), ended),
+            Proxy::Haproxy => (guard.haproxy).take_out((&guard.proxy, folder), texts, ended),
+        };
         if ended.is_empty() {
             (self.due_since, self.has_failed) = (None, false);
             self.handled = Default::default();
@@ -206,10 +213,7 @@ impl Guard<'_> {
             if waited < CONFD_WAIT && self.is_muster_running() {
                 return Some(CONFD_WAIT - waited);
             }
-            let result = match kind {
-                Proxy::Nginx => self.nginx.take_out(&self.proxy, (file, text), ended),
-                Proxy::Haproxy => (self.haproxy).take_out((&self.proxy, folder), text, ended),
-            };
+            let result = act(self);
             self.report(ended, &result);
             (self.handled, self.due_since, self.has_failed) = (work, None, result.is_err());
             // An edit in place causes no event.
@@ -220,11 +224,7 @@ impl Guard<'_> {
             && !accepting(ended.iter().map(|mark| mark.address)).is_empty()
         {
             // On a busy host, the proxy may only have been slow.
-            let result = match kind {
-                Proxy::Nginx => self.nginx.await_reload(&self.proxy),
-                Proxy::Haproxy => (self.haproxy).take_out((&self.proxy, folder), text, ended),
-            };
-            if result.is_ok() {
+            if act(self).is_ok() {
                 tracing::info!("the proxy has now dropped the ended containers");
                 self.has_failed = false;
                 return Some(Duration::ZERO);
@@ -247,7 +247,7 @@ impl Guard<'_> {
         for address in BTreeSet::from_iter(new.map(|mark| mark.address)) {
             match result {
                 Ok(()) => tracing::warn!(
-                    "the container at {address} ended while muster was away; the proxy sends no more requests there"
+                    "the container at {address} ended while muster was away; taking it out of the proxy"
                 ),
                 Err(error) => tracing::error!(
                     %error,

@@ -161,19 +161,6 @@ impl Process {
         self.proxy == Proxy::Haproxy && self.has_master() && !status(self.pid).is_some_and(is_idle)
     }
 
-    /// Whether the master computes, or waits for a processor or the disk, or a new worker of nginx has yet to take its own title.
-    pub(crate) fn is_working(&self) -> bool {
-        let is_starting = |pid: u32| {
-            command_line(pid.cast_signed()).is_some_and(|title| title.contains("master process"))
-        };
-        self.has_master()
-            && (Stat::of(self.pid).is_none_or(|stat| stat.state != 'S')
-                || listed_children(self.pid)
-                    .into_iter()
-                    .flatten()
-                    .any(is_starting))
-    }
-
     pub(crate) fn signal(&self, signal: Signal) {
         if let Some(pid) = Pid::from_raw(self.pid).filter(|_| self.has_master()) {
             // Fails only if the master has just exited.

@@ -5,22 +5,8 @@
 mod backends;
 mod servers;
 
-use std::collections::BTreeSet;
-
-pub(crate) use self::backends::{Backend, changed_backends};
+pub(crate) use self::backends::{Backend, changed_backends, for_guard};
 pub(crate) use self::servers::{Ledger, States, parse_states, without_user_timeout};
-
-/// Whether `new` has a container for the built-in proxy's guard that `old` lacks. The guard knows only the file in place, so
-/// such a server must not get requests before its file.
-pub(crate) fn adds_guarded_server(old: &str, new: &str) -> bool {
-    fn marks(text: &str) -> BTreeSet<&str> {
-        let marks = text.lines().filter(|line| line.starts_with("# process "));
-        marks
-            .filter_map(|line| line.split(" under ").next())
-            .collect()
-    }
-    !marks(new).is_subset(&marks(old))
-}
 
 /// Section keywords (haproxy's configuration manual up to 3.2; `healthcheck` came with 3.4).
 const SECTIONS: &[&str] = &[

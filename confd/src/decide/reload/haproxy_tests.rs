@@ -287,12 +287,3 @@ fn a_refused_user_timeout_is_left_out() {
         None
     );
 }
-
-#[test]
-fn only_a_new_container_has_to_wait_for_the_guards_file() {
-    let one = "# process b/n/1/2 serves 10.0.0.2:80 under aa in shop\n";
-    assert!(adds_guarded_server("", one));
-    assert!(adds_guarded_server(one, &one.replace("1/2", "3/4")));
-    assert!(!adds_guarded_server(one, &one.replace("aa", "bb")));
-    assert!(!adds_guarded_server(one, ""));
-}

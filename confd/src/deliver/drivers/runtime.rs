@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use bstr::ByteSlice as _;
 use tokio::sync::Mutex;
 
 use super::haproxy::send_command;
@@ -15,7 +16,6 @@ use crate::decide::reload::haproxy::{
     Backend, Ledger, States, changed_backends, concatenate, parse_states, without_user_timeout,
 };
 use crate::decide::resource::Resource;
-use crate::render::octets::lossy;
 
 /// Between two attempts to delete a busy server. Its idle connections close within this time.
 const DELETION_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,7 +48,7 @@ impl Runtime {
         };
         let (old, new) = (texts(old)?, texts(new)?);
         let files: Vec<_> = (old.iter().zip(&new))
-            .map(|(old, new)| (lossy(old), lossy(new)))
+            .map(|(old, new)| (old.to_str_lossy(), new.to_str_lossy()))
             .collect();
         if let [(old, new)] = files.as_slice() {
             return changed_backends(old, new, &ahead);

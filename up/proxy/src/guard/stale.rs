@@ -1,5 +1,5 @@
 //! The servers that only the proxy's old workers still have. Such a worker takes a request on a connection that was opened
-//! before the reload, up to a minute later. This part of the guard keeps it from a server whose container has ended.
+//! before the reload, up to a minute later, and all requests while nginx loads or rejects its next file. This part of the guard keeps it from a server whose container has ended.
 //!
 //! A command closes the route in haproxy's old workers. nginx's take none, so each route tests for a flag file. Either way,
 //! the worker closes the connection, and the client opens one to a current worker. `waiting.rs` covers the requests that
@@ -32,10 +32,10 @@ const FLAGS_FOLDER: &str = "ended";
 const RETRY_TIME: Duration = Duration::from_secs(2);
 /// The clocks of files and of processes count in steps of up to 10 ms.
 const CLOCK_TOLERANCE: Duration = Duration::from_millis(30);
-/// A worker that has not been replaced by then has taken the change at run time.
+/// A worker of haproxy that has not been replaced by then has taken the change at run time.
 const RELOAD_TIME_MAX: Duration = Duration::from_secs(60);
-/// For this long after a change of the file, the newest workers may come from a reload that had begun before it.
-const RELOAD_OVERLAP: Duration = Duration::from_secs(2);
+/// The usual time for a reload at most. For this long after a change of the file, the newest workers may come from an earlier one.
+pub(crate) const RELOAD_TIME: Duration = Duration::from_secs(2);
 /// Longer than an old worker lives.
 const FLAG_AGE_MAX: Duration = Duration::from_secs(2 * 3600);
 
@@ -257,7 +257,8 @@ impl Stale {
         let is_outdated = self.has_new_interface();
         let accepts = self.prober(exits, is_outdated);
         self.earlier.retain(|(server, left)| {
-            if old.is_empty() && (is_replaced(*left) || has_passed(*left, RELOAD_TIME_MAX)) {
+            let is_applied = proxy.kind() == Proxy::Haproxy && has_passed(*left, RELOAD_TIME_MAX);
+            if old.is_empty() && (is_replaced(*left) || is_applied) {
                 self.dropped.remove(server);
                 return false;
             }
@@ -271,13 +272,17 @@ impl Stale {
             }
             if let Some((_, started)) = current.first()
                 && is_replaced(*left)
-                && has_passed(*left, RELOAD_OVERLAP)
+                && has_passed(*left, RELOAD_TIME)
             {
                 self.dropped.entry(server.clone()).or_insert(*started);
             }
-            // A flag would also close the connections of a current worker that has not been replaced yet.
-            let is_flagged = is_replaced(*left) && (is_outdated || accepts(&server.address));
+            // In a current worker, the flag closes the route for all clients, so a reload gets its usual time first.
+            let is_due = is_replaced(*left) || has_passed(*left, RELOAD_TIME);
+            let is_flagged = is_due && (is_outdated || accepts(&server.address));
             let is_closed = is_flagged && raise(folder, &server.name).is_ok();
+            if is_closed && is_replaced(*left) {
+                remove_old_flags(folder);
+            }
             if is_closed {
                 self.closed.insert(server.clone(), Some(Instant::now()));
             }
@@ -289,19 +294,25 @@ impl Stale {
     }
 }
 
-/// Creates a flag, and removes those that no worker can know any more.
 fn raise(folder: &Path, flag: &str) -> std::io::Result<()> {
     let folder = folder.join(FLAGS_FOLDER);
     fs::create_dir_all(&folder)?;
     // The workers have another account.
     fs::set_permissions(&folder, fs::Permissions::from_mode(0o755))?;
-    fs::write(folder.join(flag), "")?;
-    for entry in fs::read_dir(&folder)?.flatten() {
+    fs::write(folder.join(flag), "")
+}
+
+/// Removes the flags that no worker can know any more, if nginx has loaded its file.
+fn remove_old_flags(folder: &Path) {
+    for entry in fs::read_dir(folder.join(FLAGS_FOLDER))
+        .into_iter()
+        .flatten()
+        .flatten()
+    {
         let age = entry.metadata().and_then(|file| file.modified());
         if age.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > FLAG_AGE_MAX)) {
             // The next flag tries again.
             let _ = fs::remove_file(entry.path());
         }
     }
-    Ok(())
 }

@@ -11,70 +11,44 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::marks::{Mark, haproxy_servers, nginx_edits};
+use super::stale::RELOAD_TIME;
 use crate::process::Process;
 use crate::streams::send;
 
 /// In place of a backend's name.
 pub(crate) const ALL_ROUTES: &str = "all";
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// A proxy that has done nothing for this long has rejected or missed its order.
+/// How long haproxy's socket may be away.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(500);
-/// For a reload of thousands of routes on a busy host.
-const RELOAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// haproxy's master answers nothing while it reads its file.
 const MASTER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The workers that nginx had before the guard's last reload; `None` if its file could not be edited.
-#[derive(Default)]
-pub(crate) struct Nginx(Option<Vec<(i32, u64)>>);
-
-impl Nginx {
-    /// `text` is the content of `file`. The edits are made in place: they then need no free space, and cannot undo a newer file
-    /// that confd has renamed to the same path.
-    pub(crate) fn take_out(
-        &mut self,
-        proxy: &Process,
-        (file, text): (&File, &str),
-        ended: &[Mark<'_>],
-    ) -> io::Result<()> {
-        self.0 = None;
-        for (range, new) in nginx_edits(text, ended) {
-            file.write_all_at(new.as_bytes(), range.start as u64)?;
-        }
-        let [_, before] = proxy.workers();
-        self.0 = Some(before);
-        proxy.signal(Signal::HUP);
-        self.await_reload(proxy)
+/// `text` begins with the content of `file`. The edits are made in place: they then need no free space, and cannot undo a newer file
+/// that confd has renamed to the same path. If nginx is slow or rejects the file, `stale.rs` closes the routes.
+pub(crate) fn edit_nginx(
+    proxy: &Process,
+    (file, text): (&File, &str),
+    ended: &[Mark<'_>],
+) -> io::Result<()> {
+    for (range, new) in nginx_edits(text, ended) {
+        file.write_all_at(new.as_bytes(), range.start as u64)?;
     }
-
-    /// Waits for the new workers for as long as nginx works on them.
-    pub(crate) fn await_reload(&self, proxy: &Process) -> io::Result<()> {
-        let (start, mut worked_at) = (Instant::now(), Instant::now());
-        while let Some(before) = &self.0 {
-            // In this order, a pause of the guard itself is followed by another look.
-            let is_late = worked_at.elapsed() >= IDLE_TIMEOUT;
-            let is_working = proxy.is_working();
-            let [_, now] = proxy.workers();
-            let (old, new): (Vec<_>, Vec<_>) =
-                now.into_iter().partition(|one| before.contains(one));
-            if !new.is_empty() && new.len() >= old.len() {
-                // The master would let them accept connections for another 100 ms.
-                for pid in old.iter().filter_map(|(pid, _)| Pid::from_raw(*pid)) {
-                    // Fails only if it has just ended.
-                    let _ = kill_process(pid, Signal::QUIT);
-                }
-                return Ok(());
+    let ([_, before], start) = (proxy.workers(), Instant::now());
+    proxy.signal(Signal::HUP);
+    while start.elapsed() < RELOAD_TIME {
+        let [_, now] = proxy.workers();
+        let (old, new): (Vec<_>, Vec<_>) = now.into_iter().partition(|one| before.contains(one));
+        if !new.is_empty() && new.len() >= old.len() {
+            // The master would let them accept connections for another 100 ms.
+            for pid in old.iter().filter_map(|(pid, _)| Pid::from_raw(*pid)) {
+                // Fails only if it has just ended.
+                let _ = kill_process(pid, Signal::QUIT);
             }
-            if (is_late && !is_working) || start.elapsed() >= RELOAD_TIMEOUT {
-                break;
-            }
-            if is_working {
-                worked_at = Instant::now();
-            }
-            std::thread::sleep(POLL_INTERVAL);
+            break;
         }
-        Err(io::Error::other("nginx did not load its file"))
+        std::thread::sleep(POLL_INTERVAL);
     }
+    Ok(())
 }
 
 /// The servers that the guard has put into maintenance, each as `BACKEND/SERVER`.
@@ -82,16 +56,21 @@ impl Nginx {
 pub(crate) struct Haproxy(BTreeSet<String>);
 
 impl Haproxy {
+    /// `text` includes the servers of `ahead`, which haproxy may never have got.
     pub(crate) fn take_out(
         &mut self,
         (proxy, folder): (&Process, &Path),
-        text: &str,
+        [text, ahead]: [&str; 2],
         ended: &[Mark<'_>],
     ) -> io::Result<()> {
         let ([old, _], mut result) = (proxy.workers(), Ok(()));
-        for server in haproxy_servers(text, ended) {
-            let command = format!("set server {server} state maint");
-            result = result.and(order(folder, &command));
+        let ahead = haproxy_servers(ahead, ended);
+        for server in BTreeSet::from_iter(haproxy_servers(text, ended)) {
+            match order(folder, &format!("set server {server} state maint")) {
+                Err(error)
+                    if error.to_string().starts_with("No such") && ahead.contains(&server) => {}
+                outcome => result = result.and(outcome),
+            }
             close_in_old_workers(&old, folder, &server);
             self.0.insert(server);
         }

@@ -3,16 +3,17 @@
 
 use std::sync::Arc;
 
+use agent::atomic_file;
+
 use super::Jobs;
 use crate::daemon::run::{copies, staging};
 use crate::decide::agent::{Done, Sent};
 use crate::decide::plan::Manifest;
-use crate::decide::reload::Driver;
-use crate::decide::reload::haproxy::adds_guarded_server;
+use crate::decide::reload::haproxy::for_guard;
+use crate::decide::reload::{Driver, ahead_file};
 use crate::decide::resource::Resource;
 use crate::deliver::drivers::Planned;
 use crate::render::hash::ContentHash;
-use crate::render::octets::lossy;
 
 impl Jobs {
     pub(super) fn send_servers(
@@ -42,13 +43,15 @@ impl Jobs {
         let plan = tokio::task::spawn_blocking(move || {
             await_writes();
             let old = storage.generations.content(running).ok()?;
-            if adds_guarded_server(&lossy(&old), &lossy(&text)) {
-                return None;
-            }
             let backends = planner.plan(&resource, &old, &text).ok()?;
             // The stage step reports the violation.
             if is_guarded {
                 copies::check_guards(&*storage.disk, &resource, &text).ok()?;
+            }
+            let guarded = for_guard(&text, &backends);
+            if resource.reach.is_built_in() && !guarded.is_empty() {
+                let path = ahead_file(&resource.dest);
+                atomic_file::replace_unsynced(&path, atomic_file::PUBLIC, &guarded).ok()?;
             }
             storage.save(&manifest);
             Some(backends)

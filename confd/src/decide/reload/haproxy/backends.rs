@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bstr::ByteSlice as _;
+
 use super::{is_section, split_words};
 
 /// Server options that can change at run time.
@@ -81,6 +83,26 @@ pub(crate) fn changed_backends(
         }
     }
     Ok(changed)
+}
+
+/// The servers of these backends, and the marks at the end of their file that name their processes. Empty without such a mark.
+pub(crate) fn for_guard(text: &[u8], backends: &[Backend]) -> Vec<u8> {
+    let names = BTreeSet::from_iter(backends.iter().map(|backend| backend.name.as_bytes()));
+    let marks = (text.trim_ascii_end().rsplit_str("\n"))
+        .take_while(|line| line.starts_with(b"# process "))
+        .filter(|mark| (mark.rsplit_once_str(" ")).is_some_and(|(_, name)| names.contains(name)));
+    let marks = bstr::join("\n", marks);
+    if marks.is_empty() {
+        return marks;
+    }
+    let mut servers = String::new();
+    for backend in backends {
+        servers += &format!("backend {}\n", backend.name);
+        for (name, line) in &backend.new {
+            servers += &format!("server {name} {}\n", line.address);
+        }
+    }
+    [servers.as_bytes(), &marks].concat()
 }
 
 /// The text before the first section, and then that of each section.
