@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs a set of benchmarks, and updates dev/bench/benchmarks.json and the manual's tables. It measures the program as it is
-# published, unless MUSTER names another.
+# Runs a set of benchmarks, and updates dev/bench/benchmarks.json and the manual's tables. It measures the binary of
+# `make package`, unless MUSTER names another.
 #
 #   dev/scripts/bench.sh store       the store beside etcd (ETCD=PROGRAM)
 #   dev/scripts/bench.sh failover    the write outage after a leader's failure, beside etcd's
@@ -15,7 +15,7 @@ readonly PAGE=docs/reference/benchmarks.md
 
 bench() {
     local program=${MUSTER-}
-    [ -n "$program" ] || program=$(dev/scripts/dist.sh)
+    [ -n "$program" ] || program=$(dev/scripts/dist.sh --quick)
     cargo run --profile profiling -p bench -- --muster "$program" --etcd "${ETCD:-$CACHE/etcd-3.5.1/etcd}" \
         --json dev/bench/benchmarks.json "$@"
 }

@@ -272,6 +272,8 @@ def routes(folder: Folder, count: int) -> Results:
         yield "`undrain`", folder.run("undrain s1")
         yield "`grant add`", folder.run("grant add shop --read /shop/")
         yield from folder.both("grant list", "grant list")
+        yield from folder.both("invite", f"invite --data-dir data --fleet-address 127.0.0.1:{free_port()}")
+        yield from folder.both("invite list", "invite list --data-dir data")
 
 
 def keys(folder: Folder, count: int) -> Results:
@@ -281,6 +283,9 @@ def keys(folder: Folder, count: int) -> Results:
         for start in range(0, count, 100):
             folder.write("settings.json", {f"k{at}": at for at in range(start, start + 100)})
             folder.run("config apply /shop/ settings.json --now")
+        folder.write("settings.json", {f"k{at}": at or "new" for at in range(count)})
+        yield "`config apply`, one key differs", folder.run("config apply /shop/ settings.json --now")
+        yield "`config set`", folder.run("config set /shop/k1=new --now")
         yield "`policy apply`", folder.run("policy apply policies.yaml")
         for name, operand in [("policy list", ""), ("config get", "/shop/"), ("config log", "/shop/")]:
             yield from folder.both(name, f"{name} {operand}")
@@ -289,6 +294,25 @@ def keys(folder: Folder, count: int) -> Results:
         yield "`ctl snapshot save`", folder.run("ctl snapshot save snapshot")
         yield "`utl snapshot status`", folder.run("utl snapshot status snapshot")
         yield "`utl snapshot restore`", folder.run("utl snapshot restore snapshot --data-dir restored")
+
+
+def certificates(folder: Folder, count: int) -> Results:
+    request = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -addext basicConstraints=CA:false"
+    (folder.path / "certs").mkdir()
+    for name in (f"s{at}.example.com" for at in range(count)):
+        line = f"{request} -subj /CN={name} -addext subjectAltName=DNS:{name} -keyout {name}.key -out {name}.crt"
+        subprocess.run(line.split(), cwd=folder.path / "certs", check=True, capture_output=True)
+    with host(folder, routed(1), "s0.localhost"):
+        folder.env["MUSTER_SEALING_KEY"] = f"{folder.path}/data/sealing.key"
+        yield from folder.both("certs import", "certs import certs")
+        yield from folder.both("certs export", "certs export s1.example.com exported")
+
+
+def project(folder: Folder, count: int) -> Results:
+    services = {name: {"image": "shop", "expose": [80], "labels": labels} for name, labels in routed(count).items()}
+    folder.write("compose.yml", {"name": "shop", "services": services})
+    with host(folder, routed(1), "s0.localhost"):
+        yield from folder.both("deploy --dry-run", "deploy --dry-run")
 
 
 # What grows, and its smaller size.
@@ -304,6 +328,8 @@ CASES: list[tuple[Callable[[Folder, int], Results], str, int]] = [
     (container_routes, "routes of a container", 20),
     (routes, "containers, each with a route", 200),
     (keys, "keys and policies", 200),
+    (certificates, "imported certificates", 100),
+    (project, "services of a Compose project", 30),
 ]
 
 
