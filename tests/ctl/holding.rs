@@ -298,5 +298,6 @@ fn a_killed_holder_takes_its_command_and_that_commands_children_with_it() {
         });
     }
     assert!(runs(left), "a command that ends keeps its background job");
-    end_to_end::process::kill_by_pid(left);
+    let group = rustix::process::Pid::from_raw(left.cast_signed()).expect("a process id");
+    rustix::process::kill_process_group(group, Signal::KILL).expect("its group");
 }
