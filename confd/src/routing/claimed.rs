@@ -143,12 +143,13 @@ fn build(
     }
     route.instances = positions(served, registry);
     route.set_servers(registry, selection.spans_hosts);
-    if let Some(place) = selection.guarded {
+    let listed = (output.roster.is_some()).then(|| roster::entry(&mut route, served, registry));
+    selection.support.protect(&mut route, served.route, output);
+    // Last, because a protection renames the upstream, by which the guard finds the servers.
+    if let Some(place) = selection.guarded.filter(|_| !route.closed) {
         let own = route.instances.clone().into_iter();
         let logins = login.iter().flat_map(|login| &login.instances);
         route.set_processes(own.map(|at| &registry.registrations[at]), logins, place);
     }
-    let listed = (output.roster.is_some()).then(|| roster::entry(&mut route, served, registry));
-    selection.support.protect(&mut route, served.route, output);
     (route, listed)
 }

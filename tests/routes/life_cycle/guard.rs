@@ -148,6 +148,20 @@ fn an_ended_container_gets_no_requests_however_muster_is_away_and_returns_with_i
 }
 
 #[test]
+fn an_ended_container_of_a_protected_route_gets_no_requests() {
+    for proxy in PROXIES {
+        let mut site = Site::new(Shape::Up, proxy);
+        site.start(&[KEEP]);
+        site.labels = vec![("muster.route.allow", "127.0.0.1/32".to_owned())];
+        site.follows("gone");
+        guard(&site, 0);
+        site.end(Signal::TERM);
+        site.end_container("gone");
+        assert_taken_out(&site, "gone.test");
+    }
+}
+
+#[test]
 fn a_container_that_haproxy_has_got_ahead_of_its_file_is_guarded() {
     let programs = tempfile::tempdir().unwrap();
     let (wrapper, pause) = (
