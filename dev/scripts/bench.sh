@@ -27,7 +27,7 @@ case ${1-} in
         ;;
     failover)
         dev/scripts/deps.sh build etcd
-        bench --rounds 20 --case=failover{,-five,-tls,-load,-silent,-agents} --case=handover --document $PAGE
+        bench --rounds 7 --case=failover{,-five,-tls,-load,-silent,-agents} --case=handover --document $PAGE
         ;;
     proxies)
         dev/scripts/deps.sh end-to-end pebble pip h2load socat
