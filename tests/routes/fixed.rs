@@ -114,5 +114,25 @@ fn a_template_that_serves_by_name_leaves_out_a_protected_container_without_a_rou
     confd
         .process()
         .wait_line(&format!("service {name} is left out"), wait::LONG);
+
+    // Only a file for a proxy that does not say `protected` is a warning.
+    let template = format!(
+        "upstream a {{\n{{% for instance in services(name='{name}') %}}server {{{{ instance.hostport }}}};\n{{% endfor %}}}}\n"
+    );
+    confdir.add("plain", "/services", &template, "");
+    let left_out = format!("plain: service {name} is left out, because the template would bypass");
+    let texts = [left_out.as_str(), "protected=false"];
+    prints(&store.endpoint(), &["doctor", "--json"], 1, &texts);
+    let mut diff = std::process::Command::new(MUSTER);
+    diff.args([
+        "confd",
+        "diff",
+        "--endpoints",
+        &store.endpoint(),
+        "--confdir",
+    ]);
+    let output = diff.arg(confdir.path()).output().expect("it runs");
+    let warnings = String::from_utf8_lossy(&output.stderr);
+    assert!(warnings.contains(&left_out), "{output:?}");
     confd.stop();
 }

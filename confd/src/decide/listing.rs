@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::agent::{CONTENTS_MAX, Contents, Listing};
+use catalog::agent::{CONTENTS_MAX, Contents, LEFT_OUT_MAX, Listing};
 use catalog::served::folder_of;
 use store_client::mirror::Snapshot;
 
@@ -127,6 +127,8 @@ impl Files {
         if listing.is_proxy {
             listing.waiting.clone_from(&self.waiting);
         }
+        let protected = self.rendered.iter().flat_map(|file| &file.read.protected);
+        listing.protected = protected.take(LEFT_OUT_MAX).cloned().collect();
         let has_work = |file: &&Arc<File>| {
             self.is_stuck || file.read.records.values().any(|one| one.is_drained)
         };

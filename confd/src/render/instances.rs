@@ -16,6 +16,8 @@ pub(crate) struct InstancesRead {
     pub(crate) folders: BTreeSet<String>,
     /// All records below `prefixes`.
     pub(crate) records: Instances,
+    /// See [`catalog::agent::Listing::protected`].
+    pub(crate) protected: BTreeSet<String>,
 }
 
 /// Instances by their keys in the store. Each folder has its own map, which renders share until the folder changes.
@@ -49,6 +51,7 @@ impl InstancesRead {
         self.prefixes.extend(other.prefixes);
         self.folders.extend(other.folders);
         self.records.add(&other.records);
+        self.protected.extend(other.protected);
     }
 }
 

@@ -248,6 +248,10 @@ impl Reader {
         self.reads.has_protected_instance = true;
     }
 
+    pub(crate) fn record_left_out_by_default(&mut self, service: &str) {
+        self.reach.instances.protected.insert(service.to_owned());
+    }
+
     pub(crate) fn record_closed(&mut self, closed: catalog::agent::ClosedRoute) {
         let note = format!("{closed}; {}", closed.hint());
         if !self.notes.contains(&note) {

@@ -259,6 +259,9 @@ pub struct Listing {
     /// The file configures a proxy, and lacks these instances until an error is fixed. So they replace no other instance.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub waiting: BTreeSet<String>,
+    /// The services that the file lacks because of their protection, although its template does not ask for that. At most [`LEFT_OUT_MAX`].
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub protected: BTreeSet<String>,
     /// The addresses in a stuck file whose instances are no longer registered.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub gone: BTreeSet<SocketAddr>,

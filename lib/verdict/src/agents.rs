@@ -1,7 +1,7 @@
 //! What the agents report as wrong: their own errors, and the files that confd cannot keep current.
 //! A file that may send requests to old addresses is a warning, and the rest are notes.
 
-use catalog::agent::{Agent, Confd, Failure, Resource};
+use catalog::agent::{Agent, ClosedRoute, Confd, Failure, LEFT_OUT_MAX, Resource, line};
 use catalog::usage::grant_of_status;
 
 use crate::{Finding, Kind};
@@ -42,6 +42,7 @@ pub fn findings(key: &str, agent: &Agent) -> Vec<Finding> {
         return found;
     };
     found.extend(files_with_gone_instances(confd));
+    found.extend(files_without_protected_services(confd));
     for resource in &confd.resources {
         if let Some(failure) = &resource.failure {
             found.push(failing_file(confd, resource, failure, note));
@@ -99,6 +100,27 @@ fn failing_file(
         return note;
     };
     Finding::warning(note.check, note.text, hint).about(kind, format!("{}/{name}", confd.node))
+}
+
+fn files_without_protected_services(confd: &Confd) -> impl Iterator<Item = Finding> {
+    confd.listings.iter().flat_map(|(name, listing)| {
+        let file = format!("{}/{name}", confd.node);
+        listing
+            .protected
+            .iter()
+            .take(LEFT_OUT_MAX)
+            .map(move |service| {
+                let closed = ClosedRoute {
+                    service: service.clone(),
+                    ..ClosedRoute::default()
+                };
+                Finding {
+                    text: line(&format!("{file}: {closed}")),
+                    hint: closed.hint().to_owned(),
+                    ..Finding::of(Kind::File, &file)
+                }
+            })
+    })
 }
 
 fn files_with_gone_instances(confd: &Confd) -> impl Iterator<Item = Finding> {

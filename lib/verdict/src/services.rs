@@ -315,7 +315,7 @@ impl Graph<'_> {
         all.collect()
     }
 
-    /// What works, but is probably not meant so: mixed versions, and unmarked copies with data.
+    /// What works, but is probably not meant so: mixed versions, mixed kinds of port, and unmarked copies with data.
     #[must_use]
     pub fn notes(&self) -> BTreeSet<Finding> {
         let mut all = BTreeSet::new();
@@ -327,6 +327,7 @@ impl Graph<'_> {
             }
             let up = Vec::from_iter(records.iter().copied().filter(|one| one.state == State::Up));
             all.extend(self.mixed_versions(service, &up));
+            all.extend(beside_published(service, &up));
             let is_called = up.iter().all(|one| one.routes.is_empty())
                 || granted.iter().any(|one| one.leads_to(service));
             all.extend(self.copies_with_data(service, &up).filter(|_| is_called));
@@ -391,6 +392,25 @@ impl Graph<'_> {
             ..Finding::of_service(Kind::Doubt, service)
         })
     }
+}
+
+/// The containers without a published port, on a host where other instances of their service have one.
+fn beside_published(service: &str, records: &[&Record]) -> Option<Finding> {
+    let (unpublished, published): (Vec<&Record>, Vec<_>) =
+        records.iter().partition(|record| record.is_unpublished());
+    let hosts: BTreeSet<&str> = published.iter().map(|record| &*record.node).collect();
+    let beside = unpublished
+        .into_iter()
+        .filter(|record| hosts.contains(&*record.node));
+    let names: BTreeSet<&str> = beside.map(name_of).collect();
+    (!names.is_empty()).then(|| Finding {
+        text: line(&format!(
+            "{service} also gets requests at containers without a published port: {}",
+            listed(&names)
+        )),
+        hint: "label a container muster.enable=false if it should get none".to_owned(),
+        ..Finding::of_service(Kind::Doubt, service)
+    })
 }
 
 impl Finding {

@@ -206,6 +206,19 @@ fn grants_that_cannot_be_read_refuse_nothing() {
 }
 
 #[test]
+fn an_unpublished_container_beside_a_published_one_is_a_note() {
+    let note = "web also gets requests at containers without a published port: web-1";
+    for (host, expected) in [("h1", &[note][..]), ("h2", &[])] {
+        let (key, mut second) = record("web", host, "site:1");
+        second["id"] = "second".into();
+        second["origin"] = json!({"unpublished": true});
+        let keys = shop([(key + "-second", second)]);
+        let notes = Graph::new(&keys).notes().into_iter();
+        assert_eq!(notes.map(|note| note.text).collect::<Vec<_>>(), expected);
+    }
+}
+
+#[test]
 fn a_second_copy_is_a_note_without_a_holder_and_a_problem_with_one() {
     let with_volume = |host| {
         status(

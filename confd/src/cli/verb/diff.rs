@@ -125,6 +125,10 @@ fn compare(
         true => Default::default(),
         false => {
             let output = super::render_redacted(compiled, snapshot, globals, finder);
+            for note in &output.notes {
+                let note = finder.secrets(compiled, snapshot).redact(note);
+                eprintln!("warning: {}: {note}", resource.name);
+            }
             if let Some(key) = output.waits_for {
                 return Ok(Outcome::Waits { key });
             }

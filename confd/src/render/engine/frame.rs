@@ -122,6 +122,11 @@ impl Protection {
                 frame.reader.record_protected_instance();
                 return true;
             }
+            if self == Self::Default {
+                frame
+                    .reader
+                    .record_left_out_by_default(&entry.record().name);
+            }
             frame.reader.record_closed(ClosedRoute {
                 service: entry.record().name.clone(),
                 ..ClosedRoute::default()

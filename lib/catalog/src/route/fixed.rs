@@ -24,7 +24,8 @@ impl ClosedRoute {
     #[must_use]
     pub fn hint(&self) -> &'static str {
         if self.host.is_empty() {
-            "serve it by its label muster.route, or remove its protection labels; `muster explain CONTAINER` shows them"
+            "serve it by its label muster.route, or remove its protection labels. In services(), protected=\"any\" lists it for a \
+             template that protects it itself, and protected=false leaves it out on purpose"
         } else {
             "remove the route from the resource's vars, and add its address to the service's label muster.route, \
              so that it gets the same protections"

@@ -283,7 +283,10 @@ impl Trace {
             self.pass("file", format!("{file} lists {}", listed(present)));
         }
         if !relayed.is_empty() {
-            let text = format!("{file} gets the relay's address for {}", listed(relayed));
+            let text = format!(
+                "{file} does not list the relay's address of {}",
+                listed(relayed)
+            );
             self.note("file", text);
         }
         if !unusable.is_empty() {
