@@ -115,7 +115,7 @@ fn a_template_that_serves_by_name_leaves_out_a_protected_container_without_a_rou
         .process()
         .wait_line(&format!("service {name} is left out"), wait::LONG);
 
-    // Only a file for a proxy that does not say `protected` is a warning.
+    // A proxy's file that does not say `protected` gets a warning.
     let template = format!(
         "upstream a {{\n{{% for instance in services(name='{name}') %}}server {{{{ instance.hostport }}}};\n{{% endfor %}}}}\n"
     );

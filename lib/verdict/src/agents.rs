@@ -1,5 +1,5 @@
 //! What the agents report as wrong: their own errors, and the files that confd cannot keep current.
-//! A file that may send requests to old addresses is a warning, and the rest are notes.
+//! A file that may send requests to old addresses, or that lacks a protected service, is a warning, and the rest are notes.
 
 use catalog::agent::{Agent, ClosedRoute, Confd, Failure, LEFT_OUT_MAX, Resource, line};
 use catalog::usage::grant_of_status;
