@@ -278,7 +278,7 @@ fn all_views_agree_during_the_hold() {
     wait::until("the note on the held route", wait::LONG, || {
         site.node.answers(Ask::Get, "removed", "503");
         let text = site.print(&format!("doctor {}", site.engine));
-        let has_note = text.contains("note: removed.test has no container any more");
+        let has_note = text.contains("note: removed.test has no instance any more");
         has_note.then_some(()).ok_or(text)
     });
     let metrics = http::get(site.metrics, "/metrics").unwrap().body;

@@ -136,3 +136,54 @@ fn a_template_that_serves_by_name_leaves_out_a_protected_container_without_a_rou
     assert!(warnings.contains(&left_out), "{output:?}");
     confd.stop();
 }
+
+#[test]
+fn doctor_names_once_what_a_template_leaves_out_for_its_protection() {
+    let (store, confdir) = (
+        Store::start(StoreKind::Muster(MUSTER.into())),
+        Confdir::new(),
+    );
+    let endpoint = store.endpoint();
+    let options = json!({"allow": ["192.0.2.1/32"]});
+    let site = [json!({"host": "web.example"})];
+    let admin = [json!({"host": "web.example", "path": "/admin", "options": options})];
+    echo::put(&endpoint, ("web", "a"), echo::service("web"), &site);
+    echo::put(&endpoint, ("admin", "a"), echo::service("admin"), &admin);
+    let list = |arguments: &str| {
+        format!(
+            "upstream a {{\n{{% for instance in services(name='admin'{arguments}) %}}server {{{{ instance.hostport }}}};\n{{% endfor %}}}}\n"
+        )
+    };
+    let shipped = programs::source().join("deploy/own-proxy/nginx-routes.tera");
+    for (name, template) in [
+        ("site", std::fs::read_to_string(shipped).expect("a file")),
+        ("chosen", list(", protected=false")),
+        ("both", list("") + "# {{ routes() | length }}\n"),
+    ] {
+        confdir.add(name, "/services", &template, "");
+    }
+    let mut confd = Agent::confd(MUSTER, confdir.path(), &endpoint).started();
+    let expected = [
+        "note both: route web.example/admin",
+        "note chosen: service admin",
+        "note site: route web.example/admin",
+        "warning both: service admin",
+    ];
+    wait::until("the findings", wait::LONG, || {
+        let mut doctor = std::process::Command::new(MUSTER);
+        doctor.args(["doctor", "--json", "--endpoints", &endpoint]);
+        let output = doctor.output().expect("it runs");
+        let checks: Vec<serde_json::Value> = serde_json::from_slice(&output.stdout).expect("JSON");
+        let left_out = checks.iter().filter_map(|check| {
+            let (what, _) = check["detail"].as_str()?.split_once(" is left out")?;
+            let (_, what) = what.split_once('/')?;
+            Some(format!("{} {what}", check["severity"].as_str()?))
+        });
+        let mut found = Vec::from_iter(left_out);
+        found.sort();
+        (found == expected)
+            .then_some(())
+            .ok_or(format!("{checks:?}"))
+    });
+    confd.stop();
+}

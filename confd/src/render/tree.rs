@@ -248,8 +248,9 @@ impl Reader {
         self.reads.has_protected_instance = true;
     }
 
-    pub(crate) fn record_left_out_by_default(&mut self, service: &str) {
-        self.reach.instances.protected.insert(service.to_owned());
+    /// Returns whether it is new.
+    pub(crate) fn record_protected(&mut self, protected: catalog::agent::Protected) -> bool {
+        self.reach.instances.protected.insert(protected)
     }
 
     pub(crate) fn record_closed(&mut self, closed: catalog::agent::ClosedRoute) {

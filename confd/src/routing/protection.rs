@@ -90,6 +90,9 @@ impl AuthSupport {
             (None, None) => return,
         };
         if users.is_empty() {
+            if options.is_protected() && !options.is_closed() {
+                output.unprotected.push(route.to_string());
+            }
             return view.close(route.upstream());
         }
         let lines = users.iter().map(|(name, hash)| format!("{name}:{hash}\n"));

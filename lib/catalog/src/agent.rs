@@ -13,6 +13,7 @@ use crate::instance::{LABEL_BYTES_MAX, label};
 use crate::record::{Record, State};
 use crate::report::Report;
 pub use crate::route::fixed::ClosedRoute;
+pub use crate::route::protected::Protected;
 use crate::route::{ANY_HOST, Route};
 
 /// Keys are `<PREFIX>registrator/<node id>`, `<PREFIX>confd/<node>/<confdir>` and `<PREFIX>dns/<node>/<address>`.
@@ -259,9 +260,9 @@ pub struct Listing {
     /// The file configures a proxy, and lacks these instances until an error is fixed. So they replace no other instance.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub waiting: BTreeSet<String>,
-    /// The services that the file lacks because of their protection, although its template does not ask for that. At most [`LEFT_OUT_MAX`].
+    /// At most [`LEFT_OUT_MAX`].
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub protected: BTreeSet<String>,
+    pub protected: BTreeSet<Protected>,
     /// The addresses in a stuck file whose instances are no longer registered.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub gone: BTreeSet<SocketAddr>,

@@ -10,6 +10,7 @@ pub mod lock;
 mod login;
 pub mod lookalike;
 mod options;
+pub mod protected;
 mod redirect;
 
 use std::fmt;

@@ -1,10 +1,10 @@
 //! What the agents report as wrong: their own errors, and the files that confd cannot keep current.
 //! A file that may send requests to old addresses, or that lacks a protected service, is a warning, and the rest are notes.
 
-use catalog::agent::{Agent, ClosedRoute, Confd, Failure, LEFT_OUT_MAX, Resource, line};
+use catalog::agent::{Agent, Confd, Failure, LEFT_OUT_MAX, Protected, Resource, line};
 use catalog::usage::grant_of_status;
 
-use crate::{Finding, Kind};
+use crate::{Finding, Kind, Severity};
 
 /// What to do about a file whose new instances wait for another file.
 pub(crate) const HELD_HINT: &str =
@@ -109,16 +109,15 @@ fn files_without_protected_services(confd: &Confd) -> impl Iterator<Item = Findi
             .protected
             .iter()
             .take(LEFT_OUT_MAX)
-            .map(move |service| {
-                let closed = ClosedRoute {
-                    service: service.clone(),
-                    ..ClosedRoute::default()
-                };
-                Finding {
-                    text: line(&format!("{file}: {closed}")),
-                    hint: closed.hint().to_owned(),
-                    ..Finding::of(Kind::File, &file)
-                }
+            .map(move |protected| Finding {
+                text: line(&format!("{file}: {protected}")),
+                hint: protected.hint().to_owned(),
+                // Otherwise the template expects it, and another proxy may serve it.
+                severity: match protected {
+                    Protected::Unexpected(_) => Severity::Warning,
+                    Protected::Excluded(_) | Protected::Route(_) => Severity::Note,
+                },
+                ..Finding::of(Kind::File, &file)
             })
     })
 }

@@ -109,7 +109,7 @@ impl<'a> Verdict<'a> {
                 Finding {
                     text: format!("{name} on {host} lacks a route: {}", line(&one.reason)),
                     hint: format!(
-                        "fix that, and create the container again; on {host}, `muster explain {name}` has the details; {}",
+                        "fix that, and create the container again if you change its labels; on {host}, `muster explain {name}` has the details; {}",
                         dismissed_by(&format!("docker stop {name}"))
                     ),
                     ..Finding::of(Kind::Label, &format!("{host}/{name}"))

@@ -270,7 +270,7 @@ impl Trace {
             self.note("priority", text);
         }
         if let Some(reason) = served.route.closed_reason() {
-            let hint = "correct that label or its policy; `muster registrator lint CONTAINER` on its host lists all";
+            let hint = "correct that label, policy or flag; `muster registrator lint CONTAINER` on its host lists all";
             return self.fail("auth", format!("the route is closed: {reason}"), hint);
         }
         if !options.allow.is_empty() {

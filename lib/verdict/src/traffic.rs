@@ -26,6 +26,7 @@ impl Verdict<'_> {
         if self.keys.traffic.routes.is_empty() {
             return found;
         }
+        let lacks_routes = self.missing_routes().next().is_some();
         let routes = self.routes.values_mut();
         let mut routes: BTreeMap<_, _> = routes
             .map(|route| (route.route.to_string(), route))
@@ -34,7 +35,7 @@ impl Verdict<'_> {
             let route = routes.get_mut(&traffic.route);
             if let Some(route) = route.as_ref().filter(|route| route.is_intended()) {
                 if route.condition == Condition::Held {
-                    found.extend(note_on_held_route(traffic));
+                    found.extend(note_on_held_route(traffic, lacks_routes));
                 }
                 continue;
             }
@@ -98,14 +99,17 @@ fn notes_on_brief_errors(traffic: &RouteSummary) -> impl Iterator<Item = Finding
 }
 
 /// Only a note: the replacement of a removed container may have failed, or bots may still visit a retired site.
-fn note_on_held_route(traffic: &RouteSummary) -> Option<Finding> {
+fn note_on_held_route(traffic: &RouteSummary, lacks_routes: bool) -> Option<Finding> {
     let route = &traffic.route;
+    let hint = if lacks_routes {
+        "its container may be one of those that lack a route; `muster routes` lists them with the fix"
+    } else {
+        "start its service again, unless you have retired it"
+    };
     has_failing_clients(traffic).then(|| Finding {
         service: traffic.service.clone(),
-        text: format!(
-            "{route} has no container any more, but its clients keep coming, and get 503"
-        ),
-        hint: "start its service again, unless you have retired it".to_owned(),
+        text: format!("{route} has no instance any more, but its clients keep coming, and get 503"),
+        hint: hint.to_owned(),
         severity: Severity::Note,
         ..Finding::of(Kind::Route, route)
     })
@@ -157,5 +161,23 @@ impl RouteVerdict<'_> {
             parts.push(format!("and {} more", others.len()));
         }
         (self.condition, self.reason) = (Condition::Failing, Some(parts.join("; ")));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_hint_for_a_held_route_points_to_the_containers_that_lack_a_route() {
+        let mut traffic = RouteSummary::default();
+        traffic.figures.status_5xx = 1;
+        traffic.instances.push(InstanceSummary {
+            problem: Some("503".to_owned()),
+            ..InstanceSummary::default()
+        });
+        let hint = |lacks_routes| note_on_held_route(&traffic, lacks_routes).unwrap().hint;
+        assert!(hint(false).starts_with("start its service"));
+        assert!(hint(true).contains("`muster routes`"));
     }
 }

@@ -5,7 +5,7 @@
 
 use std::cell::RefCell;
 
-use catalog::route::fixed::ClosedRoute;
+use catalog::agent::Protected;
 
 use super::{Globals, Host, Lookup};
 use crate::render::fragments::Assembly;
@@ -122,15 +122,15 @@ impl Protection {
                 frame.reader.record_protected_instance();
                 return true;
             }
-            if self == Self::Default {
-                frame
-                    .reader
-                    .record_left_out_by_default(&entry.record().name);
+            let service = entry.record().name.clone();
+            let protected = match self {
+                Self::Default => Protected::Unexpected(service),
+                _ => Protected::Excluded(service),
+            };
+            let note = format!("{protected}; {}", protected.hint());
+            if frame.reader.record_protected(protected) {
+                frame.reader.note(note);
             }
-            frame.reader.record_closed(ClosedRoute {
-                service: entry.record().name.clone(),
-                ..ClosedRoute::default()
-            });
             false
         };
         matches!(self, Self::Any | Self::With) || with_frame(admits) == Some(true)

@@ -135,6 +135,12 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
     for closed in output.closed {
         reader.record_closed(closed);
     }
+    // The built-in proxies have findings of their own for that.
+    if !request.is_built_in {
+        for route in output.unprotected {
+            reader.record_protected(catalog::agent::Protected::Route(route));
+        }
+    }
     output.notes.into_iter().for_each(|note| reader.note(note));
     frame.certificates = Some(routing.certificates.clone());
     Found {

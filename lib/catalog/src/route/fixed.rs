@@ -12,7 +12,6 @@ use super::{ANY_HOST, Route, covers};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ClosedRoute {
-    /// Empty, like `path`, if only the template knows the address.
     pub host: String,
     pub path: String,
     pub service: String,
@@ -23,13 +22,8 @@ pub struct ClosedRoute {
 impl ClosedRoute {
     #[must_use]
     pub fn hint(&self) -> &'static str {
-        if self.host.is_empty() {
-            "serve it by its label muster.route, or remove its protection labels. In services(), protected=\"any\" lists it for a \
-             template that protects it itself, and protected=false leaves it out on purpose"
-        } else {
-            "remove the route from the resource's vars, and add its address to the service's label muster.route, \
-             so that it gets the same protections"
-        }
+        "remove the route from the resource's vars, and add its address to the service's label muster.route, \
+         so that it gets the same protections"
     }
 
     #[must_use]
@@ -40,13 +34,6 @@ impl ClosedRoute {
 
 impl fmt::Display for ClosedRoute {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.host.is_empty() {
-            let service = &self.service;
-            return write!(
-                f,
-                "service {service} is left out, because the template would bypass the protection in its labels"
-            );
-        }
         let host = if self.host == ANY_HOST {
             "*"
         } else {

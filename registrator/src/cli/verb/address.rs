@@ -450,7 +450,7 @@ fn labels(
                 .chain(evaluation.unsupported.iter().cloned());
             let name = &container.name;
             let hint = unrouted::remedy(container).map_or_else(
-                || format!("correct that and create the container again; `muster explain {name}` has the details"),
+                || format!("fix that, and create the container again if you change its labels; `muster explain {name}` has the details"),
                 str::to_owned,
             );
             faults.extend(

@@ -64,6 +64,7 @@ pub(super) struct CompactRecord {
     pub(super) port: u16,
     pub(super) state: State,
     pub(super) has_idle_route: bool,
+    pub(super) is_unpublished: bool,
     /// See [`unnamed_in`].
     unnamed_in: Option<Box<str>>,
     /// Names of the locks of its routes, each with whether the route strips its path and whether it is protected.
@@ -152,6 +153,7 @@ impl CompactRecord {
                 .routes
                 .iter()
                 .any(|one| one.options.is_closed() || !record.takes_traffic()),
+            is_unpublished: record.is_unpublished(),
             unnamed_in: unnamed_in(record).map(Box::from),
             locks: record
                 .routes

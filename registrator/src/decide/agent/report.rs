@@ -123,7 +123,9 @@ impl Agent {
             .containers
             .values()
             .flat_map(|one| one.evaluation.unnamed());
-        status.notes = projects::merged(unnamed.clone()).into_values().collect();
+        status
+            .notes
+            .extend(projects::merged(unnamed.clone()).into_values());
         status.unshared = projects::unshared(unnamed, &self.rules);
         (status.report, status.unclaimed) = (self.report_calls(), self.unclaimed().collect());
         status.report.engine_fault = status
@@ -346,6 +348,14 @@ impl Agent {
                             ..Withheld::new(&record, State::Down, reason)
                         });
                         continue;
+                    }
+                    // With a proxy or a relay, unpublished ports are the rule.
+                    if registered.is_unpublished && !self.rules.has_relay() {
+                        status.notes.push(format!(
+                            "{} port {} is not published, but this host's templates and DNS queries for {} get it; \
+                             muster.enable=false leaves it out",
+                            tracked.name, verdict.port, registered.name
+                        ));
                     }
                     let instance = Instance {
                         container: tracked.name.clone(),
