@@ -173,8 +173,9 @@ fn envoy_checks_passwords_and_limits_internal_names() {
         Store::start(StoreKind::Muster(MUSTER.into())),
         Confdir::new(),
     );
-    let _registrator =
-        Agent::registrator(MUSTER, &Engine::of_machine(), &store.endpoint()).started();
+    let _registrator = Agent::registrator(MUSTER, &Engine::of_machine(), &store.endpoint())
+        .with(&super::ALL_LABELS)
+        .started();
     let folder = confdir.path().display().to_string();
     for (name, file) in [("envoy-routes", "rds.yaml"), ("envoy-clusters", "cds.yaml")] {
         let shipped = programs::source().join("templates").join(name);
