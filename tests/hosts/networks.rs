@@ -186,7 +186,7 @@ fn names_and_the_label_for_prometheus_reach_unpublished_containers_and_a_list_of
     }
     host.start("muster up --confdir own");
     await_text(&host, "cat named", "10.9.0.2 .172.17.0.3 .");
-    let note = "is not published, but this host's templates and DNS queries for db get it";
+    let note = "but this host's templates and DNS queries for db get it";
     host.muster().wait_line(note, wait::LONG);
     await_text(&host, "cat targets", "172.17.0.4");
     let targets: Value = serde_json::from_str(&host.run("cat targets")).unwrap();

@@ -185,5 +185,9 @@ fn doctor_names_once_what_a_template_leaves_out_for_its_protection() {
             .then_some(())
             .ok_or(format!("{checks:?}"))
     });
+    let texts = ["site: route web.example/admin is left out", "whole site"];
+    prints(&endpoint, &["explain", "web.example"], 0, &texts);
+    let texts = ["chosen: service admin is left out"];
+    prints(&endpoint, &["explain", "web.example/admin"], 0, &texts);
     confd.stop();
 }

@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::covers;
+
 /// A service or route that a file leaves out.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -17,6 +19,15 @@ pub enum Protected {
 }
 
 impl Protected {
+    /// Whether it may affect a request for `host`, whose route belongs to `service`.
+    #[must_use]
+    pub fn concerns(&self, host: &str, service: Option<&str>) -> bool {
+        match self {
+            Self::Unexpected(name) | Self::Excluded(name) => Some(name.as_str()) == service,
+            Self::Route(route) => covers(route.split(['/', ' ']).next().unwrap_or_default(), host),
+        }
+    }
+
     #[must_use]
     pub fn hint(&self) -> &'static str {
         match self {
@@ -28,8 +39,8 @@ impl Protected {
                 "to serve it here, use its label muster.route with the template nginx or haproxy, or remove its protection labels"
             }
             Self::Route(_) => {
-                "to serve it here, use the template nginx, or remove its protection labels. A template for one site, such as \
-                 nginx-routes.tera, leaves out the whole site"
+                "to serve it here, use the template nginx, or remove its protection labels. Any other template must refuse that \
+                 path; the current nginx-routes.tera and haproxy-routes.tera refuse its whole site"
             }
         }
     }

@@ -236,7 +236,14 @@ async fn trace_address(
     let mut served = verdict.table.routes.iter();
     let served = served.find(|one| one.route.matches(&requested.host, &requested.path));
     let awaited = verdict.route_for(requested).map(|one| one.service);
-    if let Some(owner) = served.map(|one| one.service).or(awaited) {
+    let owner = served.map(|one| one.service).or(awaited);
+    for file in &keys.served.files {
+        let left_out = file.listing.protected.iter();
+        for one in left_out.filter(|one| one.concerns(&requested.host, owner)) {
+            trace.note("template", format!("{}: {one}; {}", file.name, one.hint()));
+        }
+    }
+    if let Some(owner) = owner {
         trace.calls(&verdict.graph.chain(owner), unix_nanos());
     }
     trace

@@ -352,7 +352,7 @@ impl Agent {
                     // With a proxy or a relay, unpublished ports are the rule.
                     if registered.is_unpublished && !self.rules.has_relay() {
                         status.notes.push(format!(
-                            "{} port {} is not published, but this host's templates and DNS queries for {} get it; \
+                            "{} port {} is not published to other hosts, but this host's templates and DNS queries for {} get it; \
                              muster.enable=false leaves it out",
                             tracked.name, verdict.port, registered.name
                         ));
