@@ -70,7 +70,8 @@ fn the_compose_files_serve_through_each_proxy() {
     let host = Host::with_images(|engine, base| {
         make(engine, &["image", "image-nginx", &format!("BASE={base}")]);
     });
-    assert_small(&host.engine.engine());
     assert_three_parts_serve(&host);
     host.start_with_shop();
+    // Last, so that a large image hides no other fault.
+    assert_small(&host.engine.engine());
 }
