@@ -15,7 +15,7 @@ pub(crate) struct Output {
     pub(crate) notes: Vec<String>,
     pub(crate) closed: Vec<catalog::agent::ClosedRoute>,
     /// The routes that are closed only because the template cannot protect them.
-    pub(crate) unprotected: Vec<String>,
+    pub(crate) unenforced: Vec<String>,
     /// Filled if it is present.
     pub(crate) roster: Option<super::Roster>,
 }

@@ -91,7 +91,7 @@ impl AuthSupport {
         };
         if users.is_empty() {
             if options.is_protected() && !options.is_closed() {
-                output.unprotected.push(route.to_string());
+                output.unenforced.push(route.to_string());
             }
             return view.close(route.upstream());
         }

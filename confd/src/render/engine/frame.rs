@@ -127,8 +127,8 @@ impl Protection {
                 Self::Default => Protected::Unexpected(service),
                 _ => Protected::Excluded(service),
             };
-            let note = format!("{protected}; {}", protected.hint());
-            if frame.reader.record_protected(protected) {
+            if frame.reader.record_protected(protected.clone()) {
+                let note = format!("{protected}; {}", protected.hint());
                 frame.reader.note(note);
             }
             false

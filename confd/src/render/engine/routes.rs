@@ -137,7 +137,7 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
     }
     // The built-in proxies have findings of their own for that.
     if !request.is_built_in {
-        for route in output.unprotected {
+        for route in output.unenforced {
             reader.record_protected(catalog::agent::Protected::Route(route));
         }
     }

@@ -236,11 +236,13 @@ async fn trace_address(
     let mut served = verdict.table.routes.iter();
     let served = served.find(|one| one.route.matches(&requested.host, &requested.path));
     let awaited = verdict.route_for(requested).map(|one| one.service);
-    let owner = served.map(|one| one.service).or(awaited);
+    let owner = served.map(|route| route.service).or(awaited);
     for file in &keys.served.files {
-        let left_out = file.listing.protected.iter();
-        for one in left_out.filter(|one| one.concerns(&requested.host, owner)) {
-            trace.note("template", format!("{}: {one}; {}", file.name, one.hint()));
+        for protected in &file.listing.protected {
+            if protected.concerns(&requested.host, owner) {
+                let text = format!("{}: {protected}; {}", file.name, protected.hint());
+                trace.note("template", text);
+            }
         }
     }
     if let Some(owner) = owner {
