@@ -10,9 +10,11 @@ use end_to_end::haproxy::Haproxy;
 use end_to_end::process::{Process, Signal};
 use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, programs, wait};
+use rand::SeedableRng as _;
+use rand::rngs::SmallRng;
 use serde_json::{Value, json};
 
-use super::{MUSTER, echo};
+use super::{MUSTER, echo, spellings};
 use crate::guides::script::{document, fences};
 
 /// Keeps nginx away from the folders and logs of the machine's own.
@@ -193,6 +195,63 @@ fn the_minimal_nginx_serves_open_routes_and_closes_the_others() {
 fn the_minimal_haproxy_serves_open_routes_and_closes_the_others() {
     let file = "haproxy-minimal.cfg.tera";
     a_minimal_template_serves_open_routes_and_closes_the_others("haproxy", file);
+}
+
+/// The templates for a single site, in `deploy/own-proxy/` and converted from docker-gen.
+#[test]
+fn the_examples_for_a_site_refuse_only_its_protected_paths() {
+    let example = |name| shipped(&format!("../deploy/own-proxy/{name}"));
+    let page = document("migrate/from-confd.md");
+    let mut blocks = fences(&page).into_iter().map(|(_, _, block)| block);
+    let converted = blocks.find(|block| block.contains("upstream host_"));
+    let converted = converted
+        .unwrap()
+        .replace("server_name", "listen 8080; server_name");
+    for (proxy, file, template) in [
+        ("nginx", "site.tera", example("nginx-routes.tera")),
+        ("haproxy", "site.tera", example("haproxy-routes.tera")),
+        ("nginx", "site.tmpl", converted),
+    ] {
+        let mut site = Site::new();
+        let mut template = template
+            .replace("listen 8080", &format!("listen {}", site.address))
+            .replace("bind :8080", &format!("bind {}", site.address));
+        let mut resource = json!({"src": file, "keys": ["/services/"]});
+        if proxy == "nginx" {
+            template = format!("pid pid;\nevents {{}}\n{OWN_FILES}\n{template}}}\n");
+        } else {
+            resource["reload"] = json!({"driver": "haproxy_master"});
+        }
+        site.folder.write(&format!("templates/{file}"), &template);
+        site.register("web", &["web.example/", "web.example/admin password"]);
+        site.register("metrics", &["web.example/metrics password exact"]);
+        site.start(proxy, &resource.to_string(), "proxy.conf");
+        for (target, expected) in [
+            ("/", "web /"),
+            ("/metrics/a?b", "web /metrics/a?b"),
+            ("/admin", "403"),
+            ("/ADMIN/users", "403"),
+            ("/metrics", "403"),
+            ("/a/..;/admin", "400"),
+        ] {
+            let found = site.get("web.example", target);
+            assert_eq!(found, expected, "{proxy} {file} {target}");
+        }
+        let mut rng = SmallRng::seed_from_u64(1);
+        let targets = (0..2_000).map(|_| spellings::path(&mut rng));
+        let served: Vec<_> = targets
+            .filter_map(|target| echo::send(site.address, &target, &["Host: web.example"]).ok())
+            .collect();
+        assert!(served.len() > 200, "{proxy} {file}: {}", served.len());
+        for request in served {
+            let is_protected = |path: &String| {
+                path.starts_with("/admin") || path.trim_end_matches('/') == "/metrics"
+            };
+            let readings = spellings::readings(&request.target);
+            let reached = readings.into_iter().find(is_protected);
+            assert_eq!(reached, None, "{proxy} {file} {}", request.target);
+        }
+    }
 }
 
 /// Gives the service `blog` one instance after the other.

@@ -66,7 +66,7 @@ const PARENTS: [&str; 9] = [
 ];
 const ENDS: [&str; 10] = ["/", ".", ";p", "%20", "%00", "?q", "#f", "%3f", "%23", "/."];
 
-fn path(rng: &mut SmallRng) -> String {
+pub(super) fn path(rng: &mut SmallRng) -> String {
     let mut pick = |all: &[&'static str]| *all.choose(rng).expect("not empty");
     let (first, parent, second, end) = (pick(&PATHS), pick(&PARENTS), pick(&PATHS), pick(&ENDS));
     let plain = match rng.random_range(0..4) {
@@ -121,7 +121,7 @@ fn resolve_dots(path: &str) -> String {
 }
 
 /// Every result of the steps that services take, in any order. A path is decoded at most twice.
-fn readings(raw: &str) -> BTreeSet<String> {
+pub(super) fn readings(raw: &str) -> BTreeSet<String> {
     let steps: [fn(&str) -> String; 8] = [
         |path| path.to_lowercase(),
         |path| path.replace('\\', "/"),

@@ -257,29 +257,6 @@ mod tests {
         }
     }
 
-    #[test]
-    fn the_examples_for_one_route_do_not_serve_a_site_with_a_protected_path() {
-        let root = serde_json::json!({"host": "web.example", "path": "/"});
-        let admin = serde_json::json!({"host": "web.example", "path": "/admin", "options": {"allow": ["10.0.0.0/8"]}});
-        let open = serde_json::json!({"routes": [root]});
-        let protected = serde_json::json!({"protected_routes": [admin]});
-        for text in [
-            include_str!("../../../deploy/own-proxy/nginx-routes.tera"),
-            include_str!("../../../deploy/own-proxy/haproxy-routes.tera"),
-        ] {
-            let resource = "src: t.tera\ndest: /d\nkeys: [/services/]";
-            let (resource, template) = kept_tests::compiled([resource, text]);
-            let is_served = |fields: &[serde_json::Value]| {
-                let record = kept_tests::record("web", "a", "here", fields);
-                let keys = kept_tests::snapshot(&[("/services/web/a".to_owned(), record)].into());
-                let output = render(&resource, &*template, &keys, &Globals::default());
-                String::from_utf8_lossy(&output.result.unwrap()).contains("10.1.0.2")
-            };
-            assert!(is_served(std::slice::from_ref(&open)));
-            assert!(!is_served(&[open.clone(), protected.clone()]));
-        }
-    }
-
     /// The output of a template without any keys under this policy, in both languages.
     fn rendered(policy: &str, tera: &str, go: &str) -> Output {
         let render = |src: &str, text: &str| {

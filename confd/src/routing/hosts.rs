@@ -7,6 +7,7 @@ use catalog::route::lookalike::{Place, lookalikes};
 use catalog::route::{self, ANY_HOST, Tls, covers};
 use catalog::table::{ServedRoute, Table};
 
+use super::rules::LEAVES_ROUTE;
 use super::{Output, Route, SideFileKind};
 
 /// A certificate from the template's variables.
@@ -119,6 +120,7 @@ pub(super) fn add_path_rules(all: &mut [Route]) {
     for (first, lookalikes) in rules {
         all[first].by_path = true;
         all[first].lookalikes = lookalikes;
+        all[first].leaves_route = Some(&LEAVES_ROUTE);
     }
 }
 

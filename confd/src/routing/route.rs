@@ -46,6 +46,8 @@ pub(crate) struct Route {
     pub(super) held: bool,
     pub(super) by_path: bool,
     pub(super) lookalikes: Vec<Lookalike>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) leaves_route: Option<&'static super::rules::LeavesRoute>,
     pub(super) id: String,
     pub(super) log_name: String,
     pub(super) protected: bool,

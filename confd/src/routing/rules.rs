@@ -13,10 +13,15 @@ macro_rules! leaves_route {
     };
 }
 
+pub(super) const LEAVES_ROUTE: LeavesRoute = LeavesRoute {
+    path: leaves_route!(";"),
+    uri: concat!("^[^?]*(?:", leaves_route!(";?"), ")"),
+};
+
 pub(super) const RULES: Rules = Rules {
     valid_host: r"[a-z0-9_-]+(?:[.][a-z0-9_-]+)*|\[[0-9a-f:.]+\]",
-    path_leaves_route: leaves_route!(";"),
-    uri_leaves_route: concat!("^[^?]*(?:", leaves_route!(";?"), ")"),
+    path_leaves_route: LEAVES_ROUTE.path,
+    uri_leaves_route: LEAVES_ROUTE.uri,
     challenge_folder: "/[.]well-known/acme-challenge/",
     challenge_token: "[A-Za-z0-9_-]{1,256}",
     forwarding_headers: &[
@@ -50,6 +55,13 @@ pub(super) const RULES: Rules = Rules {
         application/wasm image/svg+xml",
     tls_ciphers: "ECDHE+AESGCM:ECDHE+CHACHA20",
 };
+
+/// Two of the [`Rules`], for the templates that have only the routes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(super) struct LeavesRoute {
+    path: &'static str,
+    uri: &'static str,
+}
 
 #[derive(Debug, Serialize)]
 pub(super) struct Rules {
