@@ -6,15 +6,19 @@ use super::*;
 
 const PASSWORD: &str = "R.g.middlewares=m; M.m.basicauth.users=USER";
 
-/// Each line has another container's labels, ` | `, and a line for `check_in`. Both containers run.
 fn check(table: &str) {
+    check_with(&Context::for_all_proxies(), table);
+}
+
+/// Each line has another container's labels, ` | `, and a line for `check_in`. Both containers run.
+fn check_with(context: &Context, table: &str) {
     for line in table
         .replace("GUARD", PASSWORD)
         .replace("P; ", "caddy.reverse_proxy={{upstreams}}; ")
         .lines()
     {
         let (other, own) = line.trim().split_once(" | ").unwrap();
-        let mut context = Context::for_all_proxies();
+        let mut context = context.clone();
         context.share("own", Some(&labels(own.split_once(" ->").unwrap().0)), &[]);
         context.share("other", Some(&labels(other)), &[]);
         check_in(&context, own);
@@ -62,6 +66,19 @@ fn a_narrower_router_closes_its_part_of_a_wider_route() {
         R.g.rule=Host(`a.test`) && PathPrefix(`/x/{{id}}`); GUARD | {wide} -> a.test except a.test/x/
         R.g.rule=Host(`x.a.test`); GUARD | R.a.rule=HostRegexp(`.+`); R.a.priority=1 -> * except x.a.test"
     ));
+}
+
+#[test]
+fn a_container_without_a_route_does_not_compete_for_the_protected_path_of_another() {
+    let path = "R.g.rule=Host(`x.a.test`) && PathPrefix(`/x`); GUARD";
+    let table = format!(
+        "{path} | R.a.rule=Host(`x.a.test`) ->
+        {path} | R.a.rule=Host(`x.a.test`); muster.route=b.test -> b.test
+        {path} | R.a.rule=Host(`x.a.test`); muster.route=x.a.test -> x.a.test except x.a.test/x
+        {path} | R.a.rule=Host(`x.a.test`); muster.route=*.a.test -> *.a.test, x.a.test/x closed
+        {path} | R.a.rule=Host(`x.a.test`); muster.route=*.a.test/x/y -> *.a.test/x/y, x.a.test/x closed"
+    );
+    check_with(&Context::default(), &table);
 }
 
 #[test]

@@ -99,7 +99,13 @@ impl Claims {
             None => "another proxy's labels protect it".to_owned(),
         };
         for (port, mut route) in unserved {
-            let parts = std::mem::take(&mut route.options.closed_parts);
+            let mut parts = std::mem::take(&mut route.options.closed_parts);
+            // The container that protects a part closes it too. This one competes for it only where it serves the part.
+            parts.retain(|part| {
+                served
+                    .iter()
+                    .any(|route| intersection(route, part).is_some())
+            });
             for place in parts.into_iter().chain([route]) {
                 let is_same = |known: &Route| known.match_key() == place.match_key();
                 if !needs_closing(&place, &served) || routes.values().flatten().any(is_same) {
