@@ -154,21 +154,14 @@ fn doctor_names_once_what_a_template_leaves_out_for_its_protection() {
             "upstream a {{\n{{% for instance in services(name='admin'{arguments}) %}}server {{{{ instance.hostport }}}};\n{{% endfor %}}}}\n"
         )
     };
-    let shipped = programs::source().join("deploy/own-proxy/nginx-routes.tera");
     for (name, template) in [
-        ("site", std::fs::read_to_string(shipped).expect("a file")),
         ("chosen", list(", protected=false")),
         ("both", list("") + "# {{ routes() | length }}\n"),
     ] {
         confdir.add(name, "/services", &template, "");
     }
     let mut confd = Agent::confd(MUSTER, confdir.path(), &endpoint).started();
-    let expected = [
-        "note both: route web.example/admin",
-        "note chosen: service admin",
-        "note site: route web.example/admin",
-        "warning both: service admin",
-    ];
+    let expected = ["note chosen: service admin", "warning both: service admin"];
     wait::until("the findings", wait::LONG, || {
         let mut doctor = std::process::Command::new(MUSTER);
         doctor.args(["doctor", "--json", "--endpoints", &endpoint]);
@@ -185,9 +178,46 @@ fn doctor_names_once_what_a_template_leaves_out_for_its_protection() {
             .then_some(())
             .ok_or(format!("{checks:?}"))
     });
-    let texts = ["site: route web.example/admin is left out", "whole site"];
-    prints(&endpoint, &["explain", "web.example"], 0, &texts);
     let texts = ["chosen: service admin is left out"];
+    prints(&endpoint, &["explain", "web.example/admin"], 1, &texts);
+    confd.stop();
+}
+
+#[test]
+fn a_protected_route_fails_until_some_proxy_enforces_its_protection() {
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
+    let (endpoint, confdir) = (store.endpoint(), Confdir::new());
+    for (name, route) in [
+        ("web", "web.example/"),
+        ("admin", "web.example/admin password"),
+    ] {
+        echo::register(&endpoint, name, echo::service(name), &[route]);
+    }
+    let shipped = programs::source().join("deploy/own-proxy/nginx-routes.tera");
+    let shipped = std::fs::read_to_string(shipped).expect("a file");
+    confdir.add("site", "/services", &shipped, "");
+    let mut confd = Agent::confd(MUSTER, confdir.path(), &endpoint).started();
+    let refusal = "site refuses web.example/admin: its template does not enforce basic auth";
+    let texts = ["web.example/admin is not served", refusal];
+    prints(&endpoint, &["doctor"], 1, &texts);
+    let texts = ["FAILED proxy", refusal];
+    prints(&endpoint, &["explain", "web.example/admin"], 1, &texts);
+    prints(&endpoint, &["explain", "web.example"], 0, &["ok proxy"]);
+    let mut explain = std::process::Command::new(MUSTER);
+    explain.args(["explain", "web.example/admin", "--endpoints", &endpoint]);
+    let output = explain.output().expect("it runs");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        printed.contains(refusal) && !printed.contains("/services/web/"),
+        "{printed}"
+    );
+    let column = "site (left out: its template does not enforce basic auth)";
+    prints(&endpoint, &["routes", "admin"], 0, &[column]);
+
+    let enforcing = "{{ routes(auth='bcrypt') | length }}";
+    confdir.add("other", "/services", enforcing, "");
+    prints(&endpoint, &["doctor"], 0, &[]);
+    let texts = ["other has rendered", refusal];
     prints(&endpoint, &["explain", "web.example/admin"], 0, &texts);
     confd.stop();
 }

@@ -60,6 +60,46 @@ fn labels_of_an_unnamed_proxy_publish_nothing_and_still_protect() {
 }
 
 #[test]
+fn explain_names_the_container_that_lacks_the_requested_route() {
+    let fixture = Fixture::start("nginx");
+    let host = format!("shop-{}.localhost", fixture.proxy.port());
+    let name = |service: &str| format!("{service}-{}", fixture.proxy.port());
+    let spec = |service: &str| {
+        Spec::web(&name(service))
+            .option("--name")
+            .option(&name(service))
+    };
+    let start = |spec: Spec| web::start_with(&Engine::of_machine(), &spec);
+    let rule = |path: &str| format!("Host(`{host}`) && PathPrefix(`{path}`)");
+    let _containers = [
+        router(spec("api"), &rule("/api")),
+        with_password(router(spec("admin"), &rule("/admin"))),
+        router(spec("site"), &format!("Host(`{host}`)")),
+    ]
+    .map(start);
+    let fails = |path: &str, service: &str| {
+        let step = format!("FAILED label {} on ", name(service));
+        let texts = [&step, "start muster with --labels traefik"];
+        fixture.prints(&["explain", &format!("{host}{path}")], 1, &texts);
+    };
+    fails("/", "site");
+    fails("/api/orders", "api");
+
+    // Neither the hold of an earlier container nor a wider route hides the cause.
+    let lock = format!("/muster/routes/services/{host}/api");
+    fixture.prints(&["ctl", "put", &lock, r#"{"service":"api"}"#], 0, &[]);
+    fails("/api", "api");
+    let wider = start(spec("new").label("muster.route", &host));
+    fixture.answers(&host, "/", &wider, "/");
+    fails("/api", "api");
+    fixture.prints(&["ctl", "del", &lock], 0, &[]);
+    fixture.answers(&host, "/api", &wider, "/api");
+    fails("/api", "api");
+    fixture.prints(&["explain", &host], 0, &["ok response 200"]);
+    fixture.stop();
+}
+
+#[test]
 fn a_mistyped_label_closes_the_route_and_the_commands_name_the_fix() {
     let fixture = Fixture::start("nginx");
     let host = |name: &str| format!("{name}-{}.localhost", fixture.proxy.port());

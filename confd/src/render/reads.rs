@@ -82,6 +82,8 @@ pub struct RoutesRead {
     /// See [`catalog::agent::Proxy::closes_private_names`].
     pub closes_private_names: bool,
     pub closed: Vec<catalog::agent::ClosedRoute>,
+    /// See [`catalog::agent::Proxy::unenforced`].
+    pub unenforced: Option<BTreeMap<String, String>>,
     /// Whether the locks of routes were read.
     pub(crate) has_locks: bool,
     /// The routes that have instances of their own, by [`lock::name`]; empty if that is not known.

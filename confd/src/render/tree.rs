@@ -263,6 +263,15 @@ impl Reader {
         }
     }
 
+    /// A template may read the routes several times, and needs to enforce their protections only once.
+    pub(crate) fn record_unenforced(&mut self, mut unenforced: BTreeMap<String, String>) {
+        let routes = self.reads.routes.get_or_insert_default();
+        if let Some(earlier) = &routes.unenforced {
+            unenforced.retain(|route, _| earlier.contains_key(route));
+        }
+        routes.unenforced = Some(unenforced);
+    }
+
     pub(crate) fn record_https(&mut self, https: HttpsRead) {
         self.reads.routes.get_or_insert_default().https = Some(Arc::new(https));
     }

@@ -14,8 +14,8 @@ pub(crate) struct Output {
     /// One line for each item that is skipped or closed, with the reason.
     pub(crate) notes: Vec<String>,
     pub(crate) closed: Vec<catalog::agent::ClosedRoute>,
-    /// The routes that are closed only because the template cannot protect them.
-    pub(crate) unenforced: Vec<String>,
+    /// See [`catalog::agent::Proxy::unenforced`].
+    pub(crate) unenforced: BTreeMap<String, String>,
     /// Filled if it is present.
     pub(crate) roster: Option<super::Roster>,
 }

@@ -1,7 +1,7 @@
 //! Pure: A route's protection as a template sees it. A template declares what it enforces, and a route that needs more
 //! keeps its place but leads nowhere.
 
-use catalog::route::{self, HASH_KINDS, internal};
+use catalog::route::{self, HASH_KINDS, internal, lock};
 use serde::Serialize;
 
 use super::servers::Tuning;
@@ -72,15 +72,15 @@ impl AuthSupport {
         // Routes and upstreams may be in separate files. A route without the protection must not find this upstream.
         view.upstream = format!("auth_{}", route.upstream());
         let needs = [
-            (ALLOW, !options.allow.is_empty()),
-            (FORWARD_AUTH, options.forward_auth.is_some()),
-            (ADD_PREFIX, !options.prefix.is_empty()),
+            (ALLOW, "IP allowlists", !options.allow.is_empty()),
+            (FORWARD_AUTH, "forward auth", options.forward_auth.is_some()),
+            (ADD_PREFIX, "added prefixes", !options.prefix.is_empty()),
         ];
-        let missing = needs
-            .into_iter()
-            .find(|(name, is_needed)| *is_needed && !self.enforces.iter().any(|one| one == name));
+        let missing = needs.into_iter().find(|(name, _, is_needed)| {
+            *is_needed && !self.enforces.iter().any(|known| known == name)
+        });
         let users = match (missing, &options.auth) {
-            (Some((name, _)), _) => {
+            (Some((name, ..)), _) => {
                 output.note(format!(
                     "route {route} is closed: it has the option {name}, which this proxy's template does not enforce"
                 ));
@@ -90,8 +90,14 @@ impl AuthSupport {
             (None, None) => return,
         };
         if users.is_empty() {
-            if options.is_protected() && !options.is_closed() {
-                output.unenforced.push(route.to_string());
+            if !options.is_closed() {
+                let protection = match missing {
+                    Some((_, noun, _)) => noun,
+                    None if self.kinds.is_empty() => "basic auth",
+                    None => "basic auth with these kinds of hashes",
+                };
+                let reason = format!("its template does not enforce {protection}");
+                output.unenforced.insert(lock::name(route), reason);
             }
             return view.close(route.upstream());
         }

@@ -37,6 +37,9 @@ pub const LEFT_OUT_MAX: usize = 100;
 /// 100 withheld instances for each registrator, about 30 KiB. Those that are down come first.
 pub const WITHHELD_MAX: usize = 100;
 
+/// 8 routes for each container that lacks some, about 40 KiB for [`WITHHELD_MAX`] containers.
+pub const MISSING_ROUTES_MAX: usize = 8;
+
 /// 500 records in the [`Contents`] of all files of one confd, about 40 KiB.
 pub const CONTENTS_MAX: usize = 500;
 
@@ -131,6 +134,9 @@ pub struct Unrouted {
     pub container: String,
     /// One line.
     pub reason: String,
+    /// The routes that it lacks, without their options; at most [`MISSING_ROUTES_MAX`]. Empty if its labels do not tell.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub routes: Vec<Route>,
 }
 
 /// An instance without a record: its check fails or has not passed yet, its container keeps crashing, or the store
@@ -384,6 +390,9 @@ pub struct Proxy {
     /// The routes that it rejects, by [`crate::route::lock::name`], each with the reason.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub left_out: BTreeMap<String, String>,
+    /// The routes that its custom template gets as closed, because it does not enforce their options. In the form of `left_out`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub unenforced: BTreeMap<String, String>,
     /// For other hosts, the networks in which it leaves out their containers; see [`crate::reach`].
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub unreachable: BTreeMap<String, BTreeSet<String>>,
@@ -400,6 +409,16 @@ pub struct Proxy {
     /// Set if confd started it, and its host lacked this then.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing_for_auth: Option<MissingForAuth>,
+}
+
+impl Proxy {
+    /// Why its file does not serve a route.
+    #[must_use]
+    pub fn omission(&self, route: &Route) -> Option<&str> {
+        let name = crate::route::lock::name(route);
+        let reason = self.left_out.get(&name).or(self.unenforced.get(&name))?;
+        Some(reason)
+    }
 }
 
 /// Why nginx cannot ask a forward auth service outside the registry. A route with such a service answers 503.

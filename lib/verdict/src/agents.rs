@@ -115,7 +115,7 @@ fn files_without_protected_services(confd: &Confd) -> impl Iterator<Item = Findi
                 // Otherwise the template expects it, and another proxy may serve it.
                 severity: match protected {
                     Protected::Unexpected(_) => Severity::Warning,
-                    Protected::Excluded(_) | Protected::Route(_) => Severity::Note,
+                    Protected::Excluded(_) => Severity::Note,
                 },
                 ..Finding::of(Kind::File, &file)
             })

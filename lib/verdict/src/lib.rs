@@ -99,7 +99,7 @@ pub fn judge(keys: &Keys) -> Verdict<'_> {
             .filter_map(|route| verdict.hold(route)),
     );
     all.extend(verdict.closed_routes().map(|(_, finding)| finding));
-    all.extend(verdict.missing_routes());
+    all.extend(verdict.unrouted().map(|(_, finding)| finding));
     all.extend(verdict.add_failing_requests());
     all.extend(keys.reported.values().flatten().cloned());
     all.extend(verdict.graph.notes());

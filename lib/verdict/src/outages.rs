@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use catalog::agent::{WITHHELD_MAX, line};
+use catalog::agent::{Unrouted, WITHHELD_MAX, line};
 use catalog::record::Record;
 use catalog::report::{ContainerState, ENTRIES_MAX, Ending, Outage};
 
@@ -102,18 +102,20 @@ impl<'a> Verdict<'a> {
         finished.collect()
     }
 
-    pub(crate) fn missing_routes(&self) -> impl Iterator<Item = Finding> {
+    /// The running containers that lack a route, each with its finding.
+    pub(crate) fn unrouted(&self) -> impl Iterator<Item = (&Unrouted, Finding)> {
         self.keys.writers().flat_map(|agent| {
-            agent.unrouted.iter().take(WITHHELD_MAX).map(|one| {
-                let (host, name) = (&agent.node, word(&one.container));
-                Finding {
-                    text: format!("{name} on {host} lacks a route: {}", line(&one.reason)),
+            agent.unrouted.iter().take(WITHHELD_MAX).map(|unrouted| {
+                let (host, name) = (&agent.node, word(&unrouted.container));
+                let finding = Finding {
+                    text: format!("{name} on {host} lacks a route: {}", line(&unrouted.reason)),
                     hint: format!(
                         "fix that, and create the container again if you change its labels; on {host}, `muster explain {name}` has the details; {}",
                         dismissed_by(&format!("docker stop {name}"))
                     ),
                     ..Finding::of(Kind::Label, &format!("{host}/{name}"))
-                }
+                };
+                (unrouted, finding)
             })
         })
     }

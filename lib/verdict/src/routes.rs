@@ -1,9 +1,10 @@
 //! The verdict on each route. A route takes the steps of `muster explain` that need no connection. Its first failing step is the
 //! reason, and the state of its containers tells a fault from an operator's act.
 
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
-use catalog::agent::{self, CONFD_PREFIX, Withheld};
+use catalog::agent::{self, CONFD_PREFIX, Unrouted, Withheld};
 use catalog::expected;
 use catalog::record::{Record, State};
 use catalog::report::{Ending, Outage};
@@ -202,7 +203,9 @@ impl<'a> Verdict<'a> {
     pub fn trace(&self, one: &RouteVerdict<'a>) -> Trace {
         let mut trace = Trace::default();
         if one.condition == Condition::Held
-            && let Some(label) = self.lost_label(one)
+            && let Some(label) = self
+                .unrouted_for(one.route)
+                .or_else(|| self.lost_label(one))
         {
             trace.fail::<()>("label", label.text, label.hint);
         } else {
@@ -213,12 +216,32 @@ impl<'a> Verdict<'a> {
 
     /// The finding for a running container that has replaced one of the route's, and gets no route.
     fn lost_label(&self, route: &RouteVerdict<'a>) -> Option<Finding> {
-        let is_of_route = |label: &Finding| {
+        let is_of_route = |(unrouted, label): &(&Unrouted, Finding)| {
             let mut removed = route.removed.iter();
             removed.any(|container| label.subject.split_once('/') == Some(*container))
-                || label.text.contains(&route.route.host)
+                || (unrouted.routes.is_empty() && label.text.contains(&route.route.host))
         };
-        self.missing_routes().find(is_of_route)
+        let (_, label) = self.unrouted().find(is_of_route)?;
+        Some(label)
+    }
+
+    /// The finding for the running container that would get a request, if it had the route that it asks for.
+    #[must_use]
+    pub fn unrouted_for(&self, requested: &Route) -> Option<Finding> {
+        let matching = self.unrouted().filter_map(|(unrouted, finding)| {
+            let routes = unrouted.routes.iter();
+            let routes = routes.filter(|route| route.matches(&requested.host, &requested.path));
+            Some((routes.min_by_key(|route| order(route))?, finding))
+        });
+        let (missing, finding) = matching.min_by_key(|(route, _)| order(route))?;
+        let takes_request =
+            |present: &RouteVerdict<'a>| match order(present.route).cmp(&order(missing)) {
+                Ordering::Less => true,
+                Ordering::Equal => present.states().next().is_some(),
+                Ordering::Greater => false,
+            };
+        let is_taken = self.route_for(requested).is_some_and(takes_request);
+        (!is_taken).then_some(finding)
     }
 
     pub(crate) fn judge_routes(&self) -> BTreeMap<String, RouteVerdict<'a>> {
@@ -408,13 +431,10 @@ impl<'a> Verdict<'a> {
             let text = "no confd announces that it serves routes; `muster up --proxy` starts one";
             trace.warn("proxy", text);
         }
-        for front_end in &self.front_ends {
+        for front_end in trace.proxies_for(&self.front_ends, one.route) {
             // It serves on with its last good file.
-            let is_stale = front_end.failure.is_some()
-                && !front_end
-                    .proxy
-                    .left_out
-                    .contains_key(&lock::name(one.route));
+            let is_stale =
+                front_end.failure.is_some() && front_end.proxy.omission(one.route).is_none();
             if is_stale && !trace.has_failed {
                 way.culprit = Some((Kind::FrontEnd, front_end.name.clone()));
             }

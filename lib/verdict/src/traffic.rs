@@ -26,7 +26,7 @@ impl Verdict<'_> {
         if self.keys.traffic.routes.is_empty() {
             return found;
         }
-        let lacks_routes = self.missing_routes().next().is_some();
+        let lacks_routes = self.unrouted().next().is_some();
         let routes = self.routes.values_mut();
         let mut routes: BTreeMap<_, _> = routes
             .map(|route| (route.route.to_string(), route))

@@ -192,7 +192,7 @@ pub fn evaluate_with_routes(
         let inside = evaluate_ports(container, rules, conditions, kept, Reach::Own);
         unpublished::add(&mut evaluation, inside, container, rules);
     }
-    evaluation.unrouted = unrouted::reason(container, rules, &evaluation);
+    unrouted::describe(container, rules, &mut evaluation);
     evaluation
 }
 

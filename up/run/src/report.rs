@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use catalog::agent::line;
 use catalog::route::Tls;
 use catalog::text::plural;
 use confd::decide::agent::Phase;
@@ -212,15 +213,16 @@ pub(crate) fn add_registrator(board: &mut StatusBoard, status: &RegistratorStatu
             fault.hint.clone(),
         )
     }));
-    for one in &status.unrouted {
-        if status
+    for unrouted in &status.unrouted {
+        let (container, reason) = (&unrouted.container, &unrouted.reason);
+        let mut faults = status
             .faults
             .iter()
-            .all(|fault| fault.subject != one.container)
-        {
+            .filter(|fault| fault.subject == *container);
+        if !faults.any(|fault| reason.contains(&line(&fault.text))) {
             board
                 .problems
-                .push(problem(format!("{}: {}", one.container, one.reason), None));
+                .push(problem(format!("{container}: {reason}"), None));
         }
     }
 }
@@ -366,24 +368,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_container_with_a_missing_route_is_one_problem() {
+    fn the_cause_of_a_missing_route_is_shown_once() {
         let mut status = RegistratorStatus::default();
         status.engine.up = true;
         status
             .unrouted
             .extend(["typo", "apart"].map(|name| catalog::agent::Unrouted {
                 container: name.into(),
-                reason: "a reason".into(),
+                reason: "a bad label (it asks for a.test)".into(),
+                routes: Vec::new(),
             }));
-        status.faults.push(registrator::decide::status::Fault {
-            subject: "typo".into(),
-            text: "a fault".into(),
-            hint: None,
-        });
+        for (subject, text) in [("typo", "a bad label"), ("apart", "a conflict")] {
+            status.faults.push(registrator::decide::status::Fault {
+                subject: subject.into(),
+                text: text.into(),
+                hint: None,
+            });
+        }
         let mut board = StatusBoard::default();
         add_registrator(&mut board, &status);
         let messages = Vec::from_iter(board.problems.iter().map(|one| &*one.text));
-        assert_eq!(messages, ["typo: a fault", "apart: a reason"]);
+        let reason = "apart: a bad label (it asks for a.test)";
+        assert_eq!(messages, ["typo: a bad label", "apart: a conflict", reason]);
     }
 
     #[test]

@@ -235,9 +235,8 @@ fn withheld<'a>(
 
 /// The front ends that reject the route, each with the reason.
 fn left_out_by<'a>(front_ends: &[&'a FrontEnd], route: &Route) -> BTreeMap<&'a str, &'a str> {
-    let name = lock::name(route);
     let all = front_ends.iter();
-    all.filter_map(|one| Some((&*one.name, &**one.proxy.left_out.get(&name)?)))
+    all.filter_map(|proxy| Some((&*proxy.name, proxy.proxy.omission(route)?)))
         .collect()
 }
 
@@ -268,6 +267,11 @@ fn front_ends_cell(front_ends: &[&FrontEnd], route: &Route) -> Cell {
     let left_out = left_out_by(front_ends, route);
     let serving = front_ends.iter().copied();
     let serving = front_ends_text(serving.filter(|one| !left_out.contains_key(&*one.name)));
+    // A template that does not enforce a protection is no error while another proxy serves the route.
+    let name = lock::name(route);
+    let is_sound =
+        |proxy: &&FrontEnd| proxy.failure.is_none() && !proxy.proxy.left_out.contains_key(&name);
+    let is_good = !serving.is_empty() && front_ends.iter().all(is_sound);
     let rejecting = left_out
         .iter()
         .map(|(name, reason)| format!("{name} (left out: {reason})"));
@@ -276,7 +280,6 @@ fn front_ends_cell(front_ends: &[&FrontEnd], route: &Route) -> Cell {
         .into_iter()
         .chain(rejecting)
         .collect();
-    let is_good = left_out.is_empty() && front_ends.iter().all(|one| one.failure.is_none());
     match parts.is_empty() {
         true => Cell::new("none known", Tone::Warn),
         false => Cell::new(

@@ -157,7 +157,7 @@ impl Keys {
             agent.unrouted.truncate(agent::WITHHELD_MAX);
             agent
                 .unrouted
-                .retain(|one| are_short([&one.container], &[]));
+                .retain(|unrouted| are_short([&unrouted.container], &unrouted.routes));
             if let Some(report) = &mut agent.report {
                 report
                     .outages

@@ -93,6 +93,10 @@ impl Proxies {
                 .take(LEFT_OUT_MAX)
                 .cloned()
                 .collect();
+            let unenforced = routing.read.unenforced.iter().flatten().take(LEFT_OUT_MAX);
+            proxy.unenforced = unenforced
+                .map(|(route, reason)| (route.clone(), reason.clone()))
+                .collect();
             let signs = routing.read.https.as_ref().is_some_and(|one| one.signs);
             let is_built_in = proxy.http.is_some();
             proxy.authority = self.authority.clone().filter(|_| signs || is_built_in);

@@ -137,9 +137,7 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
     }
     // The built-in proxies have findings of their own for that.
     if !request.is_built_in {
-        for route in output.unenforced {
-            reader.record_protected(catalog::agent::Protected::Route(route));
-        }
+        reader.record_unenforced(output.unenforced);
     }
     output.notes.into_iter().for_each(|note| reader.note(note));
     frame.certificates = Some(routing.certificates.clone());

@@ -18,6 +18,21 @@ impl Trace {
         self.enforces(front_end, served.route)
     }
 
+    /// The proxies that are meant to serve a route: those that enforce its protection, or else all. Notes the others.
+    pub fn proxies_for<'a>(&mut self, proxies: &'a [FrontEnd], route: &Route) -> Vec<&'a FrontEnd> {
+        if proxies.iter().all(|proxy| refusal(proxy, route).is_some()) {
+            return proxies.iter().collect();
+        }
+        let mut enforcing = Vec::new();
+        for proxy in proxies {
+            match refusal(proxy, route) {
+                Some(text) => self.note("proxy", text),
+                None => enforcing.push(proxy),
+            }
+        }
+        enforcing
+    }
+
     /// Adds the steps that a clone of this trace has taken after its first `shared` ones.
     pub fn join(&mut self, branch: &Self, shared: usize) {
         for step in &branch.steps[shared..] {
@@ -171,6 +186,11 @@ impl Trace {
                 hint,
             );
         }
+        if let Some(text) = refusal(front_end, route) {
+            let hint = "serve it with `--proxy nginx` or the template nginx, or remove the route from its labels. \
+                        A template that serves a wider route must refuse this path, as the current nginx-routes.tera does";
+            return self.fail("proxy", text, hint);
+        }
         if let Some(failure) = &front_end.failure {
             let hint =
                 "the proxy runs on its last good file; the log of that confd has the whole message";
@@ -213,4 +233,9 @@ impl Trace {
         }
         Some(())
     }
+}
+
+fn refusal(proxy: &FrontEnd, route: &Route) -> Option<String> {
+    let reason = proxy.proxy.unenforced.get(&lock::name(route))?;
+    Some(format!("{} refuses {route}: {reason}", proxy.name))
 }

@@ -3,7 +3,7 @@
 //! may know more.
 
 use agent::clock::unix_nanos;
-use catalog::agent::{Unrouted, Withheld};
+use catalog::agent::{MISSING_ROUTES_MAX, Unrouted, Withheld};
 use catalog::report::Ending;
 use catalog::route::Route;
 use catalog::table::Table;
@@ -27,7 +27,7 @@ const ENDED_MAX: usize = 3;
 pub(super) struct Absent {
     /// With the name of the host.
     withheld: Vec<(String, Withheld)>,
-    /// With the name of the host. A status does not say which address they ask for.
+    /// With the name of the host. They may ask for another address.
     unrouted: Vec<(String, Unrouted)>,
     /// Containers of this host that the engine shows as unable to serve: name, reason and hint.
     unable: Vec<(String, String, String)>,
@@ -39,6 +39,12 @@ pub(super) struct Absent {
     is_failing: bool,
     /// The hosts that cannot report their containers.
     silent: Vec<String>,
+}
+
+/// Whether a container with these missing routes may lack the route for a request. The list may be unknown or incomplete.
+pub(super) fn may_lack(missing: &[Route], requested: &Route) -> bool {
+    let is_match = |route: &Route| route.matches(&requested.host, &requested.path);
+    missing.is_empty() || missing.len() == MISSING_ROUTES_MAX || missing.iter().any(is_match)
 }
 
 impl Absent {
@@ -58,7 +64,8 @@ impl Absent {
             let own = agent
                 .unrouted
                 .iter()
-                .map(|one| (agent.node.clone(), one.clone()));
+                .filter(|unrouted| may_lack(&unrouted.routes, requested))
+                .map(|unrouted| (agent.node.clone(), unrouted.clone()));
             absent.unrouted.extend(own);
         }
         if let Some(route) = verdict.route_for(requested) {
@@ -177,7 +184,8 @@ impl Absent {
             let hosts = verdict::listed(&self.silent);
             trace.note("container", format!("it may be on a silent host: {hosts}"));
         }
-        for (node, Unrouted { container, reason }) in self.unrouted.iter().take(UNROUTED_MAX) {
+        for (node, unrouted) in self.unrouted.iter().take(UNROUTED_MAX) {
+            let (container, reason) = (&unrouted.container, &unrouted.reason);
             let text = format!("{container} on {node} lacks a route, perhaps this one: {reason}");
             trace.note("container", text);
         }

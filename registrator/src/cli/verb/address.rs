@@ -11,7 +11,6 @@ use catalog::certificate::order::{ORDER_PREFIX, Order};
 use catalog::certificate::{CHALLENGE_KEY, names_for};
 use catalog::record::Record;
 use catalog::route::{ANY_HOST, Route, lock};
-use catalog::table::Table;
 use catalog::traffic::Query;
 use etcd_client::{GetOptions, KvClient};
 use futures::future::{join, join_all};
@@ -21,7 +20,7 @@ use tokio::time::timeout;
 use verdict::trace::{Trace, request};
 use verdict::{Cause, Keys, Verdict};
 
-use super::absent::Absent;
+use super::absent::{Absent, may_lack};
 use super::inspector::{Inspector, store, store_error, unanswered};
 use super::report::Report;
 use super::responses::{PATIENCE, RESPONSE_TIMEOUT, Wait, await_response, trace_traffic};
@@ -208,7 +207,7 @@ async fn trace_address(
 ) -> Trace {
     let mut trace = Trace::default();
     let absent = Absent::new(keys, verdict, requested);
-    let containers = trace_containers(&mut trace, host, requested, &verdict.table, absent);
+    let containers = trace_containers(&mut trace, host, requested, verdict, absent);
     if Box::pin(containers).await.is_some() {
         Box::pin(trace_route(
             &mut trace,
@@ -239,7 +238,7 @@ async fn trace_address(
     let owner = served.map(|route| route.service).or(awaited);
     for file in &keys.served.files {
         for protected in &file.listing.protected {
-            if protected.concerns(&requested.host, owner) {
+            if Some(protected.service()) == owner {
                 let text = format!("{}: {protected}; {}", file.name, protected.hint());
                 trace.note("template", text);
             }
@@ -278,13 +277,18 @@ async fn trace_containers(
     trace: &mut Trace,
     host: Option<&Host>,
     requested: &Route,
-    table: &Table<'_>,
+    verdict: &Verdict<'_>,
     mut absent: Absent,
 ) -> Option<()> {
+    let table = &verdict.table;
     let is_served = table.routes.iter().any(|served| {
         !served.instances.is_empty() && served.route.matches(&requested.host, &requested.path)
     });
-    for (fault, hint) in labels(trace, host, requested, &mut absent) {
+    let faults = labels(trace, host, requested, &mut absent);
+    if let Some(finding) = verdict.unrouted_for(requested) {
+        return trace.fail("label", finding.text, finding.hint);
+    }
+    for (fault, hint) in faults {
         match is_served || !absent.is_empty() {
             true => trace.note("label", fault),
             false => trace.fail("label", fault, hint)?,
@@ -324,6 +328,7 @@ async fn trace_route(
         return trace.fail("proxy", "no confd announces that it serves routes", hint);
     }
     relays::trace(trace, fleet, served).await;
+    let proxies = trace.proxies_for(front_ends, served.route);
     let ask = async |front_end: &FrontEnd, mut trace: Trace| {
         if trace.front_end(front_end, served).is_some() {
             let response = attempt::response(
@@ -341,7 +346,7 @@ async fn trace_route(
         }
         trace
     };
-    let mut asked = join_all(front_ends.iter().map(|one| ask(one, trace.clone())));
+    let mut asked = join_all(proxies.iter().map(|proxy| ask(proxy, trace.clone())));
     let branches = match timeout(PATIENCE, &mut asked).await {
         Ok(branches) => branches,
         Err(_) => {
@@ -351,7 +356,7 @@ async fn trace_route(
         }
     };
     let (shared, mut statuses) = (trace.steps.len(), Vec::new());
-    for (front_end, branch) in front_ends.iter().zip(&branches) {
+    for (&front_end, branch) in proxies.iter().zip(&branches) {
         trace.join(branch, shared);
         statuses.extend(branch.status.map(|status| (front_end, status)));
     }
@@ -367,7 +372,7 @@ async fn trace_route(
     }
     let blank = trace.without_steps();
     let fails_again = async || {
-        let asked = front_ends.iter().map(|one| ask(one, blank.clone()));
+        let asked = proxies.iter().map(|proxy| ask(proxy, blank.clone()));
         join_all(asked).await.iter().any(|branch| branch.has_failed)
     };
     Box::pin(trace_traffic(trace, kv, served.route, fails_again)).await;
@@ -448,6 +453,7 @@ fn labels(
             );
         } else if routes.iter().all(|route| route.host != requested.host)
             && requested.host != ANY_HOST
+            && may_lack(&evaluation.missing_routes, requested)
             && settings.any(|value| value.to_lowercase().contains(&requested.host))
         {
             let skipped = evaluation.skipped.iter().filter(|_| {

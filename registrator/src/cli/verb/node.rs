@@ -164,7 +164,11 @@ impl Node {
         let delay_ms = Scheme::new(&container.labels).drain_delay_ms;
         // Another proxy may serve the routes that `--labels` leaves out.
         let claims = Claims::from_container(&container, &self.inspector.rules.context);
-        let is_own = |reason: &String| Some(reason.as_str()) != claims.unnamed_hint();
+        let is_own = |reason: &String| {
+            claims
+                .unnamed_hint()
+                .is_none_or(|hint| !reason.starts_with(hint))
+        };
         Ok(Some(Forecast {
             health,
             records,

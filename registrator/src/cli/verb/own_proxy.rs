@@ -11,7 +11,9 @@ use catalog::instance::{LABEL_BYTES_MAX, label};
 use catalog::layout::{Kind, Layout, ParsedInstance};
 use catalog::reach::{Place, Source, Standing};
 use catalog::relay::is_loopback;
+use catalog::route::Route;
 use catalog::served::Served;
+use catalog::table::order;
 use futures::{StreamExt as _, stream};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
@@ -87,7 +89,8 @@ async fn trace(args: &Args, question: &Question<'_>) -> Option<Trace> {
     let instances = match &container {
         None if is_address => {
             let mut instances = select(&all, |_| true);
-            instances.retain(|instance| stands_for(name, instance, &served));
+            let route = narrowest_route(name, all.values());
+            instances.retain(|instance| stands_for(name, route, instance, &served));
             instances
         }
         Some((inspector, container)) => {
@@ -207,17 +210,26 @@ fn select(
         .collect()
 }
 
-/// Whether an address is the relay's for an instance, or that of a route to an instance that the user's own proxy reads.
-fn stands_for(address: &str, instance: &Instance, served: &Served) -> bool {
+/// The route that gets the requests for an address.
+fn narrowest_route<'a>(
+    address: &str,
+    all: impl Iterator<Item = &'a ParsedInstance>,
+) -> Option<&'a Route> {
+    let requested = request(address).ok()?;
+    let records = all.filter_map(|found| found.record.as_deref());
+    records
+        .flat_map(|record| &record.routes)
+        .filter(|route| route.matches(&requested.host, &requested.path))
+        .min_by_key(|route| order(route))
+}
+
+/// Whether an address is the relay's for an instance, or its `route` leads to an instance that the user's own proxy reads.
+fn stands_for(address: &str, route: Option<&Route>, instance: &Instance, served: &Served) -> bool {
     let Some(record) = instance.record.as_deref() else {
         return false;
     };
-    let is_routed = request(address).is_ok_and(|requested| {
-        record
-            .routes
-            .iter()
-            .any(|route| route.matches(&requested.host, &requested.path))
-    });
+    let mut own = record.routes.iter();
+    let is_routed = route.is_some_and(|route| own.any(|own| own.match_key() == route.match_key()));
     served
         .relay_addresses(&instance.key)
         .any(|(_, relay)| relay.to_string() == address)

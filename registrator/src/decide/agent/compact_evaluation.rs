@@ -35,6 +35,7 @@ pub(super) struct CompactEvaluation {
     pub(super) withheld: Box<[Withheld]>,
     pub(super) reserved: Box<[Claimant]>,
     pub(super) unrouted: Option<Box<str>>,
+    pub(super) missing_routes: Box<[catalog::route::Route]>,
     pub(super) single_names: Box<[(String, String)]>,
 }
 
@@ -91,6 +92,7 @@ impl From<Evaluation> for CompactEvaluation {
             withheld: evaluation.withheld.into(),
             reserved: evaluation.reserved.into(),
             unrouted: evaluation.unrouted.map(Box::from),
+            missing_routes: evaluation.missing_routes.into(),
             single_names: evaluation.single_names.into(),
             wanted,
         }
@@ -238,6 +240,7 @@ impl CompactEvaluation {
             withheld: self.withheld.to_vec(),
             reserved: self.reserved.to_vec(),
             unrouted: self.unrouted.as_deref().map(str::to_owned),
+            missing_routes: self.missing_routes.to_vec(),
             single_names: self.single_names.to_vec(),
         }
     }

@@ -313,6 +313,7 @@ impl Agent {
             status.unrouted.push(Unrouted {
                 container: tracked.name.clone(),
                 reason: line(reason),
+                routes: tracked.evaluation.missing_routes.to_vec(),
             });
         }
         let stored = tracked.commit.is_none()

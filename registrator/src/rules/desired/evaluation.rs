@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use catalog::agent::Withheld;
 use catalog::record::{Record, State};
-use catalog::route::lock;
+use catalog::route::{Route, lock};
 
 use super::SkipReason;
 use crate::rules::check::Check;
@@ -35,6 +35,8 @@ pub struct Evaluation {
     pub reserved: Vec<Claimant>,
     /// Why it lacks a route that it asks for.
     pub unrouted: Option<String>,
+    /// See [`catalog::agent::Unrouted::routes`].
+    pub missing_routes: Vec<Route>,
     /// The names that copies of its single services may have, each after the name without a port.
     pub single_names: Vec<(String, String)>,
 }
@@ -53,6 +55,7 @@ impl Evaluation {
             withheld: self.withheld,
             reserved: self.reserved,
             unrouted: self.unrouted,
+            missing_routes: self.missing_routes,
             single_names: self.single_names,
             ..Self::default()
         }

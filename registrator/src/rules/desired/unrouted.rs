@@ -1,22 +1,38 @@
 //! Says why a running container lacks a route that it asks for.
 //! Such a container has no record with that route, so only its registrator can report it.
 
+use std::collections::BTreeSet;
+
+use catalog::agent::MISSING_ROUTES_MAX;
 use catalog::layout::Kind;
-use catalog::route::Route;
+use catalog::route::{Route, lock};
 use syntax::spelling::nearest;
 
 use super::{Evaluation, Outcome, Rules, entries, exclusion_reason, labelled_ports};
 use crate::rules::container::{Container, NetworkMode, Run};
-use crate::rules::routes::Claims;
+use crate::rules::routes::{Claims, Context};
 use crate::rules::scheme::Scheme;
 use crate::rules::template::TemplateContext;
 
+/// Sets `unrouted` and `missing_routes`. The reason names those routes, so that a search for a host name finds it.
+pub(super) fn describe(container: &Container, rules: &Rules, evaluation: &mut Evaluation) {
+    let Some(mut reason) = reason(container, rules, evaluation) else {
+        evaluation.unrouted = None;
+        return;
+    };
+    evaluation.missing_routes = missing_routes(container, evaluation);
+    let addresses = evaluation.missing_routes.iter().map(Route::to_string);
+    let unnamed: Vec<String> = addresses
+        .filter(|address| !reason.contains(address))
+        .collect();
+    if !unnamed.is_empty() {
+        reason = format!("{reason} (it asks for {})", unnamed.join(", "));
+    }
+    evaluation.unrouted = Some(reason);
+}
+
 /// `None` for a container that is left out on purpose, and for an agent whose records no front end reads.
-pub(super) fn reason(
-    container: &Container,
-    rules: &Rules,
-    evaluation: &Evaluation,
-) -> Option<String> {
+fn reason(container: &Container, rules: &Rules, evaluation: &Evaluation) -> Option<String> {
     let is_read = rules.layouts.iter().any(|one| one.kind() == Kind::Native);
     if !is_read || container.run != Run::Running || container.is_one_off() {
         return None;
@@ -41,12 +57,11 @@ pub(super) fn reason(
     };
     let subject = TemplateContext::new(container, &rules.node);
     let is_excluded = exclusion_reason(&rules.admission, &scheme, &subject).is_some();
-    (!is_excluded && !container.is_pod_infra() && !reason.is_empty())
-        .then(|| with_addresses(reason, container))
+    (!is_excluded && !container.is_pod_infra() && !reason.is_empty()).then_some(reason)
 }
 
-/// Adds the addresses in the label `muster.route`, also if it is mistyped, so that a search for a host name finds the reason.
-fn with_addresses(reason: String, container: &Container) -> String {
+/// The routes in the labels of any proxy that the container does not serve. `muster.route` counts also if it is mistyped.
+fn missing_routes(container: &Container, evaluation: &Evaluation) -> Vec<Route> {
     let is_route = |label: &str| {
         let label = label.to_ascii_lowercase();
         let mut words = label.split(|char: char| !char.is_alphanumeric());
@@ -56,25 +71,33 @@ fn with_addresses(reason: String, container: &Container) -> String {
         is_near(words.next(), "muster") && is_near(words.next_back(), "route")
     };
     let labels = container.labels.iter().filter(|(label, _)| is_route(label));
-    let routes = labels
+    let labelled = labels
         .flat_map(|(_, value)| value.split(','))
         .filter_map(|address| Route::parse(address).ok());
-    let mut addresses: Vec<String> = routes.map(|route| route.to_string()).collect();
-    addresses.retain(|address| !reason.contains(address));
-    if addresses.is_empty() {
-        reason
-    } else {
-        format!("{reason} (it asks for {})", addresses.join(", "))
-    }
+    let claims = Claims::from_container(container, &Context::for_all_proxies());
+    let served = routes(evaluation).filter(|route| !route.options.is_closed());
+    let mut known: BTreeSet<String> = served.map(lock::name).collect();
+    let asked = claims.routes().chain(labelled);
+    asked
+        .filter(|route| known.insert(lock::name(route)))
+        .filter_map(|route| route.without_options())
+        .take(MISSING_ROUTES_MAX)
+        .collect()
+}
+
+/// The routes of its registered and withheld instances.
+fn routes(evaluation: &Evaluation) -> impl Iterator<Item = &Route> {
+    let verdicts = evaluation.verdicts.iter();
+    let registered = verdicts.flat_map(|verdict| match &verdict.outcome {
+        Outcome::Registered(record) => record.routes.as_slice(),
+        Outcome::Skipped(_) => &[],
+    });
+    let withheld = evaluation.withheld.iter();
+    registered.chain(withheld.flat_map(|instance| &instance.routes))
 }
 
 pub(crate) fn has_route(evaluation: &Evaluation) -> bool {
-    let is_routed = |outcome: &Outcome| matches!(outcome, Outcome::Registered(record) if !record.routes.is_empty());
-    evaluation
-        .verdicts
-        .iter()
-        .any(|one| is_routed(&one.outcome))
-        || evaluation.withheld.iter().any(|one| !one.routes.is_empty())
+    routes(evaluation).next().is_some()
 }
 
 /// What to do about a running container without a network or a port.
