@@ -1,5 +1,6 @@
 //! A service that is called through a grant, by a routed caller that keeps its connection open as a pool does.
 
+use std::fs::File;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
 use std::os::unix::net::UnixStream;
@@ -177,6 +178,21 @@ fn a_bad_version_goes_if_the_command_is_killed_after_its_verdict() {
     shop.answers(200, "v1");
 }
 
+/// The watchdog of a run starts its work only when its standard input has no writer left.
+fn open_watchdog_pipe(run: &Process) -> File {
+    let threads = std::fs::read_dir(format!("/proc/{}/task", run.pid())).unwrap();
+    let children: String = threads
+        .filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("children")).ok())
+        .collect();
+    let is_watchdog = |pid: &&str| {
+        let variables = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+        String::from_utf8_lossy(&variables).contains("DEPLOY_WATCHDOG_FOR=")
+    };
+    let pid = children.split_whitespace().find(is_watchdog);
+    let pipe = format!("/proc/{}/fd/0", pid.expect("a watchdog"));
+    File::options().write(true).open(pipe).unwrap()
+}
+
 #[test]
 fn a_killed_stop_first_update_is_resumed_and_judged_as_it_began() {
     let shop = Shop::start();
@@ -188,11 +204,15 @@ fn a_killed_stop_first_update_is_resumed_and_judged_as_it_began() {
         killed.kill();
     };
     let bad = "INSTANCE=v2 STATUS=500 MONITOR=6s";
-    kill_at(bad, "monitoring the");
-    shop.answers(500, "");
+    let mut killed = site.spawn(bad);
+    killed.wait_line("monitoring the", wait::LONG);
     // The user's next run comes before the watchdog.
+    let pipe = open_watchdog_pipe(&killed);
+    killed.kill();
+    shop.answers(500, "");
     let parts = ["resuming", "it may call the new", "old version runs again"];
     site.deploy(bad, 1, &parts);
+    drop(pipe);
     shop.answers(200, "v1");
     site.assert_tidy(1);
 
