@@ -112,7 +112,7 @@ pub fn warnings(
         scheme: Scheme::new(&container.labels),
         is_configured: !labels.is_empty()
             || keys.any(|key| key.starts_with(scheme::PREFIX))
-            || records(&evaluation).any(|record| !record.routes.is_empty()),
+            || evaluation.records().any(|record| !record.routes.is_empty()),
         labels,
     };
     // muster's image exposes the store's ports, whichever part it runs.
@@ -175,7 +175,7 @@ pub(crate) fn healthy_records(containers: &[Container], rules: &Rules) -> Record
     for container in containers {
         let evaluation = evaluate(container, rules, State::Up, "");
         let evaluation = with_passed_checks(container, rules, &evaluation);
-        for record in records(&evaluation) {
+        for record in evaluation.records() {
             found
                 .0
                 .entry(Records::key(record))
@@ -184,10 +184,6 @@ pub(crate) fn healthy_records(containers: &[Container], rules: &Rules) -> Record
         }
     }
     found
-}
-
-fn records(evaluation: &Evaluation) -> impl Iterator<Item = &Record> {
-    evaluation.verdicts.iter().filter_map(record)
 }
 
 fn record(verdict: &Verdict) -> Option<&Record> {

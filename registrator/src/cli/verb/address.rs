@@ -9,7 +9,6 @@ use agent::clock::unix_nanos;
 use catalog::agent::{CONFD_PREFIX, FrontEnd};
 use catalog::certificate::order::{ORDER_PREFIX, Order};
 use catalog::certificate::{CHALLENGE_KEY, names_for};
-use catalog::record::Record;
 use catalog::route::{ANY_HOST, Route, lock};
 use catalog::traffic::Query;
 use etcd_client::{GetOptions, KvClient};
@@ -30,7 +29,7 @@ use super::{
 };
 use crate::registry::survey;
 use crate::rules::container::Container;
-use crate::rules::desired::{Evaluation, Outcome, unrouted};
+use crate::rules::desired::{Evaluation, unrouted};
 use crate::rules::routes::{Claims, Context};
 use crate::settings::config::{Args, Config};
 
@@ -70,16 +69,6 @@ pub async fn explain(args: &Args, name: &str, report: &mut Report) -> Option<Exi
     })
 }
 
-fn records(evaluation: &Evaluation) -> impl Iterator<Item = &Record> {
-    evaluation
-        .verdicts
-        .iter()
-        .filter_map(|verdict| match &verdict.outcome {
-            Outcome::Registered(record) => Some(&**record),
-            Outcome::Skipped(_) => None,
-        })
-}
-
 async fn explain_container(
     config: &Config,
     inspector: &mut Inspector,
@@ -99,7 +88,7 @@ async fn explain_container(
     inspector.read_definitions(config).await;
     inspector.read_neighbours(container).await?;
     let evaluation = inspector.evaluate_healthy(container);
-    let has_route = records(&evaluation).any(|record| !record.routes.is_empty());
+    let has_route = evaluation.records().any(|record| !record.routes.is_empty());
     let lacks_route =
         !has_route && Claims::from_container(container, &Context::for_all_proxies()).wants_route;
     let claims = Claims::from_container(container, &inspector.rules.context);
@@ -116,7 +105,7 @@ async fn explain_container(
     } else {
         EXIT_SUCCESS
     };
-    let routes = records(&evaluation).flat_map(|record| {
+    let routes = evaluation.records().flat_map(|record| {
         let service = Some(record.name.as_str());
         record.routes.iter().map(move |route| (route, service))
     });
@@ -437,7 +426,8 @@ fn labels(
     };
     let mut faults = Vec::new();
     for (container, evaluation) in containers {
-        let routes: Vec<&Route> = records(evaluation)
+        let routes: Vec<&Route> = evaluation
+            .records()
             .flat_map(|record| &record.routes)
             .collect();
         let mut settings = container.labels.values().chain(&container.env);

@@ -4,14 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use catalog::record::Record;
 use catalog::route::lock;
 
 use super::input::Now;
 use super::inspection::Change;
 use super::{Agent, restarting};
 use crate::rules::container::{Binding, Container, Run};
-use crate::rules::desired::{Evaluation, Outcome, evaluate_as_reachable};
+use crate::rules::desired::{Evaluation, evaluate_as_reachable};
 use crate::rules::routes::ownership::Claimant;
 
 #[derive(Debug, Default)]
@@ -42,7 +41,7 @@ impl Protected {
     ) {
         let mut claimants = evaluation.reserved.clone();
         let mut foreign_logins = Vec::new();
-        for record in records(evaluation) {
+        for record in evaluation.records() {
             let routes = record.routes.iter().filter(|route| {
                 route.options.keeps_clients_out() || !route.options.closed_parts.is_empty()
             });
@@ -70,7 +69,7 @@ impl Protected {
                 foreign_logins,
             };
             self.by_id.insert(container.id.as_str().into(), claims);
-        } else if !has_run || records(evaluation).next().is_some() {
+        } else if !has_run || evaluation.records().next().is_some() {
             // A running container without a record may only have lost its address.
             self.removed(&container.id);
         }
@@ -110,7 +109,7 @@ impl Agent {
         self.protected.claimed(container, &evaluation, false);
         // The ledger lets a new service take the route at once after this container's removal.
         if let Some((id, _)) = self.protected.by_id.get_key_value(container.id.as_str()) {
-            for record in records(&evaluation) {
+            for record in evaluation.records() {
                 self.ledger.claimed(now.mono_ms, id, record);
             }
         }
@@ -155,12 +154,4 @@ impl Agent {
             self.queue_inspection(&id, Change::Content);
         }
     }
-}
-
-fn records(evaluation: &Evaluation) -> impl Iterator<Item = &Record> {
-    let verdicts = evaluation.verdicts.iter();
-    verdicts.filter_map(|verdict| match &verdict.outcome {
-        Outcome::Registered(record) => Some(&**record),
-        Outcome::Skipped(_) => None,
-    })
 }

@@ -42,6 +42,15 @@ pub struct Evaluation {
 }
 
 impl Evaluation {
+    /// The records of its registered ports.
+    pub(crate) fn records(&self) -> impl Iterator<Item = &Record> {
+        let verdicts = self.verdicts.iter();
+        verdicts.filter_map(|verdict| match &verdict.outcome {
+            Outcome::Registered(record) => Some(&**record),
+            Outcome::Skipped(_) => None,
+        })
+    }
+
     /// Skips the whole container because of its health, and keeps what it would register as withheld.
     #[must_use]
     pub fn withhold(mut self, state: State, reason: SkipReason) -> Self {

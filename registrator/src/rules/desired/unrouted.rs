@@ -8,7 +8,7 @@ use catalog::layout::Kind;
 use catalog::route::{Route, lock};
 use syntax::spelling::nearest;
 
-use super::{Evaluation, Outcome, Rules, entries, exclusion_reason, labelled_ports};
+use super::{Evaluation, Rules, entries, exclusion_reason, labelled_ports};
 use crate::rules::container::{Container, NetworkMode, Run};
 use crate::rules::routes::{Claims, Context};
 use crate::rules::scheme::Scheme;
@@ -87,11 +87,7 @@ fn missing_routes(container: &Container, evaluation: &Evaluation) -> Vec<Route> 
 
 /// The routes of its registered and withheld instances.
 fn routes(evaluation: &Evaluation) -> impl Iterator<Item = &Route> {
-    let verdicts = evaluation.verdicts.iter();
-    let registered = verdicts.flat_map(|verdict| match &verdict.outcome {
-        Outcome::Registered(record) => record.routes.as_slice(),
-        Outcome::Skipped(_) => &[],
-    });
+    let registered = evaluation.records().flat_map(|record| &record.routes);
     let withheld = evaluation.withheld.iter();
     registered.chain(withheld.flat_map(|instance| &instance.routes))
 }
