@@ -168,7 +168,7 @@ impl Table {
 fn state(member: &Member, best: Option<u32>, is_ambiguous: bool) -> String {
     let priority = member.instance.priority;
     match member.weight {
-        _ if is_ambiguous => "left out: only its image names the service".to_owned(),
+        _ if is_ambiguous => "left out: only its image gives it the name, and its project does not own that; `muster services` says why".to_owned(),
         0 if member.instance.v4.is_none() && member.instance.v6.is_none() => {
             "left out: its address is in a local network of this host or of another".to_owned()
         }

@@ -146,7 +146,7 @@ impl Instance {
             service: &self.service,
             project: self.project.as_deref()?,
             is_unnamed: self.is_unnamed,
-            has_shared: self.origin.as_ref().is_some_and(|origin| origin.shared),
+            origin: self.origin.as_ref(),
         })
     }
 

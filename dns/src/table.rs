@@ -132,7 +132,9 @@ impl Table {
         let Ok(key) = std::str::from_utf8(key) else {
             return;
         };
-        if key.starts_with(overrides::PREFIX) {
+        if catalog::names::parse_key(key).is_some() {
+            // The records have the outcome.
+        } else if key.starts_with(overrides::PREFIX) {
             match value {
                 Some(value) => self.raw_overrides.insert(key.to_owned(), value.to_vec()),
                 None => self.raw_overrides.remove(key),

@@ -12,6 +12,6 @@ pub(crate) mod local_proxy;
 pub(crate) mod metrics;
 pub(crate) mod program;
 pub(crate) mod run;
-mod shared_names;
+mod saved_claims;
 mod single;
 pub(crate) mod systemd;

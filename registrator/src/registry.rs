@@ -166,6 +166,9 @@ impl Registry {
                         RegistryRequest::ListKeys => {
                             tasks.spawn(session.list_keys());
                         }
+                        RegistryRequest::Name(request) => {
+                            tasks.spawn(session.name_request(*request));
+                        }
                         RegistryRequest::Reload => match reload(session, &mut self.announce).await {
                             Ok(input @ Input::Leased { .. }) => {
                                 self.send_leased(input).await;

@@ -12,7 +12,7 @@ pub(crate) mod first_copy;
 pub mod gate;
 pub mod go_tags;
 pub mod labels;
-pub(crate) mod projects;
+pub mod name_claims;
 pub mod routes;
 pub mod scheme;
 pub mod service_check;

@@ -129,10 +129,11 @@ fn a_drain_goes_with_its_container_unless_it_can_still_apply_or_expires() {
                 .ok_or(keys.clone())
         });
     };
-    await_left(&["leased", "maintained", "stopped", "weighted"]);
+    // `web` is the host's claim to the name of the image.
+    await_left(&["leased", "maintained", "web", "stopped", "weighted"]);
     engine.remove(&id(0));
     engine.emit_action("destroy", &id(0));
-    await_left(&["leased", "maintained", "weighted"]);
+    await_left(&["leased", "maintained", "web", "weighted"]);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Unrelated Compose projects on several hosts, whose service has the name of their image.
+//! The upgrade of a fleet with unrelated Compose projects, whose service has the name of their image.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use end_to_end::confdir::Confdir;
-use end_to_end::fake_engine::{self, FakeEngine};
+use end_to_end::host::Host;
 use end_to_end::net::Net;
 use end_to_end::played_engine::PlayedEngine;
 use end_to_end::process::Signal;
@@ -20,99 +20,6 @@ use crate::grants::containers::await_text;
 
 /// Between two requests of one client.
 const REQUEST_PAUSE: Duration = Duration::from_millis(10);
-
-#[test]
-fn projects_that_share_a_service_by_their_image_are_named() {
-    let net = Net::new(2);
-    let mut hosts = hosts_in::<2>(&net);
-    let _engines = [(0, "staging"), (1, "shop")].map(|(at, project)| {
-        let engine = FakeEngine::start();
-        let id = format!("{at:a<64}");
-        let mut container = fake_engine::container(&id, project, "172.17.0.2", None);
-        container["Config"]["Image"] = "redis:7".into();
-        container["Config"]["Labels"] = json!({"com.docker.compose.project": project});
-        engine.put(container);
-        engine.report_name(&hosts[at].name);
-        hosts[at].engine = engine.address();
-        engine
-    });
-    start_pair(&mut hosts, "--internal --dns=127.0.0.1:5353");
-    let expected = "the Compose projects shop, staging share the service redis";
-    hosts[0].muster().wait_line(expected, wait::LONG);
-    for line in ["muster services", "muster doctor", "muster explain redis"] {
-        let text = hosts[0].try_run(line).unwrap_or_else(|text| text);
-        assert!(
-            text.contains(expected) && text.contains("muster.name"),
-            "{text}"
-        );
-    }
-}
-
-#[test]
-fn staging_does_not_get_the_name_of_its_image_when_production_ends() {
-    const FLAGS: &str = "--internal";
-    let net = Net::new(2);
-    let mut hosts = hosts_in::<2>(&net);
-    let [mut prod, mut staging] = hosts.each_mut().map(PlayedEngine::start);
-    start_pair(&mut hosts, FLAGS);
-    let confdir = Confdir::new();
-    let resource = "{src: up.tera, dest: /tmp/never-written, keys: [/services/]}";
-    confdir.write("conf.d/up.yaml", resource);
-    let template = "<{% for name in ['db', 'queue'] %}{% for instance in services(name=name) %}\
-                    {{ instance.container.name }};{% endfor %}{% endfor %}>";
-    confdir.write("templates/up.tera", template);
-    let render = format!("muster confd render --confdir {}", confdir.path().display());
-
-    staging.run_unnamed("staging", "db");
-    staging.run_unnamed("staging", "queue");
-    await_text(&hosts[1], &render, "<staging-db-1;staging-queue-1;>");
-    prod.run_unnamed("prod", "db");
-    await_text(&hosts[1], &render, "<staging-queue-1;>");
-    let overrides = "muster ctl get --prefix /muster/overrides/";
-    await_text(&hosts[1], overrides, "h2/shared:db");
-    prod.remove(1);
-    await_text(&hosts[1], "muster services", "project staging has shared");
-    await_text(&hosts[1], &render, "<staging-queue-1;>");
-
-    // Neither a new container nor a new registrator starts afresh.
-    hosts[1].stop(Signal::TERM);
-    staging.remove(1);
-    staging.run_unnamed("staging", "db");
-    hosts[1].start(&format!("muster up {FLAGS}"));
-    await_text(
-        &hosts[1],
-        "muster ctl get --prefix /services/db/",
-        r#""id":"0003"#,
-    );
-    assert!(hosts[1].run(&render).contains("<staging-queue-1;>"));
-
-    staging.remove(3);
-    staging.labels = json!({"muster.name": "db"});
-    staging.run_unnamed("staging", "db");
-    await_text(&hosts[1], &render, "<staging-db-1;staging-queue-1;>");
-}
-
-#[test]
-fn staging_does_not_get_the_name_of_a_stopped_project_but_a_renamed_project_keeps_it() {
-    let net = Net::new(1);
-    let [mut host] = hosts_in::<1>(&net);
-    let mut engine = PlayedEngine::start(&mut host);
-    host.start("muster up --internal");
-    let records = "muster ctl get --prefix /services/";
-    engine.run_unnamed("prod", "db");
-    engine.run_unnamed("old", "queue");
-    await_text(&host, records, "old-queue-1");
-    engine.remove(2);
-    engine.stop(1);
-    engine.run_unnamed("new", "queue");
-    engine.run_unnamed("staging", "db");
-    await_text(&host, "muster services", "project staging has shared");
-    let marks = host.run("muster ctl get --prefix /muster/overrides/");
-    assert!(
-        marks.contains("shared:db") && !marks.contains("shared:queue"),
-        "{marks}"
-    );
-}
 
 #[test]
 fn a_released_fleet_with_unnamed_compose_services_keeps_its_requests_drains_and_holders() {
@@ -216,4 +123,98 @@ fn a_released_fleet_with_unnamed_compose_services_keeps_its_requests_drains_and_
     );
     await_text(&hosts[0], "muster services queue", "draining");
     await_text(&hosts[0], "muster services", "second copy");
+}
+
+#[test]
+fn a_released_fleet_keeps_each_name_for_readers_of_both_versions() {
+    const RECORDS: &str = "muster ctl get --prefix /services/";
+    let released = std::env::var("MUSTER_EARLIER").expect("the last release's binary");
+    let net = Net::new(2);
+    let mut hosts = hosts_in::<2>(&net);
+    let mut engines = hosts.each_mut().map(PlayedEngine::start);
+    for host in &hosts {
+        host.install(Path::new(&released));
+    }
+    start_pair(&mut hosts, "--internal");
+    let mut run = |hosts: &[Host; 2], at: usize, project: &str, image: &str, is_labelled: bool| {
+        engines[at].labels = if is_labelled {
+            json!({"muster.name": image})
+        } else {
+            json!({})
+        };
+        let count = || {
+            hosts[0]
+                .run(&format!("{RECORDS}{image}/ --keys-only"))
+                .split_whitespace()
+                .count()
+        };
+        let before = count();
+        engines[at].run_unnamed(project, image);
+        wait::until("its record", wait::LONG, || {
+            (count() > before).then_some(()).ok_or(String::new())
+        });
+    };
+    for (at, project, image, is_labelled) in [
+        (1, "prod", "alone", false),
+        (1, "", "plain", false),
+        (0, "", "stray", false),
+        (1, "prod", "stray", false),
+        (0, "", "joined", true),
+        (1, "prod", "joined", false),
+        (0, "staging", "labelled", false),
+        (1, "prod", "labelled", true),
+        (0, "staging", "shared", false),
+        (1, "prod", "shared", false),
+    ] {
+        run(&hosts, at, project, image, is_labelled);
+    }
+    for key in ["h1/shared:labelled", "h1/shared:shared", "h2/shared:shared"] {
+        await_text(&hosts[0], "muster ctl get --prefix /muster/overrides/", key);
+    }
+    let confdir = Confdir::new();
+    let template = "<{% for instance in services() %}{{ instance.container.name }};{% endfor %}>";
+    confdir.add("names", "/services/", template, "");
+    // Each host's templates get only that host's addresses.
+    let expected = [
+        "<joined-2;>",
+        "<prod-alone-1;prod-joined-1;prod-labelled-1;plain-2;prod-stray-1;>",
+    ];
+    let check = |hosts: &[Host; 2]| {
+        for program in [released.as_str(), MUSTER] {
+            for (host, expected) in hosts.iter().zip(expected) {
+                let text = host.run(&format!(
+                    "{program} confd render --confdir {}",
+                    confdir.path().display()
+                ));
+                assert!(
+                    text.contains(expected),
+                    "{program} on {}: {text}",
+                    host.name
+                );
+            }
+        }
+    };
+    let upgrade = |host: &mut Host, last_claim: &str| {
+        host.stop(Signal::TERM);
+        host.install(Path::new(MUSTER));
+        host.start("muster up --internal");
+        await_text(
+            host,
+            "muster ctl get --prefix /muster/overrides/",
+            last_claim,
+        );
+    };
+    check(&hosts);
+    upgrade(&mut hosts[0], "h1/name:/services/stray");
+    check(&hosts);
+    run(&hosts, 0, "test", "alone", false);
+    run(&hosts, 0, "test", "plain", false);
+    check(&hosts);
+    upgrade(&mut hosts[1], "h2/name:/services/stray");
+    await_text(&hosts[0], &format!("{RECORDS}stray/"), "owns_name");
+    check(&hosts);
+    await_text(&hosts[0], "muster services shared", "--give-to prod");
+    hosts[0].run("muster services shared --give-to prod");
+    let render = format!("muster confd render --confdir {}", confdir.path().display());
+    await_text(&hosts[1], &render, "prod-shared-1");
 }

@@ -7,6 +7,7 @@ pub(crate) mod capture;
 mod drills;
 mod firewall;
 mod merged;
+mod names;
 mod networks;
 mod own_proxy;
 pub(crate) mod page;

@@ -194,9 +194,6 @@ async fn check_store(args: &Args, found: &mut Vec<Finding>) -> Vec<Finding> {
         }
     };
     let (keys, mut routed) = Box::pin(survey(&store, globals)).await;
-    // No warning, because unrelated databases on one host do no harm until something calls their service.
-    let merged = catalog::merged::of_records(routed.iter()).into_iter();
-    let merged: Vec<_> = merged.map(|text| Finding::note("services", text)).collect();
     let verdict = verdict::judge(&keys);
     let calls = verdict.findings.iter().filter(|one| one.kind == Kind::Call);
     let named = Vec::from_iter(calls.map(|one| one.service.clone()));
@@ -226,8 +223,8 @@ async fn check_store(args: &Args, found: &mut Vec<Finding>) -> Vec<Finding> {
     found.extend(proxies::check(globals).await);
     found.extend(exposure::published_ports(&routed, &args.docker_host).await);
     found.extend(bridges);
-    let guesses = guesses::check(&args.docker_host, globals, &merged).await;
-    found.extend([merged, notes, guesses].concat());
+    let guesses = guesses::check(&args.docker_host, globals).await;
+    found.extend([notes, guesses].concat());
     let lacks_space = |one: &Finding| {
         ["quota", "alarm", "disk"]
             .iter()

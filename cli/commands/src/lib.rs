@@ -10,6 +10,7 @@ pub mod ctl;
 mod data_dir;
 mod doctor;
 pub mod explain;
+mod give_name;
 pub mod grants;
 pub mod hosts;
 mod overview;

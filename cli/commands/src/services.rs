@@ -14,6 +14,7 @@ use store_ctl::failure::Failure;
     after_help = "Exit statuses:\n  0  success\n  1  the store refused or cannot be reached, or without --json, no name matches\n  2  invalid usage, or the login failed\n\n\
                   The global flags and their ETCDCTL_… variables are those of `muster ctl`.\n\n\
                   Examples:\n  muster services\n  muster services web --watch\n  muster services shop-db --move-to h2\n  \
+                  muster services postgres --give-to prod\n  \
                   muster services --json | jq -r '.[] | select(.state == \"up\") | .address'",
     max_term_width = 100
 )]
@@ -33,17 +34,29 @@ pub struct Args {
     /// Forget which container runs a single service; the next one with the label muster.single takes over
     #[arg(long, requires = "names", conflicts_with_all = ["watch", "json"])]
     forget_holder: bool,
+    /// Give a name that comes from an image to this Compose project, or to container/NAME outside Compose
+    #[arg(long, value_name = "PROJECT", requires = "names", conflicts_with_all = ["watch", "json", "move_to", "forget_holder"])]
+    give_to: Option<String>,
     #[command(flatten)]
     output: OutputArgs,
 }
 
 pub(crate) async fn run(args: Args) -> Result<ExitCode, Failure> {
-    if args.move_to.is_some() || args.forget_holder {
+    if args.move_to.is_some() || args.give_to.is_some() || args.forget_holder {
         let [service] = &args.names[..] else {
             return Err(Failure::bad_arguments("name exactly one service"));
         };
         let link = store_ctl::connect::link(&args.output.ready().await?.0).await?;
         let registry = format!("{}/", args.prefix.trim_end_matches('/'));
+        if let Some(target) = &args.give_to {
+            return Box::pin(crate::give_name::give(
+                &link,
+                &registry,
+                service,
+                target.trim(),
+            ))
+            .await;
+        }
         return match &args.move_to {
             Some(target) => {
                 Box::pin(crate::single::move_to(

@@ -195,7 +195,7 @@ async fn read_keys(link: &Link, registry: &str) -> Result<Keys, Failure> {
 }
 
 /// Repeats `check` until it passes, and returns its last failure after [`WAIT`].
-async fn poll<T, E>(check: impl AsyncFn() -> Result<T, E>) -> Result<T, E> {
+pub(crate) async fn poll<T, E>(check: impl AsyncFn() -> Result<T, E>) -> Result<T, E> {
     let started = Instant::now();
     loop {
         let result = check().await;

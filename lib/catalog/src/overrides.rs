@@ -9,6 +9,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::names;
 use crate::record::State;
 use crate::single::{self, Holder, Holders};
 use crate::timestamp;
@@ -18,6 +19,9 @@ pub const PREFIX: &str = "/muster/overrides/";
 /// Begins the names under which `muster deploy` keeps its stages. No container's name has a colon, and a worker may write
 /// the container overrides of its node.
 const UPDATE: &str = "deploy:";
+
+/// Begins the name of a [`Target::shared`].
+const SHARED: &str = "shared:";
 
 /// The part that a container has in an update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,13 +63,22 @@ impl Target {
         }
     }
 
-    /// Exists once this node has seen several Compose projects in a service that is named after its image. See
-    /// [`crate::merged`].
+    /// Version 0.8 has written it when this node saw several Compose projects in a service that is named after its image. Such a
+    /// name gets its first owner only from an operator.
     #[must_use]
     pub fn shared(node: &str, service: &str) -> Self {
         Self::Container {
             node: node.to_owned(),
-            name: format!("shared:{service}"),
+            name: format!("{SHARED}{service}"),
+        }
+    }
+
+    /// The service of a [`Self::shared`].
+    #[must_use]
+    pub fn shared_service(&self) -> Option<&str> {
+        match self {
+            Self::Container { name, .. } => name.strip_prefix(SHARED),
+            Self::Service(_) | Self::Node(_) => None,
         }
     }
 
@@ -148,6 +161,8 @@ impl Override {
 pub struct Overrides {
     by_target: BTreeMap<Target, Override>,
     pub holders: Holders,
+    /// The claims to names, by the registry's prefix together with the service.
+    claims: names::Table,
 }
 
 impl Overrides {
@@ -156,11 +171,23 @@ impl Overrides {
     pub fn read<'a>(entries: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> Self {
         let mut all = Self::default();
         for (key, value) in entries {
+            if let Some((host, path)) = names::parse_key(key) {
+                let entry = names::Entry::from_json(value).map(|entry| (host.to_owned(), entry));
+                all.claims.entry(path.to_owned()).or_default().extend(entry);
+                continue;
+            }
             all.holders.extend(single::entry(key, value));
             all.by_target
                 .extend(Target::from_key(key).zip(serde_json::from_slice(value).ok()));
         }
         all
+    }
+
+    /// Removes all claims to names, and returns those of the registry with this prefix.
+    pub fn take_claims(&mut self, registry: &str) -> names::Table {
+        let all = std::mem::take(&mut self.claims).into_iter();
+        all.filter_map(|(path, entries)| Some((path.strip_prefix(registry)?.to_owned(), entries)))
+            .collect()
     }
 
     /// Drops overrides that have expired at `now_ms` (Unix time). Also returns the milliseconds until the next expiry.

@@ -2,6 +2,7 @@
 //! whitespace, sorted maps), so records can be compared as bytes. The update time is the last field, so a comparison
 //! can skip it.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -201,9 +202,15 @@ pub struct Origin {
     /// A label gives the service a name that it could also get from its image.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub named: bool,
-    /// Only its image names the service, and its host has seen another Compose project in that service. See [`crate::merged`].
+    /// Version 0.8 has stored on its host that Compose projects share the name, and its project does not own the name.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shared: bool,
+    /// Only its image names the service, and its project has that name. See [`crate::names`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub owns_name: bool,
+    /// Only its image names the service, and its project does not have that name. Its routes are not affected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waits: Option<Box<Wait>>,
     /// `muster.name` gives several ports of the container one name, which stands for another of them. Only a reader that asks
     /// for this port uses the record.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -215,6 +222,40 @@ pub struct Origin {
     /// Its container's labels have a protection, or a mistyped label, but no route that could carry it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub protected: bool,
+}
+
+/// Why a container does not get the name of its service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Wait {
+    pub reason: WaitReason,
+    /// The project that has the name. It is empty outside Compose.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+    /// Whether that project has the name by a label, so that no operator can give it away.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub labelled: bool,
+    /// The end of the hold, RFC 3339.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<String>,
+    /// Only in the JSON form, where it stands for [`Container::project`]. See [`Record::to_json`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum WaitReason {
+    /// The owner's last container was removed, and the hold lasts.
+    Held,
+    /// Its project owns the name, but other containers have it by their label.
+    Displaced,
+    /// Its project had the name, and another has taken it while it was free.
+    Former,
+    /// It has run beside another project, and no project has a claim that counts.
+    Undecided,
+    /// Another project had the name first.
+    #[serde(other)]
+    Taken,
 }
 
 impl Record {
@@ -255,6 +296,18 @@ impl Record {
         self.origin.as_ref().is_some_and(|one| one.named)
     }
 
+    /// See [`Origin::owns_name`].
+    #[must_use]
+    pub fn owns_name(&self) -> bool {
+        self.origin.as_ref().is_some_and(|origin| origin.owns_name)
+    }
+
+    /// See [`Origin::waits`].
+    #[must_use]
+    pub fn wait(&self) -> Option<&Wait> {
+        self.origin.as_ref()?.waits.as_deref()
+    }
+
     /// See [`Origin::secondary`].
     #[must_use]
     pub fn is_secondary(&self) -> bool {
@@ -276,15 +329,40 @@ impl Record {
     }
 
     /// The canonical JSON form.
+    ///
+    /// A reader of version 0.8 drops the owner of a name as soon as it sees a second Compose project. So a waiting record is written
+    /// as a secondary port outside Compose, which that reader neither counts nor serves. [`Self::from_json`] undoes that.
     #[must_use]
     pub fn to_json(&self) -> String {
+        let mut record = Cow::Borrowed(self);
+        if self.is_disguised() {
+            record.to_mut().set_disguise(true);
+        }
         // Serialising strings, numbers and string-keyed maps cannot fail.
-        serde_json::to_string(self).unwrap_or_default()
+        serde_json::to_string(&record).unwrap_or_default()
+    }
+
+    fn is_disguised(&self) -> bool {
+        (self.origin.as_ref()).is_some_and(|origin| origin.waits.is_some() && !origin.shared)
+    }
+
+    fn set_disguise(&mut self, is_on: bool) {
+        if let (Some(origin), Some(container)) = (&mut self.origin, &mut self.container)
+            && let Some(wait) = &mut origin.waits
+        {
+            let project = container.project.take().or(wait.project.take());
+            *(if is_on {
+                &mut wait.project
+            } else {
+                &mut container.project
+            }) = project;
+            origin.secondary = is_on;
+        }
     }
 
     /// Parses a record. Unknown fields are ignored, so older readers accept newer writers.
     pub fn from_json(bytes: &[u8]) -> Result<Self, RecordError> {
-        let record: Self = serde_json::from_slice(bytes).map_err(|error| {
+        let mut record: Self = serde_json::from_slice(bytes).map_err(|error| {
             if str::from_utf8(bytes).is_ok_and(|text| text.parse::<SocketAddr>().is_ok()) {
                 RecordError::PlainAddress
             } else {
@@ -294,6 +372,7 @@ impl Record {
         if record.addresses.is_empty() {
             return Err(RecordError::NoAddress);
         }
+        record.set_disguise(false);
         Ok(record)
     }
 }

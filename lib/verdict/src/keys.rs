@@ -12,7 +12,7 @@ use catalog::grant::service::Places;
 use catalog::grant::{self, Grant, RECORDS, RIGHTS_PREFIX, USAGE_PREFIX};
 use catalog::record::Record;
 use catalog::route::{Route, lock};
-use catalog::served::Served;
+use catalog::served::{Served, named_service};
 use catalog::single;
 use catalog::table::{Claim, Table};
 use catalog::traffic::Summary;
@@ -45,6 +45,10 @@ pub struct Keys {
     /// Includes those of workers, which take no clients.
     pub proxies: Vec<FrontEnd>,
     pub served: Served,
+    /// The services that any template asks for by name.
+    pub(crate) named_by_templates: BTreeSet<String>,
+    /// Whether a DNS server reports. Only a view that calls [`Self::add_status`] knows.
+    pub(crate) has_dns: bool,
     /// By host.
     pub statuses: BTreeMap<String, HostStatus>,
     /// The clients' requests, if the view has asked for them.
@@ -112,6 +116,13 @@ impl Keys {
             self.expects_proxy |= key == expected::proxy_key(self.registry());
             if let Some(Agent::Confd(confd)) = Agent::from_json(value) {
                 self.served.add(&confd);
+                let prefixes = confd
+                    .listings
+                    .values()
+                    .flat_map(|listing| &listing.drains.prefixes);
+                let named = prefixes.filter_map(|prefix| named_service(prefix, self.registry()));
+                let named: Vec<String> = named.map(str::to_owned).collect();
+                self.named_by_templates.extend(named);
             }
             self.add_status(key, value);
             self.proxies
@@ -140,6 +151,7 @@ impl Keys {
     /// Takes only the errors from the status of any agent. [`Self::add`] does that for confd.
     pub fn add_status(&mut self, key: &str, value: &[u8]) {
         if let Some(agent) = Agent::from_json(value) {
+            self.has_dns |= matches!(agent, Agent::Dns(_));
             self.reported
                 .insert(key.to_owned(), agents::findings(key, &agent));
         }

@@ -3,7 +3,7 @@
 //! `routes.rs` judges a route by the steps of its `trace`, and `outages.rs` the containers and engines that do not work.
 //! `graph.rs` judges one call between services, `chain.rs` follows the calls of one service, and `services.rs` lists their faults.
 //! `traffic.rs` adds the clients' errors, `hosts.rs` the hosts and `agents.rs` the files. Each result is a [`Finding`].
-//! `instances.rs` sums them up as the health of each instance and service.
+//! `names.rs` has the projects that wait for a name. `instances.rs` sums them up as the health of each instance and service.
 
 pub mod agents;
 mod chain;
@@ -13,6 +13,7 @@ pub mod hosts;
 mod instances;
 mod keys;
 mod lost_hosts;
+mod names;
 mod outages;
 mod own_proxies;
 mod protections;
@@ -90,6 +91,7 @@ pub fn judge(keys: &Keys) -> Verdict<'_> {
     );
     all.extend(verdict.silent_hosts(&all));
     all.extend(containers);
+    all.extend(verdict.name_findings());
     all.extend(verdict.own_proxy_findings());
     all.extend(verdict.finished_servers());
     all.extend(

@@ -321,11 +321,14 @@ impl Graph<'_> {
         let mut all = BTreeSet::new();
         let granted = self.granted();
         for (service, records) in self.records.iter().filter(|(_, all)| all.len() > 1) {
-            // `merged` has a note on containers that share only their image's name.
-            if !merged::of_records(records.iter().copied()).is_empty() {
-                continue;
-            }
-            let up = Vec::from_iter(records.iter().copied().filter(|one| one.state == State::Up));
+            let shared = merged::Shared::of_records(records.iter().copied());
+            let is_left_out = |record| {
+                merged::Member::of(record).is_some_and(|member| shared.leaves_out(&member))
+            };
+            let up = records.iter().copied();
+            let up: Vec<&Record> = up
+                .filter(|record| record.state == State::Up && !is_left_out(*record))
+                .collect();
             all.extend(self.mixed_versions(service, &up));
             all.extend(beside_published(service, &up));
             let is_called = up.iter().all(|one| one.routes.is_empty())

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use agent::clock::unix_nanos;
+use catalog::layout::{Kind, Layout};
 use catalog::route::lock;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, JoinSet};
@@ -17,8 +18,9 @@ use crate::daemon::expected::Keeper;
 use crate::daemon::file_sd;
 use crate::daemon::journal::Journal;
 use crate::daemon::local_proxy::LocalProxy;
+use crate::daemon::saved_claims;
 use crate::decide::agent::{
-    Agent as Machine, Effect, Input, Level, Now, RegistryRequest, Settings,
+    Agent as Machine, Effect, Input, Level, NameInput, Now, RegistryRequest, Settings,
 };
 use crate::decide::status::Status;
 use crate::decide::work::Work;
@@ -293,6 +295,10 @@ async fn run(
         networks_nanos: 0,
         has_statuses: config.has_statuses(),
     };
+    let claims_file = saved_claims::path(&config, &node);
+    if let Some(saved) = claims_file.as_deref().and_then(saved_claims::load) {
+        agent_loop.handle_input(Input::Name(NameInput::Saved(saved)), &mut Vec::new());
+    }
     let keeper = Keeper {
         config: &config,
         node: &node,
@@ -306,7 +312,7 @@ async fn run(
         () = engine.follow() => {}
         () = follow_networks => {}
         () = Box::pin(super::single::claim_all(&config, publish.subscribe(), &inputs)) => {}
-        () = Box::pin(super::shared_names::remember(&config, &engine, publish.subscribe())) => {}
+        () = Box::pin(saved_claims::save(claims_file, publish.subscribe())) => {}
         () = Box::pin(keeper.run()) => {}
         () = Box::pin(super::drains::delete_obsolete(overrides, id, &engine, publish.subscribe())) => {}
         () = registry.run() => {}
@@ -330,6 +336,17 @@ pub(crate) fn rules(config: &Config, node: &str) -> Rules {
     let mut rules = config.rules.clone();
     node.clone_into(&mut rules.node);
     rules.context.definitions.lacks_policies = config.registry == config::Registry::Etcd;
+    let native = rules
+        .layouts
+        .iter()
+        .find(|layout| layout.kind() == Kind::Native);
+    rules.names.registry = native.map(Layout::root);
+    config
+        .node_id
+        .as_deref()
+        .unwrap_or(node)
+        .clone_into(&mut rules.names.host);
+    rules.names.hold = config.route_hold;
     rules.place = place::here(node);
     rules.networks = place::networks();
     rules.unpublished.clone_from(&config.unpublished.borrow());
@@ -495,6 +512,16 @@ impl EventLoop {
                     // Fails only during shutdown.
                     let _ = inputs
                         .send(Input::PortsChecked { token, check, dead })
+                        .await;
+                });
+            }
+            Effect::FindListener { id, process, ports } => {
+                let inputs = self.inputs.clone();
+                tokio::spawn(async move {
+                    let listens = ports::has_listener(process, ports).await;
+                    // Fails only during shutdown.
+                    let _ = inputs
+                        .send(Input::Name(NameInput::Listens { id, listens }))
                         .await;
                 });
             }

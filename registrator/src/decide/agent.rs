@@ -5,6 +5,7 @@
 //! `step` takes an input and appends effects; it never blocks, reads a clock or fails. This file handles the engine's
 //! events, `agent/inspection.rs` inspections, `agent/registry.rs` writes and the lease, `agent/report.rs` the status.
 
+mod bearers;
 mod calls;
 mod compact_container;
 mod compact_evaluation;
@@ -18,6 +19,7 @@ mod expectations;
 mod input;
 mod inspection;
 mod monitoring;
+mod names;
 mod notes;
 mod ports;
 mod profile;
@@ -38,9 +40,9 @@ use std::sync::Arc;
 use catalog::report::{ClaimFailure, Ending};
 use store_client::backoff::Backoff;
 
-pub use effect::{CheckedPort, Effect, Level, Note, PortCheck, RegistryRequest};
+pub use effect::{CheckedPort, Effect, Level, NameRequest, Note, PortCheck, RegistryRequest};
 pub use input::{
-    Action, DeadPort, Event, Input, Inspected, Now, Recalled, Restricted, Summary, Token,
+    Action, DeadPort, Event, Input, Inspected, NameInput, Now, Recalled, Restricted, Summary, Token,
 };
 
 use crate::decide::latency::Latency;
@@ -134,6 +136,7 @@ pub struct Agent {
     /// The routes of all containers until their removal, including the stopped ones that `containers` forgets.
     ledger: Ledger,
     protected: protected::Protected,
+    names: names::Names,
     expectations: Expectations,
     warnings: notes::Warnings,
     /// Active health checks, by instance.
@@ -187,6 +190,7 @@ impl Agent {
             has_unknown_outcome: false,
             ledger: Ledger::default(),
             protected: protected::Protected::default(),
+            names: names::Names::default(),
             expectations: Expectations::default(),
             warnings: notes::Warnings::default(),
             monitors: BTreeMap::new(),
@@ -258,7 +262,9 @@ impl Agent {
                 self.rules.has_proxy = true;
                 self.evaluate_all(now, effects);
             }
-            Input::Overrides(found) => {
+            Input::Name(input) => self.on_name_input(now, input, effects),
+            Input::Overrides(mut found) => {
+                self.follow_claims(now, &mut found);
                 self.denied.remove(&Restricted::Overrides);
                 self.overrides_loaded = true;
                 if self.rules.overrides != found {
@@ -300,6 +306,7 @@ impl Agent {
         }
         self.follow_definitions(now, effects);
         self.start_inspections(now, effects);
+        self.settle_names(now, effects);
         self.start_transactions(now, effects);
     }
 
@@ -545,59 +552,6 @@ impl Agent {
             self.timers.set(Timer::Drained(id.to_owned()), deadline_ms);
             self.evaluate(now, id, effects);
         }
-    }
-
-    fn tick(&mut self, now: Now, effects: &mut Vec<Effect>) {
-        while let Some(timer) = self.timers.pop_due(now.mono_ms) {
-            match timer {
-                Timer::List if self.engine_down.is_none() => {
-                    let full = self.listing.is_some_and(|(_, full)| full);
-                    self.list(full, effects);
-                    self.check_lease(effects);
-                }
-                Timer::List => {}
-                Timer::Recheck => self.reload_due = true,
-                Timer::Retry(id) => {
-                    if let Some(tracked) = self.containers.get_mut(id.as_str()) {
-                        if tracked.inspection == Inspection::Waiting {
-                            tracked.inspection = Inspection::Idle;
-                            self.queue_inspection(&id, Change::Content);
-                        }
-                        self.queue_write(&id);
-                    }
-                }
-                Timer::Reevaluate(id) => {
-                    self.evaluate(now, &id, effects);
-                    if self
-                        .containers
-                        .get(id.as_str())
-                        .is_some_and(|t| t.kept_until_ms.is_none() && !t.is_running())
-                    {
-                        self.queue_inspection(&id, Change::Content);
-                    }
-                }
-                Timer::Probe(instance) => self.probe(now, &instance, effects),
-                Timer::Reinspect(id) => self.queue_inspection(&id, Change::Content),
-                Timer::CheckPorts(id) => self.check_ports(now, id, effects),
-                Timer::Settled(id) => {
-                    if let Some(expectation) = self.expectations.by_id.get_mut(id.as_str()) {
-                        expectation.settle();
-                    }
-                }
-                Timer::Drained(id) => {
-                    if let Some(tracked) = self.containers.get_mut(id.as_str()) {
-                        // The container outlived its stop timeout. It is registered again if it still runs.
-                        tracked.last_signal = None;
-                        self.queue_inspection(&id, Change::Content);
-                    }
-                }
-            }
-        }
-    }
-
-    fn retry_in(&mut self, now: Now, id: &str, wait_ms: u64) {
-        let at_ms = now.mono_ms.saturating_add(wait_ms);
-        self.timers.set(Timer::Retry(id.to_owned()), at_ms);
     }
 
     fn token(&mut self) -> Token {

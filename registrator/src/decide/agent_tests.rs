@@ -149,7 +149,9 @@ impl Transcript {
                 }
                 Effect::Registry(RegistryRequest::ListKeys)
                 | Effect::Registry(RegistryRequest::Reload)
+                | Effect::Registry(RegistryRequest::Name(_))
                 | Effect::CheckPorts { .. }
+                | Effect::FindListener { .. }
                 | Effect::Note(_) => {}
             }
             writeln!(out, "{effect}").unwrap();

@@ -178,7 +178,11 @@ impl World {
                 }
             }
             Effect::Registry(RegistryRequest::Reload) => self.lease(),
-            Effect::Note(_) | Effect::Probe { .. } | Effect::CheckPorts { .. } => {}
+            Effect::Note(_)
+            | Effect::Probe { .. }
+            | Effect::CheckPorts { .. }
+            | Effect::FindListener { .. }
+            | Effect::Registry(RegistryRequest::Name(_)) => {}
         }
     }
 

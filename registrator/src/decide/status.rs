@@ -1,12 +1,13 @@
 //! [pure] The agent's status. Built by `agent::Agent::status`,
 //! shown by `muster up`, and served as JSON by the HTTP API.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use catalog::agent::{Unrouted, Withheld};
 use catalog::expected::Expected;
+use catalog::names::{self, Entry};
 use catalog::prometheus::targets;
 use catalog::record::{Record, State};
 use catalog::report::Report;
@@ -67,7 +68,7 @@ pub struct Status {
     /// For this engine's lock keeper; not merged.
     #[serde(skip)]
     pub tenure: Tenure,
-    /// The ids of the stopped containers that hold protected routes; not merged.
+    /// The ids of the stopped containers that hold protected routes or names; not merged.
     #[serde(skip)]
     pub stopped_holders: Vec<Arc<str>>,
     /// Whether an instance has a route that is closed, or takes no traffic for its routes.
@@ -88,9 +89,9 @@ pub struct Status {
     /// The single services without a holder, each with its container; not merged.
     #[serde(skip)]
     pub unclaimed: BTreeMap<String, Applicant>,
-    /// The services of Compose projects that are named after their image, and not known to be shared; not merged.
+    /// For the file that the next agent reads; not merged.
     #[serde(skip)]
-    pub unshared: BTreeSet<String>,
+    pub claims: Arc<SavedClaims>,
     /// What the agent saves for its next start; `None` until it has read what the last agent has saved. Not merged.
     #[serde(skip)]
     pub expected: Option<Vec<Arc<Expected>>>,
@@ -110,6 +111,22 @@ pub struct Status {
     /// Event counts by action.
     pub actions: BTreeMap<String, u64>,
     pub work: Work,
+}
+
+/// The claims to names that an agent knows. Fields are only ever added.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, serde::Deserialize)]
+#[serde(default)]
+pub struct SavedClaims {
+    /// This host's, by service. They may be newer than those in `stored`.
+    pub own: BTreeMap<String, Entry>,
+    /// Those of all hosts, as the store last had them; `None` if they were never read.
+    pub stored: Option<names::Table>,
+}
+
+impl SavedClaims {
+    pub(crate) fn stored_entry(&self, service: &str, host: &str) -> Option<&Entry> {
+        self.stored.as_ref()?.get(service)?.get(host)
+    }
 }
 
 impl Status {

@@ -1,6 +1,7 @@
 //! [pure] Recognises a rename: the owner's last container on this engine is removed, and a container that has not claimed
 //! the route before claims it afterwards. A service with a waiting container never counts, even after a restart, unless
 //! it replaces the removed one in the same Compose service: Compose 1 starts the new container first.
+//! Another project with the owner's image only borrows the route: the owner gets it back if it returns and still has its name.
 //! `registry/etcd/locks.rs` checks the other hosts and moves the lock.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +24,9 @@ pub(crate) struct Ledger {
     claims: BTreeMap<Arc<str>, Vec<Claim>>,
     /// The routes whose owner's last container was removed, by lock.
     vacancies: BTreeMap<String, Vacancy>,
-    /// The number of claims so far.
+    /// The routes that a project with its service's name has lost in its absence, by lock. Each has that project and a serial.
+    lost: BTreeMap<String, (Owner, u64)>,
+    /// The number of claims and losses so far.
     serial: u64,
 }
 
@@ -37,6 +40,8 @@ struct Claim {
     options: u64,
     /// See [`Tenure::logins`].
     login: Option<Box<(String, String)>>,
+    /// See [`Record::owns_name`].
+    owns_name: bool,
     serial: u64,
     at_ms: u64,
 }
@@ -46,6 +51,8 @@ struct Vacancy {
     owner: Owner,
     /// As in the removed container's claim.
     compose: Option<u64>,
+    /// As in the removed container's claim.
+    owns_name: bool,
     /// The last claim before the removal.
     serial: u64,
     at_ms: u64,
@@ -94,10 +101,10 @@ pub struct Successor {
     pub serial: u64,
     pub lock: String,
     pub claimant: Owner,
-    /// The removed owner.
+    /// The removed owner, or the project that has borrowed the claimant's route.
     pub owner: Owner,
-    /// The time from the removal to the claim.
-    pub gap: Duration,
+    /// The time from the removal to the claim; `None` if the claimant gets a borrowed route back.
+    pub gap: Option<Duration>,
 }
 
 impl Ledger {
@@ -121,7 +128,8 @@ impl Ledger {
                 .iter_mut()
                 .find(|one| *one.lock == *lock && one.claimant == claimant)
             {
-                (claim.options, claim.login) = (options, login);
+                (claim.options, claim.login, claim.owns_name) =
+                    (options, login, record.owns_name());
                 continue;
             }
             self.serial += 1;
@@ -132,6 +140,7 @@ impl Ledger {
                 compose: compose_service(record),
                 options,
                 login,
+                owns_name: record.owns_name(),
                 serial: self.serial,
                 at_ms: now_ms,
             });
@@ -152,6 +161,7 @@ impl Ledger {
                 let vacancy = Vacancy {
                     owner: owner.clone(),
                     compose: claim.compose,
+                    owns_name: claim.owns_name,
                     serial: self.serial,
                     at_ms: now_ms,
                 };
@@ -160,7 +170,33 @@ impl Ledger {
         }
     }
 
-    pub(crate) fn owners_changed(&mut self, owners: &Owners) {
+    pub(crate) fn owners_changed(&mut self, before: &Owners, owners: &Owners) {
+        let present = self
+            .claims
+            .values()
+            .flatten()
+            .filter(|claim| claim.owns_name && claim.owns(before));
+        let present = present.map(|claim| (&*claim.lock, &claim.claimant));
+        let removed = self
+            .vacancies
+            .iter()
+            .filter(|(_, vacancy)| vacancy.owns_name);
+        let removed = removed.map(|(lock, vacancy)| (lock.as_str(), &vacancy.owner));
+        let has =
+            |lock: &str, former: &Owner| owners.get(lock).is_some_and(|owner| owner.admits(former));
+        for (lock, former) in present
+            .chain(removed)
+            .filter(|(lock, former)| !has(lock, former))
+        {
+            self.serial += 1;
+            self.lost
+                .insert(lock.to_owned(), (former.clone(), self.serial));
+        }
+        self.lost.retain(|lock, (former, _)| !has(lock, former));
+        if self.lost.len() > CONTAINERS_MAX {
+            let oldest = self.lost.values().map(|(_, serial)| *serial).min();
+            self.lost.retain(|_, (_, serial)| Some(*serial) != oldest);
+        }
         self.vacancies
             .retain(|lock, vacancy| owners.get(lock) == Some(&vacancy.owner));
     }
@@ -177,21 +213,35 @@ impl Ledger {
                     options: claim.options,
                 };
                 tenure.present.insert(claim.lock.to_string(), mark);
-            } else if let Some(vacancy) = self.vacancies.get(&*claim.lock)
-                && (self.is_new(claim, vacancy)
-                    || (claim.compose.is_some() && claim.compose == vacancy.compose))
-            {
-                tenure.successors.push(Successor {
-                    serial: claim.serial,
-                    lock: claim.lock.to_string(),
-                    claimant: claim.claimant.clone(),
-                    owner: vacancy.owner.clone(),
-                    gap: Duration::from_millis(claim.at_ms.saturating_sub(vacancy.at_ms)),
-                });
+            } else {
+                tenure.successors.extend(self.successor(claim, owners));
             }
         }
         tenure.successors.sort();
         tenure
+    }
+
+    fn successor(&self, claim: &Claim, owners: &Owners) -> Option<Successor> {
+        let successor = |serial, owner: &Owner, gap| Successor {
+            serial,
+            lock: claim.lock.to_string(),
+            claimant: claim.claimant.clone(),
+            owner: owner.clone(),
+            gap,
+        };
+        if let Some((former, serial)) = self.lost.get(&*claim.lock)
+            && let Some(borrower) = owners.get(&*claim.lock)
+            && claim.owns_name
+            && *former == claim.claimant
+            && former.service == borrower.service
+        {
+            return Some(successor(*serial, borrower, None));
+        }
+        let vacancy = self.vacancies.get(&*claim.lock)?;
+        let gap = Duration::from_millis(claim.at_ms.saturating_sub(vacancy.at_ms));
+        (self.is_new(claim, vacancy)
+            || (claim.compose.is_some() && claim.compose == vacancy.compose))
+            .then(|| successor(claim.serial, &vacancy.owner, Some(gap)))
     }
 
     /// Whether the claim came after the removal, and no container of its service has been waiting since before.
@@ -267,6 +317,53 @@ mod tests {
                 "{stored}"
             );
         }
+    }
+
+    #[test]
+    fn another_project_only_borrows_the_route_of_a_project_that_keeps_its_name() {
+        let owners = |project: &str| {
+            let owner = Owner {
+                service: "a".into(),
+                project: Some(project.into()),
+            };
+            Owners::from([("x.test/".into(), owner)])
+        };
+        let of = |project: &str, owns_name| {
+            let mut record = record("a");
+            let container = record.container.as_mut().unwrap();
+            (container.image, container.project) = ("a".into(), Some(project.into()));
+            record.origin.get_or_insert_default().owns_name = owns_name;
+            record
+        };
+        let successors = |ledger: &Ledger, owner: &str| {
+            let found = ledger.tenure(&owners(owner)).successors.into_iter();
+            found
+                .filter_map(|successor| successor.claimant.project)
+                .collect::<String>()
+        };
+        let mut ledger = Ledger::default();
+        ledger.claimed(0, &"1".into(), &of("prod", true));
+        ledger.removed(0, "1", &owners("prod"));
+        ledger.claimed(0, &"2".into(), &of("staging", false));
+        assert_eq!(successors(&ledger, "prod"), "staging");
+        ledger.owners_changed(&owners("prod"), &owners("staging"));
+        ledger.claimed(0, &"3".into(), &of("prod", false));
+        assert_eq!(successors(&ledger, "staging"), "");
+        ledger.claimed(0, &"3".into(), &of("prod", true));
+        assert_eq!(successors(&ledger, "staging"), "prod");
+        ledger.owners_changed(&owners("staging"), &owners("prod"));
+        assert_eq!(successors(&ledger, "prod"), "");
+
+        // The lock expires while production is stopped.
+        ledger.owners_changed(&owners("prod"), &Owners::new());
+        ledger.owners_changed(&Owners::new(), &owners("staging"));
+        assert_eq!(successors(&ledger, "staging"), "prod");
+
+        // A project that never had the route gets none by its name.
+        let mut ledger = Ledger::default();
+        ledger.claimed(0, &"3".into(), &of("prod", true));
+        ledger.owners_changed(&Owners::new(), &owners("staging"));
+        assert_eq!(successors(&ledger, "staging"), "");
     }
 
     #[test]

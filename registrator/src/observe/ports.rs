@@ -13,6 +13,17 @@ use crate::system::listening::tcp_listeners;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Whether other hosts or containers can connect to one of these ports. `None` if the sockets of the process are not visible.
+pub(crate) async fn has_listener(process: String, ports: Vec<u16>) -> Option<bool> {
+    let listeners = tokio::task::spawn_blocking(move || tcp_listeners(&process));
+    let listeners = listeners.await.ok()??;
+    Some(
+        ports
+            .iter()
+            .any(|port| dead_port_cause(*port, &listeners).is_none()),
+    )
+}
+
 pub(crate) async fn find_dead(check: &PortCheck) -> Vec<DeadPort> {
     let process = check.process.clone();
     let listeners = tokio::task::spawn_blocking(move || tcp_listeners(&process?));

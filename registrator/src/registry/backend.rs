@@ -9,7 +9,7 @@ use futures::future::BoxFuture;
 use tokio::sync::mpsc::Sender;
 
 use super::{OverrideStore, RegistryError, SessionExpiry};
-use crate::decide::agent::{Input, Token};
+use crate::decide::agent::{Input, NameInput, NameRequest, Token};
 use crate::decide::plan::Txn;
 
 /// A connector for one kind of registry.
@@ -55,6 +55,21 @@ pub(crate) trait Session: Send + Sync {
     fn announce(self: Arc<Self>, value: String) -> BoxFuture<'static, Result<(), RegistryError>> {
         drop(value);
         std::future::ready(Ok(())).boxed()
+    }
+
+    /// Returns [`Input::Name`]. A registry that stores no claims refuses.
+    fn name_request(self: Arc<Self>, request: NameRequest) -> BoxFuture<'static, Outcome> {
+        let input = match request {
+            NameRequest::Survey { service, .. } => NameInput::Surveyed {
+                service,
+                records: None,
+            },
+            NameRequest::Store { service, .. } => {
+                let refusal = Some("this kind of registry stores no claims".to_owned());
+                NameInput::Stored { service, refusal }
+            }
+        };
+        std::future::ready(Ok(Input::Name(input))).boxed()
     }
 
     /// Reads the session's keys with their values. Returns [`Input::Leased`] or [`Input::ReadDenied`].

@@ -7,6 +7,7 @@ mod host_marks;
 mod leftovers;
 mod lock_table;
 mod locks;
+mod names;
 mod override_store;
 mod own_keys;
 mod presence;
@@ -32,7 +33,7 @@ use super::backend::{Backend, OpenedSession, Outcome, Session};
 use super::bridge::Bridge;
 use super::override_store::keys_denied;
 use super::{CALL_TIMEOUT, OverrideStore, RegistryError, RouteOwners, SessionExpiry, UpstreamIds};
-use crate::decide::agent::{Input, Token};
+use crate::decide::agent::{Input, NameRequest, Token};
 use crate::decide::plan::{OPS_MAX, StoredKey, Txn};
 use call::call;
 use commit::commit;
@@ -285,6 +286,10 @@ impl Session for EtcdSession {
 
     fn announce(self: Arc<Self>, value: String) -> BoxFuture<'static, Result<(), RegistryError>> {
         announce(self, value).boxed()
+    }
+
+    fn name_request(self: Arc<Self>, request: NameRequest) -> BoxFuture<'static, Outcome> {
+        names::execute(self.client.clone(), request).boxed()
     }
 
     fn reload(&self) -> BoxFuture<'_, Outcome> {

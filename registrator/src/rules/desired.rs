@@ -33,6 +33,7 @@ use crate::rules::container::{Container, NetworkMode, Port};
 use crate::rules::custom_layout::CustomLayout;
 use crate::rules::gate::Gate;
 use crate::rules::labels::{Labels, PortLabels};
+use crate::rules::name_claims::NameRules;
 use crate::rules::routes::{AllowedRoutes, Claims, Context, RegisteredPort};
 use crate::rules::scheme::{Scheme, Source};
 use crate::rules::template::TemplateContext;
@@ -43,10 +44,6 @@ pub use evaluation::{Evaluation, Outcome, Verdict};
 pub use exclusion::Admission;
 use exclusion::{exclusion_reason, not_serving_reason, port_exclusion_reason};
 pub use skip_reason::SkipReason;
-
-/// The line in [`Verdict::reasons`] for a service that no label names.
-pub(crate) const DEFAULT_NAME: &str =
-    "name from the image, or from Compose where the image has none";
 
 /// Settings that apply to all containers of one agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -90,6 +87,7 @@ pub struct Rules {
     pub owners: Owners,
     /// Manual overrides.
     pub overrides: Overrides,
+    pub names: NameRules,
     /// The single services that served before they had a holder, each with its place.
     pub serving_copies: BTreeSet<(String, Holder)>,
     /// Where the agent runs.
@@ -130,6 +128,7 @@ impl Rules {
             context: Context::default(),
             owners: Owners::new(),
             overrides: Overrides::default(),
+            names: NameRules::default(),
             serving_copies: BTreeSet::new(),
             place: Place::default(),
             networks: Vec::new(),
@@ -387,7 +386,7 @@ fn decide(
         keys: Vec::new(),
         reasons: vec![match &candidate.settings.name_origin {
             Some(origin) => format!("name from {origin}"),
-            None => DEFAULT_NAME.to_owned(),
+            None => "name from the image, or from Compose where the image has none".to_owned(),
         }],
     };
     verdict
@@ -408,6 +407,9 @@ fn decide(
         &mut verdict.warnings,
     );
     verdict.reasons.extend(out);
+    verdict
+        .reasons
+        .extend(catalog::merged::wait_in_words(&record));
     if record.is_secondary() {
         let text =
             "secondary port: muster.name stands for another port, so templates do not get this one";

@@ -63,13 +63,21 @@ impl PlayedEngine {
         self.put(&format!("{service}-{number}"), "web:1", labels, number);
     }
 
-    /// Starts a container of a Compose project that only its image names.
+    /// Starts a container of a Compose project that only its image names. Without a project, it is one of `docker run`.
     pub fn run_unnamed(&mut self, project: &str, image: &str) {
         self.started += 1;
+        self.restart_unnamed(project, image, self.started);
+    }
+
+    /// Like [`Self::restart`], for a container of [`Self::run_unnamed`].
+    pub fn restart_unnamed(&self, project: &str, image: &str, number: u32) {
         let mut labels = self.labels.clone();
+        if project.is_empty() {
+            return self.put(&format!("{image}-{number}"), image, labels, number);
+        }
         labels["com.docker.compose.project"] = project.into();
         labels["com.docker.compose.service"] = image.into();
-        self.put(&format!("{project}-{image}-1"), image, labels, self.started);
+        self.put(&format!("{project}-{image}-1"), image, labels, number);
     }
 
     fn put(&self, name: &str, image: &str, labels: Value, number: u32) {

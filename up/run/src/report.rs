@@ -251,15 +251,7 @@ pub(crate) fn add_dns(board: &mut StatusBoard, status: &dns::Status) {
         location,
         state,
     });
-    // The registrator notes those that merged on this host alone.
-    let new = Vec::from_iter(
-        status
-            .merged
-            .iter()
-            .filter(|one| !board.notes.contains(one))
-            .cloned(),
-    );
-    board.notes.extend(new);
+    board.notes.extend(status.merged.iter().cloned());
     board.problems.extend(status.nameless.iter().map(|name| {
         problem(
             format!("dns: service {name:?} has no DNS name"),

@@ -4,8 +4,8 @@
 use store_ctl::flags::Globals;
 use verdict::Finding;
 
-/// Reports nothing without an engine or its registrator. Leaves out the warnings that `known` has.
-pub(super) async fn check(docker_host: &str, globals: &Globals, known: &[Finding]) -> Vec<Finding> {
+/// Reports nothing without an engine or its registrator.
+pub(super) async fn check(docker_host: &str, globals: &Globals) -> Vec<Finding> {
     let mut connection = globals.connection.clone();
     connection.endpoints.clone_from(&globals.endpoints);
     let flags = registrator::Args {
@@ -14,8 +14,8 @@ pub(super) async fn check(docker_host: &str, globals: &Globals, known: &[Finding
         ..registrator::Args::default()
     };
     let warnings = Box::pin(registrator::warnings_of_host(&flags)).await;
-    let is_new = |warning: &String| !known.iter().any(|note| warning.ends_with(&note.text));
-    let new = warnings.into_iter().filter(is_new);
-    new.map(|warning| Finding::note("containers", warning))
+    let warnings = warnings.into_iter();
+    warnings
+        .map(|warning| Finding::note("containers", warning))
         .collect()
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use catalog::grant::RECORDS;
 use catalog::layout::Layout;
-use catalog::merged;
 use catalog::record::{Container, Record, State};
 use catalog::text::plural;
 use serde_json::{Value, json};
@@ -311,15 +310,10 @@ impl View for Services {
                 missing.len()
             );
         }
-        let merged = merged::of_records(sorted.iter().filter_map(|row| row.record.as_deref()));
-        let notes = merged
-            .iter()
-            .map(|text| format!("note: {}\n", printable(text)));
         format!(
-            "{}{}\n{findings}{}",
+            "{}{}\n{findings}",
             render_table(&HEAD, &cells, style),
-            counts.trim_end_matches(','),
-            String::from_iter(notes)
+            counts.trim_end_matches(',')
         )
     }
 

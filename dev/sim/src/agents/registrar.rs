@@ -274,8 +274,11 @@ impl Registrar {
                     format!("registrator {}: {}: {}", self.site, note.subject, note.text)
                 });
             }
-            // No container here asks for checks.
-            Effect::Probe { .. } | Effect::CheckPorts { .. } => {}
+            // No container here asks for checks, and no agent claims names.
+            Effect::Probe { .. }
+            | Effect::CheckPorts { .. }
+            | Effect::FindListener { .. }
+            | Effect::Registry(RegistryRequest::Name(_)) => {}
         }
     }
 

@@ -236,6 +236,7 @@ fn check_place(
 fn check_instance(record: &Record) -> Result<(), Exclusion> {
     match record.state {
         _ if merged::has_image_name(record) && !record.is_named() => Err(Exclusion::Unnamed),
+        _ if record.wait().is_some() => Err(Exclusion::Unnamed),
         State::Up if record.weight == 0 => Err(Exclusion::NoWeight),
         State::Up => Ok(()),
         state => Err(Exclusion::NotUp(state)),

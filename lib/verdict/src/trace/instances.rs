@@ -121,9 +121,9 @@ impl Trace {
     }
 
     /// `records` are all those of the services in question.
-    pub fn shared_names<'a>(&mut self, records: impl Iterator<Item = &'a Record>) {
-        for note in catalog::merged::of_records(records) {
-            self.warn("name", note);
+    pub fn shared_names<'a>(&mut self, records: impl Iterator<Item = &'a Record> + Clone) {
+        for finding in crate::names::of_records(records, |_| false) {
+            self.note_with_hint("name", finding.text, &finding.hint);
         }
     }
 

@@ -221,6 +221,11 @@ impl Inspector {
     /// Loads the overrides, policies and route owners from the registry.
     pub(super) async fn read_overrides(&mut self, config: &Config) -> Result<(), String> {
         self.rules.overrides = read_active(&override_store(config).await?.read().await?).0;
+        let registry = self.rules.names.registry.clone().unwrap_or_default();
+        let now_ms = u64::try_from(unix_nanos() / 1_000_000).unwrap_or(0);
+        self.rules
+            .names
+            .adopt(&self.rules.overrides.take_claims(&registry), now_ms);
         Box::pin(self.read_owners(config)).await;
         Ok(())
     }

@@ -19,7 +19,6 @@ use super::show::{print, printable};
 use super::{EXIT_SUCCESS, FAILED, VerbResult};
 use crate::rules::container::Port;
 use crate::rules::labels::Labels;
-use crate::rules::projects;
 use crate::rules::routes::{Claims, Context, RegisteredPort, policy};
 use crate::rules::scheme::Scheme;
 use crate::settings::config::Config;
@@ -168,24 +167,6 @@ pub(super) async fn container(config: &Config, name: &str, json: bool) -> VerbRe
         if !faults.contains(fault) {
             faults.push(fault.clone());
         }
-    }
-    let unnamed: Vec<_> = decided
-        .verdicts
-        .iter()
-        .filter_map(projects::unnamed)
-        .collect();
-    if !unnamed.is_empty() {
-        let all = inspector.containers().await?;
-        let verdicts = all
-            .iter()
-            .flat_map(|one| inspector.evaluate_healthy(one).verdicts);
-        let verdicts: Vec<_> = verdicts.collect();
-        let mut merged = projects::merged(verdicts.iter().filter_map(projects::unnamed));
-        faults.extend(
-            unnamed
-                .iter()
-                .filter_map(|(service, _)| merged.remove(service)),
-        );
     }
     for verdict in decided.verdicts {
         let known = faults.join("\n");

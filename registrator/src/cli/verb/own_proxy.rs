@@ -122,6 +122,12 @@ async fn trace(args: &Args, question: &Question<'_>) -> Option<Trace> {
             format!("{address} is the relay's address for this instance on another host"),
         );
     }
+    let own = instances
+        .iter()
+        .filter_map(|instance| instance.record.as_deref());
+    let services: BTreeSet<&str> = own.map(|record| record.name.as_str()).collect();
+    let records = all.values().filter_map(|found| found.record.as_deref());
+    trace.shared_names(records.filter(|record| services.contains(record.name.as_str())));
     let is_read = |instance: &Instance| instance.is_read_by(confds.as_deref().unwrap_or_default());
     let has_route = |instance: &Instance| {
         (instance.record.as_ref()).is_some_and(|record| !record.routes.is_empty())
@@ -133,12 +139,6 @@ async fn trace(args: &Args, question: &Question<'_>) -> Option<Trace> {
         return Some(trace);
     }
     instances.iter().for_each(|instance| trace.record(instance));
-    let own = instances
-        .iter()
-        .filter_map(|instance| instance.record.as_deref());
-    let services: BTreeSet<&str> = own.map(|record| record.name.as_str()).collect();
-    let records = all.values().filter_map(|found| found.record.as_deref());
-    trace.shared_names(records.filter(|record| services.contains(record.name.as_str())));
     if container.is_none() && !is_address {
         trace_withheld(&mut trace, &*store, name).await;
         if instances.is_empty() {

@@ -196,12 +196,6 @@ impl CompactEvaluation {
             })
     }
 
-    /// The service and the project of each record that is named after its image.
-    pub(super) fn unnamed(&self) -> impl Iterator<Item = (&str, &str)> + Clone {
-        self.records()
-            .filter_map(|registered| Some((&*registered.name, registered.unnamed_in.as_deref()?)))
-    }
-
     /// The lock of each route.
     pub(super) fn claimed_locks(&self) -> impl Iterator<Item = &str> {
         let locks = self.records().flat_map(|registered| &registered.locks);

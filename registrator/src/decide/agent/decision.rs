@@ -34,7 +34,7 @@ impl Agent {
     /// Decides again for the containers whose routes have changed their owner.
     pub(super) fn owners_changed(&mut self, now: Now, owners: Owners, effects: &mut Vec<Effect>) {
         let before = std::mem::replace(&mut self.rules.owners, owners);
-        self.ledger.owners_changed(&self.rules.owners);
+        self.ledger.owners_changed(&before, &self.rules.owners);
         let differs = |lock: &str| before.get(lock) != self.rules.owners.get(lock);
         let all = self.containers.iter();
         let affected = all.filter(|(_, tracked)| tracked.evaluation.claimed_locks().any(differs));
@@ -156,6 +156,15 @@ impl Agent {
                 }
                 if inspected.run == Run::Running {
                     self.protected.claimed(inspected, &evaluation, true);
+                    let (names, evaluated) = (&mut self.names, (inspected, &evaluation));
+                    if self.rules.names.registry.is_some()
+                        && names
+                            .bearers
+                            .evaluated(tracked, evaluated, &mut names.dirty)
+                    {
+                        self.timers
+                            .set(Timer::FindListener(id.to_owned()), now.mono_ms);
+                    }
                 }
                 let damping_state = match inspected.run {
                     Run::Running => tracked.damping.update(inspected, now.wall_nanos),
@@ -223,6 +232,8 @@ impl Agent {
         }
         if tracked.is_running() {
             log_changes(&tracked.name, &tracked.evaluation, &compact, effects);
+        } else {
+            self.names.bearers.stopped(id, &mut self.names.dirty);
         }
         match &inspected {
             Some(container) => {

@@ -4,6 +4,8 @@
 use std::fmt;
 use std::net::SocketAddr;
 
+use catalog::names::Entry;
+
 use super::input::Token;
 use crate::decide::plan::Txn;
 use crate::rules::check::Check;
@@ -30,6 +32,12 @@ pub enum Effect {
     CheckPorts {
         token: Token,
         check: Box<PortCheck>,
+    },
+    /// Look whether a process listens on one of these TCP ports; answered by [`super::NameInput::Listens`].
+    FindListener {
+        id: String,
+        process: String,
+        ports: Vec<u16>,
     },
     Note(Note),
 }
@@ -63,6 +71,21 @@ pub enum RegistryRequest {
     ListKeys,
     /// Read everything on the lease again; answered by [`super::Input::Leased`].
     Reload,
+    /// Answered by [`super::Input::Name`].
+    Name(Box<NameRequest>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NameRequest {
+    /// Read the records of all hosts below `folder`.
+    Survey { service: String, folder: String },
+    /// Replace this host's claims without a lease, if they are still `before`. `None` is an absent key.
+    Store {
+        service: String,
+        key: String,
+        before: Option<Entry>,
+        entry: Option<Entry>,
+    },
 }
 
 /// A log line.
@@ -98,6 +121,11 @@ impl fmt::Display for Effect {
             }
             Self::CheckPorts { token, check } => write!(f, "check ports #{token} {}", check.id),
             Self::Registry(RegistryRequest::Reload) => write!(f, "reload"),
+            Self::Registry(RegistryRequest::Name(request)) => match &**request {
+                NameRequest::Survey { folder, .. } => write!(f, "read {folder}"),
+                NameRequest::Store { key, .. } => write!(f, "store {key}"),
+            },
+            Self::FindListener { id, .. } => write!(f, "find the listener of {id}"),
             Self::Note(note) => {
                 let level = if note.level == Level::Warn {
                     "warn"

@@ -6,11 +6,13 @@ use std::net::IpAddr;
 
 use catalog::expected::Expected;
 use catalog::overrides::Overrides;
+use catalog::record::Record;
 use catalog::report::ClaimFailure;
 use catalog::route::lock::Owners;
 
 use super::effect::PortCheck;
 use crate::decide::plan::StoredKey;
+use crate::decide::status::SavedClaims;
 use crate::rules::container::Container;
 use crate::rules::routes::policy::Policies;
 
@@ -63,6 +65,7 @@ pub enum Input {
     Event(Event),
     /// All manual overrides in the store. Replaces the previous set.
     Overrides(Overrides),
+    Name(NameInput),
     /// The single services whose holder could not be stored, each with the reason. Replaces the previous set.
     ClaimFailures(BTreeMap<String, ClaimFailure>),
     /// All policies in the store. Replaces the previous set.
@@ -146,6 +149,25 @@ pub enum Input {
     },
     /// The deadline of [`super::Agent::next_deadline`] passed.
     Tick,
+}
+
+/// What the claims to names depend on, besides the containers and the overrides.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NameInput {
+    /// What an earlier agent has saved. Comes before any other input.
+    Saved(SavedClaims),
+    /// The records of a service; `None` if they cannot be read.
+    Surveyed {
+        service: String,
+        records: Option<Vec<Record>>,
+    },
+    /// A write of claims has ended. Only the next overrides show whether it has succeeded.
+    Stored {
+        service: String,
+        refusal: Option<String>,
+    },
+    /// `None` if the container's sockets are not visible.
+    Listens { id: String, listens: Option<bool> },
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

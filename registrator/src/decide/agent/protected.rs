@@ -130,13 +130,23 @@ impl Agent {
     pub(super) fn forget_routes(&mut self, now: Now, id: &str) {
         self.ledger.removed(now.mono_ms, id, &self.rules.owners);
         self.protected.removed(id);
+        self.names.bearers.removed(id, &mut self.names.dirty);
     }
 
-    /// The containers with protected routes that the agent no longer follows.
+    /// The containers that hold protected routes or names, and that the agent no longer follows.
     pub(super) fn stopped_holders(&self) -> Vec<Arc<str>> {
-        let ids = self.protected.by_id.keys();
+        let claims = self
+            .names
+            .claims
+            .own
+            .values()
+            .flat_map(|entry| &entry.claims);
+        let named = claims
+            .flat_map(|claim| &claim.containers)
+            .map(String::as_str);
+        let ids = self.protected.by_id.keys().map(|id| &**id).chain(named);
         ids.filter(|id| !self.containers.contains_key(*id))
-            .cloned()
+            .map(Arc::from)
             .collect()
     }
 

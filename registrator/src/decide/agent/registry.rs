@@ -132,6 +132,7 @@ impl Agent {
     }
 
     fn abandon_commits(&mut self) {
+        self.abandon_name_requests();
         for flight in std::mem::take(&mut self.in_flight).into_values() {
             if let Some(tracked) = self.containers.get_mut(flight.container.as_str()) {
                 tracked.commit = None;
@@ -299,8 +300,12 @@ impl Agent {
         if tracked.commit.is_some() {
             return; // Its outcome queues the container again.
         }
+        let has_keys = !tracked.evaluation.wanted.is_empty();
         if !tracked.contested.is_empty() {
             self.claim(id);
+        }
+        if has_keys && self.awaits_claim(id) {
+            return; // The survey queues the container again.
         }
         let Some(tracked) = self.containers.get(id) else {
             return;

@@ -17,7 +17,6 @@ use crate::decide::status::{Fault, Instance, Link, Skipped, Status};
 use crate::rules::container::Port;
 use crate::rules::desired::SkipReason;
 use crate::rules::explain::Explanation;
-use crate::rules::projects;
 use crate::rules::routes::ownership::Claimant;
 
 impl Agent {
@@ -119,14 +118,8 @@ impl Agent {
         for instances in status.services.values_mut() {
             instances.sort_by(|a, b| a.instance.cmp(&b.instance));
         }
-        let unnamed = self
-            .containers
-            .values()
-            .flat_map(|one| one.evaluation.unnamed());
-        status
-            .notes
-            .extend(projects::merged(unnamed.clone()).into_values());
-        status.unshared = projects::unshared(unnamed, &self.rules);
+        status.notes.extend(self.waiting_notes(&status.records));
+        status.claims = Arc::clone(&self.names.claims);
         (status.report, status.unclaimed) = (self.report_calls(), self.unclaimed().collect());
         status.report.engine_fault = status
             .engine

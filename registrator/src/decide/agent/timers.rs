@@ -1,7 +1,13 @@
-//! The agent's named timers, ordered by deadline.
+//! The agent's named timers, ordered by deadline, and what each one starts.
 //! Each timer has at most one deadline.
 
 use std::collections::{BTreeMap, BTreeSet};
+
+use super::Agent;
+use super::effect::Effect;
+use super::input::Now;
+use super::inspection::Change;
+use super::tracked::Inspection;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Timer {
@@ -23,6 +29,12 @@ pub(super) enum Timer {
     Settled(String),
     /// Look for listeners on this container's ports.
     CheckPorts(String),
+    /// Look again whether this container, which claims a name, listens.
+    FindListener(String),
+    /// The hold of this name has ended.
+    NameHold(String),
+    /// The claims to this name may be written again.
+    StoreClaims(String),
 }
 
 #[derive(Clone, Debug, Default)]
@@ -60,5 +72,63 @@ impl Timers {
         let (_, timer) = self.by_time.pop_first()?;
         self.by_name.remove(&timer);
         Some(timer)
+    }
+}
+
+impl Agent {
+    pub(super) fn tick(&mut self, now: Now, effects: &mut Vec<Effect>) {
+        while let Some(timer) = self.timers.pop_due(now.mono_ms) {
+            match timer {
+                Timer::List if self.engine_down.is_none() => {
+                    let full = self.listing.is_some_and(|(_, full)| full);
+                    self.list(full, effects);
+                    self.check_lease(effects);
+                }
+                Timer::List => {}
+                Timer::Recheck => self.reload_due = true,
+                Timer::Retry(id) => {
+                    if let Some(tracked) = self.containers.get_mut(id.as_str()) {
+                        if tracked.inspection == Inspection::Waiting {
+                            tracked.inspection = Inspection::Idle;
+                            self.queue_inspection(&id, Change::Content);
+                        }
+                        self.queue_write(&id);
+                    }
+                }
+                Timer::Reevaluate(id) => {
+                    self.evaluate(now, &id, effects);
+                    if self
+                        .containers
+                        .get(id.as_str())
+                        .is_some_and(|t| t.kept_until_ms.is_none() && !t.is_running())
+                    {
+                        self.queue_inspection(&id, Change::Content);
+                    }
+                }
+                Timer::Probe(instance) => self.probe(now, &instance, effects),
+                Timer::Reinspect(id) => self.queue_inspection(&id, Change::Content),
+                Timer::CheckPorts(id) => self.check_ports(now, id, effects),
+                Timer::FindListener(id) => self.find_listener(id, effects),
+                Timer::NameHold(service) => drop(self.names.dirty.insert(service)),
+                Timer::StoreClaims(service) => self.resume_claims(service),
+                Timer::Settled(id) => {
+                    if let Some(expectation) = self.expectations.by_id.get_mut(id.as_str()) {
+                        expectation.settle();
+                    }
+                }
+                Timer::Drained(id) => {
+                    if let Some(tracked) = self.containers.get_mut(id.as_str()) {
+                        // The container outlived its stop timeout. It is registered again if it still runs.
+                        tracked.last_signal = None;
+                        self.queue_inspection(&id, Change::Content);
+                    }
+                }
+            }
+        }
+    }
+
+    pub(super) fn retry_in(&mut self, now: Now, id: &str, wait_ms: u64) {
+        let at_ms = now.mono_ms.saturating_add(wait_ms);
+        self.timers.set(Timer::Retry(id.to_owned()), at_ms);
     }
 }

@@ -330,7 +330,7 @@ impl LockKeeper {
         Ok(written)
     }
 
-    /// Takes the lock from a removed owner, unless it is permanent or the owner exists elsewhere.
+    /// Takes the lock from a borrower, or from a removed owner that exists nowhere else. A permanent lock stays.
     async fn succeed(
         &self,
         client: &Client,
@@ -344,16 +344,22 @@ impl LockKeeper {
         let is_marked = table.marks.iter().any(|((lock, node), service)| {
             lock == name && *service == owner.service && *node != self.0.node_id
         });
-        if is_marked
-            || successor.gap > self.0.hold
+        let is_rename = successor.gap.is_some();
+        if (is_rename && is_marked)
+            || successor.gap > Some(self.0.hold)
             || table.lease(client, name, owner).await?.is_none()
-            || self.has_other_record(client, successor).await?
+            || (is_rename && self.has_other_record(client, successor).await?)
         {
             return Ok(None);
         }
         let guard = table.locks.get(name).map_or(0, |stored| stored.revision);
         let written = self.acquire(client, table, (name, lock), guard).await?;
-        if written.is_some() {
+        if written.is_some() && !is_rename {
+            tracing::info!(
+                "route {name} returns to the project that has the name {}",
+                owner.service
+            );
+        } else if written.is_some() {
             tracing::info!(
                 "route {name} passes from the removed service {} to {}",
                 owner.service,

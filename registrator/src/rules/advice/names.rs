@@ -177,15 +177,12 @@ fn image_name(record: &Record) -> Option<&str> {
     (name != "sha256" && !name.bytes().all(|byte| byte.is_ascii_hexdigit())).then_some(name)
 }
 
-/// Unrelated containers in one service, because a label was copied or no label names them.
+/// Unrelated containers in one service, because a label was copied. A name that only an image gives has one owner.
 fn shared_service(subject: &Subject<'_>, record: &Record) -> Option<String> {
     let records = subject.surroundings.namesakes(record).iter();
     let mut same = records.filter(|other| other.name == record.name);
     if merged::unnamed_in(record).is_some() {
-        return merged::Shared::of_records(same)
-            .messages()
-            .into_values()
-            .next();
+        return None;
     }
     // A weight or a priority shows that the instances are meant to differ.
     let is_ranked = |other: &Record| {

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use catalog::instance::instance;
 use catalog::layout::registrator_id;
+use catalog::names::Standing;
 use catalog::overrides::Stage;
 use catalog::reach::bridge_of;
 use catalog::record::{self, Origin, Proto, Record, State};
@@ -205,13 +206,20 @@ impl Draft<'_> {
             record.origin.get_or_insert_default().secondary = true;
         }
         let claimant = catalog::merged::claimant(&record);
-        if claimant
-            .project
-            .as_ref()
-            .is_some_and(|project| !project.is_empty())
-            && rules.overrides.is_shared(&rules.node, &record.name)
-        {
-            record.origin.get_or_insert_default().shared = true;
+        if let Some(project) = &claimant.project {
+            match rules.names.standing(&record.name, project) {
+                Some(Standing::Owner) => record.origin.get_or_insert_default().owns_name = true,
+                Some(Standing::Waits(wait)) => {
+                    record.origin.get_or_insert_default().waits = Some(wait.clone().into());
+                }
+                None => {}
+            }
+            if !project.is_empty()
+                && !record.owns_name()
+                && rules.overrides.is_shared(&rules.node, &record.name)
+            {
+                record.origin.get_or_insert_default().shared = true;
+            }
         }
         record.routes =
             ownership::mark_lost_routes(&self.routes, &claimant, &rules.owners, warnings);

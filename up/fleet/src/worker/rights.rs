@@ -4,7 +4,8 @@
 use bytes::Bytes;
 use catalog::agent::{Agent, Proxy};
 use catalog::fleet::{Host, Role};
-use catalog::overrides::Override;
+use catalog::names;
+use catalog::overrides::{Override, Target};
 use catalog::record::Record;
 use catalog::route::lock::{self, Mark};
 use catalog::single::Holder;
@@ -202,6 +203,7 @@ impl<'a> Rights<'a> {
             Kind::Status => self.check_status(Agent::from_json(&put.value).ok_or_else(invalid)?)?,
             Kind::Override => {
                 drop(serde_json::from_slice::<Override>(&put.value).map_err(|_| invalid())?);
+                self.check_name_claim(&String::from_utf8_lossy(&put.key))?;
             }
             // A holder takes the service from every other host.
             Kind::Holder(service) if !self.is_named(service) => {
@@ -216,6 +218,20 @@ impl<'a> Rights<'a> {
             Kind::Presence | Kind::Usage => {}
         }
         Ok(Vec::new())
+    }
+
+    /// A claim keeps the other hosts' containers from a name, so a worker with limits needs that name in its invitation.
+    fn check_name_claim(&self, key: &str) -> Result<(), String> {
+        let target = Target::from_key(key);
+        let claimed = names::parse_key(key).and_then(|(_, path)| path.rsplit('/').next());
+        let limits = &self.host.limits;
+        let is_limited = !limits.services.is_empty() || !limits.routes.is_empty();
+        match claimed.or_else(|| target.as_ref()?.shared_service()) {
+            Some(service) if is_limited && !self.is_named(service) => Err(format!(
+                "its invitation must name the service, with --services {service}"
+            )),
+            _ => Ok(()),
+        }
     }
 
     /// A free lock may still belong to a service: its registrator takes it after the record is written, and its marks

@@ -590,6 +590,25 @@ fn a_worker_neither_chooses_nor_plays_a_login_service() {
 }
 
 #[test]
+fn a_worker_with_limits_claims_only_the_names_in_its_invitation() {
+    const REFUSED: &str = "must name the service";
+    for (fleet, expected) in [
+        (Fleet::new(), ALLOWED),
+        (Fleet::limited(&[], &["db"]), ALLOWED),
+        (Fleet::limited(&[], &["web"]), REFUSED),
+        (Fleet::limited(&["a.test"], &[]), REFUSED),
+    ] {
+        for name in ["name:/services/db", "shared:db"] {
+            fleet.put(
+                &format!("/muster/overrides/container/w/{name}"),
+                "{}",
+                expected,
+            );
+        }
+    }
+}
+
+#[test]
 fn limits_restrict_claims_and_joining() {
     let fleet = Fleet::limited(&["*.a.test", "b.test/api", "x.c.test"], &[]).with(&record(
         "m",
