@@ -6,12 +6,13 @@ use serde_json::Value;
 
 use super::site::{Site, docker};
 
-const RELEASES: [&str; 5] = [
+const RELEASES: [&str; 6] = [
     include_str!("kept/b24c510.json"),
     include_str!("kept/544432e.json"),
     include_str!("kept/efe5979.json"),
     include_str!("kept/615a3b4.json"),
     include_str!("kept/6208f88.json"),
+    include_str!("kept/085dc9f.json"),
 ];
 
 const SINGLE: &str =

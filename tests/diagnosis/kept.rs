@@ -30,6 +30,11 @@ fn the_expectations_of_version_0_7_do_so_too() {
     open_folder_of("6208f88");
 }
 
+#[test]
+fn the_expectations_of_version_0_8_do_so_too() {
+    open_folder_of("085dc9f");
+}
+
 fn open_folder_of(commit: &str) {
     let (engine, mut node) = (FakeEngine::start(), Node::new("h1", Some("nginx")));
     let docker_host = format!("--docker-host={}", engine.address());

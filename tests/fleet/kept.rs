@@ -19,7 +19,7 @@ use crate::dns::dig;
 use crate::grants::store::{folder, refused, run};
 
 /// The releases whose archives also have a holder, a reservation and backups.
-const WITH_BACKUPS: [&str; 4] = ["544432e", "efe5979", "615a3b4", "6208f88"];
+const WITH_BACKUPS: [&str; 5] = ["544432e", "efe5979", "615a3b4", "6208f88", "085dc9f"];
 
 /// Ends the proxies of these data folders, which outlive a killed muster.
 struct Proxies(Vec<PathBuf>);

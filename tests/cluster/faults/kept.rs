@@ -1,10 +1,13 @@
 //! Data that earlier commits and releases left on disk, as after a power cut. Every later version must work with it. An archive has
 //! the data folder of a store, and since 521edd2 also registrations in every layout and the folders of a confd.
-//! Since 3bd33fb it has routes and their locks too, and later a policy. `dev/scripts/kept.sh` made them, and describes their content.
+//! Since 3bd33fb it has routes and their locks too, and later a policy. Since 0.8 it has a shared name, and the state of a confd that
+//! was running. `dev/scripts/kept.sh` made them, and describes their content.
 
 use std::path::Path;
 use std::process::Command;
 
+use catalog::overrides::Override;
+use catalog::record::Record;
 use end_to_end::agents::Agent;
 use end_to_end::store::{Store, StoreKind};
 use end_to_end::wait;
@@ -26,7 +29,7 @@ fn data_folders_of_earlier_versions_still_work() {
         .map(|entry| entry.expect("an entry").path())
         .collect();
     assert!(!archives.is_empty());
-    let (mut with_agents, mut with_routes, mut with_policies) = (0, 0, 0);
+    let (mut with_agents, mut with_routes, mut with_policies, mut with_journals) = (0, 0, 0, 0);
     for archive in archives {
         let folder = tempfile::tempdir().expect("a folder");
         let unpacked = Command::new("tar")
@@ -45,6 +48,11 @@ fn data_folders_of_earlier_versions_still_work() {
             with_agents += 1;
             registrations_go_on(&store, folder.path());
             assert_files_render(&store, folder.path());
+        }
+        if folder.path().join("running").exists() {
+            with_journals += 1;
+            assert_shared_name_is_stored(&store);
+            assert_killed_confd_resumes(&store, folder.path());
         }
         if !store
             .client()
@@ -68,6 +76,7 @@ fn data_folders_of_earlier_versions_still_work() {
     assert!(with_agents > 0, "no archive has registrations");
     assert!(with_routes > 0, "no archive has routes");
     assert!(with_policies > 0, "no archive has policies");
+    assert!(with_journals > 0, "no archive has confd's journal");
 }
 
 fn policy_and_guarded_route_are_read(store: &Store) {
@@ -202,13 +211,7 @@ fn routes_keep_their_owners_and_passwords(store: &Store, folder: &Path) {
 /// earlier version's files.
 fn assert_files_render(store: &Store, folder: &Path) {
     let confdir = folder.join("confd");
-    let here = folder.display().to_string();
-    for file in ["conf.d/web.yaml", "state/state.json"] {
-        let file = confdir.join(file);
-        let text = std::fs::read_to_string(&file).expect("the kept file exists");
-        assert!(text.contains(FOLDER), "{text}");
-        std::fs::write(&file, text.replace(FOLDER, &here)).expect("written");
-    }
+    replace_folder(&confdir, &["conf.d/web.yaml", "state/state.json"], folder);
     let run = |words: &[&str]| {
         let agent = Agent::confd_flags(MUSTER, &confdir, &store.endpoint(), words);
         let output = agent.command().output().expect("confd runs");
@@ -229,4 +232,70 @@ fn assert_files_render(store: &Store, folder: &Path) {
     assert_eq!(read("reloads"), "reloaded\n".repeat(2));
     run(&["rollback", "web"]);
     assert_eq!(read("web.conf"), "second\n");
+}
+
+/// Puts `folder` in the place of [`FOLDER`] in these files of `confdir`.
+fn replace_folder(confdir: &Path, files: &[&str], folder: &Path) {
+    let here = folder.display().to_string();
+    for file in files {
+        let file = confdir.join(file);
+        let text = std::fs::read_to_string(&file).expect("the kept file exists");
+        assert!(text.contains(FOLDER), "{text}");
+        std::fs::write(&file, text.replace(FOLDER, &here)).expect("written");
+    }
+}
+
+fn value(store: &Store, key: &str) -> String {
+    store.client().run(&["get", "--print-value-only", key])
+}
+
+/// The key of the name that two Compose projects shared is readable, and so are the records of both.
+fn assert_shared_name_is_stored(store: &Store) {
+    let stored = value(store, "/muster/overrides/container/n2/shared:db");
+    serde_json::from_str::<Override>(&stored).expect("an override");
+    let keys = store.client().keys("/routed/db/").expect("the keys");
+    let mut projects: Vec<String> = keys
+        .iter()
+        .map(|key| Record::from_json(value(store, key).as_bytes()).expect("a record"))
+        .filter_map(|record| record.container?.project)
+        .collect();
+    projects.sort();
+    assert_eq!(projects, ["prod", "staging"]);
+}
+
+/// The store has a setting that the service has rejected. Only the journal has the accepted file, and only the saved inputs have
+/// the setting with which that file can follow its instances.
+fn assert_killed_confd_resumes(store: &Store, folder: &Path) {
+    let confdir = folder.join("running");
+    let files = [
+        "conf.d/app.yaml",
+        "conf.d/many.yaml",
+        "conf.d/shop.yaml",
+        "state/addresses.json",
+        "state/inputs.json",
+        "state/state.journal",
+        "state/state.json",
+    ];
+    replace_folder(&confdir, &files, folder);
+    let confd = |words: &[&str]| Agent::confd_flags(MUSTER, &confdir, &store.endpoint(), words);
+    let run = |words: &[&str]| {
+        let output = confd(words).command().output().expect("confd runs");
+        assert!(output.status.success(), "{words:?}: {output:?}");
+        String::from_utf8(output.stdout).expect("text")
+    };
+    let read = |file: &str| std::fs::read_to_string(confdir.join("out").join(file)).expect("text");
+    let history = run(&["history", "app"]);
+    let is_second = |line: &str| line.contains("generation    2") && line.contains("in place");
+    assert!(history.lines().any(is_second), "{history}");
+    run(&["clear-addresses"]);
+    assert_eq!(read("shop"), "239.0.0.1:80\n");
+
+    let key = &store.client().keys("/services/web/").expect("the keys")[0];
+    let moved = value(store, key).replace("10.0.0.9", "10.0.0.8");
+    assert_eq!(store.client().run(&["put", key, moved.trim()]), "OK\n");
+    let _confd = confd(&["--watch"]).started();
+    wait::until("the new address", wait::LONG, || {
+        let text = read("app");
+        (text == "8 10.0.0.8\n").then_some(()).ok_or(text)
+    });
 }
