@@ -924,12 +924,7 @@ fn released_templates_still_give_their_texts() {
         for folder in folders.into_iter().filter(|path| path.is_dir()) {
             // A main file that was copied alone gets today's parts, and so their corrections.
             let alone = Shipped::read_from(folder.clone());
-            let mut released = Shipped::read_from(folder).with_own_parts();
-            // Its cases use names under `.test` as public ones.
-            released
-                .defaults
-                .private_domains
-                .retain(|domain| domain != "test");
+            let released = Shipped::read_from(folder).with_own_parts();
             for path in files(&released.folder.join("cases"), ".yaml") {
                 let case = Case::read(&std::fs::read_to_string(&path).unwrap());
                 let expected = std::fs::read_to_string(path.with_extension("txt")).unwrap();

@@ -1,4 +1,4 @@
-//! This version accepts everything that the last release did. `tests/cli/reference/6208f88.txt` is that release's output of
+//! This version accepts everything that the last release did. `tests/cli/reference/085dc9f.txt` is that release's output of
 //! `muster reference`, without the entries that were removed on purpose. The binary is shown every entry: commands with their
 //! flags here, files, labels and templates in `reference/files.rs`, routes and metrics in `reference/servers.rs`.
 
@@ -14,7 +14,7 @@ const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
 /// The last release's entries of one kind.
 fn kept(kind: &str) -> Vec<String> {
-    let lines = include_str!("reference/6208f88.txt").lines();
+    let lines = include_str!("reference/085dc9f.txt").lines();
     let entries: BTreeSet<&str> = lines
         .filter_map(|line| line.strip_prefix(kind)?.strip_prefix(' '))
         .collect();
