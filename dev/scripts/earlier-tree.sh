@@ -5,8 +5,8 @@
 export PATH="${HOME:-/root}/.cargo/bin:$PATH"
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
-# Version 0.7.0. The upgrade tests start from it.
-readonly LAST_RELEASE=6208f88e
+# Version 0.8.0. The upgrade tests start from it.
+readonly LAST_RELEASE=085dc9f2
 
 # resolve [COMMIT]: prints the full name of the commit, or of the last release.
 resolve() {

@@ -242,9 +242,22 @@ fn a_released_fleet_keeps_the_single_service_of_a_worker_that_is_upgraded_first(
         host.start(line);
     };
 
+    // Both binaries have the same version number until the next release raises it, so the status is known by its start.
+    let started = || {
+        let statuses = member.try_run("muster ctl get --prefix /muster/status/registrator/")?;
+        let status = (statuses.lines())
+            .filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok())
+            .find(|status| status["node"] == "h2");
+        status.map(|status| status["since"].clone()).ok_or(statuses)
+    };
+    let first_start = wait::until("the worker's status", wait::LONG, started);
     upgrade(&mut worker, "muster up");
-    let version = env!("CARGO_PKG_VERSION");
-    await_text(&member, "muster agents h2 --json", version);
+    wait::until("the status of the new process", wait::LONG, || {
+        let start = started()?;
+        (start != first_start)
+            .then_some(())
+            .ok_or(start.to_string())
+    });
     assert_always_up(&member, &watch.lines()[before..]);
     expire(&member, &mut worker);
     await_status(&member, "shop.test", 503);

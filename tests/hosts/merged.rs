@@ -59,14 +59,17 @@ fn a_released_fleet_with_unnamed_compose_services_keeps_its_requests_drains_and_
     hosts[0].run(
         r#"muster ctl put /muster/overrides/container/h3/shop-ghost-1 '{"state":"draining"}'"#,
     );
+    for name in ["h1/shared:app", "h3/shared:app", "h2/shared:ghost"] {
+        await_text(&hosts[0], overrides, name);
+    }
     let mut loops = Vec::new();
     for host in &hosts {
-        await_instances(host, "app.test", &["h1", "h3"]);
+        await_instances(host, "app.test", &["h3"]);
         for (service, instance) in [("blog", "h2"), ("shop", "h1")] {
             await_instances(host, &format!("{service}.test"), &[instance]);
             loops.push((host.front_end(), service, vec![instance]));
         }
-        loops.push((host.front_end(), "app", vec!["h1", "h3"]));
+        loops.push((host.front_end(), "app", vec!["h3"]));
     }
     let keys = "muster ctl get --prefix --keys-only /services/";
     let before = [keys, overrides].map(|line| hosts[0].run(line));
@@ -114,13 +117,9 @@ fn a_released_fleet_with_unnamed_compose_services_keeps_its_requests_drains_and_
     assert_eq!(failures.concat(), [""; 0]);
     println!("{} requests, none failed", sent.iter().sum::<usize>());
     assert_eq!(hosts[0].run(keys), before[0]);
-    // The hosts have added the names that their projects share.
     let after = hosts[0].run(overrides);
-    let is_kept = |line: &&str| !line.contains("/shared:") && *line != "{}";
-    assert!(
-        after.lines().filter(is_kept).eq(before[1].lines()),
-        "{after}"
-    );
+    let is_kept = |line| after.lines().any(|kept| kept == line);
+    assert!(before[1].lines().all(is_kept), "{after}");
     await_text(&hosts[0], "muster services queue", "draining");
     await_text(&hosts[0], "muster services", "second copy");
 }

@@ -10,7 +10,7 @@ use crate::packaging::machine::{Machine, System};
 use crate::packaging::{MUSTER, TIMEOUT, output_of, package};
 
 /// The release whose package is upgraded.
-const EARLIER: &str = "6208f88";
+const EARLIER: &str = "085dc9f";
 
 fn only_the_proxy_outlives_confd(machine: &Machine) {
     let shell = |line: &str| machine.until(line);

@@ -57,7 +57,7 @@ fn the_earlier_commit_is_the_last_release_unless_another_is_named() {
         output_of(bash.current_dir(programs::source()))
     };
     for (name, start) in [
-        ("", "6208f88e"),
+        ("", "085dc9f2"),
         ("521edd2", "521edd2"),
         ("0.50", "error: commit 0.50 not found\nhint: "),
     ] {

@@ -12,8 +12,8 @@ use crate::packaging::package;
 use crate::relay::{Session, echo_at, record};
 use crate::routes::node::{Ask, Loop, assert_none_lost};
 
-const EARLIER: &str = "6208f88";
-const EARLIER_VERSION: &str = "0.7.0";
+const EARLIER: &str = "085dc9f";
+const EARLIER_VERSION: &str = "0.8.0";
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Three members, then a worker.
 const HOSTS: [&str; 4] = ["h1", "h2", "h3", "w1"];
@@ -149,7 +149,10 @@ fn an_installed_fleet_keeps_its_data_certificates_and_hosts() {
     delay_start(first);
     delay_start(&machines[3]);
     let mut replace = |machine: &Machine, name: &str, package: &Path, version: &str| {
+        let process = machine.main_process("muster");
         machine.install(package);
+        // Both packages have the same version number until the next release raises it.
+        assert_ne!(machine.main_process("muster"), process, "{name}");
         machine.until("muster status");
         first.until(&format!(
             "muster hosts --strict && muster hosts | grep '^{name} .* {version} .* now'"

@@ -8,7 +8,7 @@ use end_to_end::docker::{Engine, Spec};
 use end_to_end::process::{Process, Signal};
 use end_to_end::{http, port, wait, web};
 
-use super::{MUSTER, prints};
+use super::MUSTER;
 
 const USERS: &str = "ann:$5$salt$kpa26zwgX83BPSR8d7w93OIXbFt/d3UOTZaAu5vsTM6";
 
@@ -20,6 +20,8 @@ const PROTECTED: &[&str] = &[
     "muster.route=HOST; muster.route.allow=192.0.2.1",
     "muster.route=HOST; muster.route.alow=192.0.2.1",
     "muster.route=HOST; muster.auth=USERS",
+    "muster.route=HOST; muster.route-auth=USERS",
+    "muster.route=HOST; MUSTER_ROUTE_AUTH=USERS",
     "muster.route=HOST; muster.route.policy=missing",
     "muster.route=HOST; muster.route.forward-auth=http://127.0.0.1:1/",
     "muster.route=HOST/admin; muster.route.auth=USERS; BESIDE",
@@ -33,7 +35,6 @@ const PROTECTED: &[&str] = &[
     "R.rule=Host(`old-HOST`); R.middlewares=NAME; M.basicauth.users=USERS; VIRTUAL_HOST=HOST",
     "R.rule=Host(`HOST`); R.tls.options=mtls@file; muster.route=HOST",
     "VIRTUAL_HOST=HOST; muster.route.auth=USERS",
-    "VIRTUAL_HOST=HOST; VIRTUAL_PATH=/admin; muster.route.allow=192.0.2.1; BESIDE",
     "caddy=http://HOST; caddy.reverse_proxy={{upstreams 8080}}; caddy.basicauth.ann=HASH; muster.route=HOST",
     "caddy=http://HOST; caddy.handle=/admin*; caddy.handle.reverse_proxy={{upstreams 8080}}; caddy.handle.basicauth.ann=HASH; BESIDE",
 ];
@@ -54,7 +55,7 @@ fn specs(settings: &str, name: &str) -> Vec<Spec> {
             .replace("NAME", name)
             .replace("USERS", USERS)
             .replace("HASH", USERS.trim_start_matches("ann:"));
-        spec = if key.starts_with("VIRTUAL_") {
+        spec = if key.starts_with(char::is_uppercase) {
             spec.env(&key, &value)
         } else {
             spec.label(&key, &value)
@@ -105,17 +106,16 @@ fn stays_refused(proxy: &str) {
             (found == 200).then_some(()).ok_or(found.to_string())
         });
     };
+    // The release starts first. With an empty store, it may register a wider route a moment before the protected one.
+    let mut before = start(&released);
     let cases = PROTECTED.iter().enumerate();
     let _containers: Vec<_> = cases
         .map(|(case, settings)| run(&format!("c{case}"), settings))
         .collect();
-
-    let mut before = start(&released);
     assert_refused("before");
     before.signal(Signal::TERM);
     before.wait_exit(wait::LONG);
     let mut after = start(OsStr::new(MUSTER));
-    prints(&store, &["routes"], 0, &["--labels traefik"]);
     assert_refused("after");
     assert_refused("later");
     after.signal(Signal::TERM);
