@@ -67,7 +67,7 @@ interrupt() {
     until [ "$("$program" ctl get --prefix --keys-only /muster/overrides/ | grep -c "$project$")" = 0 ]; do sleep 0.5; done
 }
 
-until "$program" ctl get --prefix /muster/status/ 2>/dev/null | grep stages >/dev/null; do sleep 0.1; done
+until "$program" ctl get --prefix /muster/status/ 2>/dev/null | grep '"agent":"registrator"' >/dev/null; do sleep 0.1; done
 describe kept 1s start-first
 "${deploy[@]}" >/dev/null
 interrupt start-first

@@ -175,7 +175,7 @@ fn with_a_separate_registrator_the_update_has_its_gap_and_the_plan_says_so() {
     );
     wait::until("the registrator's status", wait::LONG, || {
         let status = host.get(&catalog::agent::registrator_key(&host.name));
-        status.contains("stages").then_some(()).ok_or(status)
+        status.contains("program").then_some(()).ok_or(status)
     });
     site.begin();
     site.deploy("INSTANCE=v2", 0, &["no request waits, because"]);

@@ -16,7 +16,7 @@ use crate::decide::plan::Manifest;
 
 /// File name in the state directory.
 pub(crate) const NAME: &str = "state.json";
-/// One update of the manifest per line. A clean stop leaves no journal.
+/// One update of the manifest per line.
 const JOURNAL_NAME: &str = "state.journal";
 /// A file up to this size is always written whole, which takes about as long as an append.
 const SMALL_BYTES_MAX: usize = 16 << 10;
@@ -117,17 +117,6 @@ impl StateFile {
         written.manifest = manifest.clone();
         Ok(())
     }
-
-    /// Moves the journal into the file, which is all that version 0.7 reads.
-    pub(crate) fn compact(&self) -> io::Result<()> {
-        let mut written = self.written.lock();
-        let has_journal = |path: &&PathBuf| path.with_file_name(JOURNAL_NAME).exists();
-        if let Some(path) = self.path.as_ref().filter(has_journal) {
-            written.journal_room_bytes = 0;
-            write_whole(path, &written.manifest)?;
-        }
-        Ok(())
-    }
 }
 
 /// The manifest's digests would let other users guess a weak password in a rendered file.
@@ -190,10 +179,6 @@ mod tests {
         let mut options = OpenOptions::new();
         let mut torn = options.append(true).open(&journal).unwrap();
         torn.write_all(br#"{"from":"#).unwrap();
-        assert_eq!(StateFile::read(Some(home.path())).unwrap(), manifest);
-
-        file.compact().unwrap();
-        assert!(!journal.exists());
         assert_eq!(StateFile::read(Some(home.path())).unwrap(), manifest);
     }
 

@@ -71,7 +71,7 @@ impl Machine {
         ];
         let hosts = hosts.map(|(name, role, certificate)| {
             let host = json!({"version": 1, "id": "0".repeat(32), "name": name, "role": role, "address": "10.0.0.1",
-                "port": 4380, "relay": true, "certificate": certificate, "joined_at": ""});
+                "port": 4380, "certificate": certificate, "joined_at": ""});
             (format!("{HOSTS_PREFIX}{name}"), host.to_string())
         });
         let records = records.iter();

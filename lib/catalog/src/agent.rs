@@ -109,9 +109,6 @@ pub struct Registrator {
     /// Whether it does so for the relay too; see [`crate::record::Origin::unpublished`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unpublished: bool,
-    /// Only written, and as true: `muster deploy` of version 0.7 refuses to run without it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub stages: bool,
     /// Whether its process serves a [`crate::stand_in`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stand_ins: bool,

@@ -73,9 +73,6 @@ pub struct Host {
     pub address: IpAddr,
     /// The port for joins, the store's clients and peers, and the relays.
     pub port: u16,
-    /// Only written, and as true: a host of version 0.7 does not use the relay of a host without it.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub relay: bool,
     /// PEM; P-256, self-signed, not a CA, valid for [`Host::server_name`] and the names one label below, as a server and
     /// as a client.
     pub certificate: String,

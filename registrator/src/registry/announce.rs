@@ -110,7 +110,6 @@ fn registrator(status: &Status, since: &str, revision: i64) -> Registrator {
         addresses: status.addresses.clone(),
         unpublished: status.unpublished,
         on_demand: status.on_demand,
-        stages: true,
         stand_ins: status.has_stand_ins,
         withheld: withheld.into_iter().cloned().collect(),
         unrouted: unrouted.into_iter().cloned().collect(),

@@ -42,7 +42,7 @@ fn add_fleet(store: &Store) {
         ("n2", "worker", silent),
     ] {
         let host = json!({"version": 1, "id": name, "name": name, "role": role, "address": "127.0.0.1", "port": 4380,
-            "relay": true, "certificate": "", "joined_at": ""});
+            "certificate": "", "joined_at": ""});
         for (folder, value) in [("hosts", host), ("status", status)] {
             let key = format!("/muster/fleet/{folder}/{name}");
             run_commands(store, &[&["put", &key, &value.to_string()]]);

@@ -94,8 +94,6 @@ pub struct Application {
     pub secret: String,
     pub name: String,
     pub socket: SocketAddr,
-    #[serde(default)]
-    pub relay: bool,
     pub program: String,
     pub now_ms: u64,
 }
@@ -244,7 +242,6 @@ pub fn decide(application: &Application, context: &Context<'_>) -> Result<Decisi
             role: terms.role,
             address: socket.ip(),
             port: socket.port(),
-            relay: application.relay,
             certificate: context.certificate.to_owned(),
             limits: terms.limits.clone(),
             leaving: false,

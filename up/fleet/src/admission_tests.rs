@@ -29,7 +29,6 @@ impl Case {
                 secret: "secret".to_owned(),
                 name: "h1".to_owned(),
                 socket: "10.0.0.1:4380".parse().unwrap(),
-                relay: true,
                 program: "0.2.7".to_owned(),
                 now_ms: NOW,
             },

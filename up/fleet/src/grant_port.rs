@@ -90,7 +90,6 @@ fn single_host(name: &str) -> Host {
         role: Role::Member,
         address: Ipv4Addr::UNSPECIFIED.into(),
         port: 0,
-        relay: true,
         certificate: String::new(),
         limits: Limits::default(),
         leaving: false,

@@ -283,7 +283,6 @@ impl Applicant<'_> {
             secret: self.token.secret.clone(),
             name: self.config.name.clone(),
             socket: self.socket,
-            relay: true,
             program: PROGRAM.to_owned(),
             now_ms: unix_millis(),
         };

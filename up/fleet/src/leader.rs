@@ -336,10 +336,9 @@ impl Leader {
                 continue;
             }
             let found = match answer {
-                Ok((report, socket)) => Host {
+                Ok((_, socket)) => Host {
                     address: socket.ip(),
                     port: socket.port(),
-                    relay: report.relay,
                     ..host.clone()
                 },
                 Err(_) => host.clone(),

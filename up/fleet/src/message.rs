@@ -153,8 +153,6 @@ pub(crate) struct Report {
     pub(crate) version: Version,
     pub(crate) program: String,
     pub(crate) parts: Vec<String>,
-    /// See [`catalog::fleet::Host::relay`].
-    pub(crate) relay: bool,
     /// The member id in its store's folder.
     #[serde(rename = "copy")]
     pub(crate) member_id: Option<u64>,

@@ -307,7 +307,6 @@ impl Node {
             version: self.version(),
             program: PROGRAM.to_owned(),
             parts: self.config.parts.clone(),
-            relay: true,
             member_id: store.id,
             dismissed: store.dismissed,
             applied: counters.map(|counters| counters.proposals_applied.get()),

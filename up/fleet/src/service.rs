@@ -460,7 +460,6 @@ impl Service {
             role: Role::Member,
             address: socket.ip(),
             port: socket.port(),
-            relay: true,
             certificate: identity.certificate.clone(),
             limits: Limits::default(),
             leaving: false,

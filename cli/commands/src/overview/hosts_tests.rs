@@ -15,7 +15,7 @@ pub(crate) fn fleet(hosts: &[(&str, Value)]) -> Fleet {
     for (number, (role, status)) in (1..).zip(hosts) {
         let host = json!({
             "version": 1, "id": format!("{number:032}"), "name": format!("h{number}"), "role": role,
-            "address": format!("10.0.0.{number}"), "port": 4380, "relay": true, "certificate": "",
+            "address": format!("10.0.0.{number}"), "port": 4380, "certificate": "",
             "joined_at": "2026-11-20T04:00:00Z",
         });
         pairs.push((format!("{HOSTS_PREFIX}h{number}"), host.to_string()));

@@ -220,7 +220,7 @@ fn a_held_route_keeps_its_certificate() {
 #[test]
 fn an_instance_on_a_host_without_a_proxy_is_reached_through_its_relay() {
     let host = json!({"version": 1, "id": "1", "name": "n1", "role": "worker", "address": "10.1.0.1", "port": 4380,
-        "relay": true, "certificate": "", "joined_at": ""});
+        "certificate": "", "joined_at": ""});
     let pairs = [
         record("web", 1, "up", &route("a.test")),
         ("/muster/fleet/hosts/n1".to_owned(), host),

@@ -366,11 +366,8 @@ impl Jobs {
         }
     }
 
-    /// Waits for all writes, and leaves the state in one file.
+    /// Waits for all writes.
     pub(super) async fn flush(&self) {
-        let storage = self.storage.clone();
-        let compact = move || storage.compact_state();
-        self.writer.write(Subject::State("journal"), compact);
         self.writer.clone().flush().await;
     }
 

@@ -163,7 +163,7 @@ fn key_changes(key: String, values: Vec<String>) -> impl Strategy<Value = Change
 fn host_changes(name: &str, certificate: &str) -> impl Strategy<Value = Change> + use<> {
     let hosts = ["member", "worker"].map(|role| {
         json!({"version": 1, "id": "0".repeat(32), "name": name, "role": role, "address": "10.0.0.1", "port": 4380,
-            "relay": true, "certificate": certificate, "joined_at": ""})
+            "certificate": certificate, "joined_at": ""})
         .to_string()
     });
     key_changes(format!("{HOSTS_PREFIX}{name}"), hosts.into())

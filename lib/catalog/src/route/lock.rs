@@ -50,7 +50,7 @@ impl From<&str> for Owner {
 pub struct Lock {
     /// The owner.
     pub service: String,
-    /// See [`Owner::project`]. Older registrators neither write nor read it.
+    /// See [`Owner::project`]. A lock that version 0.7 stored has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub project: Option<String>,
     /// Whether the route strips its path, and so matches only whole segments.

@@ -14,7 +14,7 @@ fn fleet(votes: &[&str]) -> Fleet {
     let row = |(number, vote): (u8, &&str)| {
         let host = json!({
             "version": 1, "id": format!("{number:032}"), "name": format!("h{number}"), "role": "member",
-            "address": format!("10.0.0.{number}"), "port": 4380, "relay": true, "certificate": "", "joined_at": "",
+            "address": format!("10.0.0.{number}"), "port": 4380, "certificate": "", "joined_at": "",
         });
         Row {
             host: Host::from_json(host.to_string().as_bytes()).unwrap(),

@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     fn host(number: u8) -> Host {
-        let entry = serde_json::json!({"version": 1, "id": "", "name": format!("h{number}"), "role": "member", "relay": true,
+        let entry = serde_json::json!({"version": 1, "id": "", "name": format!("h{number}"), "role": "member",
             "address": format!("10.0.0.{number}"), "port": 4380, "certificate": "", "joined_at": ""});
         serde_json::from_value(entry).unwrap()
     }

@@ -225,7 +225,7 @@ impl LockKeeper {
     }
 
     /// Adds the project to each lock that lacks one although a claimant is named after its image, and returns the revision of the
-    /// last write. It is the project of the oldest record, whichever host is upgraded first. The lock keeps its lease, which the
+    /// last write. It is the project of the oldest record, whichever host writes it. The lock keeps its lease, which the
     /// hosts of that project may renew.
     async fn name_projects(
         &self,
@@ -369,7 +369,7 @@ impl LockKeeper {
         Ok(written)
     }
 
-    /// Whether the owner has an instance without a host mark: from an older registrator, or registered by hand.
+    /// Whether the owner has an instance without a host mark, such as one that was registered by hand.
     async fn has_other_record(
         &self,
         client: &Client,

@@ -29,7 +29,6 @@ impl Fleet {
             role,
             address: [10, 0, 0, number].into(),
             port: 4380,
-            relay: false,
             certificate: String::new(),
             limits: Limits::default(),
             leaving: false,

@@ -78,12 +78,6 @@ impl Storage {
         self.generations.retain(&(&targets | &originals));
     }
 
-    /// Call this after the last save.
-    pub(super) fn compact_state(&self) {
-        // If this fails, the next start reads the journal.
-        let _ = self.state.compact();
-    }
-
     /// Saves the manifest. A failure is logged once and shown in the status, but does not stop the pass.
     pub(super) fn save(&self, manifest: &Manifest) {
         let problem = self.state.save(manifest).err().map(|error| {

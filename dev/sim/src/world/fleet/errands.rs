@@ -155,7 +155,6 @@ impl World {
             secret: secret.to_string(),
             name: self.fleet.nodes[node].name.clone(),
             socket: SocketAddr::from((address, PORT_DEFAULT)),
-            relay: true,
             program: PROGRAM.to_owned(),
             now_ms: self.now / MS,
         };

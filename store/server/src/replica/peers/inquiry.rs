@@ -74,12 +74,7 @@ pub(crate) async fn fetch_members(
 /// Encodes the handshake reply, followed by the member list.
 pub(super) fn encode_response(responder: Identity, members: Vec<MemberInfo>) -> Vec<u8> {
     let list = pb::MemberListResponse {
-        // Without the header, a member of version 0.7 would join without the admission check.
-        header: Some(pb::ResponseHeader {
-            cluster_id: responder.cluster,
-            member_id: responder.member,
-            ..pb::ResponseHeader::default()
-        }),
+        header: None,
         members: members.into_iter().map(member_info::entry).collect(),
     };
     let list = list.encode_to_vec();
@@ -126,8 +121,6 @@ mod tests {
         let bytes = encode_response(by, members.clone());
         let list = &bytes[REPLY_BYTES..];
         assert_eq!(read(&mut &*list).await.unwrap(), Some(members));
-        let sent = pb::MemberListResponse::decode(&list[8..]).unwrap();
-        assert!(sent.header.is_some(), "version 0.7 needs the header");
         for length in 0..list.len() {
             assert!(read(&mut &list[..length]).await.is_err(), "{length}");
         }
