@@ -15,6 +15,7 @@ mod networks;
 pub mod node;
 mod offline;
 pub mod own_proxy;
+pub mod plan;
 mod relays;
 pub mod report;
 mod responses;
@@ -185,7 +186,7 @@ fn run(args: &Args) -> Option<ExitCode> {
         };
         let done = match verb {
             Verb::Explain => show::explain(&config, &operands[0], args.json).await,
-            Verb::Plan => show::plan(&config, args.json).await,
+            Verb::Plan => plan::run(&config, args.json).await,
             Verb::CheckMigration => migration::run(&config, args.json).await,
             Verb::List => show::list(&config, args.json).await,
             Verb::Lint => lint::container(&config, &operands[0], args.json).await,

@@ -71,21 +71,27 @@ pub struct KeyExplanation {
     pub same: bool,
 }
 
-/// Whether a command would write the stored value. What a record says of processes and hosts is left out, because the command and the
-/// agent may have different rights to see them.
+/// Whether a command would write the stored value.
 #[must_use]
 pub fn is_same_value(stored: &[u8], wanted: &[u8]) -> bool {
-    let visible = |json| {
-        let mut record = Record::from_json(json).ok()?;
-        if let Some(container) = &mut record.container {
-            (container.engine, container.process) = (None, None);
-        }
-        record.origin = None;
-        record.updated_at.clear();
-        Some(record)
-    };
     eq_ignoring_time(stored, wanted)
-        || visible(stored).is_some_and(|stored| Some(stored) == visible(wanted))
+        || comparable_record(stored).is_some_and(|stored| Some(stored) == comparable_record(wanted))
+}
+
+/// A record without its time, and without what it says of processes and hosts: a command and the agent may have different
+/// rights to see those. The marks that readers act on stay.
+#[must_use]
+pub fn comparable_record(json: &[u8]) -> Option<Record> {
+    let mut record = Record::from_json(json).ok()?;
+    if let Some(container) = &mut record.container {
+        (container.engine, container.process) = (None, None);
+    }
+    let origin = record.origin.get_or_insert_default();
+    (origin.host, origin.bridge, origin.link) = (None, None, None);
+    // Only the running agent knows the first. The second changes nothing for a container that does not wait.
+    (origin.unpublished, origin.owns_name) = (false, false);
+    record.updated_at.clear();
+    Some(record)
 }
 
 impl Explanation {

@@ -10,7 +10,7 @@ mod fork;
 mod rule_settings;
 mod selection;
 mod uri;
-pub(crate) mod verbs;
+pub mod verbs;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

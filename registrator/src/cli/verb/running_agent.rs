@@ -174,7 +174,7 @@ async fn demand(config: &Config, node: &str) -> Option<Demand> {
     Some(demand)
 }
 
-async fn has_proxy(config: &Config, node: &str) -> Option<bool> {
+pub(super) async fn has_proxy(config: &Config, node: &str) -> Option<bool> {
     let store = override_store(config).await.ok()?;
     let statuses = match store.read_prefix(agent::CONFD_PREFIX).await {
         Err(RegistryError::Denied(_)) => return Some(true),

@@ -1,21 +1,19 @@
 //! The read-only verbs:
-//! `explain`, `plan`, `list`, `events` and `doctor`.
+//! `explain`, `list`, `events` and `doctor`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use catalog::text::plural;
 use serde_json::json;
-use syntax::secret::hide;
 pub use syntax::terminal::printable;
 use tokio::sync::mpsc::Receiver;
 use tokio::time::Instant;
 
 use super::advice::{self, Advisor};
 use super::inspector::{Inspector, override_store, store, stored_keys, values};
-use super::{EXIT_SUCCESS, EXIT_WOULD_CHANGE, FAILED, VerbResult, running_agent};
+use super::{EXIT_SUCCESS, FAILED, VerbResult, running_agent};
 use crate::decide::agent::Input;
 use crate::observe::docker::Engine;
-use crate::rules::desired::Outcome;
 use crate::rules::explain::Explanation;
 use crate::settings::config::{Args, Config, Registry};
 
@@ -58,69 +56,6 @@ pub(super) async fn explanation(config: &Config, name: &str) -> Result<Explanati
         Err(error) => Some(error),
     };
     Ok(explanation)
-}
-
-/// The difference between what the store holds on the nodes' leases and what an agent would write.
-pub(super) async fn plan(config: &Config, json: bool) -> VerbResult {
-    let mut wanted = BTreeMap::new();
-    let mut stored = BTreeMap::new();
-    for config in config.per_engine() {
-        let mut inspector = Inspector::new(&config).await?;
-        inspector.read_overrides(&config).await?;
-        let containers = inspector.containers().await?;
-        inspector.share(&containers);
-        // A running agent keeps the last good entries, which the file no longer shows.
-        inspector.engine.check_services()?;
-        let (decided, on_node) = inspector.decisions(&config, &containers).await;
-        stored.extend(on_node?);
-        for (container, evaluation) in containers.iter().zip(decided) {
-            // Warnings go to stderr, because programs parse stdout.
-            for fault in evaluation.warnings.iter().chain(&evaluation.unsupported) {
-                eprintln!("{}: {}", container.name, printable(fault));
-            }
-            for verdict in &evaluation.verdicts {
-                if matches!(&verdict.outcome, Outcome::Skipped(reason) if reason.is_invalid()) {
-                    eprintln!("{}: {}", container.name, printable(&verdict.to_string()));
-                }
-            }
-            wanted.extend(evaluation.wanted);
-        }
-    }
-    let keys: BTreeSet<String> = wanted.keys().chain(stored.keys()).cloned().collect();
-    let mut changes = Vec::new();
-    let mut text = String::new();
-    for key in keys {
-        let (sign, what) = match (wanted.get(&key), stored.get(&key)) {
-            (Some(new), Some(old)) if crate::rules::explain::is_same_value(old, new.as_bytes()) => {
-                continue;
-            }
-            (Some(_), Some(_)) => ('~', "change"),
-            (Some(_), None) => ('+', "put"),
-            (None, Some(_)) => ('-', "delete"),
-            (None, None) => continue,
-        };
-        let new = wanted.get(&key).map(|new| hide("", new));
-        text.push_str(&format!(
-            "{sign} {key}{}\n",
-            new.as_ref()
-                .map(|new| format!(" = {new}"))
-                .unwrap_or_default()
-        ));
-        let old = stored
-            .get(&key)
-            .map(|old| hide("", &String::from_utf8_lossy(old)));
-        changes.push(json!({"change": what, "key": key, "old": old, "new": new}));
-    }
-    let status = if changes.is_empty() {
-        EXIT_SUCCESS
-    } else {
-        EXIT_WOULD_CHANGE
-    };
-    if changes.is_empty() {
-        text.push_str("nothing would change\n");
-    }
-    print(json, &changes, &text);
-    Ok(status)
 }
 
 /// Lists the registrations in all layouts.
