@@ -58,7 +58,8 @@ pub enum BackendKind {
 
 impl BackendKind {
     /// The name used with `--backend`.
-    pub(crate) fn name(&self) -> &'static str {
+    #[must_use]
+    pub fn name(&self) -> &'static str {
         match self {
             Self::Store(_) => "etcd",
             Self::Environment => "env",

@@ -4,7 +4,7 @@
 pub mod additions;
 mod cases;
 mod clearing;
-mod diff;
+pub mod diff;
 mod doctor;
 mod excerpt;
 mod findings;

@@ -32,12 +32,15 @@ pub enum FolderError {
     },
     #[error("another muster runs the proxy for the state folder {}", .0.display())]
     Locked(PathBuf),
+    #[error("no muster runs a proxy for the state folder {}", .0.display())]
+    Unused(PathBuf),
 }
 
 impl FolderError {
     pub(crate) fn hint(&self) -> &'static str {
         match self {
             Self::Create { .. } => "choose a writable folder with --state-dir",
+            Self::Unused(_) => "try again once muster has started",
             Self::Locked(_) => {
                 "stop it first, or choose another folder with --data-dir (up) or --state-dir (confd); if it is a service that should join a fleet, set MUSTER_JOIN in /etc/default/muster or .env and restart it"
             }
@@ -45,11 +48,12 @@ impl FolderError {
     }
 }
 
-/// A locked folder. Dropping it releases the lock, and removes the folder if it has no other files.
+/// Dropping a locked folder releases the lock, and removes the folder if it has no other files.
 #[derive(Debug)]
 pub(crate) struct Folder {
     path: PathBuf,
-    _lock: File,
+    /// `None` for the folder of another muster, which must not be changed.
+    lock: Option<File>,
 }
 
 impl Folder {
@@ -59,13 +63,25 @@ impl Folder {
         let mut failure = (state_dir.clone(), ErrorKind::NotFound.into());
         for path in candidates(&state_dir) {
             match lock(&path) {
-                Ok(Some(lock)) => return Ok(Self { path, _lock: lock }),
+                Ok(lock @ Some(_)) => return Ok(Self { path, lock }),
                 Ok(None) => return Err(FolderError::Locked(state_dir)),
                 Err(source) => failure = (path, source),
             }
         }
         let (folder, source) = failure;
         Err(FolderError::Create { folder, source })
+    }
+
+    /// The folder that a running muster has locked for this state directory.
+    pub(crate) fn of_running(state_dir: Option<&Path>) -> Result<Self, FolderError> {
+        let state_dir = resolved(state_dir.unwrap_or(Path::new("")));
+        let path = candidates(&state_dir).find(|path| path.join(LOCK_NAME).exists());
+        let path = path.ok_or(FolderError::Unused(state_dir))?;
+        Ok(Self { path, lock: None })
+    }
+
+    pub(crate) fn is_own(&self) -> bool {
+        self.lock.is_some()
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -90,9 +106,11 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // A lock file that stays is harmless, and the folder of a running proxy must stay.
-        let _ = fs::remove_file(self.path.join(LOCK_NAME));
-        let _ = fs::remove_dir(&self.path);
+        if self.is_own() {
+            // A lock file that stays is harmless, and the folder of a running proxy must stay.
+            let _ = fs::remove_file(self.path.join(LOCK_NAME));
+            let _ = fs::remove_dir(&self.path);
+        }
     }
 }
 
@@ -171,6 +189,11 @@ mod tests {
         let folders = [&one, &other].map(|home| Folder::lock(Some(home.path())).unwrap());
         let paths = folders.each_ref().map(|folder| folder.path().to_owned());
         assert_ne!(paths[0], paths[1]);
+        assert_eq!(
+            Folder::of_running(Some(one.path())).unwrap().path(),
+            paths[0]
+        );
+        assert!(paths[0].join(LOCK_NAME).exists());
         drop(folders);
         assert!(!paths[0].exists() && !paths[1].exists());
     }

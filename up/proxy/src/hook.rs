@@ -59,8 +59,10 @@ impl BuiltIn for Service {
     }
 
     fn resource(&self) -> Result<(String, Sources), String> {
-        let page = self.front.requests.write_page(&self.front.folder);
-        page.map_err(|error| format!("copy the page of --proxy-503-page: {error}"))?;
+        if self.folder.is_own() {
+            let page = self.front.requests.write_page(&self.front.folder);
+            page.map_err(|error| format!("copy the page of --proxy-503-page: {error}"))?;
+        }
         Ok(self.front.resource(self.old_workers.borrow().slots))
     }
 

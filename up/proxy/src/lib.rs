@@ -29,5 +29,5 @@ pub use lint::lint_additions;
 pub use output::{error_pipe, print_through, show_errors};
 pub use ports::Wanted;
 pub use proxy::{Front, NAME, ProxyOptions};
-pub use setup::{FrontError, Service, resolve, stop};
+pub use setup::{FrontError, Service, preview, resolve, stop};
 pub use supervisor::ends_container;

@@ -91,7 +91,7 @@ impl FrontError {
     }
 }
 
-/// The proxy as confd's built-in service. It holds the lock on its folder.
+/// The proxy as confd's built-in service. Unless it is a [`preview`], it holds the lock on its folder.
 #[derive(Debug)]
 pub struct Service {
     pub(crate) front: Front,
@@ -121,8 +121,23 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, Front
     if config.child.is_some() {
         return Err(FrontError::Exec);
     }
-    let (proxy, program) = choose_program(options.proxy)?;
+    let program = choose_program(options.proxy)?;
     let folder = Folder::lock(config.state_dir.as_deref())?;
+    set_up(options, config, program, folder)
+}
+
+/// The proxy that [`resolve`] would give after the running muster has stopped. It changes nothing, and is only for rendering.
+pub fn preview(options: &ProxyOptions, config: &Config) -> Result<Service, FrontError> {
+    let folder = Folder::of_running(config.state_dir.as_deref())?;
+    set_up(options, config, choose_program(options.proxy)?, folder)
+}
+
+fn set_up(
+    options: &ProxyOptions,
+    config: &Config,
+    (proxy, program): (Proxy, PathBuf),
+    folder: Folder,
+) -> Result<Service, FrontError> {
     if let Some(certificates) = &options.certificates {
         let readable = match certificates.is_file() {
             true => std::fs::File::open(certificates).map(drop),
@@ -133,7 +148,7 @@ pub fn resolve(options: &ProxyOptions, config: &Config) -> Result<Service, Front
             source,
         })?;
     }
-    let mut found = find(folder.path());
+    let mut found = find(&folder);
     let held = found.as_ref().map(|found| found.sockets.clone());
     let mut ports = Ports::load(config.state_dir.as_deref(), held.unwrap_or_default());
     let mut choose = |scheme, wanted| {
@@ -223,7 +238,7 @@ pub(crate) fn choose_program(wanted: Option<Proxy>) -> Result<(Proxy, PathBuf), 
 /// Stops the proxy that an earlier run with this state directory left, and waits for its end. Returns whether one ran.
 pub fn stop(state_dir: Option<&Path>) -> Result<bool, FrontError> {
     let folder = Folder::lock(state_dir)?;
-    let found = find(folder.path());
+    let found = find(&folder);
     if let Some(found) = &found {
         found.retire(STOP_TIMEOUT);
     }
@@ -232,11 +247,11 @@ pub fn stop(state_dir: Option<&Path>) -> Result<bool, FrontError> {
 }
 
 /// The proxy that an earlier run left in this folder.
-fn find(folder: &Path) -> Option<Process> {
-    if !Process::is_recorded(folder) {
-        stop_unrecorded(folder);
+fn find(folder: &Folder) -> Option<Process> {
+    if folder.is_own() && !Process::is_recorded(folder.path()) {
+        stop_unrecorded(folder.path());
     }
-    Process::find(folder)
+    Process::find(folder.path())
 }
 
 /// Finds an executable on PATH or in [`FOLDERS`].

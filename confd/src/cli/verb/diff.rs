@@ -22,7 +22,7 @@ use crate::settings::config::Config;
 /// The effect that a pass would have on a file.
 #[derive(Debug, Serialize)]
 #[serde(tag = "state", rename_all = "snake_case")]
-pub(super) enum Outcome {
+pub enum Outcome {
     Same,
     Changes {
         difference: String,
@@ -39,7 +39,7 @@ pub(super) enum Outcome {
 }
 
 /// Resource name, destination and outcome.
-pub(super) type FileOutcome = (String, Option<PathBuf>, Outcome);
+pub type FileOutcome = (String, Option<PathBuf>, Outcome);
 
 /// One element of the JSON output.
 #[derive(Serialize)]
@@ -79,7 +79,8 @@ pub(super) fn status(found: &[FileOutcome]) -> u8 {
     }
 }
 
-pub(super) async fn outcomes(config: &Config) -> Result<Vec<FileOutcome>, Fault> {
+/// The effect of a pass on each file. `muster upgrade --check` reads it too.
+pub async fn outcomes(config: &Config) -> Result<Vec<FileOutcome>, Fault> {
     let compiled_resources = super::flatten_sets(super::compiled_resources(config)?);
     let snapshot = super::snapshot(config, &compiled_resources).await?;
     // The manifest records the files of deleted `for_each` names.

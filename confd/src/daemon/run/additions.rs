@@ -98,7 +98,7 @@ impl AdditionWatch {
         rejected.map(|(message, _)| message)
     }
 
-    fn additions(&self) -> Additions {
+    pub(super) fn additions(&self) -> Additions {
         let (stamp, files) = self.found.borrow().clone();
         // Every known file keeps its content. If none is known, the outermost stands for those that may be there.
         let mut files = files.unwrap_or_else(|reason| {

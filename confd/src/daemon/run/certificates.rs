@@ -66,7 +66,7 @@ impl CertificateWatch {
 }
 
 /// The certificates of the store and the local CA.
-pub(super) fn supply(config: &Config) -> Arc<Supply> {
+fn supply(config: &Config) -> Arc<Supply> {
     let domains = config.private_domains.clone();
     Arc::new(Supply::new(config.sealing_key.clone(), domains))
 }

@@ -4,6 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::additions::AdditionWatch;
+use super::certificates::CertificateWatch;
 use super::render_timer::TimeLimit;
 use crate::backends::environment;
 use crate::render::engine::{Globals, Timer};
@@ -11,10 +13,14 @@ use crate::settings::config::Config;
 use crate::system::host;
 use crate::system::relay::Relay;
 
-/// The host data that templates can read.
+/// The host data that templates can read, with the certificates and additions of a built-in service.
 pub(crate) fn globals(config: &Config) -> Globals {
     let relay = config.relay().map(Arc::new);
-    globals_with(config, super::certificates::supply(config), relay)
+    let additions = AdditionWatch::start(config).map(|watch| watch.additions());
+    Globals {
+        additions: Arc::new(additions.unwrap_or_default()),
+        ..globals_with(config, CertificateWatch::start(config).supply, relay)
+    }
 }
 
 pub(super) fn globals_with(

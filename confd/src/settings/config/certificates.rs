@@ -8,7 +8,7 @@ use certs::SealingKey;
 use super::{Config, ConfigError};
 
 /// The name of the sealing key in the data or state folder.
-pub(super) const KEY_NAME: &str = "sealing.key";
+const KEY_NAME: &str = "sealing.key";
 
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct CertificateArgs {
@@ -74,6 +74,14 @@ impl Config {
         if self.sealing_key.is_none() {
             self.sealing_key = self.state_dir.as_deref().and_then(own_sealing_key);
         }
+        self
+    }
+
+    /// Uses the sealing key in `folder`, unless one was given. Creates none.
+    #[must_use]
+    pub fn with_existing_sealing_key(mut self, folder: &Path) -> Self {
+        let existing = || SealingKey::read(&folder.join(KEY_NAME)).ok();
+        self.sealing_key = self.sealing_key.take().or_else(existing);
         self
     }
 }

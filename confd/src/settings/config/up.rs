@@ -4,10 +4,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use certs::SealingKey;
 use serde::{Deserialize, Serialize};
 
-use super::certificates::KEY_NAME;
 use super::{Config, Verb};
 use crate::system::relay::Relay;
 
@@ -55,8 +53,7 @@ impl Config {
             && record.confdir == resolved(&self.confdir)
         {
             (self.is_of_up, self.node) = (true, record.node);
-            let own = || SealingKey::read(&data.join(KEY_NAME)).ok();
-            self.sealing_key = self.sealing_key.take().or_else(own);
+            self = self.with_existing_sealing_key(data);
         }
         self.fleet_data = data;
         self
