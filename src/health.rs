@@ -140,7 +140,7 @@ fn mounts(folder: &Path) -> std::io::Result<std::path::PathBuf> {
 }
 
 /// Splits a list of NUL-terminated strings.
-fn list(bytes: &[u8]) -> Vec<OsString> {
+pub(crate) fn list(bytes: &[u8]) -> Vec<OsString> {
     let args = bytes
         .strip_suffix(b"\0")
         .unwrap_or(bytes)

@@ -17,6 +17,7 @@ mod name;
 #[cfg(target_env = "gnu")]
 mod name_service;
 mod reference;
+mod upgrade;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -224,7 +225,10 @@ fn run(
             logging.start("info");
             Ok(dns::main(&args))
         }
-        Command::Own(command) => Ok(runtime()?.block_on(command.run(BUILD))),
+        Command::Own(cli::Command::Upgrade(args)) if let Some(pid) = args.process => {
+            upgrade::print_preview(pid)
+        }
+        Command::Own(command) => Ok(runtime()?.block_on(command.run(BUILD, upgrade::check_host))),
         Command::Invite(args) => runtime()?
             .block_on(up::invite::run(*args))
             .map(|()| ExitCode::SUCCESS),

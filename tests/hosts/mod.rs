@@ -20,6 +20,7 @@ mod reused;
 mod sidecars;
 mod socket;
 mod traffic;
+mod upgrade_check;
 mod vanished;
 
 use std::collections::BTreeSet;

@@ -24,7 +24,7 @@ mod single;
 mod status;
 mod traffic;
 mod ui;
-mod upgrade;
+pub mod upgrade;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -54,15 +54,20 @@ pub enum Command {
     Status(Box<status::Args>),
     /// Check the store, the hosts and this machine, and suggest fixes
     Doctor(Box<doctor::Args>),
-    /// Check whether a rolling upgrade is possible (`upgrade --check`)
+    /// Show what an upgrade would change here (`upgrade --check`)
     Upgrade(Box<upgrade::Args>),
     /// Serve the web UI on this machine
     Ui(Box<ui::Args>),
 }
 
 impl Command {
-    /// Runs the command and reports its failure. `build` is this program's build name.
-    pub async fn run(self, build: &str) -> ExitCode {
+    /// Runs the command and reports its failure. `build` is this program's build name. Only the program itself
+    /// can do `check_host`, the part of `upgrade --check` that is about this host's agents.
+    pub async fn run(
+        self,
+        build: &str,
+        check_host: fn() -> Vec<upgrade::effects::Line>,
+    ) -> ExitCode {
         let result = match self {
             Self::Services(args) => services::run(*args).await,
             Self::Routes(args) => routes::run(*args).await,
@@ -72,7 +77,7 @@ impl Command {
             Self::Agents(args) => agents::run(*args).await,
             Self::Status(args) => Box::pin(status::run(*args)).await,
             Self::Doctor(args) => Box::pin(doctor::run(*args)).await,
-            Self::Upgrade(args) => Ok(Box::pin(upgrade::run(*args, build)).await),
+            Self::Upgrade(args) => Ok(Box::pin(upgrade::run(*args, build, check_host)).await),
             Self::Ui(args) => ui::run(*args).await,
         };
         result.unwrap_or_else(|failure| failure.report_as_muster())

@@ -1,5 +1,7 @@
-//! `muster upgrade --check`: checks whether a rolling upgrade to another version is possible. It collects the same
-//! member data as `doctor`, contacts only the cluster and changes nothing.
+//! `muster upgrade --check`: checks whether a rolling upgrade to another version is possible, from the same member data
+//! as `doctor`, and prints what this binary would change on this host (`upgrade/effects.rs`). It changes nothing.
+
+pub mod effects;
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -8,9 +10,11 @@ use agent::clock::unix_nanos;
 use verdict::Finding;
 use verdict::hosts::Fleet;
 
+use self::effects::{Check, Line};
 use crate::doctor::members::{self, MemberProbe};
 use crate::doctor::{self, page};
 use crate::overview::fleet::Store;
+use crate::printable;
 use store_ctl::flags::Globals;
 
 /// This program's version, the default target.
@@ -19,11 +23,12 @@ const OWN_VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Flags of `muster upgrade`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Exit statuses:\n  0  possible\n  1  possible, with warnings\n  2  invalid usage\n  3  not \
-                  possible at present\n\nMembers that are one minor version apart, up or down, can run together. \
-                  Replace the program of one member, start it, wait until it is healthy, then continue with the \
-                  next. Upgrade the leader last, after `muster ctl move-leader`. The global flags and their \
-                  ETCDCTL_… variables are those of `muster ctl`.\n\nExamples:\n  muster upgrade --check\n  muster \
+    after_help = "Exit statuses:\n  0  possible\n  1  possible, with warnings, such as a service, route, file or mode that \
+                  would change\n  2  invalid usage\n  3  not possible at present\n\nRun the new binary's check while the old \
+                  one still runs, as root or as its user. It finds this host's `muster up`, registrator and confd with \
+                  their settings, and changes nothing. A line that begins with `-` says what was not checked. Members \
+                  that are one minor version apart, up or down, can run together. The global flags and their ETCDCTL_… \
+                  variables are those of `muster ctl`.\n\nExamples:\n  sudo new/usr/bin/muster upgrade --check\n  muster \
                   upgrade --check --to 0.7.0 --endpoints http://10.0.0.5:2379",
     max_term_width = 100
 )]
@@ -39,17 +44,23 @@ pub struct Args {
     /// Print JSON: a list of objects with the fields what, kind, subject, ok, severity, detail and advice
     #[arg(long)]
     json: bool,
+    /// Also print the lines that would change in each file, with secrets hidden
+    #[arg(long, conflicts_with = "json")]
+    diff: bool,
+    /// For the command itself: print only what would change for the agent with this process id
+    #[arg(long, hide = true, value_name = "PID")]
+    pub process: Option<i32>,
 }
 
 /// Runs the checks, prints the findings and returns the exit status.
 /// `build` is this program's build name.
-pub(crate) async fn run(mut args: Args, build: &str) -> ExitCode {
+pub(crate) async fn run(mut args: Args, build: &str, check_host: fn() -> Vec<Line>) -> ExitCode {
     let store = match doctor::resolve_endpoints(&mut args.globals).await {
         Ok(()) => doctor::identify(&args.globals).await,
         Err(failure) => Err(Finding::error("store", failure.one_line(), "")),
     };
     let to = args.to.unwrap_or_else(own_version);
-    let found = match store {
+    let mut found = match store {
         Ok(Store::Fleet(fleet, _)) => evaluate_fleet(&fleet, to, unix_nanos()),
         Ok(Store::Cluster(list)) => {
             let all = doctor::probe_members(list.members, &args.globals).await;
@@ -59,7 +70,23 @@ pub(crate) async fn run(mut args: Args, build: &str) -> ExitCode {
         }
         Err(finding) => vec![finding],
     };
-    doctor::print_findings(&found, args.json || args.globals.is_json())
+    let lines = if to == own_version() {
+        check_host()
+    } else {
+        let text = format!(
+            "services, routes, files and modes were not checked, because this is not version {to}"
+        );
+        vec![Line::skipped(Check::Agents, text)]
+    };
+    found.extend(lines.iter().map(Line::to_finding));
+    let as_json = args.json || args.globals.is_json();
+    let status = doctor::print_findings(&found, as_json);
+    if args.diff && !as_json {
+        for line in lines.iter().flat_map(|line| line.difference.lines()) {
+            println!("{}", printable(&line.replace('\t', "    ")));
+        }
+    }
+    status
 }
 
 /// Major, minor and patch number.

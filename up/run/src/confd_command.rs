@@ -14,7 +14,7 @@ use tokio::runtime::Runtime;
 #[group(skip)]
 pub struct Args {
     #[command(flatten)]
-    confd: confd::Args,
+    pub(crate) confd: confd::Args,
     /// Data folder of this host's `muster up`, for `reach: fleet`, and for render and diff of the folder that it renders
     /// [default: /var/lib/muster as root, else ~/.local/share/muster]
     #[arg(long, value_name = "FOLDER")]
@@ -23,9 +23,23 @@ pub struct Args {
     #[arg(long, value_name = "FOLDER", conflicts_with = "subject")]
     additions: Option<PathBuf>,
     #[command(flatten)]
-    front: proxy::FrontArgs,
+    pub(crate) front: proxy::FrontArgs,
     #[command(flatten)]
-    acme: acme::Args,
+    pub(crate) acme: acme::Args,
+}
+
+impl Args {
+    /// confd's configuration, and the proxy that is asked for.
+    pub(crate) fn resolve(&self) -> Result<(confd::Config, Option<proxy::ProxyOptions>), Failure> {
+        let config = self.confd.resolve().map_err(|error| invalid(&error))?;
+        let config = config.beside_up(self.data_dir.clone().or_else(cli::default_data_dir));
+        let proxy = self.front.proxy_options(config.onetime);
+        Ok((config, proxy.map_err(|error| invalid(&error))?))
+    }
+}
+
+fn invalid(error: &confd::ConfigError) -> Failure {
+    Failure::from_error(error).maybe_hint(error.hint())
 }
 
 /// `notes` are warnings about the flags of the original confd.
@@ -35,10 +49,7 @@ pub fn run(
     logging: &Logging,
     notes: &[String],
 ) -> Result<ExitCode, Failure> {
-    let invalid = |error: confd::ConfigError| Failure::from_error(&error).maybe_hint(error.hint());
-    let config = args.confd.resolve().map_err(invalid)?;
-    let config = config.beside_up(args.data_dir.clone().or_else(cli::default_data_dir));
-    let mut proxy = args.front.proxy_options(config.onetime).map_err(invalid)?;
+    let (config, mut proxy) = args.resolve()?;
     // The variables of a service's environment must not disturb `confd lint` or `--proxy-stop`.
     let runs_agent = config.request.is_none() && !args.front.proxy_stop;
     let acme = args.acme.options()?.filter(|_| runs_agent);
@@ -64,7 +75,10 @@ pub fn run(
             .proxy
             .filter(|name| !name.is_empty())
             .or(Some("any".to_owned()));
-        if let Some(options) = flags.proxy_options(false).map_err(invalid)? {
+        if let Some(options) = flags
+            .proxy_options(false)
+            .map_err(|error| invalid(&error))?
+        {
             let lint = Box::pin(proxy::lint_additions(&options, &config, folder));
             return runtime.block_on(lint);
         }

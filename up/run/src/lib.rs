@@ -2,7 +2,7 @@
 //! print changes, stop. `parts.rs` runs the components, and `display.rs` shows their status.
 //!
 //! `invite`, `hosts` and `recover` are the commands that ask a running `muster up`. `confd_command` gives `muster confd` the
-//! same proxy and certificates.
+//! same proxy and certificates. `preview` is the part of `muster upgrade --check` that needs the agents' settings.
 
 #[macro_use]
 extern crate agent;
@@ -23,6 +23,7 @@ mod membership;
 pub mod metrics;
 mod orderer;
 mod parts;
+pub mod preview;
 pub mod recover;
 mod relay;
 mod rename;

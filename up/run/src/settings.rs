@@ -282,25 +282,7 @@ impl Settings {
         let wanted = |kind| !args.without.contains(&kind);
         let data_dir = args.data_dir()?;
         let mut notes = Vec::new();
-        let (mut store, connection) = match args.external_store()? {
-            Some(connection) => (None, connection),
-            None => {
-                if args.connection.variables.endpoints.is_some() {
-                    notes.push(
-                        "MUSTER_ENDPOINTS is ignored: add --without store to use that store"
-                            .to_owned(),
-                    );
-                }
-                let store = store(args, &data_dir)?;
-                let connection = ConnectionArgs {
-                    endpoints: store.advertise_client_urls.clone(),
-                    cert: args.connection.cert.clone(),
-                    key: args.connection.key.clone(),
-                    ..ConnectionArgs::default()
-                };
-                (Some(Membership::new(args, &data_dir, store)?), connection)
-            }
-        };
+        let (mut store, connection) = connect(args, &data_dir, &mut notes)?;
         if store.is_none() && args.metrics_listen.is_some() {
             return Err(Failure::usage(
                 "--metrics-listen: with an external store, a host has no fleet, relay or grants",
@@ -400,6 +382,28 @@ impl Settings {
     }
 }
 
+/// The embedded store, unless there is an external one, and the agents' connection.
+pub(crate) fn connect(
+    args: &Args,
+    data_dir: &Path,
+    notes: &mut Vec<String>,
+) -> Result<(Option<Membership>, ConnectionArgs), Failure> {
+    if let Some(connection) = args.external_store()? {
+        return Ok((None, connection));
+    }
+    if args.connection.variables.endpoints.is_some() {
+        notes.push("MUSTER_ENDPOINTS is ignored: add --without store to use that store".to_owned());
+    }
+    let store = store(args, data_dir)?;
+    let connection = ConnectionArgs {
+        endpoints: store.advertise_client_urls.clone(),
+        cert: args.connection.cert.clone(),
+        key: args.connection.key.clone(),
+        ..ConnectionArgs::default()
+    };
+    Ok((Some(Membership::new(args, data_dir, store)?), connection))
+}
+
 fn store(args: &Args, data_dir: &Path) -> Result<StoreConfig, Failure> {
     let mut flags = StoreArgs::defaults();
     flags.data_dir = Some(data_dir.join("store"));
@@ -439,8 +443,16 @@ fn store(args: &Args, data_dir: &Path) -> Result<StoreConfig, Failure> {
     Ok(config)
 }
 
-fn registrator(args: &Args, connection: &ConnectionArgs) -> Result<RegistratorConfig, Failure> {
-    let flags = registrator::Args {
+pub(crate) fn registrator(
+    args: &Args,
+    connection: &ConnectionArgs,
+) -> Result<RegistratorConfig, Failure> {
+    RegistratorConfig::resolve(&registrator_flags(args, connection))
+        .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))
+}
+
+pub(crate) fn registrator_flags(args: &Args, connection: &ConnectionArgs) -> registrator::Args {
+    registrator::Args {
         docker_host: args.docker_host.clone(),
         connection: connection.clone(),
         node: args.node.clone(),
@@ -457,9 +469,7 @@ fn registrator(args: &Args, connection: &ConnectionArgs) -> Result<RegistratorCo
         // A local proxy reaches containers at their own addresses, even without published ports.
         internal: args.internal || (args.proxy.is_some() && args.ip.is_none()),
         ..registrator::Args::default()
-    };
-    RegistratorConfig::resolve(&flags)
-        .map_err(|error| Failure::usage_error(&error).maybe_hint(error.hint().or_else(help)))
+    }
 }
 
 /// An external store may have further hosts, and there is no relay between them.
@@ -475,6 +485,18 @@ fn front(
     config: &confd::Config,
     wants_https: bool,
 ) -> Result<Option<Arc<proxy::Service>>, Failure> {
+    let options = proxy_options(args, config, wants_https)?;
+    let front = options.map(|options| proxy::resolve(&options, config).map(Arc::new));
+    front
+        .transpose()
+        .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))
+}
+
+pub(crate) fn proxy_options(
+    args: &Args,
+    config: &confd::Config,
+    wants_https: bool,
+) -> Result<Option<proxy::ProxyOptions>, Failure> {
     let flags = proxy::FrontArgs {
         proxy: args.proxy.clone(),
         proxy_listen: args.proxy_listen.clone(),
@@ -490,14 +512,11 @@ fn front(
     if let Some(options) = &mut options {
         options.wants_https = wants_https;
     }
-    let front = options.map(|options| proxy::resolve(&options, config).map(Arc::new));
-    front
-        .transpose()
-        .map_err(|error| Failure::from_error(&error).maybe_hint(error.hint()))
+    Ok(options)
 }
 
 /// Returns `None` if the default folder does not exist and no proxy was requested.
-fn confd(
+pub(crate) fn confd(
     args: &Args,
     data_dir: &Path,
     connection: &ConnectionArgs,
