@@ -1,7 +1,9 @@
-//! Secrets that their form gives away: logins in URLs, private keys, password hashes and generated words.
+//! Secrets that their form gives away: logins in URLs, private keys, password hashes, vendors' tokens and generated words.
 
+use std::net::Ipv6Addr;
 use std::ops::Range;
 
+use super::values::{has_digit, has_public_form, is_placeholder, lists};
 use super::{merged, names_secret, pieces};
 
 /// Generated secrets have at least 20 characters, or about 120 bits. Shorter words cannot be told from names.
@@ -17,6 +19,14 @@ const HASH_PREFIXES: &[&str] = &[
 pub const INVITATION_PREFIX: &str = "muster1_";
 /// A shorter word after `Bearer` belongs to a sentence.
 const TOKEN_BYTES_MIN: usize = 8;
+/// The beginnings of tokens that no ordinary word has: Stripe, GitHub, GitLab, Slack, DigitalOcean, Docker Hub, Shopify, Grafana,
+/// Tailscale, age, Anthropic, OpenAI and PyPI.
+const VENDOR_PREFIXES: &str = "sk_live_ sk_test_ rk_live_ rk_test_ whsec_ ghp_ gho_ ghu_ ghs_ ghr_ github_pat_ glpat- glrt- xoxb- xoxp- xoxa- \
+                               dop_v1_ dckr_pat_ shpat_ shpss_ glsa_ tskey- AGE-SECRET-KEY- sk-ant- sk-proj- pypi-AgE";
+/// Those that need a long word with a digit after them: OpenAI, Hugging Face, npm, SendGrid, Vault and Mailgun.
+const SHORT_VENDOR_PREFIXES: &str = "sk- hf_ npm_ SG. hvs. key-";
+/// The beginnings of the hashes in a Content-Security-Policy and in an `integrity` attribute.
+const DIGEST_PREFIXES: [&str; 3] = ["sha256-", "sha384-", "sha512-"];
 
 /// The positions of passwords in URLs and connection strings, private keys, password hashes, invitations and bearer tokens, in order.
 #[must_use]
@@ -42,7 +52,8 @@ pub fn credentials(text: &str) -> Vec<Range<usize>> {
     }
     if text.contains("Bearer ") {
         for (at, scheme) in text.match_indices("Bearer ") {
-            found.extend(word_at(text, at + scheme.len(), "-._~+/=", TOKEN_BYTES_MIN));
+            let token = word_at(text, at + scheme.len(), "-._~+/=", TOKEN_BYTES_MIN);
+            found.extend(token.filter(|token| !is_about_tokens(&text[token.clone()])));
         }
     }
     if text.contains(INVITATION_PREFIX) {
@@ -50,7 +61,33 @@ pub fn credentials(text: &str) -> Vec<Range<usize>> {
             found.extend(word_at(text, at + prefix.len(), "-_", RANDOM_BYTES_MIN));
         }
     }
+    found.retain(|range| !is_placeholder(&text[range.clone()]));
     merged(found)
+}
+
+/// Whether the text after `Bearer` goes on as a sentence or as a challenge.
+pub(super) fn is_about_tokens(rest: &str) -> bool {
+    let word = rest.split([' ', '.', '=']).next().unwrap_or_default();
+    lists("authentication authorization realm token tokens", word)
+        && !rest[word.len()..]
+            .trim_start_matches('.')
+            .starts_with(char::is_alphanumeric)
+}
+
+/// The tokens that begin with a vendor's prefix, whatever their case and length.
+pub(super) fn vendor_tokens(text: &str) -> impl Iterator<Item = Range<usize>> {
+    let is_border = |char: char| !char.is_ascii_alphanumeric() && !"_-.".contains(char);
+    pieces(text, is_border).filter_map(|(start, word)| {
+        let rest = |prefixes: &str| prefixes.split(' ').find_map(|one| word.strip_prefix(one));
+        let is_long = |rest: &str| {
+            let mut parts = rest.split(['_', '-', '.']);
+            parts.any(|part| part.len() >= RANDOM_BYTES_MIN && has_digit(part))
+        };
+        let is_token = word.contains(['_', '-', '.'])
+            && (rest(VENDOR_PREFIXES).is_some_and(|rest| !rest.is_empty())
+                || rest(SHORT_VENDOR_PREFIXES).is_some_and(is_long));
+        is_token.then_some(start..start + word.len())
+    })
 }
 
 /// The letters, digits and `signs` from `start` on, if there are enough.
@@ -155,7 +192,14 @@ pub(super) fn bare_logins(text: &str) -> impl Iterator<Item = Range<usize>> {
         let is_other = ["://", "@sha256:", "mailto:"]
             .iter()
             .any(|part| word.contains(part));
-        let password = login_password(word).filter(|_| !is_other && !word.starts_with("sip:"))?;
+        let has_scheme = |(scheme, _)| lists("acct npm serviceAccount sip sips xmpp", scheme);
+        // unbound writes an IPv6 address and its port so: `2001:db8::1@853`.
+        let is_address = |(address, _): (&str, &str)| address.parse::<Ipv6Addr>().is_ok();
+        let password = login_password(word).filter(|_| {
+            !is_other
+                && !word.split_once(':').is_some_and(has_scheme)
+                && !word.split_once('@').is_some_and(is_address)
+        })?;
         Some(start + password.start..start + password.end)
     })
 }
@@ -172,7 +216,11 @@ pub(super) fn generated(text: &str, known: &[Range<usize>]) -> Vec<Range<usize>>
             is_random(part) && !known.iter().any(|range| range.contains(&(start + at)))
         })
     };
-    let words = pieces(text, is_border).filter(has_random);
+    let is_public = |word: &str| {
+        let word = word.trim_start_matches('\'');
+        has_public_form(word) || DIGEST_PREFIXES.iter().any(|one| word.starts_with(one))
+    };
+    let words = pieces(text, is_border).filter(|word| has_random(word) && !is_public(word.1));
     words
         .map(|(start, word)| start..start + word.trim_end_matches('\\').len())
         .collect()

@@ -8,7 +8,51 @@ fn misjudged(table: &str, expected: bool) -> Vec<&str> {
         let (name, value) = line.split_once('=').unwrap();
         has_secret(name, value) != expected
     };
-    table.lines().map(str::trim).filter(is_wrong).collect()
+    rows(table).filter(is_wrong).collect()
+}
+
+fn rows(table: &str) -> impl Iterator<Item = &str> {
+    let lines = table.lines().map(str::trim);
+    lines.filter(|line| !line.is_empty() && !line.starts_with('#'))
+}
+
+#[test]
+fn settings_of_common_applications_have_the_right_evidence() {
+    for (table, expected) in [
+        (include_str!("cases/harmless.txt"), None),
+        (include_str!("cases/weak.txt"), Some(Evidence::Weak)),
+        (include_str!("cases/strong.txt"), Some(Evidence::Strong)),
+    ] {
+        let is_wrong = |line: &&str| {
+            let (name, value) = line.split_once('=').unwrap();
+            evidence(name, &value.replace("\\n", "\n")) != expected
+        };
+        let wrong: Vec<_> = rows(table).filter(is_wrong).collect();
+        assert_eq!(wrong, [""; 0], "expected {expected:?}");
+    }
+}
+
+#[test]
+fn a_setting_counts_alike_as_a_key_in_json_and_in_a_file() {
+    for (table, expected) in [
+        (include_str!("cases/harmless.txt"), false),
+        (include_str!("cases/weak.txt"), true),
+        (include_str!("cases/strong.txt"), true),
+    ] {
+        let is_wrong = |line: &&str| {
+            let (name, value) = line.split_once('=').unwrap();
+            // Only a key's own name explains a random value, or has folders.
+            let is_comparable =
+                !name.contains('/') && !value.contains(['"', '\\']) && !has_secret("", value);
+            let texts = [
+                format!(r#"{{"a": 1, "{name}": "{value}"}}"#),
+                format!("a: 1\n{name}: {value}\n"),
+                format!("[a]\n{name} = \"{value}\" # b\n"),
+            ];
+            is_comparable && texts.iter().any(|text| has_secret("", text) != expected)
+        };
+        assert_eq!(rows(table).filter(is_wrong).collect::<Vec<_>>(), [""; 0]);
+    }
 }
 
 #[test]
@@ -35,7 +79,6 @@ fn a_name_or_a_value_reveals_a_secret() {
             PIN=4711
             LICENCE=AB-12
             SIGNING=379abb252621f34b318190bd49b614ae
-            TOKEN_TTL=3600
             /shop/stripe_key=x
             /shop/accessKey=x
             /shop/signing_salt=x
@@ -113,12 +156,12 @@ fn short_words_count_only_where_they_name_a_password() {
     let secret = "/s/DB_PASS /db/pass /db/pass/host dbPass PGPASS requirepass MYSQL_PWD rootpwd pass2 \
                       DB_PASS_PROD smtp.pass PROXY_PASS /proxy/pass /a/Password X-Auth-Token";
     for name in secret.split(' ') {
-        assert!(names_secret(name, "true"), "{name}");
+        assert!(names_secret(name, "1234"), "{name}");
     }
     let harmless = "bypass proxy_cache_bypass proxy_pass /nginx/proxy_pass proxy_pass_header fastcgi_pass \
                         ProxyPassReverse passHostHeader ssl-passthrough PASS_THROUGH passive compass passport /db/user";
     for name in harmless.split(' ') {
-        assert!(!names_secret(name, "true"), "{name}");
+        assert!(!names_secret(name, "1234"), "{name}");
     }
 }
 
@@ -178,6 +221,8 @@ fn a_value_keeps_its_harmless_parts() {
         ("/up?token=x&page=1", "/up?token=*&page=1"),
         ("run --access-key x -v", "run --access-key * -v"),
         ("ann:x@db:5432", "ann:*@db:5432"),
+        ("pay with sk_live_abc, ö", "pay with *, ö"),
+        (r#"{"login":"ann:hunter2"}"#, r#"{"login":"ann:*"}"#),
     ] {
         assert_eq!(hide("", value).replace(REDACTED, "*"), expected);
     }
@@ -215,7 +260,7 @@ fn a_message_loses_only_credentials() {
 
 proptest::proptest! {
     #[test]
-    fn any_text_can_be_hidden(text in r#"(token|key|pwd|Bearer |://|-----|BEGIN |PRIVATE KEY|@tcp\(|\$6\$|[=:@"'\\{\[\]}?&; \nöa\u{a0}-]){0,24}"#) {
+    fn any_text_can_be_hidden(text in r#"(token|key|pwd|login|sk_live_|s|1|/|\$\{|Bearer |://|-----|BEGIN |PRIVATE KEY|@tcp\(|\$6\$|[=:@"'\\{\[\]}?&; \nöa\u{a0}-]){0,24}"#) {
         proptest::prop_assert_eq!(hide("", &text).contains(REDACTED), has_secret("", &text));
     }
 }
