@@ -13,6 +13,7 @@ pub mod format;
 pub mod guard;
 mod held_back;
 pub mod listing;
+pub(crate) mod modes;
 mod numbers;
 pub(crate) mod old_addresses;
 pub mod output;

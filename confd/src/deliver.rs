@@ -9,6 +9,7 @@ pub(crate) mod edits;
 pub(crate) mod faults;
 pub mod files;
 pub(crate) mod generations;
+pub(crate) mod mode_records;
 pub(crate) mod saved_file;
 pub(crate) mod side_files;
 pub(crate) mod state;

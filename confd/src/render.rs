@@ -17,6 +17,7 @@ pub(crate) mod mistakes;
 pub(crate) mod octets;
 pub(crate) mod reach;
 pub mod reads;
+pub(crate) mod record_secrets;
 pub(crate) mod records;
 pub mod redact;
 pub mod relayed;

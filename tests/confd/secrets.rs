@@ -38,7 +38,7 @@ fn run(
 }
 
 #[test]
-fn a_file_is_closed_to_other_users_once_its_render_reads_a_secret() {
+fn a_file_is_closed_to_other_users_while_its_render_reads_a_secret() {
     let fixture = Fixture::new(muster());
     let confdir = &fixture.confdir;
     for (key, value) in [
@@ -101,10 +101,10 @@ fn a_file_is_closed_to_other_users_once_its_render_reads_a_secret() {
         });
         assert_eq!(mode(confdir, resource), expected, "{resource}");
     }
-    for value in ["db://ann:hunter22@db", "shop"] {
+    for (value, expected) in [("db://ann:hunter22@db", 0o600), ("shop", 0o644)] {
         fixture.put("/app/name", value);
         confdir.becomes("harmless", &format!("{value}\n"));
-        assert_eq!(mode(confdir, "harmless"), 0o600);
+        assert_eq!(mode(confdir, "harmless"), expected);
     }
 }
 
@@ -156,4 +156,33 @@ fn an_open_file_with_a_secret_is_closed_except_under_the_name_confd() {
         code == Some(1) && text.contains("new [redacted]") && !text.contains("hunter22"),
         "{text}"
     );
+}
+
+#[test]
+fn a_later_process_restores_a_recorded_mode_and_no_other() {
+    let confdir = Confdir::new();
+    let names = ["recorded", "changed", "unrecorded"];
+    let chmod = |name: &str, mode| {
+        let mode = std::fs::Permissions::from_mode(mode);
+        std::fs::set_permissions(confdir.output(name), mode).expect("a mode");
+    };
+    let render = |variable: &str| {
+        for name in names {
+            let template = format!("{{{{ env(name='{variable}') }}}}\n");
+            confdir.add(name, "/db", &template, "");
+        }
+        let (_, difference) = run(MUSTER, "confd diff --json --backend env", &confdir);
+        let (code, text) = run(MUSTER, "confd --onetime --backend env", &confdir);
+        assert_eq!(code, Some(0), "{text}");
+        (names.map(|name| mode(&confdir, name)), difference)
+    };
+    render("DB_HOST");
+    chmod("recorded", 0o664);
+    chmod("unrecorded", 0o600);
+    assert_eq!(render("DB_PASSWORD").0, [0o600; 3]);
+    chmod("changed", 0o640);
+    let (modes, difference) = render("DB_HOST");
+    assert_eq!(modes, [0o664, 0o640, 0o600]);
+    assert_eq!(difference.matches("mode 0").count(), 1, "{difference}");
+    assert!(difference.contains("mode 0600 -> 0664 for"), "{difference}");
 }

@@ -180,8 +180,14 @@ impl Summarizer {
             new
         };
         let mut resources: Vec<agent::Resource> = status.resources.iter().map(announced).collect();
-        // Failures first, then proxies. The sort is stable, so ties keep their order by name.
-        resources.sort_by_key(|resource| (resource.failure.is_none(), resource.proxy.is_none()));
+        // Failures first, then proxies, then warnings. The sort is stable, so ties keep their order by name.
+        resources.sort_by_key(|resource| {
+            (
+                resource.failure.is_none(),
+                resource.proxy.is_none(),
+                resource.exposed.is_none(),
+            )
+        });
         let omitted = resources.len().saturating_sub(RESOURCES_MAX);
         resources.truncate(RESOURCES_MAX);
         let error = status.source.error.as_ref().or(status.problems.first());
@@ -267,6 +273,7 @@ fn resource(resource: &Resource, proxy: Option<agent::Proxy>) -> agent::Resource
         failure,
         reload_due: resource.reload_due,
         waiting: resource.waiting.as_deref().map(agent::line),
+        exposed: resource.exposed.as_deref().map(agent::line),
         proxy,
     }
 }
@@ -286,6 +293,7 @@ mod tests {
             succeeded_unix_ms: Some(1_500),
             stale: None,
             reload_due: false,
+            exposed: None,
             waiting: None,
             load_fault: None,
             attempts: 0,

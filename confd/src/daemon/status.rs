@@ -99,6 +99,9 @@ pub struct Resource {
     /// One line that names the keys which the file lacks because of an error, and the resource with that error.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waiting: Option<String>,
+    /// Names the files in which everybody can read a secret.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub exposed: Option<String>,
     /// The reason why a newer version of the resource or template cannot be used.
     pub load_fault: Option<Problem>,
     /// Why the last pass ran.
@@ -387,6 +390,7 @@ mod tests {
                 since_unix_ms: 1,
             }),
             reload_due: false,
+            exposed: None,
             waiting: None,
             load_fault: None,
             because: "/a changed at revision 7".to_owned(),

@@ -9,7 +9,7 @@ use crate::decide::agent::{Fault, FaultKind, Output};
 use crate::decide::format::{EMPTY_UPSTREAM_HINT, empty_upstream};
 use crate::decide::numbers::render_with_numbers;
 use crate::decide::resource::{MissingKeys, Resource};
-use crate::decide::secrecy::is_secret;
+use crate::decide::secrecy::find_secret;
 use crate::decide::servers::is_for_proxy;
 use crate::decide::vars::zeros;
 use crate::render::engine::{Globals, Template};
@@ -161,10 +161,12 @@ pub fn render(
         }
     });
     if let Ok(text) = &result
-        && is_secret(resource, snapshot, &rendered.reads, text)
+        && let Some(secret) = find_secret(resource, snapshot, &rendered.reads, text)
     {
-        rendered.reads.secret_files.insert(resource.dest.clone());
+        let dest = resource.dest.clone();
+        rendered.reads.secret_files.insert(dest, secret);
     }
+    rendered.reads.record_secrets = Vec::new();
     Output {
         result,
         reads: rendered.reads,
@@ -196,6 +198,8 @@ fn absent_registry(
 mod history_tests;
 #[cfg(test)]
 mod kept_tests;
+#[cfg(test)]
+mod secrecy_tests;
 
 #[cfg(test)]
 mod tests {

@@ -33,15 +33,16 @@ use crate::decide::reload::Driver;
 use crate::decide::vars::{self, WrittenNumber};
 use crate::render::engine::{EngineName, Sources};
 use crate::render::hash::ContentHash;
+use crate::render::reads::Secret;
 use crate::render::relayed::Way;
 use crate::render::tree::Scope;
 
 /// Whether a file without a `mode` is closed to other users.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Secrecy {
     /// Not until a render reads a secret; see [`crate::decide::secrecy`].
     Undecided,
-    Secret,
+    Secret(Secret),
     /// Never, as under the original confd, whose users read such files as other users.
     Ignored,
 }
@@ -70,6 +71,8 @@ pub struct Resource {
     /// Permission bits to set; `None` keeps those of the existing file, or 0644 for a new one, but see `secrecy`.
     pub mode: Option<u32>,
     pub secrecy: Secrecy,
+    /// The state folder in which confd records the mode of a file before it closes the file; see `decide/modes.rs`.
+    pub state_dir: Option<PathBuf>,
     /// Owner to set; `None` keeps that of the existing file.
     pub owner: Option<Account>,
     /// Group to set; `None` keeps that of the existing file.

@@ -1,84 +1,103 @@
-//! Pure: Finds the files whose render has read a secret. `deliver/files.rs` closes them to other users.
-
-use std::collections::BTreeSet;
-use std::path::PathBuf;
+//! Pure: Finds the files whose render has read a secret. `modes.rs` decides what that does to their modes.
 
 use bstr::ByteSlice as _;
 use store_client::mirror::Snapshot;
-use syntax::secret::{credentials, has_secret};
+use syntax::secret::{Evidence, credentials, evidence};
 
 use crate::decide::resource::{Resource, Secrecy};
-use crate::render::reads::{Read, ReadSet};
+use crate::render::reads::{Read, ReadSet, Secret, SecretFiles};
+use crate::render::record_secrets;
 use crate::render::redact::is_instance;
+use crate::render::tree::Scope;
 
-/// Whether the mode depends on a render, and this one has read or written a secret.
-pub(super) fn is_secret(
+/// The secret with the best evidence that a render has read or written, if the mode depends on the render.
+pub(super) fn find_secret(
     resource: &Resource,
     snapshot: &Snapshot,
     reads: &ReadSet,
     text: &[u8],
-) -> bool {
-    resource.mode.is_none()
-        && resource.secrecy == Secrecy::Undecided
-        && (reads.has_secret
-            || resource
-                .vars
-                .iter()
-                .any(|(name, value)| has_secret_text(name, value))
-            || has_secret_key(resource, snapshot, reads)
-            || !credentials(&text.to_str_lossy()).is_empty())
-}
-
-/// Only texts count: `pass_credentials: true` is a switch.
-fn has_secret_text(path: &str, value: &serde_json::Value) -> bool {
-    match value {
-        serde_json::Value::String(text) => has_secret(path, text),
-        serde_json::Value::Array(list) => list.iter().any(|item| has_secret_text(path, item)),
-        serde_json::Value::Object(map) => map
-            .iter()
-            .any(|(name, item)| has_secret_text(&format!("{path}/{name}"), item)),
-        _ => false,
+) -> Option<Secret> {
+    if resource.mode.is_some() || resource.secrecy != Secrecy::Undecided {
+        return None;
     }
-}
-
-/// Instances do not count, or one container's password would close every list of addresses.
-fn has_secret_key(resource: &Resource, snapshot: &Snapshot, reads: &ReadSet) -> bool {
+    let text = text.to_str_lossy();
+    let of_vars = (resource.vars.iter()).filter_map(|(name, value)| of_var(name, value));
     let scope = resource.scope();
-    reads.entries().any(|read| {
-        let start = match read {
-            Read::Tree(_) if !reads.has_tree_of_keys => return false,
-            Read::Key(path) | Read::Tree(path) => path.to_owned(),
-            Read::Pattern(glob) => glob.literal_prefix(),
-            Read::Names(_) => return false,
-        };
-        let start = scope.key(&start);
-        let limit = if matches!(read, Read::Key(_)) {
-            1
-        } else {
-            usize::MAX
-        };
-        snapshot
-            .prefix(start.as_bytes())
-            .take(limit)
-            .filter(|(_, entry)| !str::from_utf8(&entry.value).is_ok_and(is_instance))
-            .any(|(key, entry)| {
-                let value = String::from_utf8_lossy(&entry.value);
-                let path = scope.path(key).filter(|path| read.covers(path));
-                path.is_some_and(|path| has_secret(&format!("{}{path}", resource.prefix), &value))
-            })
+    let of_keys = reads
+        .entries()
+        .filter(|read| reads.has_tree_of_keys || !matches!(read, Read::Tree(_)))
+        .filter_map(|read| of_keys(&resource.prefix, &scope, snapshot, read));
+    let of_text = std::iter::once_with(|| {
+        (!credentials(&text).is_empty()).then(|| Secret::strong("credentials in its text"))
+    });
+    let all = reads.secret.iter().cloned().chain(of_vars).chain(of_keys);
+    strongest(all.chain(of_text.flatten())).or_else(|| {
+        let secret = record_secrets::first_in(&reads.record_secrets, &text)?;
+        Some(Secret {
+            evidence: Evidence::Weak,
+            source: format!("{} of service {}", secret.field, secret.service),
+        })
     })
 }
 
+/// Stops at the first with strong evidence.
+fn strongest(mut secrets: impl Iterator<Item = Secret>) -> Option<Secret> {
+    let first = secrets.next()?;
+    if first.evidence == Evidence::Strong {
+        return Some(first);
+    }
+    let strong = secrets.find(|secret| secret.evidence == Evidence::Strong);
+    strong.or(Some(first))
+}
+
+/// Only texts count: `pass_credentials: true` is a switch.
+fn of_var(path: &str, value: &serde_json::Value) -> Option<Secret> {
+    match value {
+        serde_json::Value::String(text) => Some(Secret {
+            evidence: evidence(path, text)?,
+            source: format!("vars.{}", path.replace('/', ".")),
+        }),
+        serde_json::Value::Array(list) => {
+            strongest(list.iter().filter_map(|item| of_var(path, item)))
+        }
+        serde_json::Value::Object(map) => strongest(
+            map.iter()
+                .filter_map(|(name, item)| of_var(&format!("{path}/{name}"), item)),
+        ),
+        _ => None,
+    }
+}
+
+/// Instances do not count here, or one container's password would close every list of addresses.
+fn of_keys(prefix: &str, scope: &Scope, snapshot: &Snapshot, read: Read<'_>) -> Option<Secret> {
+    let limit = match read {
+        Read::Names(_) => return None,
+        Read::Key(_) => 1,
+        Read::Tree(_) | Read::Pattern(_) => usize::MAX,
+    };
+    let start = scope.key(&read.literal_prefix());
+    let keys = snapshot.prefix(start.as_bytes()).take(limit);
+    let settings = keys.filter(|(_, entry)| !str::from_utf8(&entry.value).is_ok_and(is_instance));
+    strongest(settings.filter_map(|(key, entry)| {
+        let path = scope.path(key).filter(|path| read.covers(path))?;
+        let name = format!("{prefix}{path}");
+        Some(Secret {
+            evidence: evidence(&name, &String::from_utf8_lossy(&entry.value))?,
+            source: format!("key {name}"),
+        })
+    }))
+}
+
 /// The resource with [`Secrecy::Secret`] for those of its files that [`ReadSet::secret_files`] names.
-pub fn marked(resource: &Resource, secret_files: &BTreeSet<PathBuf>) -> Resource {
+pub fn marked(resource: &Resource, secret_files: &SecretFiles) -> Resource {
     let mut marked = resource.clone();
     marked.files = resource
         .files
         .iter()
         .map(|file| self::marked(file, secret_files))
         .collect();
-    if secret_files.contains(&resource.dest) {
-        marked.secrecy = Secrecy::Secret;
+    if let Some(secret) = secret_files.get(&resource.dest) {
+        marked.secrecy = Secrecy::Secret(secret.clone());
     }
     marked
 }

@@ -1,18 +1,18 @@
 //! Replaces one file atomically and durably: compare, stage next to the target, let the caller check it, rename.
 //!
-//! The existing mode and owner are kept unless the resource sets them, or others could read a secret. A symlink is
+//! The existing mode and owner are kept unless the resource sets them, or `decide/modes.rs` has a reason. A symlink is
 //! followed and stays a symlink; it must not dangle or point into a world-writable directory. A target that is a mount
 //! point cannot be renamed over, so it is overwritten in place and a note reports that.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::decide::resource::{Account, Resource, Secrecy};
+use crate::decide::modes::{Content, ModePlan, ModeRecord, describe};
+use crate::decide::resource::{Account, Resource};
 use crate::deliver::accounts::{self, AccountError};
 use crate::deliver::disk::{Attributes, Disk, Kind, Stat};
-
-/// Mode of a new file unless the resource sets one.
-const MODE_DEFAULT: u32 = 0o644;
+use crate::deliver::mode_records::RecordFile;
+use crate::render::hash::ContentHash;
 
 /// The result of [`stage`].
 #[derive(Debug)]
@@ -32,6 +32,8 @@ pub struct Staged {
     /// The file to replace: `dest` with symlinks resolved.
     pub target: PathBuf,
     attributes: Attributes,
+    /// Present if the record of the mode changes with the file.
+    mode_record: Option<Box<(RecordFile, ModeRecord)>>,
     notes: Vec<String>,
 }
 
@@ -179,10 +181,11 @@ fn resolve_id(
     Ok(id)
 }
 
-/// Combines the configured mode and owner with those of the existing file.
+/// Combines the configured owner with that of the existing file.
 fn attributes(
     resource: &Resource,
     stat: Option<Stat>,
+    mode: u32,
     notes: &mut Vec<String>,
 ) -> Result<Attributes, FileError> {
     let (user, group) = (resource.owner.as_ref(), resource.group.as_ref());
@@ -190,30 +193,36 @@ fn attributes(
     let uid = resolve_id(resource, user, accounts::user, own.as_raw(), notes)?;
     let gid = resolve_id(resource, group, accounts::group, own_group.as_raw(), notes)?;
     Ok(Attributes {
-        mode: resource
-            .mode
-            .unwrap_or_else(|| default_mode(resource, stat, notes)),
+        mode,
         uid: uid.or(stat.map(|stat| stat.uid)),
         gid: gid.or(stat.map(|stat| stat.gid)),
         owner_required: uid.is_some() || gid.is_some(),
     })
 }
 
-/// The mode of the existing file, unless everybody could read a secret. A group that the resource names keeps its access.
-fn default_mode(resource: &Resource, stat: Option<Stat>, notes: &mut Vec<String>) -> u32 {
-    let mode = stat.map_or(MODE_DEFAULT, |stat| stat.mode);
-    if resource.secrecy != Secrecy::Secret || mode & 0o004 == 0 {
-        return mode;
-    }
-    let kept_bits = resource.group.as_ref().map_or(0o700, |_| 0o770);
-    let closed = mode & kept_bits;
-    if stat.is_some() {
-        notes.push(format!(
-            "{} has a secret, so its mode is now {closed:04o}; if another user reads the file, set owner, group or mode",
-            resource.dest.display()
+fn mode_record(resource: &Resource) -> ModeRecord {
+    (RecordFile::of(resource).map(|file| file.read())).unwrap_or_default()
+}
+
+/// The mode that the file would get with the render that has marked `resource`.
+pub(crate) fn plan_mode(disk: &dyn Disk, resource: &Resource) -> Result<ModePlan, FileError> {
+    let current = target(disk, &resource.dest)?.stat.map(|stat| stat.mode);
+    Ok(mode_record(resource).plan(resource, current, Content::of_render(resource)))
+}
+
+fn mode_note(resource: &Resource, plan: &ModePlan) -> Option<String> {
+    let (dest, mode) = (resource.dest.display(), plan.mode);
+    if plan.opens {
+        return Some(format!(
+            "{dest} has no secret any more, so its mode is {mode:04o} again"
         ));
     }
-    closed
+    (plan.closes && plan.current.is_some()).then(|| {
+        format!(
+            "there is {}, so its mode is now {mode:04o}; if another user reads the file, set owner, group or mode",
+            describe(resource)
+        )
+    })
 }
 
 fn is_up_to_date(
@@ -240,7 +249,8 @@ fn is_up_to_date(
 /// Writes and syncs the content next to the destination, unless the destination is up to date. An error leaves the
 /// destination unchanged but may leave a staged file.
 pub fn stage(disk: &dyn Disk, resource: &Resource, content: &[u8]) -> Result<Staging, FileError> {
-    stage_as(disk, resource, content, ".staged")
+    let known = Content::of_render(resource);
+    stage_as(disk, resource, (content, known), ".staged")
 }
 
 /// Like [`stage`], for a rollback. The name differs, because a check may still be reading newer content.
@@ -249,30 +259,29 @@ pub(crate) fn stage_old(
     resource: &Resource,
     content: &[u8],
 ) -> Result<Staging, FileError> {
-    // No render precedes a rollback, and a missing file has no mode to keep.
-    if resource.secrecy == Secrecy::Undecided
-        && is_missing(disk, &resource.dest)?
-        && syntax::secret::has_secret("", &String::from_utf8_lossy(content))
-    {
-        let secret = Resource {
-            secrecy: Secrecy::Secret,
-            ..resource.clone()
-        };
-        return stage_as(disk, &secret, content, ".revert");
-    }
-    stage_as(disk, resource, content, ".revert")
+    let exists = !is_missing(disk, &resource.dest)?;
+    let known = mode_record(resource).of_rollback(resource, content, exists);
+    stage_as(disk, resource, (content, known), ".revert")
 }
 
 fn stage_as(
     disk: &dyn Disk,
     resource: &Resource,
-    content: &[u8],
+    (content, known): (&[u8], Content),
     suffix: &str,
 ) -> Result<Staging, FileError> {
     let target = target(disk, &resource.dest)?;
-    let mut notes = Vec::new();
-    let attributes = attributes(resource, target.stat, &mut notes)?;
+    let record = mode_record(resource);
+    let plan = record.plan(resource, target.stat.map(|stat| stat.mode), known);
+    let replaced = || Some(ContentHash::of(&disk.read(&target.path).ok()?));
+    let next = Some(record.after(&plan, content, replaced)).filter(|next| *next != record);
+    let mode_record = next.and_then(|next| Some(Box::new((RecordFile::of(resource)?, next))));
+    let mut notes: Vec<String> = mode_note(resource, &plan).into_iter().collect();
+    let attributes = attributes(resource, target.stat, plan.mode, &mut notes)?;
     if is_up_to_date(disk, &target, content, attributes)? {
+        if let Some((file, record)) = mode_record.as_deref() {
+            file.write(record);
+        }
         return Ok(Staging::Unchanged);
     }
     let directory = target.path.parent().unwrap_or(Path::new("/"));
@@ -320,6 +329,7 @@ fn stage_as(
         path,
         target: target.path,
         attributes,
+        mode_record,
         notes,
     }))
 }
@@ -339,7 +349,18 @@ fn staged_path(target: &Path, suffix: &str) -> PathBuf {
 /// in place has its old content, unless the error reports otherwise.
 pub fn replace(disk: &dyn Disk, staged: &Staged) -> Result<Vec<String>, FileError> {
     let mut notes = staged.notes.clone();
-    if !rename_over(disk, &staged.path, &staged.target, staged.attributes)? {
+    // The record of a closed file is there for as long as the file, so that a crash does not leave it closed for good.
+    let write_record = |is_closing: bool| {
+        if let Some((file, record)) = staged.mode_record.as_deref()
+            && record.closing.is_some() == is_closing
+        {
+            file.write(record);
+        }
+    };
+    write_record(true);
+    let is_renamed = rename_over(disk, &staged.path, &staged.target, staged.attributes)?;
+    write_record(false);
+    if !is_renamed {
         notes.push(format!(
             "{} is a mount point: written in place, a reader may see it half written; mount its directory instead",
             staged.target.display()
@@ -391,7 +412,8 @@ pub fn diff(
     content: &[u8],
 ) -> Result<Option<String>, FileError> {
     let target = target(disk, &resource.dest)?;
-    let attributes = attributes(resource, target.stat, &mut Vec::new())?;
+    let mode = plan_mode(disk, resource)?.mode;
+    let attributes = attributes(resource, target.stat, mode, &mut Vec::new())?;
     if is_up_to_date(disk, &target, content, attributes)? {
         return Ok(None);
     }

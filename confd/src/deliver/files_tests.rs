@@ -190,6 +190,35 @@ fn differences_are_shown_and_nothing_is_written() {
     assert_eq!(names(home.path()), ["a.conf"]);
 }
 
+#[test]
+fn a_stored_record_of_a_mode_serves_renders_diffs_and_rollbacks() {
+    let home = tempfile::tempdir().unwrap();
+    let (dest, records) = (home.path().join("a.conf"), home.path().join("modes"));
+    let mut file = resource(&dest, "");
+    file.state_dir = Some(home.path().to_owned());
+    let name = ContentHash::of(dest.as_os_str().as_encoded_bytes());
+    let record = records.join(format!("{name}.json"));
+    std::fs::create_dir(&records).unwrap();
+    std::fs::write(&record, include_str!("../../tests/kept/modes-1.json")).unwrap();
+    std::fs::write(&dest, "hunter2").unwrap();
+    std::fs::set_permissions(&dest, PermissionsExt::from_mode(0o600)).unwrap();
+
+    let text = diff(&OsDisk, &file, b"new").unwrap().unwrap();
+    assert!(text.contains("\nmode 0600 -> 0664 for /"), "{text}");
+    for (content, expected) in [("public", 0o664), ("hunter2", 0o600)] {
+        let Staging::Staged(staged) = stage_old(&OsDisk, &file, content.as_bytes()).unwrap() else {
+            panic!("{content} is in place");
+        };
+        assert_eq!(mode(&staged.path), expected);
+        replace(&OsDisk, &staged).unwrap();
+    }
+    assert_eq!(mode(&record), 0o600);
+
+    std::fs::write(&record, "{damaged").unwrap();
+    apply(&OsDisk, &file, "new").unwrap();
+    assert_eq!(mode(&dest), 0o600);
+}
+
 /// The real disk, but the n-th writing operation and all later ones fail, as if the process had been killed there.
 struct Dying {
     left: Cell<usize>,

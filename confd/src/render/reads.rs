@@ -13,11 +13,13 @@ use catalog::certificate::SERVED_PREFIX;
 use catalog::fleet::HOSTS_PREFIX;
 use catalog::route::lock;
 use store_client::mirror::ChangeKind;
+use syntax::secret::Evidence;
 
 use crate::render::additions::AdditionsRead;
 use crate::render::glob::Glob;
 use crate::render::instances::InstancesRead;
 use crate::render::left_out::Fingerprints;
+use crate::render::record_secrets::RecordSecrets;
 use crate::render::relayed::RelayRead;
 pub(crate) use crate::routing::SideFileKind;
 pub use crate::routing::{Expiry, HttpsRead};
@@ -43,12 +45,14 @@ pub struct ReadSet {
     pub has_stale_lookup: bool,
     /// Whether the table of a fleet's hosts was read.
     pub(crate) has_fleet: bool,
-    /// Whether the template got a secret other than a key's value: decrypted, from the environment, or with a route.
-    pub(crate) has_secret: bool,
+    /// A secret that the template got, other than a key's value: decrypted, from the environment, or with a route.
+    pub(crate) secret: Option<Secret>,
+    /// The secrets of the records that the template got. Empty once `secret_files` is decided.
+    pub(crate) record_secrets: Vec<RecordSecrets>,
     /// Whether the template got an instance with a protection, without asking for such instances.
     pub(crate) has_protected_instance: bool,
     /// The destinations that have no `mode`, and whose render has read a secret.
-    pub(crate) secret_files: BTreeSet<PathBuf>,
+    pub(crate) secret_files: SecretFiles,
     /// The roots below which the template looked for services.
     pub(crate) registries: BTreeSet<String>,
     /// Present if the template asked for routes.
@@ -58,6 +62,25 @@ pub struct ReadSet {
     /// Present if a user's template read records.
     pub(crate) instances: Option<Arc<InstancesRead>>,
 }
+
+/// Why a file counts as secret. Stronger evidence sorts last.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Secret {
+    pub evidence: Evidence,
+    /// For messages, such as `key /db/password`. It never has the secret itself.
+    pub source: String,
+}
+
+impl Secret {
+    pub(crate) fn strong(source: &str) -> Self {
+        Self {
+            evidence: Evidence::Strong,
+            source: source.to_owned(),
+        }
+    }
+}
+
+pub type SecretFiles = BTreeMap<PathBuf, Secret>;
 
 /// The files that an output refers to: their contents by folder and name.
 pub type SideFiles = BTreeMap<PathBuf, BTreeMap<String, String>>;
@@ -252,7 +275,7 @@ impl ReadSet {
         self.host |= other.host;
         self.has_stale_lookup |= other.has_stale_lookup;
         self.has_fleet |= other.has_fleet;
-        self.has_secret |= other.has_secret;
+        self.secret = self.secret.take().max(other.secret);
         self.secret_files.extend(other.secret_files);
         if let Some(routes) = &mut self.routes {
             routes.served = Arc::default();

@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use store_client::mirror::KeyState;
 
 use crate::render::instances::{Instance, Instances};
+use crate::render::record_secrets::{RecordSecret, RecordSecrets};
 use crate::render::tree::Scope;
 use crate::routing::Registration;
 
@@ -29,6 +30,7 @@ pub(crate) struct Folder {
     /// The addresses of the instances that are draining or in maintenance.
     pub(crate) drained: Vec<SocketAddr>,
     instances: OnceLock<Instances>,
+    secrets: OnceLock<RecordSecrets>,
     /// See `Reach::is_plain`.
     pub(crate) reachability: Mutex<Option<Reachability>>,
 }
@@ -69,6 +71,7 @@ pub(crate) struct Entry {
     pub(crate) go: OnceLock<gotemplate::Value>,
     pub(crate) consul: OnceLock<gotemplate::Value>,
     is_protected: OnceLock<bool>,
+    secrets: OnceLock<RecordSecrets>,
     /// See [`Entry::seen_as`].
     seen: Mutex<Option<Arc<Entry>>>,
 }
@@ -106,6 +109,7 @@ impl Folder {
             list: Arc::new(list),
             notes,
             instances: OnceLock::new(),
+            secrets: OnceLock::new(),
             reachability: Mutex::default(),
         }
     }
@@ -129,6 +133,18 @@ impl Folder {
             all.map(|one| (self.scope.key(&one.key), Instance::plain(&one.record)))
                 .collect()
         })
+    }
+
+    /// The distinct secrets of its records; `None` if they have none.
+    pub(crate) fn secrets(&self) -> Option<RecordSecrets> {
+        let secrets = self.secrets.get_or_init(|| {
+            let all = self.entries().flat_map(|entry| {
+                let find = || RecordSecret::all_of(entry.record());
+                entry.secrets.get_or_init(find).iter()
+            });
+            all.collect::<BTreeSet<_>>().into_iter().cloned().collect()
+        });
+        (!secrets.is_empty()).then(|| secrets.clone())
     }
 
     /// The valid records, in key order.
@@ -229,6 +245,7 @@ impl Entry {
             go: OnceLock::new(),
             consul: OnceLock::new(),
             is_protected: OnceLock::new(),
+            secrets: OnceLock::new(),
             seen: Mutex::default(),
         })
     }

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use aho_corasick::{AhoCorasick, AhoCorasickKind};
-use syntax::secret::{self, REDACTED, credentials, hide_credentials, names_secret};
+use syntax::secret::{self, Evidence, REDACTED, credentials, hide_credentials, names_secret};
 
 use crate::render::engine::encoded_forms;
 
@@ -235,9 +235,10 @@ pub(crate) fn name_of(prefix: &str, path: &str, value: &str) -> String {
     }
 }
 
-/// Whether an environment variable has a secret. `PWD` and `DB_PASSWORD_FILE` are paths, which errors must be able to name.
-pub(crate) fn is_secret_variable(name: &str, value: &str) -> bool {
-    !matches!(name, "PWD" | "OLDPWD") && !name.ends_with("_FILE") && secret::has_secret(name, value)
+/// The evidence of a secret in an environment variable. `PWD` and `DB_PASSWORD_FILE` are paths, which errors must be able to name.
+pub(crate) fn variable_evidence(name: &str, value: &str) -> Option<Evidence> {
+    let is_path = matches!(name, "PWD" | "OLDPWD") || name.ends_with("_FILE");
+    secret::evidence(name, value).filter(|_| !is_path)
 }
 
 /// Whether the value looks like a record or an instance's address.

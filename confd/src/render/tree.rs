@@ -26,7 +26,7 @@ use crate::render::glob::{Glob, GlobError};
 use crate::render::kept::Kept;
 use crate::render::left_out::{self, LeftOut};
 use crate::render::reach::Reach;
-use crate::render::reads::{HttpsRead, ReadSet};
+use crate::render::reads::{HttpsRead, ReadSet, Secret};
 use crate::render::relayed::Way;
 pub use crate::routing::Registration;
 
@@ -209,8 +209,8 @@ impl Reader {
     }
 
     /// Records that the template got a secret other than a key's value.
-    pub(crate) fn record_secret(&mut self) {
-        self.reads.has_secret = true;
+    pub(crate) fn record_secret(&mut self, secret: Secret) {
+        self.reads.secret = self.reads.secret.take().max(Some(secret));
     }
 
     pub(crate) fn record_stale_lookup(&mut self) {

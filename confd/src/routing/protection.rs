@@ -3,6 +3,7 @@
 
 use catalog::route::{self, HASH_KINDS, internal, lock};
 use serde::Serialize;
+use syntax::secret::{Evidence, evidence};
 
 use super::servers::Tuning;
 use super::{Output, Route, SideFileKind, folder_name, id_of};
@@ -177,7 +178,7 @@ impl Route {
         self.auth
             .as_ref()
             .is_some_and(|auth| !auth.users.is_empty())
-            || headers.any(|(name, value)| syntax::secret::has_secret(name, value))
+            || headers.any(|(name, value)| evidence(name, value) == Some(Evidence::Strong))
     }
 
     /// Leaves it no way to an instance. A template may look those up by the service, so that becomes `upstream` too.

@@ -10,6 +10,7 @@ use store_client::mirror::KeyRange;
 use crate::backends::{Backend, BackendKind, Overlays, Source, from_kind};
 use crate::decide::agent::Fault;
 use crate::decide::resource::{Layer, Resource, Secrecy};
+use crate::render::reads::Secret;
 use crate::render::relayed::Way;
 use crate::settings::confdir::{CompiledResource, CompiledResources};
 use crate::settings::config::Config;
@@ -30,14 +31,18 @@ pub(crate) fn reject_invalid(config: &Config, units: &mut CompiledResources) {
         let secrecy = if config.as_original {
             Secrecy::Ignored
         } else if backends.contains(&"vault") {
-            Secrecy::Secret
+            Secrecy::Secret(Secret::strong("values from Vault"))
         } else {
             Secrecy::Undecided
         };
+        // The original knows no secrets, so it must not open a file either.
+        let state_dir = config.state_dir.clone().filter(|_| !config.as_original);
         let resource = Arc::make_mut(&mut valid.resource);
         for file in &mut resource.files {
-            (file.other_backends, file.secrecy) = (others.clone(), secrecy);
+            (file.other_backends, file.secrecy) = (others.clone(), secrecy.clone());
+            file.state_dir.clone_from(&state_dir);
         }
+        resource.state_dir = state_dir;
         (resource.other_backends, resource.secrecy) = (others, secrecy);
         let fault = valid.resource.layers.iter().find_map(|layer| {
             let error = config.layer(layer).err()?;

@@ -343,9 +343,18 @@ pub struct Resource {
     /// One line that names the keys which the file lacks because of an error, and the resource with that error.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting: Option<String>,
+    /// One line that names the files which have no `mode`, and in which everybody can read a secret.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exposed: Option<String>,
     /// Present if the file configures a proxy from routes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proxy: Option<Proxy>,
+}
+
+impl Resource {
+    /// What to do about [`Self::exposed`].
+    pub const EXPOSED_HINT: &str = "set `mode: \"0600\"` in the resource, and `owner` if another user reads the file; if the \
+                                    value may be public, set `mode: \"0644\"`";
 }
 
 /// A proxy that serves routes.

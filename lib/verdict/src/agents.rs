@@ -1,5 +1,5 @@
 //! What the agents report as wrong: their own errors, and the files that confd cannot keep current.
-//! A file that may send requests to old addresses, or that lacks a protected service, is a warning, and the rest are notes.
+//! A file that may send requests to old addresses, lacks a protected service or shows a secret is a warning, and the rest are notes.
 
 use catalog::agent::{Agent, Confd, Failure, LEFT_OUT_MAX, Protected, Resource, line};
 use catalog::usage::grant_of_status;
@@ -43,6 +43,7 @@ pub fn findings(key: &str, agent: &Agent) -> Vec<Finding> {
     };
     found.extend(files_with_gone_instances(confd));
     found.extend(files_without_protected_services(confd));
+    found.extend(files_with_exposed_secrets(confd));
     for resource in &confd.resources {
         if let Some(failure) = &resource.failure {
             found.push(failing_file(confd, resource, failure, note));
@@ -119,6 +120,17 @@ fn files_without_protected_services(confd: &Confd) -> impl Iterator<Item = Findi
                 },
                 ..Finding::of(Kind::File, &file)
             })
+    })
+}
+
+fn files_with_exposed_secrets(confd: &Confd) -> impl Iterator<Item = Finding> {
+    confd.resources.iter().filter_map(|resource| {
+        let file = format!("{}/{}", confd.node, resource.name);
+        Some(Finding {
+            text: format!("{file}: {}", resource.exposed.as_ref()?),
+            hint: Resource::EXPOSED_HINT.to_owned(),
+            ..Finding::of(Kind::File, &file)
+        })
     })
 }
 

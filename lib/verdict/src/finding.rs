@@ -55,7 +55,7 @@ pub enum Kind {
     Drain,
     /// `HOST/AGENT` of an agent that reports an error.
     Agent,
-    /// `HOST/RESOURCE` of a file that may send requests to old addresses.
+    /// `HOST/RESOURCE` of a file that may send requests to old addresses, or that shows a secret to all users.
     File,
     /// One that no code asks for, by its name. Any subject.
     Other(&'static str),

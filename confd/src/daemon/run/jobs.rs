@@ -9,7 +9,6 @@ mod steps;
 mod storage;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -37,7 +36,7 @@ use crate::deliver::state::{self, StateFile};
 use crate::deliver::supervisor::Link;
 use crate::render::engine::Globals;
 use crate::render::kept::Kept;
-use crate::render::reads::SideFiles;
+use crate::render::reads::{SecretFiles, SideFiles};
 use crate::settings::confdir::{CompiledResource, CompiledResources};
 
 /// Capacity of the result channel. 16 is twice the number of concurrent passes, each of which runs one step.
@@ -77,7 +76,7 @@ struct Job {
     is_ahead: bool,
     side_files: SideFiles,
     /// The files in which the last successful render has put a secret.
-    secret_files: BTreeSet<PathBuf>,
+    secret_files: SecretFiles,
     staged: Vec<Staged>,
 }
 
@@ -203,6 +202,7 @@ impl Jobs {
         self.versions.retain(&exists);
         self.grace.retain(|name, _| exists(name));
         self.notes.retain(|name, _| exists(name));
+        self.storage.exposed.lock().retain(|name, _| exists(name));
         let parts = self
             .versions
             .all()
@@ -259,6 +259,11 @@ impl Jobs {
     /// The last error from saving the state file.
     pub(super) fn problem(&self) -> Option<String> {
         self.storage.problem()
+    }
+
+    /// See [`catalog::agent::Resource::exposed`].
+    pub(super) fn exposed(&self, name: &str) -> Option<String> {
+        self.storage.exposed.lock().get(name).cloned()
     }
 
     /// Waits for the next finished step. Cancel safe.

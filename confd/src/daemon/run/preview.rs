@@ -7,7 +7,7 @@ use crate::decide::agent::Fault;
 use crate::decide::bundle::split;
 use crate::deliver::disk::Disk;
 use crate::deliver::files;
-use crate::render::redact::{Secrets, is_instance, is_secret_variable, name_of};
+use crate::render::redact::{Secrets, is_instance, name_of, variable_evidence};
 use crate::render::tree::Scope;
 use crate::settings::confdir::CompiledResource;
 use crate::system::keyring;
@@ -74,7 +74,7 @@ fn secrets_of_keys(prefix: &str, scope: &Scope, snapshot: &Snapshot, is_vault: b
     };
     let environment: Vec<(String, String)> = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-        .filter(|(name, value)| is_secret_variable(name, value))
+        .filter(|(name, value)| variable_evidence(name, value).is_some())
         .collect();
     let others = environment
         .iter()

@@ -137,6 +137,7 @@ impl Runner {
             hint: fault.hint,
         };
         status::Resource {
+            exposed: self.jobs.exposed(&name),
             name,
             state: report.phase,
             dest: report.dest.unwrap_or_default().display().to_string(),

@@ -104,6 +104,7 @@ impl Fields<'_> {
             definition: None,
             mode: self.mode()?,
             secrecy: super::Secrecy::Undecided,
+            state_dir: None,
             owner: self.account("uid", "owner")?,
             group: self.account("gid", "group")?,
             check_cmd: self.command("check_cmd")?,

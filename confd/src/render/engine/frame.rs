@@ -9,8 +9,9 @@ use catalog::agent::Protected;
 
 use super::{Globals, Host, Lookup};
 use crate::render::fragments::Assembly;
+use crate::render::reads::Secret;
 use crate::render::records::Entry;
-use crate::render::redact::is_secret_variable;
+use crate::render::redact::variable_evidence;
 use crate::render::tree::{ReadLog, Reader};
 use crate::routing::PortCertificates;
 
@@ -33,15 +34,17 @@ impl Frame {
 
     /// Decrypts a value with the PGP keyring.
     pub(super) fn unseal(&mut self, sealed: &str) -> Result<String, String> {
-        self.reader.record_secret();
+        self.reader
+            .record_secret(Secret::strong("a decrypted value"));
         self.host().open(sealed)
     }
 
     /// Reads an environment variable.
     pub(super) fn variable(&mut self, name: &str) -> Option<&String> {
         let value = self.globals.env.get(name)?;
-        if is_secret_variable(name, value) {
-            self.reader.record_secret();
+        if let Some(evidence) = variable_evidence(name, value) {
+            let source = format!("variable {name}");
+            self.reader.record_secret(Secret { evidence, source });
         }
         Some(value)
     }

@@ -9,6 +9,7 @@ use super::frame::Frame;
 use crate::render::fleet::Fleet;
 use crate::render::kept::Kept;
 use crate::render::left_out;
+use crate::render::reads::Secret;
 use crate::render::tree::Reader;
 use crate::routing::{
     self, AuthSupport, Certificate, FixedRoute, Format, Hosts, Https, Output, Registration,
@@ -124,7 +125,7 @@ pub(super) fn find(frame: &mut Frame, request: &Request<'_>) -> Found {
         reader.record_https(served.summary);
     }
     if routing.routes.iter().any(Route::has_secret) {
-        reader.record_secret();
+        reader.record_secret(Secret::strong("a route's password or header"));
     }
     if let Some(roster) = output.roster {
         reader.record_roster(roster);

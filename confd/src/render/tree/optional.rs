@@ -74,6 +74,10 @@ impl Reader {
 
     /// Adds the records beside those that were read as plain keys, and puts all into the reads.
     pub(super) fn finish_instances(&mut self) {
+        for folder in &self.reach.instances.folders {
+            let secrets = self.folder(folder).secrets();
+            self.reads.record_secrets.extend(secrets);
+        }
         if self.reach.way.is_built_in() || !self.scope.space.is_empty() {
             return;
         }

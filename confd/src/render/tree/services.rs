@@ -75,6 +75,8 @@ impl Reader {
         };
         let notes = folders.iter().flat_map(|folder| &folder.notes);
         self.notes.extend(notes.cloned());
+        let secrets = folders.iter().filter_map(|folder| folder.secrets());
+        self.reads.record_secrets.extend(secrets);
         if !wants_scraped && self.reach.pass_plain(&folders) {
             return List::in_order(folders.iter().map(|one| one.list.clone()).collect());
         }

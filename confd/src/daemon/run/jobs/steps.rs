@@ -21,7 +21,7 @@ use crate::decide::resource::Resource;
 use crate::decide::secrecy::marked;
 use crate::deliver::disk::Disk;
 use crate::deliver::files::{self, Staged};
-use crate::deliver::{drivers, side_files, switch};
+use crate::deliver::{drivers, mode_records, side_files, switch};
 use crate::render::engine::Globals;
 use crate::render::hash::ContentHash;
 use crate::render::kept::Kept;
@@ -200,7 +200,7 @@ impl Jobs {
         let job = self.jobs.get(&name);
         let side_files = job.map(|job| job.side_files.clone()).unwrap_or_default();
         let await_writes = self.earlier_writes(&name);
-        self.spawn_blocking(name, pass, move || {
+        self.spawn_blocking(name.clone(), pass, move || {
             await_writes();
             if resource.is_removed() {
                 let is_gone = stage_removal(&*disk, &resource, is_guarded);
@@ -215,6 +215,7 @@ impl Jobs {
             });
             if staged.as_ref().is_ok_and(Vec::is_empty) {
                 storage.edits.remember(&resource);
+                storage.note_exposure(&name, &resource);
             }
             match staged {
                 Ok(staged) => (Done::Staged(Ok(staged.is_empty())), staged),
@@ -261,13 +262,14 @@ impl Jobs {
         };
         let keeps_original = first && self.keeps_copies(&resource);
         let storage = self.storage.clone();
-        self.spawn_blocking(name, pass, move || {
+        self.spawn_blocking(name.clone(), pass, move || {
             if let Some(manifest) = manifest {
                 storage.save(&manifest);
             }
             let disk = &*storage.disk;
             let replaced = if resource.is_removed() {
                 let remove = || files::remove(disk, &resource.dest);
+                mode_records::forget(&resource);
                 (storage.edits.overwrite(&resource, remove)).map(|()| Replaced::default())
             } else {
                 let keep = || storage.save_original(&resource);
@@ -285,6 +287,9 @@ impl Jobs {
                         is_created,
                     })
             };
+            if replaced.is_ok() {
+                storage.note_exposure(&name, &resource);
+            }
             (Done::Replaced(replaced.map_err(Fault::from)), Vec::new())
         });
     }

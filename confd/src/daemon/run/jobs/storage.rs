@@ -1,7 +1,7 @@
 //! The files and the persistent state, shared with the blocking pool.
 //! Saving may wait for the disk, so the agent's thread leaves it to a step or to `writer.rs`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -9,10 +9,12 @@ use agent::chain;
 use parking_lot::Mutex;
 
 use crate::daemon::run::copies;
+use crate::decide::modes::describe;
 use crate::decide::plan::Manifest;
-use crate::decide::resource::Resource;
+use crate::decide::resource::{Resource, Secrecy};
 use crate::deliver::disk::Disk;
 use crate::deliver::edits::Edits;
+use crate::deliver::files;
 use crate::deliver::generations::Generations;
 use crate::deliver::state::StateFile;
 use crate::render::hash::ContentHash;
@@ -25,6 +27,8 @@ pub(super) struct Storage {
     state: Arc<StateFile>,
     pub(super) generations: Generations,
     pub(super) edits: Edits,
+    /// The resources with a file in which everybody can read a secret, each with its warning.
+    pub(super) exposed: Mutex<BTreeMap<String, String>>,
     /// The copies of original files that no list of rollback targets has named yet. An older list must not delete them.
     originals: Mutex<BTreeSet<ContentHash>>,
     /// The copies that were saved since the unused ones were last deleted.
@@ -44,6 +48,7 @@ impl Storage {
             disk,
             state,
             generations,
+            exposed: Mutex::default(),
             originals: Mutex::default(),
             unswept_copies: AtomicUsize::new(0),
             save_error: Mutex::default(),
@@ -53,6 +58,26 @@ impl Storage {
     /// The last error from saving the manifest.
     pub(super) fn problem(&self) -> Option<String> {
         self.save_error.lock().clone()
+    }
+
+    /// Call this when the files of a render are in place. A warning is logged once.
+    pub(super) fn note_exposure(&self, name: &str, resource: &Resource) {
+        let exposed = resource.parts().iter().filter(|file| {
+            file.mode.is_none()
+                && matches!(file.secrecy, Secrecy::Secret(_))
+                && files::plan_mode(&*self.disk, file).is_ok_and(|plan| plan.is_exposed())
+        });
+        let exposed: Vec<String> = exposed.map(describe).collect();
+        if exposed.is_empty() {
+            self.exposed.lock().remove(name);
+            return;
+        }
+        let warning = format!("everybody can read {}", exposed.join(" and "));
+        let before = self.exposed.lock().insert(name.to_owned(), warning.clone());
+        if before.as_ref() != Some(&warning) {
+            let hint = catalog::agent::Resource::EXPOSED_HINT;
+            tracing::warn!(resource = name, hint, "{warning}");
+        }
     }
 
     /// Saves the file that confd is about to replace for the first time.

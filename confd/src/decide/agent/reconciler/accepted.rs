@@ -15,6 +15,7 @@ use crate::decide::held_back::{has_instances, merge};
 use crate::decide::plan::{Generation, Manifest, Rejection};
 use crate::render::hash::ContentHash;
 use crate::render::reads::ReadSet;
+use crate::render::reads::SecretFiles;
 
 /// The inputs of one file.
 #[derive(Debug, Clone)]
@@ -50,6 +51,8 @@ pub(super) struct History {
     pub(super) first_file: FirstFile,
     /// Content known to be on disk and loaded by the service. A render with this hash skips the comparison with the disk.
     pub(super) settled: Option<ContentHash>,
+    /// The secrets of the last render that was compared with `settled`.
+    pub(super) secret_files: SecretFiles,
     /// The next pass compares with the disk even if the content is settled or was rolled back.
     pub(super) must_compare: bool,
 }
@@ -65,6 +68,7 @@ impl Default for History {
             is_proposing: false,
             first_file: FirstFile::No,
             settled: None,
+            secret_files: SecretFiles::new(),
             must_compare: true,
         }
     }

@@ -25,6 +25,7 @@ impl Reconciler {
         if buffered.iter().any(is_read) {
             self.schedule.debounce(context.now);
         }
+        let secret_files = output.reads.secret_files.clone();
         let (content, text) = if candidate == Candidate::Followed {
             self.take_followed_render(output, context)?
         } else {
@@ -44,6 +45,10 @@ impl Reconciler {
             if self.is_rejected(content, context) {
                 return Break(Ending::Skipped);
             }
+        }
+        // The same content may need another mode.
+        if secret_files != self.history.secret_files {
+            (self.history.settled, self.history.secret_files) = (None, secret_files);
         }
         if self.history.settled == Some(content) && !self.history.must_compare {
             self.await_failing_holders(candidate, context)?;
