@@ -6,6 +6,7 @@ mod faults;
 mod files;
 mod fleet;
 mod log;
+mod modes;
 mod rejected;
 mod values;
 

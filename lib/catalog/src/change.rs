@@ -92,6 +92,9 @@ pub struct Reply {
     pub error: Option<String>,
     /// Why a file cannot be tried, or cannot return to the stored keys.
     pub note: Option<String>,
+    /// One line for each file that the values close to other users, or in which everybody could read a secret.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub modes: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

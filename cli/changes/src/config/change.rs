@@ -13,11 +13,12 @@ use catalog::traffic::Query;
 use store_client::ops;
 use store_client::session::Session;
 use store_proto::etcdserverpb::TxnRequest;
+use syntax::secret::has_secret;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::args::Manner;
-use super::decide::log;
+use super::decide::log::{self, Edits};
 use super::decide::proposal::{Proposal, TxnOutcome};
 use super::decide::rollout::{Pace, Rollout};
 use super::decide::traffic::Traffic;
@@ -72,6 +73,7 @@ pub(super) async fn run(
         has_told_gap: false,
     };
     if manner.now {
+        tell_new_secrets(&change.proposal.edits, report);
         return change.commit().await.and_then(|written| written);
     }
     let mut session = Session::open(&store.link, TTL_SECONDS, Duration::ZERO)
@@ -81,6 +83,22 @@ pub(super) async fn run(
     let result = change.roll_out(&mut session, manner, report).await;
     session.close().await;
     result
+}
+
+/// Without a check, no agent names its files.
+fn tell_new_secrets(edits: &Edits, report: &mut Report) {
+    let new = edits.iter().filter(|(key, edit)| {
+        let is_secret =
+            |value: &Option<String>| value.as_ref().is_some_and(|value| has_secret(key, value));
+        is_secret(&edit.new) && !is_secret(&edit.old)
+    });
+    let keys: Vec<String> = new.map(|(key, _)| key.clone()).collect();
+    if !keys.is_empty() {
+        report.note(format!(
+            "a file that reads {} may get mode 0600, unless its resource sets `mode`; without --now, the agents name such files",
+            verdict::listed(keys)
+        ));
+    }
 }
 
 fn sign(proposal: &mut Proposal, store: &Store, message: &str) {
@@ -167,6 +185,9 @@ impl Change<'_> {
             let verdict = rollout.step(started.elapsed(), &survey.observation);
             for line in rollout.progress.drain(..) {
                 report.progress(line);
+            }
+            for notice in rollout.mode_notices() {
+                report.note_once(notice.clone());
             }
             (self.proposal.entry.tried, self.proposal.entry.agents) = rollout.counts();
             let accepted = match verdict {

@@ -97,6 +97,11 @@ impl Rollout {
         )
     }
 
+    /// What the agents' checks say about the modes of files.
+    pub fn mode_notices(&self) -> impl Iterator<Item = &String> {
+        self.agents.values().flat_map(|agent| &agent.reply.modes)
+    }
+
     pub fn is_advancing(&self) -> bool {
         self.failure.is_none()
     }

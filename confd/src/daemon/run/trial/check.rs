@@ -16,15 +16,18 @@ use crate::daemon::run::staging::{self, blocking};
 use crate::daemon::run::{services, time_limit};
 use crate::decide::agent::{Fault, Output};
 use crate::decide::child::Settings;
+use crate::decide::modes::{MODE_DEFAULT, ModePlan, describe};
 use crate::decide::resource::Resource;
 use crate::decide::secrecy::marked;
 use crate::deliver::disk::OsDisk;
-use crate::deliver::side_files;
+use crate::deliver::{files, side_files};
 use crate::render::engine::Globals;
 use crate::settings::confdir::CompiledResource;
 
 /// The files that a reply names: enough for one line of progress.
 const FILES_MAX: usize = 3;
+/// The notices of modes in a reply, about 4 KiB. One more line counts the rest.
+const MODES_MAX: usize = 20;
 
 pub(super) struct Check {
     pub(super) candidates: Vec<Candidate>,
@@ -71,7 +74,7 @@ impl Check {
                     fault.message
                 )))
             };
-            match self.judge(one).await {
+            match self.judge(one, &mut reply.modes).await {
                 Ok(Verdict::Unchanged) => {}
                 Ok(Verdict::Changed) => changed.push(one),
                 Ok(Verdict::Untried(fault)) => reply.note = describe(fault),
@@ -80,6 +83,12 @@ impl Check {
                     break;
                 }
             }
+        }
+        if reply.modes.len() > MODES_MAX {
+            let others = reply.modes.split_off(MODES_MAX).len();
+            reply
+                .modes
+                .push(format!("more files get a secret: {others}"));
         }
         let resources = Vec::from_iter(changed.iter().map(|one| &*one.compiled.resource));
         let found = Service::find(&resources, self.child.as_ref()).await;
@@ -114,7 +123,8 @@ impl Check {
         }
     }
 
-    async fn judge(&self, one: &Candidate) -> Result<Verdict, Fault> {
+    /// Adds the lines for [`Reply::modes`] to `notices`.
+    async fn judge(&self, one: &Candidate, notices: &mut Vec<String>) -> Result<Verdict, Fault> {
         let resource = &one.compiled.resource;
         if !resource.layers.is_empty() {
             return Ok(Verdict::Untried(Fault::new(
@@ -131,12 +141,22 @@ impl Check {
             render(one, &self.stored).await?,
             render(one, &self.proposed).await?,
         );
-        if after.waits_for.is_some()
-            || (after.result.is_ok() && after.result == before.result && !one.is_new)
-        {
+        if after.waits_for.is_some() {
+            return Ok(Verdict::Unchanged);
+        }
+        let modes = (
+            plan_modes(resource, &before).await?,
+            plan_modes(resource, &after).await?,
+        );
+        let files = || modes.0.iter().zip(&modes.1);
+        let has_same_modes = files().all(|((_, old), (_, new))| old.mode == new.mode);
+        if after.result.is_ok() && after.result == before.result && has_same_modes && !one.is_new {
             return Ok(Verdict::Unchanged);
         }
         let Err(fault) = self.check(resource, after).await else {
+            let notice =
+                |((_, old), (file, new)): (&(_, _), &(_, _))| mode_notice(resource, file, old, new);
+            notices.extend(files().filter_map(notice));
             return Ok(Verdict::Changed);
         };
         match self.check(resource, before).await {
@@ -168,6 +188,43 @@ impl Check {
         staging::discard(Arc::new(OsDisk), staged).await;
         result
     }
+}
+
+/// Each file of a resource with the mode that this render gives it. Empty if a destination is invalid, which the check reports.
+async fn plan_modes(
+    resource: &Resource,
+    output: &Output,
+) -> Result<Vec<(Resource, ModePlan)>, Fault> {
+    let resource = marked(resource, &output.reads.secret_files);
+    blocking(move || {
+        let plan = |file: &Resource| Some((file.clone(), files::plan_mode(&OsDisk, file).ok()?));
+        let plans: Option<_> = resource.parts().iter().map(plan).collect();
+        plans.unwrap_or_default()
+    })
+    .await
+}
+
+fn mode_notice(
+    resource: &Resource,
+    file: &Resource,
+    old: &ModePlan,
+    new: &ModePlan,
+) -> Option<String> {
+    let owner = resource.expanded_from.as_ref();
+    let name = owner.map_or(&resource.name, |owner| &owner.resource);
+    let secret = describe(file);
+    if new.closes {
+        let (mode, open) = (new.mode, new.current.unwrap_or(MODE_DEFAULT));
+        return Some(format!(
+            "the change puts {secret}, so the file gets mode {mode:04o}; to keep it readable for another user, set `owner`, \
+             `group` or `mode: \"{open:04o}\"` in the resource {name}"
+        ));
+    }
+    (file.mode.is_none() && new.is_exposed() && !old.is_exposed()).then(|| {
+        format!(
+            "the change puts {secret}, and everybody can read that file; to close it, set `mode: \"0600\"` in the resource {name}"
+        )
+    })
 }
 
 async fn render(one: &Candidate, keys: &Snapshot) -> Result<Output, Fault> {
