@@ -104,9 +104,8 @@ impl Shop {
     fn await_tidy(&self) -> Vec<String> {
         wait::until("the end of the watchdog's work", wait::LONG, || {
             let all = self.site.containers();
-            let words = ["ctl", "get", "--prefix", "/muster/overrides/"];
-            let left = self.site.host().try_run(&words)?;
-            let state = format!("{all:?} {left}");
+            let left = self.site.overrides()?;
+            let state = format!("{all:?} {left:?}");
             (all.len() == 1 && left.is_empty())
                 .then_some(all)
                 .ok_or(state)

@@ -195,10 +195,22 @@ impl Site {
     #[track_caller]
     pub(super) fn assert_tidy(&self, containers: usize) {
         assert_eq!(self.containers().len(), containers);
-        let overrides = self
-            .host()
-            .try_run(&["ctl", "get", "--prefix", "/muster/overrides/"]);
-        assert_eq!(overrides.as_deref(), Ok(""));
+        assert_eq!(self.overrides(), Ok(Vec::new()));
+    }
+
+    /// The keys of the overrides, without the registrator's claims to names.
+    pub(super) fn overrides(&self) -> Result<Vec<String>, String> {
+        let words = [
+            "ctl",
+            "get",
+            "--prefix",
+            "--keys-only",
+            "/muster/overrides/",
+        ];
+        let keys = self.host().try_run(&words)?;
+        let keys = keys.split_whitespace();
+        let others = keys.filter(|key| catalog::names::parse_key(key).is_none());
+        Ok(others.map(str::to_owned).collect())
     }
 
     /// Returns the version that answers.

@@ -141,6 +141,7 @@ pub(super) fn leftovers(fleet: &Fleet) -> Verdict {
         .iter()
         .any(|one| key.starts_with(one))
             && !key.starts_with(catalog::single::PREFIX)
+            && catalog::names::parse_key(key).is_none()
     };
     let left = Vec::from_iter(keys.lines().filter(is_left));
     ensure(left.is_empty(), || format!("6: keys are left: {left:?}"))?;
