@@ -10,6 +10,7 @@ mod images;
 mod interruptions;
 mod kept;
 mod links;
+mod names;
 mod own_proxy;
 mod plan;
 mod project;

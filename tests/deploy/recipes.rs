@@ -8,7 +8,7 @@ use end_to_end::programs;
 use super::site::{Site, ends};
 use crate::guides::script::{document, fences};
 
-fn recipe(info: &str) -> String {
+pub(super) fn recipe(info: &str) -> String {
     let text = document("guides/deploy.md");
     let found = fences(&text).into_iter().find(|(other, ..)| *other == info);
     found.expect("a recipe in the manual").2

@@ -94,7 +94,8 @@ impl Site {
             host.flags.push(format!("--proxy-listen={front}"));
             self.fronts.push(front);
         }
-        if !flags.contains(&"--without=registrator") {
+        let has_routes = flags.iter().any(|flag| flag.starts_with("--routes"));
+        if !flags.contains(&"--without=registrator") && !has_routes {
             host.flags.push(format!("--routes={}.test", self.name));
         }
         match self.hosts.first() {
@@ -179,6 +180,13 @@ impl Site {
     #[track_caller]
     pub(super) fn compose(&self, line: &str) -> String {
         ends(self.run(Command::new(&self.compose_program), line), 0, &[])
+    }
+
+    /// Removes another project that was started from its folder.
+    pub(super) fn remove_project(&self, project: &str) {
+        let line = format!("-p {project} down --volumes --timeout=0");
+        self.run(Command::new(programs::compose()), &line)
+            .wait_exit(wait::LONG);
     }
 
     /// The ids of all its containers, holders included.

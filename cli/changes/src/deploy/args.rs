@@ -77,6 +77,9 @@ pub struct Args {
     /// Accept a new version that lacks a route of the old one, or a service that your own proxy reads
     #[arg(long)]
     pub(crate) drop_routes: bool,
+    /// Accept that a service joins or displaces another project's service of the same name, as in a blue-green update
+    #[arg(long)]
+    pub(crate) share_names: bool,
     /// Container engine [default: unix:///var/run/docker.sock]
     #[arg(long, value_name = "URL", env = "DOCKER_HOST")]
     docker_host: Option<String>,

@@ -132,6 +132,9 @@ async fn deploy(context: &mut Context<'_>, names: &[&str], claim: &Claim) -> Res
     let Some(plan) = Box::pin(plan::plan(context, names, Some(&claim.registry))).await? else {
         return Ok(false);
     };
+    for (key, value) in &plan.accepted {
+        claim.keep(key, value).await?;
+    }
     Box::pin(Run::new(context, claim, &plan).perform(&counted, counted_at)).await
 }
 

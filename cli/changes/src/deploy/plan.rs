@@ -4,9 +4,10 @@ pub(crate) mod dry_run;
 pub(crate) mod images;
 mod json;
 mod lint;
+mod other_projects;
 mod pins;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -36,6 +37,8 @@ pub(crate) struct Plan {
     pub(crate) orphans: Vec<Container>,
     /// See [`Fetched::pins`].
     pub(crate) pins: Vec<String>,
+    /// The keys and values that keep what `--share-names` has accepted.
+    pub(crate) accepted: BTreeMap<String, String>,
 }
 
 /// `names` are in the order of their dependencies. Returns `None` after a refusal, which it has printed.
@@ -61,6 +64,14 @@ pub(crate) async fn plan(
         );
     }
     let lint = Lint::new(context, &subjects, &containers, registry).await?;
+    let planned = lint.records.clone();
+    let known = Box::pin(other_projects::read(
+        context,
+        planned,
+        &containers,
+        registry,
+    ))
+    .await;
     subjects.retain(|one| obstacles.iter().all(|(other, _)| *other != one.name));
     let (dry_run, mut steps) = (
         Box::pin(DryRun::of_all(context, &subjects)).await?,
@@ -69,6 +80,7 @@ pub(crate) async fn plan(
     for subject in subjects {
         let planned = async {
             let step = dry_run.facts(context, subject, &steps).await?.plan()?;
+            other_projects::check(context, &known, &step)?;
             check(context, &step, &containers, &lint)
                 .await
                 .map(|()| step)
@@ -80,10 +92,11 @@ pub(crate) async fn plan(
         }
     }
     let steps = schedule(project, steps);
-    let mut notes = BTreeSet::new();
+    let (mut notes, mut accepted) = (BTreeSet::new(), BTreeMap::new());
     for step in &steps {
         tell(context, step, &containers, &lint).await?;
         lint.print_findings(context, step, &mut notes);
+        accepted.extend(other_projects::announce(context, &known, step));
         context
             .announce_downtime(step, &containers, registry)
             .await?;
@@ -137,6 +150,7 @@ pub(crate) async fn plan(
         steps,
         orphans,
         pins,
+        accepted,
     }))
 }
 

@@ -102,6 +102,20 @@ impl Node {
         super::lint::planned::lint(&self.inspector.rules, all, replaced)
     }
 
+    /// The native records that a container would get if its checks pass. Their addresses are made up.
+    #[must_use]
+    pub fn records_of(&self, planned: &Planned) -> Vec<Record> {
+        let evaluation = self.inspector.evaluate_healthy(&planned.container());
+        self.native(evaluation.wanted).into_values().collect()
+    }
+
+    fn native(&self, wanted: BTreeMap<String, String>) -> BTreeMap<String, Record> {
+        let all = wanted.into_iter();
+        all.filter(|(key, _)| key.starts_with(&self.registry))
+            .filter_map(|(key, json)| Some((key, Record::from_json(json.as_bytes()).ok()?)))
+            .collect()
+    }
+
     /// Reads what labels refer to: policies, the owners of routes, and other containers' definitions.
     pub async fn refresh(&mut self) -> Result<(), String> {
         self.inspector.rules = rules(&self.config, self.name());
@@ -139,13 +153,7 @@ impl Node {
             (check.spec.interval_ms.saturating_mul(rounds)).saturating_add(check.spec.grace_ms)
         });
         let check_time = Duration::from_millis(check_ms.max().unwrap_or(0));
-        let native = evaluation
-            .wanted
-            .into_iter()
-            .filter(|(key, _)| key.starts_with(&self.registry));
-        let records: BTreeMap<String, Record> = native
-            .filter_map(|(key, json)| Some((key, Record::from_json(json.as_bytes()).ok()?)))
-            .collect();
+        let records = self.native(evaluation.wanted);
         let (mut open_ports, mut is_called) = (BTreeSet::new(), false);
         for record in records.values().filter(|one| one.proto == Proto::Tcp) {
             let port = record

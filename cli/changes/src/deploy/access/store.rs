@@ -351,6 +351,12 @@ impl Claim {
         .await
     }
 
+    /// Writes a key that outlasts this run.
+    pub(crate) async fn keep(&self, key: &str, value: &str) -> Result<(), Failure> {
+        let put = ops::put(key, value.to_owned(), 0);
+        patiently(async || self.write(put.clone()).await).await
+    }
+
     /// Writes a record that ends with this run, or deletes it.
     pub(crate) async fn set_record(
         &self,

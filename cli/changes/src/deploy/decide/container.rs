@@ -62,6 +62,10 @@ impl Container {
         self.text("/State/Status") == "running"
     }
 
+    pub(crate) fn has_run(&self) -> bool {
+        self.text("/State/Status") != "created"
+    }
+
     pub(crate) fn is_restarting(&self) -> bool {
         self.text("/State/Status") == "restarting"
     }

@@ -2,6 +2,7 @@
 
 pub(crate) mod image;
 pub(crate) mod labels;
+pub(crate) mod names;
 pub(crate) mod order;
 pub(crate) mod progress;
 pub(crate) mod steps;

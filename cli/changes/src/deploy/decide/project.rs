@@ -18,6 +18,8 @@ pub(crate) struct Project {
     pub(crate) name: String,
     #[serde(default)]
     pub(crate) services: BTreeMap<String, Service>,
+    #[serde(default)]
+    networks: BTreeMap<String, Value>,
     /// `COMPOSE_COMPATIBILITY`, with which Compose joins the parts of a name with `_`. Read only if an image's name needs it.
     #[serde(skip)]
     pub(crate) has_old_names: bool,
@@ -46,7 +48,7 @@ pub(crate) struct Service {
     volumes_from: Vec<String>,
     tmpfs: Vec<String>,
     networks: BTreeMap<String, Value>,
-    network_mode: String,
+    pub(crate) network_mode: String,
     mac_address: Option<String>,
     ipc: String,
     pid: String,
@@ -189,6 +191,13 @@ impl Project {
     pub(crate) fn container_name(&self, name: &str) -> String {
         let named = self.services[name].container_name.clone();
         named.unwrap_or_else(|| self.join(&[&self.name, name, "1"]))
+    }
+
+    /// The engine's names of a service's networks.
+    pub(crate) fn networks_of(&self, name: &str) -> Vec<String> {
+        let keys = self.services[name].networks.keys();
+        keys.filter_map(|key| Some(self.networks.get(key)?["name"].as_str()?.to_owned()))
+            .collect()
     }
 
     fn join(&self, parts: &[&str]) -> String {

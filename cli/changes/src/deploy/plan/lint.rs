@@ -1,11 +1,13 @@
-//! What the file and the images tell about the containers before they exist: the faults in their labels, and the order of
-//! their later updates.
+//! What the file and the images tell about the containers before they exist: the faults in their labels, their records, and
+//! the order of their later updates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use agent::Failure;
 use catalog::agent::FrontEnd;
+use catalog::record::Record;
 use registrator::node::Linted;
+use registrator::rules::container::Port;
 
 use crate::deploy::access::context::Context;
 use crate::deploy::decide::container::Container;
@@ -20,6 +22,8 @@ use crate::deploy::terminal::say;
 pub(crate) struct Lint<'a> {
     /// Empty in a dry run without a running muster.
     pub(crate) front_ends: Vec<FrontEnd>,
+    /// The records that each service's containers will get.
+    pub(crate) records: BTreeMap<String, Vec<Record>>,
     linted: BTreeMap<&'a str, Linted>,
     /// The project's containers once every service runs.
     containers: Vec<Container>,
@@ -52,6 +56,17 @@ impl<'a> Lint<'a> {
         lint.containers.extend_from_slice(present);
         let names = subjects.iter().map(|one| one.name);
         lint.linted = names.zip(context.node.lint(&planned, &replaced)).collect();
+        for mut planned in planned {
+            // Only a container with a port gets a name, and most images declare one.
+            if lint.without_image.contains(planned.service.as_str())
+                && planned.exposed.is_empty()
+                && planned.published.is_empty()
+            {
+                planned.exposed.extend(Port::parse("80"));
+            }
+            let records = context.node.records_of(&planned);
+            lint.records.insert(planned.service, records);
+        }
         if let Some(registry) = registry {
             lint.front_ends = registry.front_ends(&context.node).await?;
         }

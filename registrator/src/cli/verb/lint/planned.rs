@@ -2,7 +2,7 @@
 //! Errors that depend on a container's networks show only once it runs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, Ipv6Addr};
 
 use catalog::layout::Kind;
 use catalog::record::State;
@@ -10,7 +10,7 @@ use catalog::route::Route;
 
 use super::{Remarks, faults};
 use crate::cli::verb::compose::unread_labels;
-use crate::rules::container::{Binding, Container, Network, Port};
+use crate::rules::container::{Binding, Container, Network, NetworkMode, Port};
 use crate::rules::desired::{Rules, evaluate, unrouted};
 use crate::rules::routes::{Claims, Context, static_config};
 use crate::rules::scheme::Scheme;
@@ -18,6 +18,10 @@ use crate::rules::scheme::Scheme;
 /// A service's container, from its file and its image.
 #[derive(Debug, Default)]
 pub struct Planned {
+    pub project: String,
+    pub service: String,
+    pub container_name: String,
+    pub image: String,
     /// The names at which other containers reach it.
     pub names: Vec<String>,
     pub labels: BTreeMap<String, String>,
@@ -25,14 +29,54 @@ pub struct Planned {
     pub swarm_labels: Vec<String>,
     pub env: Vec<String>,
     pub command: Vec<String>,
-    /// The ports that its image and its file declare. Empty if it has no network of its own.
+    /// The ports that its image and its file declare.
     pub exposed: BTreeSet<Port>,
     pub published: BTreeSet<Port>,
+    /// As Compose or the engine writes it, such as `host` or `service:vpn`.
+    pub network_mode: String,
+    /// The engine's names of its networks.
+    pub networks: Vec<String>,
 }
 
 impl Planned {
     /// The further names of a container on the host's network.
     pub const HOST_NAMES: [&str; 3] = crate::rules::routes::HOST_NAMES;
+
+    /// The running container, with made-up addresses. It listens on all its ports.
+    pub(in crate::cli::verb) fn container(&self) -> Container {
+        let binding = |port: &Port| Binding {
+            address: Ipv4Addr::UNSPECIFIED.into(),
+            port: port.number,
+        };
+        let network = |name: &str| Network {
+            name: name.to_owned(),
+            v4: Some(Ipv4Addr::new(172, 18, 0, 2)),
+            v6: Some(Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, 2)),
+            driver: None,
+        };
+        let networks = self.networks.iter().map(String::as_str);
+        let networks = networks.chain(self.networks.is_empty().then_some("default"));
+        let mut labels = self.labels.clone();
+        for (key, value) in [("project", &self.project), ("service", &self.service)] {
+            labels.insert(format!("com.docker.compose.{key}"), value.clone());
+        }
+        let (ports, published) = (&self.exposed | &self.published, self.published.iter());
+        Container {
+            image: self.image.clone(),
+            labels,
+            env: self.env.clone(),
+            listening: (self.network_mode == "host").then(|| ports.clone()),
+            exposed: ports,
+            published: published.map(|port| (*port, vec![binding(port)])).collect(),
+            network_mode: match self.network_mode.as_str() {
+                "host" => NetworkMode::Host,
+                "none" => NetworkMode::None,
+                _ => NetworkMode::Own,
+            },
+            networks: networks.map(network).collect(),
+            ..Container::running("planned".to_owned(), self.container_name.clone())
+        }
+    }
 }
 
 /// The findings for one [`Planned`] container.
@@ -78,29 +122,17 @@ pub(in crate::cli::verb) fn lint(rules: &Rules, all: &[Planned], replaced: &[&st
 
 /// Why it gets no route, if it would get one with a single port. Other reasons may come from the made-up addresses.
 fn ambiguous_port(rules: &Rules, planned: &Planned) -> Option<String> {
+    // The ports of a shared network show only once the container runs.
+    if planned.network_mode == "host" || planned.network_mode.contains(':') {
+        return None;
+    }
     let mut rules = rules.clone();
     // A dry run may not know the agent's settings, and no other port could serve the route.
     rules.internal |= planned.published.is_empty();
     let missing_route = |ports: &BTreeSet<Port>| {
-        let binding = |port: &Port| Binding {
-            address: Ipv4Addr::UNSPECIFIED.into(),
-            port: port.number,
-        };
-        let published = planned.published.intersection(ports);
-        let container = Container {
-            image: "planned".to_owned(),
-            labels: planned.labels.clone(),
-            env: planned.env.clone(),
-            exposed: ports.clone(),
-            published: published.map(|port| (*port, vec![binding(port)])).collect(),
-            networks: vec![Network {
-                name: "default".to_owned(),
-                v4: Some(Ipv4Addr::new(172, 18, 0, 2)),
-                v6: None,
-                driver: None,
-            }],
-            ..Container::running("planned".to_owned(), "planned".to_owned())
-        };
+        let mut container = planned.container();
+        container.exposed.clone_from(ports);
+        container.published.retain(|port, _| ports.contains(port));
         let evaluation = evaluate(&container, &rules, State::Up, "");
         (!unrouted::has_route(&evaluation)).then_some(evaluation.unrouted)
     };
@@ -186,6 +218,8 @@ mod tests {
         ] {
             let labels = [("muster.route", "a.test"), label];
             let planned = Planned {
+                container_name: "git".to_owned(),
+                image: "gitea".to_owned(),
                 labels: labels
                     .map(|(key, value)| (key.to_owned(), value.to_owned()))
                     .into(),

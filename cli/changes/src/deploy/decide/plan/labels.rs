@@ -1,6 +1,6 @@
 //! [pure] What the plan says about the labels of each service, and when they are a reason to refuse it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use agent::Failure;
 use registrator::node::{Linted, Planned, Unserved};
@@ -37,17 +37,16 @@ pub(crate) fn planned(project: &Project, name: &str, image: Value) -> Planned {
         names.extend(Planned::HOST_NAMES.map(str::to_owned));
     }
     names.extend(service.fixed_addresses().map(str::to_owned));
-    let declared = image.0["Config"]["ExposedPorts"]
-        .as_object()
-        .into_iter()
-        .flatten();
-    let exposed = declared.map(|(port, _)| port).chain(&service.expose);
-    let has_own_network = service.has_own_network();
+    let mut exposed = ports(&image.0["Config"]["ExposedPorts"]);
+    exposed.extend(service.expose.iter().filter_map(|port| Port::parse(port)));
     Planned {
-        exposed: exposed
-            .filter_map(|port| Port::parse(port))
-            .filter(|_| has_own_network)
-            .collect(),
+        project: project.name.clone(),
+        service: name.to_owned(),
+        container_name: project.container_name(name),
+        image: project.image(name),
+        network_mode: service.network_mode.clone(),
+        networks: project.networks_of(name),
+        exposed,
         published: service
             .published_ports()
             .filter_map(|port| Port::parse(&port))
@@ -58,6 +57,29 @@ pub(crate) fn planned(project: &Project, name: &str, image: Value) -> Planned {
         env,
         command: service.command.iter().flatten().map(plain).collect(),
     }
+}
+
+/// A container that exists already, as it would be after a start.
+pub(crate) fn present(project: &str, container: &Container) -> Planned {
+    Planned {
+        project: project.to_owned(),
+        service: container.service().to_owned(),
+        container_name: container.name().to_owned(),
+        image: container.text("/Config/Image").to_owned(),
+        network_mode: container.text("/HostConfig/NetworkMode").to_owned(),
+        networks: container.networks().map(|(name, _)| name.clone()).collect(),
+        exposed: ports(&container.0["Config"]["ExposedPorts"]),
+        published: ports(&container.0["HostConfig"]["PortBindings"]),
+        labels: container.labels(),
+        env: container.env(),
+        ..Planned::default()
+    }
+}
+
+/// The keys of one of the engine's tables of ports.
+fn ports(table: &Value) -> BTreeSet<Port> {
+    let entries = table.as_object().into_iter().flatten();
+    entries.filter_map(|(port, _)| Port::parse(port)).collect()
 }
 
 /// Refuses new containers that would serve none of the routes that they ask for. The run's final check covers unchanged ones.
