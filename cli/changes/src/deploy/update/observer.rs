@@ -18,6 +18,7 @@ use crate::deploy::access::sockets;
 use crate::deploy::decide::container::Container;
 use crate::deploy::decide::update::baseline::Baseline;
 use crate::deploy::decide::update::clients::Counts;
+use crate::deploy::decide::update::downtime::is_peer;
 use crate::deploy::decide::update::drain::{Drain, Progress};
 use crate::deploy::decide::update::observation::{ContainerState, Observation};
 use crate::deploy::decide::update::options::Options;
@@ -208,8 +209,12 @@ impl Deployer<'_> {
             .iter()
             .chain(&observation.new)
             .any(|one| one.routes().next().is_some());
-        let mut alike =
-            (stored.records.values()).filter(|one| !has_route || !one.routes.is_empty());
+        let mut own = (stored.records.values()).filter(|one| is_of(old, one) || is_of(new, one));
+        let waits = own.any(|record| record.wait().is_some());
+        let mut alike = stored.records.values().filter(|one| {
+            (!has_route || !one.routes.is_empty())
+                && is_peer(one, &self.context.project.name, waits)
+        });
         observation.has_others = alike.any(|one| {
             one.takes_traffic() && !one.is_stand_in() && !is_of(old, one) && !is_of(new, one)
         });

@@ -11,6 +11,7 @@ use catalog::stand_in::LIMIT_MAX;
 use syntax::duration::format;
 
 use super::drain::{DRAIN_DEFAULT, Limits};
+use crate::deploy::decide::plan::names::project_of;
 use crate::deploy::decide::project::Project;
 
 /// How long a request waits in the queue by default. 30 s, because most clients and proxies give up after a minute.
@@ -31,6 +32,11 @@ pub(crate) fn serves(record: &Record) -> bool {
     record.takes_traffic() && record.proto == Proto::Tcp && !record.is_stand_in()
 }
 
+/// Whether a record can get the clients of `project` under its name. A project that waits for the name shares no client with another.
+pub(crate) fn is_peer(record: &Record, project: &str, project_waits: bool) -> bool {
+    project_of(record) == project || (!project_waits && record.wait().is_none())
+}
+
 /// The `leaving` records whose clients no record in `others` takes over. Of several replicas, only the first is returned, because
 /// replicas share a request queue.
 pub(crate) fn unserved<'a>(leaving: &'a [Record], others: &[Record]) -> Vec<&'a Record> {
@@ -42,7 +48,10 @@ pub(crate) fn unserved<'a>(leaving: &'a [Record], others: &[Record]) -> Vec<&'a 
                 .iter()
                 .any(|own| own.match_key() == route.match_key())
         };
-        serves(other) && other.name == one.name && one.routes.iter().all(has)
+        serves(other)
+            && other.name == one.name
+            && is_peer(other, project_of(one), one.wait().is_some())
+            && one.routes.iter().all(has)
     };
     let mut seen = BTreeSet::new();
     let alone = leaving
@@ -215,6 +224,27 @@ mod tests {
         ] {
             let (leaving, others) = ([own.clone(), own.clone()], [other]);
             assert_eq!(unserved(&leaving, &others).len(), count, "{others:?}");
+        }
+    }
+
+    #[test]
+    fn a_project_that_waits_for_the_name_neither_replaces_the_owner_nor_is_replaced() {
+        let of = |project: &str| {
+            let mut record = record("db", "a.test", "up");
+            record.routes.clear();
+            record.container.as_mut().unwrap().project = Some(project.to_owned());
+            let waits = (project == "staging").then(|| json!({"reason": "taken"}));
+            record.origin = serde_json::from_value(json!({"waits": waits})).unwrap();
+            record
+        };
+        for (leaving, other, count) in [
+            ("prod", "staging", 1),
+            ("staging", "prod", 1),
+            ("staging", "staging", 0),
+            ("blue", "green", 0),
+        ] {
+            let found = unserved(&[of(leaving)], &[of(other)]).len();
+            assert_eq!(found, count, "{leaving} {other}");
         }
     }
 
