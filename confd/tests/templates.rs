@@ -764,7 +764,10 @@ fn hostile_records_inject_nothing() {
             keys: BTreeMap::from([("/services/web/x".to_owned(), record.to_json())]),
             ..Case::default()
         });
-        assert_eq!(hostile, clean, "{name}");
+        // The name of haproxy's server ends with a hash of the instance.
+        let hash = |text: &str| format!("_{:016x} ", catalog::hash::fnv_1a(text.bytes()));
+        let expected = clean.replace(&hash(&good.instance), &hash(evil));
+        assert_eq!(hostile, expected, "{name}");
     }
 }
 

@@ -30,7 +30,7 @@ const HAPROXY: &str = r#"defaults
 listen web
   bind ADDRESS
 {% for one in services(name="SERVICE", state="up") %}
-  server web{{ loop.index }} {{ one.hostport }}
+  server {{ one.instance }}-{{ one.address }}:{{ one.port }} {{ one.hostport }}
 {% endfor %}
 "#;
 

@@ -54,17 +54,14 @@ pub(super) fn entry(
             .unwrap_or_default();
         let log_name = format!("{}:{}", word(&instance.host), word(&instance.container));
         // haproxy allows no brackets in a name, and logs an IPv6 address without them.
-        let plain = format!("{}:{}", server.address.ip(), server.address.port());
-        server.log_suffix = (server.name != plain).then(|| format!("_{plain}"));
+        let suffix = format!("_{}:{}", server.address.ip(), server.address.port());
         server.log_address = Some(server.address.to_string()).filter(|own| *own != server.hostport);
-        let suffix = server.log_suffix.as_deref().unwrap_or_default();
-        let mut names = vec![
+        let names = vec![
             server.hostport.clone(),
-            server.name.clone(),
-            format!("{log_name}:{}{suffix}", server.name),
+            server.haproxy_name.clone(),
+            format!("{log_name}:{}{suffix}", server.haproxy_name),
         ];
-        names.dedup();
-        server.log_name = Some(log_name);
+        (server.log_name, server.log_suffix) = (Some(log_name), Some(suffix));
         ListedServer {
             instance,
             names,

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::net::SocketAddr;
 
+use catalog::hash::fnv_1a;
 use catalog::record::{Proto, State};
 use serde::Serialize;
 
@@ -21,6 +22,9 @@ const FALLBACKS_MAX: usize = 3;
 pub(crate) struct Server {
     /// Unique within its route, also across hosts.
     pub(crate) name: String,
+    /// Like `name`, which an instance gets with a reused address. This one passes to no other instance or address, because haproxy
+    /// keeps a server's connections, health and saved state under its name.
+    pub(super) haproxy_name: String,
     /// `10.0.0.1:80`, `[::1]:80` or `unix:PATH`.
     pub(super) hostport: String,
     /// Like `hostport`, with `unix@PATH` for a socket.
@@ -44,7 +48,7 @@ pub(crate) struct Server {
     /// The address in its record, if a local one stands for it. Only for the built-in proxy, like the next field.
     #[serde(skip)]
     pub(super) log_address: Option<String>,
-    /// What follows `name` in haproxy, so that the whole ends with the address in its record.
+    /// What follows `haproxy_name`, so that the whole ends with the address in its record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) log_suffix: Option<String>,
     /// See [`Endpoint::address`].
@@ -56,6 +60,7 @@ pub(crate) struct Server {
 #[derive(Debug, Clone)]
 pub(crate) struct Endpoint {
     pub(crate) name: String,
+    pub(crate) haproxy_name: String,
     /// The Unix socket that stands for `address`.
     pub(crate) socket: Option<String>,
     /// The instance's host, and its address there.
@@ -79,12 +84,19 @@ pub(crate) struct Tuning {
 impl Endpoint {
     pub(super) fn of(instance: &Registration) -> Self {
         let record = &instance.record;
+        let (name, haproxy_name) = if let Some(path) = &instance.socket {
+            // The socket's file has the instance's id as its name.
+            let id = path.rsplit('/').next().unwrap_or_default();
+            (id.to_owned(), id.to_owned())
+        } else {
+            let address = format!("{}:{}", record.address, record.port);
+            // A hash, because a record's text may be anything.
+            let own = format!("{address}_{:016x}", fnv_1a(record.instance.bytes()));
+            (address, own)
+        };
         Self {
-            name: match &instance.socket {
-                // The socket's file has the instance's id as its name.
-                Some(path) => path.rsplit('/').next().unwrap_or_default().to_owned(),
-                None => format!("{}:{}", record.address, record.port),
-            },
+            name,
+            haproxy_name,
             socket: instance.socket.clone(),
             node: record.node.clone(),
             address: SocketAddr::new(record.address, record.port),
@@ -156,6 +168,7 @@ pub(super) fn servers(endpoints: Vec<Endpoint>, is_sticky: bool, spans_hosts: bo
         sticky_id: is_sticky.then(|| one.sticky_id(spans_hosts)),
         fallbacks: Vec::new(),
         name: one.name,
+        haproxy_name: one.haproxy_name,
         log_name: None,
         log_address: None,
         log_suffix: None,

@@ -3,6 +3,7 @@ use super::*;
 fn endpoint(node: &str, last: u8, state: State, priority: u32, weight: u64) -> Endpoint {
     Endpoint {
         name: format!("{node}-{last}"),
+        haproxy_name: format!("{node}-{last}"),
         socket: (node != "here").then(|| format!("/run/{node}-{last}")),
         node: node.to_owned(),
         address: SocketAddr::from(([172, 17, 0, last], 80)),

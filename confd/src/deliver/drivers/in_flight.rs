@@ -48,7 +48,7 @@ pub(crate) async fn in_flight(
         return relayed_in_flight(None, addresses).await;
     };
     let count = |instance: &SocketAddr| {
-        // The shipped template names each server `ip:port`.
+        // The shipped templates begin the name of each server with `ip:port`.
         streams_of(&format!("{}:{}", instance.ip(), instance.port()), &streams)
     };
     Ok(instances.iter().map(count).collect())
@@ -103,13 +103,10 @@ fn streams_of(name: &str, streams: &str) -> usize {
     servers.filter(|word| is_server(word, name)).count()
 }
 
-/// With an access log, the built-in haproxy puts `HOST:CONTAINER:` before the name of each server, and may add `_ADDRESS`.
+/// An underscore and more may follow `name`. With an access log, the built-in haproxy puts `HOST:CONTAINER:` before it.
 fn is_server(word: &str, name: &str) -> bool {
-    let rest = word
-        .splitn(3, ':')
-        .nth(2)
-        .and_then(|own| own.strip_prefix(name));
-    word == name || rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('_'))
+    let is_named = |word: &str| word.split('_').next() == Some(name);
+    is_named(word) || word.splitn(3, ':').nth(2).is_some_and(is_named)
 }
 
 /// The connections to the Unix socket at `path` in the kernel's table. Each has the listener's path, and the state
@@ -190,6 +187,8 @@ mod tests {
     fn streams_are_found_with_and_without_the_containers_name() {
         let streams =
             "a srv=10.0.0.1:80 b\na srv=h:web:10.0.0.1:80 b\na srv=h:web:110.0.0.1:80 b\n";
+        assert_eq!(streams_of("10.0.0.1:80", streams), 2);
+        let streams = "srv=10.0.0.1:80_a srv=h:a_1:10.0.0.1:80_a_10.0.0.1:80 srv=10.0.0.1:8080_a srv=far:web:ab_10.0.0.1:80";
         assert_eq!(streams_of("10.0.0.1:80", streams), 2);
         let address = Address::Unix("/run/ab".into());
         assert_eq!(

@@ -18,4 +18,4 @@
 - resource: haproxy
   name: no instance
   contains: ["backend app"]
-  lacks: ["server app"]
+  lacks: ["    server "]
