@@ -2,6 +2,7 @@
 //! refused silently is noticed and taken back, and that server lines change without a reload.
 
 mod runtime;
+mod server_names;
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -15,7 +16,7 @@ use end_to_end::agents::Agent;
 use end_to_end::authority::{Authority, Holder};
 use end_to_end::confdir::Confdir;
 use end_to_end::etcdctl::Etcdctl;
-use end_to_end::haproxy::Haproxy;
+use end_to_end::haproxy::{Haproxy, server_states};
 use end_to_end::nginx::Nginx;
 use end_to_end::process::{Process, Signal};
 use end_to_end::store::{Store, StoreKind};
@@ -312,14 +313,19 @@ impl Balanced {
 
     /// The same with these further settings.
     fn with(driver: &str, others: &str, settings: &str) -> Self {
+        Self::on([HAPROXY, SERVERS], driver, others, settings)
+    }
+
+    /// The same with this start of the file and these servers, which may also come from the service `web`.
+    fn on([head, servers]: [&str; 2], driver: &str, others: &str, settings: &str) -> Self {
         let fixture = Fixture::new();
         let folder = tempfile::tempdir().expect("a folder");
         let file = folder.path().join("haproxy.cfg");
         let port = port::free();
-        let head = HAPROXY
+        let head = head
             .replace("DIR", &folder.path().display().to_string())
             .replace("PORT", &port.to_string());
-        let template = head.replace("RETRIES", "{{ getv(key='/retries') }}") + SERVERS;
+        let template = head.replace("RETRIES", "{{ getv(key='/retries') }}") + servers;
         fixture.confdir.write("templates/haproxy.tera", &template);
         // No words that haproxy could read.
         let note = "it's {{ getv(key='/retries') }} tries\n";
@@ -328,8 +334,9 @@ impl Balanced {
             "" => "src: haproxy.tera\ndest: FILE\n".to_owned(),
             others => format!("files:\n  - {{src: haproxy.tera, dest: FILE}}\n{others}"),
         };
-        let resource =
-            format!("{files}keys: [/servers, /retries]\n{settings}reload: {{{driver}}}\n");
+        let resource = format!(
+            "{files}keys: [/servers, /services, /retries]\n{settings}reload: {{{driver}}}\n"
+        );
         let master = Haproxy::master_socket(&file);
         let resource = resource
             .replace("FILE", &file.display().to_string())
@@ -339,7 +346,9 @@ impl Balanced {
         std::fs::write(&file, head.replace("RETRIES", "1")).expect("a file");
         let haproxy = Haproxy::start(&file);
         fixture.put("/retries", "3");
-        fixture.put("/servers/a", &backend("a").to_string());
+        let first = backend("a");
+        fixture.put("/servers/a", &first.to_string());
+        fixture.register("a", first, "up");
         let mut agent = fixture.agent().started();
         agent.process().wait_line("reloaded", wait::LONG);
         let balanced = Self {
@@ -405,6 +414,15 @@ impl Balanced {
         balanced
     }
 
+    /// Waits until another worker has replaced this one.
+    #[track_caller]
+    fn await_reload(&self, worker: u32) {
+        wait::until("a new worker", wait::LONG, || match self.haproxy.worker() {
+            now if now != worker => Ok(()),
+            now => Err(now.to_string()),
+        });
+    }
+
     /// Waits until exactly these answer.
     #[track_caller]
     fn serve(&self, names: &[&str]) {
@@ -438,9 +456,6 @@ fn haproxy_scales_out_and_in_without_a_reload() {
         fixture.delete("/servers/a");
         fixture.delete("/servers/c");
         balanced.serve(&["b", "d"]);
-        // Another address under the same name.
-        fixture.put("/servers/b", &backend("e").to_string());
-        balanced.serve(&["d", "e"]);
     });
     assert_eq!(balanced.haproxy.worker(), worker, "it was reloaded");
     // The file matches, so that a new process would start with the same state.
@@ -448,13 +463,8 @@ fn haproxy_scales_out_and_in_without_a_reload() {
     assert_eq!(text.matches("  server ").count(), 2, "{text}");
     // Anything else is a reload.
     fixture.put("/retries", "5");
-    wait::until("a new worker", wait::LONG, || {
-        match balanced.haproxy.worker() {
-            now if now != worker => Ok(()),
-            now => Err(now.to_string()),
-        }
-    });
-    balanced.serve(&["d", "e"]);
+    balanced.await_reload(worker);
+    balanced.serve(&["b", "d"]);
     balanced.agent.stop();
 }
 
@@ -508,6 +518,18 @@ fn the_shipped_haproxy_follows_services_without_a_reload() {
         balanced.serve(&["a", "b", "c"]);
         fixture.delete("/services/web/a");
         balanced.serve(&["b", "c"]);
+        // A restart with another port, and a new instance at a reused address.
+        let names = || server_states(&balanced.file.with_file_name("admin.sock"));
+        let before = names().expect("the servers");
+        fixture.register("b", backend("restarted"), "up");
+        fixture.register("d", c, "up");
+        fixture.delete("/services/web/c");
+        wait::until("both to have new names", wait::LONG, || {
+            let now = names()?;
+            let are_new = now.len() == 2 && now.keys().all(|name| !before.contains_key(name));
+            are_new.then_some(()).ok_or(format!("{now:?}"))
+        });
+        balanced.serve(&["restarted", "c"]);
     });
     assert_eq!(balanced.haproxy.worker(), worker, "it was reloaded");
     balanced.agent.stop();
@@ -528,12 +550,7 @@ fn haproxy_in_a_set_of_files_scales_without_a_reload() {
     assert_eq!(balanced.haproxy.worker(), worker, "it was reloaded");
     // Something else in another file of the set takes one.
     fixture.put("/retries", "5");
-    wait::until("a new worker", wait::LONG, || {
-        match balanced.haproxy.worker() {
-            now if now != worker => Ok(()),
-            now => Err(now.to_string()),
-        }
-    });
+    balanced.await_reload(worker);
     balanced.serve(&["b"]);
     balanced.agent.stop();
 }

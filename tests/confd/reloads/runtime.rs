@@ -2,11 +2,9 @@
 
 use std::net::TcpStream;
 
-use end_to_end::haproxy::server_states;
-
 use super::*;
 
-const DRIVER: &str = "driver: haproxy_runtime, socket: DIR/admin.sock, master: MASTER";
+pub(super) const DRIVER: &str = "driver: haproxy_runtime, socket: DIR/admin.sock, master: MASTER";
 
 impl Balanced {
     fn text(&self) -> String {

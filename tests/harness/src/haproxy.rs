@@ -96,7 +96,11 @@ pub fn server_states(socket: &Path) -> Result<BTreeMap<String, ServerState>, Str
     Ok(rows.map(state).collect())
 }
 
-fn ask(socket: &Path, command: &str) -> std::io::Result<String> {
+/// Sends a command to a socket of haproxy, and returns the response.
+///
+/// # Errors
+/// When it does not answer.
+pub fn ask(socket: &Path, command: &str) -> std::io::Result<String> {
     let mut stream = UnixStream::connect(socket)?;
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
     writeln!(stream, "{command}")?;

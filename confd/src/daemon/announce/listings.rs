@@ -11,6 +11,7 @@ use catalog::served::folder_of;
 use super::sessions::are_idle;
 use crate::daemon::status::Status;
 use crate::decide::listing::{Files, Reload, servers_of};
+use crate::decide::reload::Driver;
 use crate::deliver::drivers;
 
 /// After a signal or a command, the old workers accept requests until the proxy has read its file. nginx needs about
@@ -124,6 +125,10 @@ impl Tracked {
             }
         }
         let first = || match &files.reload {
+            // Its `reload_cmd` may end before the new worker has taken over.
+            Reload::Driver(Driver::HaproxyRuntime { master: None, .. }) => {
+                Count::DueAt(Instant::now() + HANDOVER)
+            }
             Reload::Driver(driver) if driver.is_for_proxy() => Count::DueAt(Instant::now()),
             Reload::None => Count::Unknown,
             _ if files

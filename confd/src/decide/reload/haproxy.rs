@@ -8,7 +8,7 @@ mod servers;
 pub(crate) use self::backends::{Backend, changed_backends, for_guard};
 pub(crate) use self::servers::{Ledger, States, parse_states, without_user_timeout};
 
-/// Section keywords (haproxy's configuration manual up to 3.2; `healthcheck` came with 3.4).
+/// Section keywords (haproxy's configuration manual, up to 3.5).
 const SECTIONS: &[&str] = &[
     "global",
     "defaults",
@@ -30,6 +30,9 @@ const SECTIONS: &[&str] = &[
     "traces",
     "acme",
     "healthcheck",
+    "loggers",
+    "http-hardening",
+    "namespace_list",
 ];
 
 /// Concatenates the old and the new files of a set, as haproxy does with several files. Other files, such as

@@ -54,8 +54,13 @@ fn changes_become_runtime_api_commands_or_require_a_reload() {
         ("# the shop\n", "\n   # another comment\n", Ok(&[])),
         (
             "10.0.0.1:80",
-            "10.0.0.9:81",
-            Ok(&["set server shop/a addr 10.0.0.9 port 81"]),
+            "10.0.0.9:80",
+            Err("the address or the options of shop/a"),
+        ),
+        (
+            "10.0.0.1:80",
+            "10.0.0.1:81",
+            Err("the address or the options of shop/a"),
         ),
         (
             "weight 10",
@@ -113,7 +118,11 @@ fn changes_become_runtime_api_commands_or_require_a_reload() {
             "10.0.0.1:80",
             Err("the options of shop/a"),
         ),
-        ("10.0.0.1:80", "web.internal:80", Err("not an IP address")),
+        (
+            "a 10.0.0.1:80",
+            "c web.internal:80",
+            Err("not an IP address"),
+        ),
         (
             "listen admin",
             "  server c 10.0.0.3:80 id 'a b'\nlisten admin",
@@ -177,13 +186,26 @@ fn a_backend_whose_running_servers_cannot_be_compared_is_reloaded() {
 }
 
 #[test]
+fn the_sections_of_haproxy_3_5_end_a_backend() {
+    for section in [
+        "loggers all\n  log stdout local0",
+        "http-hardening strict\n  all on",
+    ] {
+        let file = format!("backend a\n{section}\n");
+        assert!(is_configuration(section), "{section}");
+        let misplaced = between(&file, &format!("{file}  server x 10.0.0.1:80\n"));
+        assert!(misplaced.is_err(), "{misplaced:?}");
+    }
+}
+
+#[test]
 fn the_commands_follow_from_the_running_states() {
     let disabled = FILE.replace("10.0.0.1:80 check", "10.0.0.1:80 check disabled");
     let shop = changed(&disabled, FILE).unwrap().remove(0);
     let commands = |running: &str| {
         let running = changed_backends(running, running, &["shop".to_owned()].into()).unwrap();
         let commands = Ledger::default().commands(&shop, &states_of(&running[0].new));
-        commands.unwrap().join(", ")
+        commands.map_or_else(|reason| reason, |commands| commands.join(", "))
     };
     assert_eq!(commands(FILE), "");
     assert_eq!(commands(&disabled), "set server shop/a state ready");
@@ -191,7 +213,7 @@ fn the_commands_follow_from_the_running_states() {
         (
             ".0.1:80",
             ".0.7:80",
-            "set server shop/a addr 10.0.0.1 port 80",
+            "shop/a has another address in haproxy",
         ),
         ("weight 10", "weight 3", "set server shop/b weight 10"),
         (
@@ -225,6 +247,7 @@ fn a_removed_server_is_deleted_after_its_file_and_enabled_if_it_returns() {
     assert_eq!(commands(FILE).unwrap(), ["set server shop/a state ready"]);
     let other_options = commands(&FILE.replace(":80 check", ":80")).unwrap();
     assert_eq!(other_options[0], "del server shop/a");
+    assert!(commands(&FILE.replace("10.0.0.1", "10.0.0.9")).is_err());
 
     ledger.note_deletion(&server, "Server deleted.");
     assert_eq!(ledger.removed(), []);
@@ -234,16 +257,16 @@ fn a_removed_server_is_deleted_after_its_file_and_enabled_if_it_returns() {
 fn the_files_of_a_set_are_read_as_one() {
     let (general, shop) = FILE.split_once("# the shop\n").unwrap();
     let certificate = "-----BEGIN \"it's\n";
-    let moved = shop.replace("10.0.0.1", "10.0.0.9");
+    let weighted = shop.replace("weight 10", "weight 20");
     let files = [
         (general, general),
         (certificate, certificate),
-        (shop, moved.as_str()),
+        (shop, weighted.as_str()),
     ];
     let (old, new) = concatenate(files).unwrap();
     assert_eq!(
         between(&old, &new).unwrap(),
-        ["set server shop/a addr 10.0.0.9 port 80"]
+        ["set server shop/b weight 20"]
     );
     // A changed certificate needs a reload. So does a change after a comment character that starts no comment at that position.
     for file in [

@@ -114,7 +114,30 @@ async fn ask_haproxy(socket: &Path, is_master: bool) -> Result<Option<Vec<Socket
         }
         peers.extend(stream_peers(&servers, &streams));
     }
+    if !is_master {
+        // Last, so that a worker which a reload replaces meanwhile counts twice and not never.
+        let info = send_command(socket, "show info").await?;
+        let old = tokio::task::spawn_blocking(move || old_workers_peers(&info)).await;
+        peers.extend(
+            old.map_err(|error| fault(error.to_string()))?
+                .unwrap_or_default(),
+        );
+    }
     Ok((!workers.is_empty()).then_some(peers))
+}
+
+/// Only the master passes commands to the workers from before a reload, so without its socket their connections count. They are
+/// the siblings of the worker that has given this response to `show info`.
+fn old_workers_peers(info: &str) -> Option<Vec<SocketAddr>> {
+    let current: i32 = info
+        .lines()
+        .find_map(|line| line.strip_prefix("Pid: ")?.parse().ok())?;
+    let parent_of = |pid| Some(Stat::of(pid).filter(|stat| stat.name == "haproxy")?.parent);
+    let parent = parent_of(current)?;
+    let old: Vec<i32> = all_pids()
+        .filter(|pid| *pid != current && parent_of(*pid) == Some(parent))
+        .collect();
+    connections(Some(&old))
 }
 
 /// haproxy's management guide, "show servers state" and "show sess".

@@ -148,7 +148,7 @@ impl Backend {
             let before = old.servers.get(server);
             if before.is_some_and(|before| !before.can_become(line)) {
                 return Err(format!(
-                    "the options of {name}/{server} have changed, or its new address is not an IP address and port"
+                    "the address or the options of {name}/{server} have changed"
                 ));
             }
         }
@@ -200,11 +200,11 @@ impl Defaults {
 }
 
 impl ServerLine {
-    /// Whether commands can turn a server with this line into one with the other.
+    /// Whether commands can turn a server with this line into one with the other. `set server … addr` cannot: the server would keep
+    /// its requests in flight, so that a drain misses them, and before haproxy 3.2 also its idle connections to the old address.
     pub(super) fn can_become(&self, other: &Self) -> bool {
-        (&self.options, &self.defaults) == (&other.options, &other.defaults)
-            && (self.address == other.address
-                || (socket(&self.address).is_some() && socket(&other.address).is_some()))
+        (&self.address, &self.options, &self.defaults)
+            == (&other.address, &other.options, &other.defaults)
     }
 
     /// The effective weight: from the line, from `default-server`, or haproxy's default of 1.

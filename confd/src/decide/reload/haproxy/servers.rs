@@ -41,6 +41,11 @@ impl Ledger {
             let known = extra.map_or(backend.old.get(name), Option::as_ref);
             match states.get(name) {
                 None => commands.extend(add(&server, line)?),
+                Some(state)
+                    if socket(&line.address).is_some_and(|address| address != state.address) =>
+                {
+                    return Err(format!("{server} has another address in haproxy"));
+                }
                 Some(state) if known.is_some_and(|known| known.can_become(line)) => {
                     commands.extend(adjust(&server, line, state));
                 }
@@ -106,11 +111,9 @@ impl Ledger {
 }
 
 fn adjust(server: &str, line: &ServerLine, state: &ServerState) -> Vec<String> {
-    let address = socket(&line.address).filter(|address| *address != state.address);
     let weight = Some(line.effective_weight()).filter(|weight| *weight != state.weight);
     let status = if line.is_disabled() { "maint" } else { "ready" };
     let settings = [
-        address.map(|(address, port)| format!("addr {address} port {port}")),
         weight.map(|weight| format!("weight {weight}")),
         (line.is_disabled() != state.maintenance).then(|| format!("state {status}")),
     ];
