@@ -23,6 +23,8 @@ const ADDRESS: &str = "192.0.2.77";
 const SECOND_ADDRESS: &str = "192.0.2.78";
 /// The name, address and port of each made-up instance.
 const SAMPLES: [(&str, &str, u16); 2] = [("sample", ADDRESS, 80), ("second", SECOND_ADDRESS, 81)];
+/// In place of a state: that instance has no record.
+const GONE: &str = "gone";
 /// Where a template that reads records as plain keys finds them.
 const ROOT: &str = "/services";
 /// Stands in for a missing key. It is valid as a number, a port, a word and JSON.
@@ -54,8 +56,15 @@ pub(crate) fn warnings(
     {
         return found;
     }
-    let states: [&[&str]; 5] = [&[], &["up"], &["draining"], &["down"], &["up", "up"]];
-    let [gone, up, draining, down, pair] = states.map(|states| {
+    let states: [&[&str]; 6] = [
+        &[],
+        &["up"],
+        &["draining"],
+        &["down"],
+        &["up", "up"],
+        &[GONE, "up"],
+    ];
+    let [gone, up, draining, down, pair, second] = states.map(|states| {
         let keys = with_instances(&resource, keys, &first.reads, states);
         render(&resource, template, &keys, globals)
     });
@@ -88,10 +97,11 @@ pub(crate) fn warnings(
         unused_instances(&resource, keys, &first.reads).filter(|_| first.result == gone.result),
     );
     let reads_records = !up.reads.registries.is_empty();
-    let [gone, up, draining, down, pair] = [&gone, &up, &draining, &down, &pair].map(|output| {
-        let bytes = output.result.as_deref().ok()?;
-        str::from_utf8(bytes).ok()
-    });
+    let [gone, up, draining, down, pair, second] = [&gone, &up, &draining, &down, &pair, &second]
+        .map(|output| {
+            let bytes = output.result.as_deref().ok()?;
+            str::from_utf8(bytes).ok()
+        });
     let (src, text) = (&resource.src, up.unwrap_or_default());
     let line = text.lines().find(|line| line.contains(ADDRESS));
     // A list of targets to monitor rightly keeps a draining instance.
@@ -112,7 +122,11 @@ pub(crate) fn warnings(
         ));
     }
     found.extend(nginx_warning(&resource, text, [gone, draining]));
-    found.extend(flaws::warnings(&resource, text, pair.unwrap_or(text)));
+    found.extend(flaws::warnings(
+        &resource,
+        [text, second.unwrap_or(text)],
+        pair.unwrap_or(text),
+    ));
     found
 }
 
@@ -221,7 +235,11 @@ fn with_instances(
                 Some("") => "sample",
                 Some(rest) => rest.trim_end_matches('/'),
             };
-            for (state, sample) in states.iter().zip(SAMPLES) {
+            for (state, sample) in states
+                .iter()
+                .zip(SAMPLES)
+                .filter(|(state, _)| **state != GONE)
+            {
                 let entry = KeyState {
                     value: record(name, state, sample).into(),
                     create_revision: 1,

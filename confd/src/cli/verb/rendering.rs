@@ -150,7 +150,7 @@ fn warnings(
              case, such as .address".to_owned(),
         );
     }
-    // A rehearsal takes six renders, which is too slow for each name of a `for_each`. `lint` rehearses one of them.
+    // A rehearsal takes seven renders, which is too slow for each name of a `for_each`. `lint` rehearses one of them.
     if resource.expanded_from.is_none() {
         found.extend(super::rehearse(compiled, snapshot, finder));
     }

@@ -1,26 +1,31 @@
 //! Pure: Finds what nginx, haproxy or a reader of JSON would reject or misread in the output of a rehearsal.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{ADDRESS, GUESS, SECOND_ADDRESS};
 use crate::decide::reload::haproxy::is_section;
 use crate::decide::resource::Resource;
 use crate::render::directives::{self, Directive};
+use crate::render::engine::EngineName;
 
 const NO_PORT: &str = "gives a server no port, so the proxy does not use the instance's: add the port, or use hostport";
 
-/// `single` is the output with one instance of each service, and `pair` with two.
-pub(super) fn warnings(resource: &Resource, single: &str, pair: &str) -> Vec<String> {
+/// `pair` is the output with two instances of each service, and `alone` has the output with each of the two.
+pub(super) fn warnings(resource: &Resource, alone: [&str; 2], pair: &str) -> Vec<String> {
+    let [single, _] = alone;
     let parsed = directives::parse(single, None).unwrap_or_default();
     let is_json = resource.dest.extension().is_some_and(|end| end == "json");
     let found = [
         nginx_server(&parsed),
         nginx_fragment(resource, &parsed),
-        haproxy_server(pair),
+        haproxy_servers(pair)
+            .any(|server| server.address == ADDRESS)
+            .then_some(NO_PORT),
         is_json.then(|| json_comma(single, pair)).flatten(),
     ];
-    let found = found.into_iter().flatten();
+    let found = found.into_iter().flatten().map(str::to_owned);
     found
+        .chain(haproxy_names(resource, alone, pair))
         .map(|text| format!("{} {text}", resource.src))
         .collect()
 }
@@ -60,24 +65,97 @@ fn nginx_fragment(resource: &Resource, parsed: &[Directive]) -> Option<&'static 
     )
 }
 
-fn haproxy_server(pair: &str) -> Option<&'static str> {
-    let mut addresses = BTreeMap::new();
-    for line in pair.lines() {
-        match Vec::from_iter(line.split_whitespace())[..] {
-            [first, ..] if is_section(first) || first.starts_with('.') => addresses.clear(),
-            ["server", _, ADDRESS, ..] => return Some(NO_PORT),
-            ["server", name, address, ..]
+/// A line of haproxy's file with a made-up instance.
+struct Server<'a> {
+    /// Counts the sections and the preprocessor's directives.
+    section: usize,
+    name: &'a str,
+    address: &'a str,
+    cookie: Option<&'a str>,
+}
+
+fn haproxy_servers(text: &str) -> impl Iterator<Item = Server<'_>> {
+    let mut section = 0;
+    text.lines().filter_map(move |line| {
+        let words: Vec<&str> = line
+            .split_whitespace()
+            .take_while(|word| !word.starts_with('#'))
+            .collect();
+        match words[..] {
+            ["server", name, address, ref options @ ..]
                 if address.contains(ADDRESS) || address.contains(SECOND_ADDRESS) =>
             {
-                let earlier = addresses.insert(name, address);
-                if name != GUESS && earlier.is_some_and(|earlier| earlier != address) {
-                    return Some(
-                        "gives two instances the same server name, but haproxy needs one for each: append \
-                         {{ loop.index }}, or in Go the index of the range",
-                    );
-                }
+                let cookie = options
+                    .iter()
+                    .copied()
+                    .skip_while(|word| *word != "cookie")
+                    .nth(1);
+                Some(Server {
+                    section,
+                    name,
+                    address,
+                    cookie,
+                })
             }
-            _ => {}
+            [first, ..] if is_section(first) || first.starts_with('.') => {
+                section += 1;
+                None
+            }
+            _ => None,
+        }
+    })
+}
+
+/// Warns of a name or cookie that two instances share, or that an instance changes when another one goes.
+fn haproxy_names(resource: &Resource, alone: [&str; 2], pair: &str) -> Option<String> {
+    let (instance, address) = match EngineName::select(&resource.src, resource.engine) {
+        EngineName::Tera => (
+            "{{ instance.instance }}",
+            "{{ instance.address }}:{{ instance.port }}",
+        ),
+        EngineName::ConsulTemplate => ("{{.ID}}", "{{.Address}}:{{.Port}}"),
+        EngineName::GoTemplates => ("{{.instance}}", "{{.address}}:{{.port}}"),
+    };
+    let pair: Vec<Server<'_>> = haproxy_servers(pair).collect();
+    // The only instance of a section has no position there.
+    let sections = pair.chunk_by(|one, next| one.section == next.section);
+    let sections = sections.filter(|servers| {
+        servers
+            .iter()
+            .any(|server| server.address != servers[0].address)
+    });
+    let alone: Vec<Server<'_>> = alone.into_iter().flat_map(haproxy_servers).collect();
+    let listed: BTreeSet<_> = alone.iter().map(|server| server.address).collect();
+    let names: BTreeSet<_> = alone
+        .iter()
+        .map(|server| (server.address, server.name))
+        .collect();
+    let cookies: BTreeSet<_> = alone
+        .iter()
+        .map(|server| (server.address, server.cookie))
+        .collect();
+    let mut addresses = BTreeMap::new();
+    for server in sections.flatten() {
+        let earlier = addresses.insert((server.section, server.name), server.address);
+        if server.name != GUESS && earlier.is_some_and(|earlier| earlier != server.address) {
+            return Some(format!(
+                "gives two instances the same server name, but haproxy needs one for each: write {instance}-{address}"
+            ));
+        }
+        if !listed.contains(server.address) {
+            continue;
+        }
+        if !names.contains(&(server.address, server.name)) {
+            return Some(format!(
+                "names haproxy's servers by position, so when an instance goes, its name and saved state pass to another one, \
+                 which always needs a reload: write {instance}-{address}"
+            ));
+        }
+        if !cookies.contains(&(server.address, server.cookie)) {
+            return Some(format!(
+                "numbers the servers' cookies by position, so the clients of other instances move when one goes: write \
+                 cookie {instance}"
+            ));
         }
     }
     None
