@@ -286,7 +286,8 @@ fn answer(mut stream: impl Read + Write, name: &str) {
     );
 }
 
-const HAPROXY: &str = "global\n  stats socket DIR/admin.sock level admin\ndefaults\n  mode http\n  timeout connect 10s\n  \
+const HAPROXY: &str = "global\n  stats socket DIR/admin.sock level admin\n.if version_atleast(3.4)\n  chroot /\n.endif\n\
+    defaults\n  mode http\n  timeout connect 10s\n  \
     timeout client 30s\n  timeout server 30s\nfrontend www\n  bind 127.0.0.1:PORT\n  default_backend shop\n\
     backend shop\n  balance roundrobin\n  default-server inter 2s\n  retries RETRIES\n";
 const SERVERS: &str = "{% for pair in gets(pattern='/servers/*') %}  server {{ pair.key | base }} {{ pair.value }} check\n{% endfor %}";

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Prints a tar file of a small Debian system made of this machine's own files, so that no image is pulled. It has
-# systemd, dpkg, nginx, curl, CA roots and the libraries of MUSTER, but not muster itself. /boot starts systemd.
+# systemd, dpkg, nginx, haproxy, curl, CA roots and the libraries of MUSTER, but not muster itself. /boot starts systemd.
 #
 #   tests/packaging/system.sh MUSTER | docker import - TAG
 set -euo pipefail
@@ -15,7 +15,7 @@ ln -s ../run "$root/var/run"
 {
     dpkg -L systemd mount util-linux coreutils dash libnss-systemd dpkg init-system-helpers perl-base |
         grep -v -e /share/ -e x2d
-    printf '%s\n' /usr/share/dpkg/*table /bin/sh /sbin/ldconfig /usr/sbin/{nginx,update-ca-certificates}
+    printf '%s\n' /usr/share/dpkg/*table /bin/sh /sbin/ldconfig /usr/sbin/{nginx,haproxy,update-ca-certificates}
     command -v curl diff find getent grep openssl sed sort tar
 } | while read -r file; do [ ! -f "$file" ] || echo "$file"; done | sort -u >"$root/files"
 # With what they are linked to; scripts and settings are linked to nothing.

@@ -142,6 +142,56 @@ fn the_packaged_unit_serves_https_and_dns_and_keeps_its_proxy_through_restarts()
     machine.shell("test -s /var/lib/muster/sealing.key; test -s /var/lib/muster/store/identity");
 }
 
+/// haproxy 3.5 changes its root by default, and one before 3.4 calls `chroot` even for `/`. The units allow neither.
+#[test]
+fn haproxy_serves_under_both_units_and_can_open_unix_sockets() {
+    let machine = Machine::with_package();
+    let name = format!("haproxy{}", std::process::id());
+    let container = start_service(&name);
+    let serves = |address: &str| {
+        let page = machine.until(&format!("curl -fsS -H 'Host: {name}.localhost' {address}"));
+        assert!(page.contains(container.short_id()), "{page}");
+    };
+    let through_a_socket = "listen outer\nbind 127.0.0.1:81\nserver inner unix@/run/inner.sock\n\
+        listen inner\nbind unix@/run/inner.sock mode 666\nserver proxy 127.0.0.1:80\n";
+    machine.write("/etc/muster/proxy/haproxy/global.cfg", through_a_socket);
+    machine.shell(
+        "sed -i 's/\"--proxy /\"--proxy=haproxy /' /etc/default/muster; systemctl start muster",
+    );
+    serves("127.0.0.1:81");
+    machine.shell("systemctl stop muster; muster up --proxy-stop");
+
+    machine.write(
+        "/etc/default/muster-confd",
+        "CONFD_PROXY=haproxy\nCONFD_PROXY_LISTEN=:80\n",
+    );
+    machine.shell("echo 'internal: true' >>/etc/muster/registrator.yaml");
+    machine.shell("systemctl start muster-store muster-registrator muster-confd");
+    serves("127.0.0.1:81");
+    machine.shell("systemctl stop muster-confd; muster confd --proxy-stop");
+
+    // A file of the user's has no `chroot` line.
+    let own = format!(
+        "listen app\nbind :82\n{{% for instance in services(name='{name}') %}}server a {{{{ instance.hostport }}}}\n{{% endfor %}}"
+    );
+    machine.write("/etc/confd/templates/own.tera", &own);
+    machine.write(
+        "/etc/confd/conf.d/own.yaml",
+        "{src: own.tera, dest: /etc/own.cfg, keys: [/services/]}",
+    );
+    machine.write(
+        "/etc/default/muster-confd",
+        "CONFD_EXEC=haproxy -f /etc/own.cfg\n",
+    );
+    machine.shell("systemctl start muster-confd");
+    serves("127.0.0.1:82");
+    let journal = machine.shell("journalctl --no-pager");
+    assert!(
+        !journal.contains("Bad system call") && !journal.contains("Cannot chroot"),
+        "{journal}"
+    );
+}
+
 #[test]
 fn a_host_joins_with_the_token_in_its_settings_and_stays_down_once_it_is_removed() {
     let (system, work) = (

@@ -171,7 +171,9 @@ fn after_any_changes_haproxy_runs_as_after_a_fresh_start() {
                 .ok_or(text)
         });
         let (_fresh, address, socket) = fresh_start(&up.file, up.proxy);
-        let expected = (server_states(&socket).unwrap(), statuses(address, &names));
+        // From 3.1 on, the master lists a worker that still loads.
+        let fresh = wait::until("the fresh haproxy", wait::LONG, || server_states(&socket));
+        let expected = (fresh, statuses(address, &names));
         wait::until(&format!("the state of seed {seed}"), wait::LONG, || {
             let states = server_states(&up.file.with_file_name("admin.sock"))?;
             let found =

@@ -94,7 +94,7 @@ impl Configuration for Haproxy<'_> {
             self.0,
             all.flat_map(|one| one.own.iter().chain(&one.sections)),
         );
-        let lines = Vec::from_iter(self.0.lines());
+        let lines = without_replaced_blocks(self.0, &proxy);
         let sections = lines.chunk_by(|_, next| !next.starts_with(char::is_alphabetic));
         let mut text = String::new();
         for section in sections {
@@ -106,6 +106,24 @@ impl Configuration for Haproxy<'_> {
         }
         text
     }
+}
+
+/// A conditional block of the template changes one default of a newer haproxy, which takes that setting only once. So the block
+/// gives way to an addition.
+fn without_replaced_blocks<'a>(text: &'a str, proxy: &Proxy<'_>) -> Vec<&'a str> {
+    let (mut kept, mut block) = (Vec::new(), None);
+    for line in text.lines() {
+        if line.starts_with(".if ") {
+            block = Some(kept.len());
+        }
+        kept.push(line);
+        if let Some(start) = block.take_if(|_| line == ".endif")
+            && kept[start..].iter().any(|line| proxy.is_replaced(line))
+        {
+            kept.truncate(start);
+        }
+    }
+    kept
 }
 
 fn merge_section(
@@ -237,5 +255,56 @@ fn refusal(words: &[&str], place: Place) -> Option<&'static str> {
             Some("muster.route.rate-limit uses this counter; write track-sc0 or track-sc1")
         }
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_addition_replaces_the_setting_for_a_newer_haproxy_unless_it_is_refused() {
+        let template = "global\n.if version_atleast(3.4)\n    chroot /\n.endif\n    # Additions: global\n\
+            .if version_atleast(3.5)\nhttp-hardening untrusted\n    all off\n.endif\nbackend a\n    server a ADDRESS\n";
+        for (addition, address, expected) in [
+            (
+                "maxconn 5",
+                "10.0.0.1:80",
+                "chroot /, http-hardening untrusted, all off",
+            ),
+            (
+                "chroot /srv",
+                "10.0.0.1:80",
+                "chroot /srv, http-hardening untrusted, all off",
+            ),
+            (
+                "chroot /srv",
+                "unix@/run/a",
+                "chroot /, http-hardening untrusted, all off",
+            ),
+            (
+                "http-hardening untrusted\nall on",
+                "10.0.0.1:80",
+                "chroot /, http-hardening untrusted, all on",
+            ),
+        ] {
+            let lines = Haproxy::parse("global.cfg", Place::Global, addition).unwrap();
+            let chosen = Chosen {
+                files: vec![(Place::Global, ANY_HOST.to_owned(), lines)],
+                closed: Vec::new(),
+            };
+            let text =
+                Haproxy(&template.replace("ADDRESS", address)).merge(&chosen, &mut Refused::new());
+            let settings: Vec<String> = (text
+                .lines()
+                .map(|line| split_words(line).unwrap().join(" ")))
+            .filter(|line| {
+                ["chroot", "http-hardening", "all"]
+                    .iter()
+                    .any(|word| line.starts_with(word))
+            })
+            .collect();
+            assert_eq!(settings.join(", "), expected, "{text}");
+        }
     }
 }

@@ -20,15 +20,40 @@ pub(super) struct Proxy<'a> {
     is_counted: bool,
     /// Whether an addition names a log, which may take the level `debug`.
     has_own_log: bool,
+    /// Whether an addition has a `chroot` that is not refused.
+    has_own_chroot: bool,
+    /// Whether an addition defines the profile for public clients.
+    has_own_hardening: bool,
 }
 
 impl<'a> Proxy<'a> {
-    pub(super) fn new<'b>(rendered: &'a str, mut added: impl Iterator<Item = &'b Line>) -> Self {
-        Self {
+    pub(super) fn new<'b>(rendered: &'a str, added: impl Iterator<Item = &'b Line>) -> Self {
+        let mut proxy = Self {
             rendered,
             has_sockets: rendered.lines().any(|line| socket(line).is_some()),
             is_counted: rendered.contains("\n    log-format-sd "),
-            has_own_log: added.any(|one| one.words[0] == "log" && one.place.is_some()),
+            has_own_log: false,
+            has_own_chroot: false,
+            has_own_hardening: false,
+        };
+        for line in added {
+            let words: Vec<&str> = line.words.iter().map(String::as_str).collect();
+            match words[..] {
+                ["log", ..] => proxy.has_own_log |= line.place.is_some(),
+                ["chroot", _] => proxy.has_own_chroot |= proxy.in_global(&words).is_none(),
+                ["http-hardening", "untrusted", ..] => proxy.has_own_hardening = true,
+                _ => {}
+            }
+        }
+        proxy
+    }
+
+    /// Whether an addition takes the place of this line of the template.
+    pub(super) fn is_replaced(&self, line: &str) -> bool {
+        match line.trim_start() {
+            "chroot /" => self.has_own_chroot,
+            "http-hardening untrusted" => self.has_own_hardening,
+            _ => false,
         }
     }
 
