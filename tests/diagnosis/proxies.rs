@@ -1,7 +1,9 @@
-//! What `doctor` and `explain` learn from a real nginx or haproxy: a scanner's requests, assets, a fixed service, and workers that hang.
+//! What `doctor` and `explain` learn from a real nginx or haproxy: a scanner's requests, assets, a fixed service, and workers that hang
+//! or keep ending.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -90,20 +92,32 @@ fn a_scanner_and_assets_change_no_warning_and_explain_passes_as_soon_as_the_serv
     }
 }
 
+/// The file with the PID of the proxy's master.
+fn master_file(node: &mut Node) -> PathBuf {
+    let line = node
+        .process
+        .as_mut()
+        .unwrap()
+        .wait_line(".cfg  ", wait::LONG);
+    let file = line.split(' ').find(|word| word.ends_with(".cfg"));
+    Path::new(file.unwrap()).with_file_name("master.pid")
+}
+
+/// Empty if the master has ended.
+fn workers(master_file: &Path) -> Vec<String> {
+    let master = std::fs::read_to_string(master_file).unwrap();
+    let children = format!("/proc/{0}/task/{0}/children", master.trim());
+    let children = std::fs::read_to_string(children).unwrap_or_default();
+    children.split_whitespace().map(str::to_owned).collect()
+}
+
 /// Processes that are stopped until this is dropped.
 struct Stopped(Vec<String>);
 
 impl Stopped {
     /// Stops the workers of the node's proxy.
     fn workers(node: &mut Node) -> Self {
-        let process = node.process.as_mut().unwrap();
-        let line = process.wait_line("nginx.cfg", wait::LONG);
-        let file = line.split(' ').find(|word| word.ends_with("nginx.cfg"));
-        let path = std::path::Path::new(file.unwrap()).with_file_name("master.pid");
-        let master = std::fs::read_to_string(path).unwrap();
-        let children = format!("/proc/{0}/task/{0}/children", master.trim());
-        let children = std::fs::read_to_string(children).unwrap();
-        let stopped = Self(children.split_whitespace().map(str::to_owned).collect());
+        let stopped = Self(workers(&master_file(node)));
         stopped.signal("-STOP");
         stopped
     }
@@ -130,5 +144,31 @@ fn doctor_and_explain_name_a_proxy_whose_workers_hang() {
     for command in ["doctor", "explain shop.test"] {
         let found = run(&node, &format!("{command} --docker-host none")).unwrap_err();
         assert!(found.contains(TEXT), "{found}");
+    }
+}
+
+#[test]
+fn doctor_fails_a_proxy_whose_workers_keep_ending() {
+    const TEXT: &str = "the worker processes of n/proxy keep ending";
+    for proxy in ["nginx", "haproxy"] {
+        let (mut node, _) = site(proxy);
+        let master_file = master_file(&mut node);
+        let found = wait::until(TEXT, wait::LONG, || {
+            let _ = Command::new("kill")
+                .arg("-KILL")
+                .args(workers(&master_file))
+                .output();
+            let found = doctor(&node);
+            if found.contains(TEXT) {
+                Ok(found)
+            } else {
+                Err(found)
+            }
+        });
+        let is_failure = |line: &str| line.starts_with("WRONG") && line.contains(TEXT);
+        assert!(
+            found.lines().any(is_failure) && !found.contains("/proxy runs"),
+            "{found}"
+        );
     }
 }

@@ -41,6 +41,8 @@ struct Summarizer {
     drains: drains::Counts,
     listings: listings::Listings,
     presence: Presence,
+    /// Of the built-in proxy.
+    crashes: watch::Receiver<Option<agent::Crashes>>,
     /// The announced content of each resource. It changes only when a pass has ended, so that one write has the new revision too.
     contents: BTreeMap<String, Option<String>>,
 }
@@ -86,6 +88,8 @@ impl Announcement {
             drains: drains::Counts::default(),
             listings: listings::Listings::default(),
             presence: Presence::new(),
+            crashes: (config.built_in.as_ref())
+                .map_or_else(|| watch::channel(None).1, |built_in| built_in.crashes()),
             contents: BTreeMap::new(),
             node,
             confdir: confdir.display().to_string(),
@@ -114,6 +118,8 @@ impl Announcement {
                     },
                     () = tokio::time::sleep(RECOUNT_INTERVAL), if is_counting => {}
                     () = summarizer.presence.changed() => {}
+                    // Safe to cancel, like the status.
+                    Ok(()) = summarizer.crashes.changed() => {}
                 }
                 let is_working = |one: &Resource| one.state == Phase::Working;
                 if status.borrow().resources.iter().any(is_working) {
@@ -167,6 +173,7 @@ impl Summarizer {
                 .get(&one.name)
                 .map(|proxy| agent::Proxy {
                     old_workers: proxy.http.and(status.old_workers),
+                    crashes: proxy.http.and(self.crashes.borrow().clone()),
                     ..proxy.clone()
                 });
             let mut new = resource(one, proxy);
@@ -322,6 +329,7 @@ mod tests {
             drains: drains::Counts::default(),
             listings: listings::Listings::default(),
             presence: Presence::new(),
+            crashes: watch::channel(None).1,
             contents: BTreeMap::new(),
             node: "n1".into(),
             confdir: "/etc/confd".into(),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 
-use catalog::agent::{MissingForAuth, OldWorkers};
+use catalog::agent::{Crashes, MissingForAuth, OldWorkers};
 use tokio::sync::{mpsc, watch};
 
 use crate::decide::agent::Fault;
@@ -51,6 +51,9 @@ pub trait BuiltIn: std::fmt::Debug + Send + Sync {
 
     /// Its resource changes with [`OldWorkers::slots`].
     fn old_workers(&self) -> watch::Receiver<OldWorkers>;
+
+    /// Set while its processes keep ending.
+    fn crashes(&self) -> watch::Receiver<Option<Crashes>>;
 
     /// The folder for the sockets through which it reaches other hosts. It exists after [`Self::started`].
     fn relay_sockets(&self) -> PathBuf;

@@ -412,6 +412,9 @@ pub struct Proxy {
     /// Present if confd started it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub old_workers: Option<OldWorkers>,
+    /// Set if confd started it, and while its processes keep ending.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub crashes: Option<Crashes>,
     /// Set if confd started it, and its host lacked this then.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub missing_for_auth: Option<MissingForAuth>,
@@ -451,6 +454,15 @@ pub struct OldWorkers {
     pub ended: u64,
     /// The connections for which a new worker of nginx has room, while that is fewer than usual.
     pub slots: Option<u64>,
+}
+
+/// A series of unrequested ends of a proxy's processes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Crashes {
+    pub count: u64,
+    /// How the last one ended, in one line.
+    pub last: String,
 }
 
 /// One file of `--proxy-include`.

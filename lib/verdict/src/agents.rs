@@ -1,5 +1,6 @@
 //! What the agents report as wrong: their own errors, and the files that confd cannot keep current.
 //! A file that may send requests to old addresses, lacks a protected service or shows a secret is a warning, and the rest are notes.
+//! A proxy that keeps ending is an error.
 
 use catalog::agent::{Agent, Confd, Failure, LEFT_OUT_MAX, Protected, Resource, line};
 use catalog::usage::grant_of_status;
@@ -41,6 +42,7 @@ pub fn findings(key: &str, agent: &Agent) -> Vec<Finding> {
     let Agent::Confd(confd) = agent else {
         return found;
     };
+    found.extend(crashing_proxies(confd));
     found.extend(files_with_gone_instances(confd));
     found.extend(files_without_protected_services(confd));
     found.extend(files_with_exposed_secrets(confd));
@@ -60,6 +62,20 @@ pub fn findings(key: &str, agent: &Agent) -> Vec<Finding> {
         }
     }
     found
+}
+
+fn crashing_proxies(confd: &Confd) -> impl Iterator<Item = Finding> {
+    confd.resources.iter().filter_map(|resource| {
+        let crashes = resource.proxy.as_ref()?.crashes.as_ref()?;
+        let name = line(&format!("{}/{}", confd.node, resource.name));
+        let text = format!(
+            "the worker processes of {name} keep ending: {} times in a row, last with \"{}\"",
+            crashes.count,
+            line(&crashes.last)
+        );
+        let hint = "muster's log on that host has the proxy's own messages: `journalctl -u muster`";
+        Some(Finding::error("proxy", text, hint).about(Kind::FrontEnd, name))
+    })
 }
 
 fn failing_file(

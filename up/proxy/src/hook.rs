@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
 
-use catalog::agent::{MissingForAuth, OldWorkers};
+use catalog::agent::{Crashes, MissingForAuth, OldWorkers};
 use confd::decide::child::Settings;
 use confd::deliver::supervisor::{Change, SupervisorCommand};
 use confd::render::engine::Sources;
@@ -14,6 +14,7 @@ use confd::{BuiltIn, Roster};
 use tokio::sync::{mpsc, watch};
 
 use crate::abandoned;
+use crate::crashes;
 use crate::old_workers;
 use crate::output;
 use crate::process::Process;
@@ -54,7 +55,7 @@ impl BuiltIn for Service {
         changes: mpsc::Receiver<Change>,
         commands: mpsc::Receiver<SupervisorCommand>,
     ) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
-        let supervisor = Supervisor::new(&self.front, self.found.clone());
+        let supervisor = Supervisor::new(&self.front, self.found.clone(), &self.ends);
         Box::pin(supervisor.run(self.is_adopted, self.keep, changes, commands))
     }
 
@@ -81,6 +82,10 @@ impl BuiltIn for Service {
         self.old_workers.subscribe()
     }
 
+    fn crashes(&self) -> watch::Receiver<Option<Crashes>> {
+        self.crashes.subscribe()
+    }
+
     fn relay_sockets(&self) -> PathBuf {
         self.front.folder.join(sockets::RELAY_FOLDER)
     }
@@ -102,7 +107,8 @@ impl BuiltIn for Service {
             &self.front.file(),
             self.front.requests.count_mark.as_deref(),
         );
-        output::forward(&self.front.folder);
+        tokio::spawn(crashes::follow(self.ends.subscribe(), self.crashes.clone()));
+        output::forward(&self.front.folder, self.ends.clone());
         self.ports.save();
         let folder = self.relay_sockets();
         if let Err(error) = sockets::create(&folder, self.front.user) {

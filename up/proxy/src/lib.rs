@@ -1,9 +1,10 @@
 //! The built-in proxy: an nginx or haproxy that confd configures, and that can outlive it. muster itself forwards no request.
 //! confd knows this crate only as a [`confd::BuiltIn`].
 //!
-//! Each module imports only from those before it: `refusals`, `traffic`, `repeats`, `output`, `sockets`, `folder`, `ports`, `requests`, `proxy`, `process`, `generations`, `old_workers`, `streams`, `abandoned`, `guard`, `supervisor`, `flags`, `setup`, `hook`, `lint`.
+//! Each module imports only from those before it: `refusals`, `traffic`, `repeats`, `crashes`, `output`, `sockets`, `folder`, `ports`, `requests`, `proxy`, `process`, `generations`, `old_workers`, `streams`, `abandoned`, `guard`, `supervisor`, `flags`, `setup`, `hook`, `lint`.
 
 mod abandoned;
+mod crashes;
 mod flags;
 mod folder;
 mod generations;

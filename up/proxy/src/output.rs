@@ -16,6 +16,7 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{CWD, FileType, Mode, OFlags, mknodat};
 use rustix::io::Errno;
 
+use crate::crashes::{self, Ends};
 use crate::repeats::Repeats;
 use crate::traffic;
 
@@ -59,21 +60,21 @@ pub fn error_pipe(folder: &Path) -> io::Result<File> {
 
 /// Shows what is written to an [`error_pipe`], until muster exits.
 pub fn show_errors(folder: &Path) {
-    if let Err(error) = relay_to(&folder.join(STDERR), Stream::Stderr) {
+    if let Err(error) = relay_to(&folder.join(STDERR), Stream::Stderr, None) {
         tracing::warn!(%error, folder = %folder.display(), "the output of a process is not shown");
     }
 }
 
 /// Starts a thread for each pipe. They run until muster exits.
-pub(crate) fn forward(folder: &Path) {
-    let started = relay_to(&folder.join(STDOUT), Stream::Stdout)
-        .and_then(|()| relay_to(&folder.join(STDERR), Stream::Stderr));
+pub(crate) fn forward(folder: &Path, ends: Ends) {
+    let started = relay_to(&folder.join(STDOUT), Stream::Stdout, None)
+        .and_then(|()| relay_to(&folder.join(STDERR), Stream::Stderr, Some(ends)));
     if let Err(error) = started {
         tracing::warn!(%error, "the proxy's output is not shown");
     }
 }
 
-fn relay_to(path: &Path, target: Stream) -> io::Result<()> {
+fn relay_to(path: &Path, target: Stream, ends: Option<Ends>) -> io::Result<()> {
     let pipe = open(path, OFlags::empty())?;
     let capacity = rustix::pipe::fcntl_getpipe_size(&pipe)?;
     // The time of the requests that waited for this muster is not known.
@@ -109,6 +110,10 @@ fn relay_to(path: &Path, target: Stream) -> io::Result<()> {
             for part in others {
                 line.push_str(part);
                 if line.ends_with('\n') {
+                    if let Some((ends, cause)) = ends.as_ref().zip(crashes::of_nginx_worker(&line))
+                    {
+                        ends.send_replace(cause.to_owned());
+                    }
                     if repeats.is_new(start.elapsed(), &line) {
                         print(target, &line);
                     }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use catalog::agent::OldWorkers;
+use catalog::agent::{Crashes, OldWorkers};
 use confd::Config;
 use confd::decide::resource::Account;
 use confd::deliver::accounts;
@@ -106,6 +106,8 @@ pub struct Service {
     /// Whether the proxy keeps running after a shutdown.
     pub(crate) keep: bool,
     pub(crate) old_workers: tokio::sync::watch::Sender<OldWorkers>,
+    pub(crate) ends: crate::crashes::Ends,
+    pub(crate) crashes: tokio::sync::watch::Sender<Option<Crashes>>,
 }
 
 impl Service {
@@ -190,6 +192,8 @@ fn set_up(
         certificates: options.certificates.clone(),
         keep: options.keep,
         old_workers: Default::default(),
+        ends: Default::default(),
+        crashes: Default::default(),
         front,
         folder,
         ports,

@@ -13,6 +13,7 @@ use rustix::process::{getpid, getppid};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use crate::crashes::Ends;
 use crate::guard;
 use crate::output;
 use crate::process::{self, Process};
@@ -37,14 +38,16 @@ pub(crate) struct Supervisor<'a> {
     front: &'a Front,
     /// The newest proxy, which may have lost its master.
     current: Mutex<Option<Process>>,
+    ends: &'a Ends,
 }
 
 impl<'a> Supervisor<'a> {
     /// `found` is the proxy that an earlier run left.
-    pub(crate) fn new(front: &'a Front, found: Option<Process>) -> Self {
+    pub(crate) fn new(front: &'a Front, found: Option<Process>, ends: &'a Ends) -> Self {
         Self {
             front,
             current: Mutex::new(found),
+            ends,
         }
     }
 
@@ -96,13 +99,18 @@ impl<'a> Supervisor<'a> {
                 Some(process) => adopt(process),
                 None => self.start().await,
             };
-            match started {
+            let cause = match started {
                 Ok((process, exit)) => {
                     let ended = self.watch(&process, exit, &mut unanswered).await;
                     tracing::warn!("the proxy's master ended ({ended}); starting it again");
+                    ended
                 }
-                Err(error) => tracing::error!(%error, "the proxy could not be started"),
-            }
+                Err(error) => {
+                    tracing::error!(%error, "the proxy could not be started");
+                    error.to_string()
+                }
+            };
+            self.ends.send_replace(cause);
             if since.elapsed() >= STABLE_AFTER {
                 delay = Duration::ZERO;
             }

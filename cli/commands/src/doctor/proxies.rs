@@ -45,7 +45,9 @@ pub(super) async fn check(globals: &Globals) -> Vec<Finding> {
 }
 
 fn version(front_end: &FrontEnd) -> Option<Finding> {
-    let program = front_end.proxy.program.as_ref()?;
+    // One that keeps ending has an error among the findings of the agents.
+    let program =
+        (front_end.proxy.program.as_ref()).filter(|_| front_end.proxy.crashes.is_none())?;
     let detail = format!("{} runs {program}", front_end.name);
     Some(Finding::ok(CHECK, detail.replace(char::is_control, "?")))
 }
