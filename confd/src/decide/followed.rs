@@ -5,7 +5,7 @@
 //! at all, because a wider route would take the requests of a route that was left out.
 
 use catalog::record::{Record, State};
-use catalog::route::{Options, Route, Tls};
+use catalog::route::{Access, Options, Route, Tls};
 
 /// Whether an instance may take the place of one of `accepted`, the instances of its service before the error.
 ///
@@ -36,18 +36,17 @@ fn replaces(old: &Route, new: &Route) -> bool {
         return false;
     }
     let (before, now) = (&old.options, &new.options);
-    let keeps_protections = now.has_protections_of(before)
+    let keeps_protections = now.access.replaces(&before.access)
         && (now.tls == before.tls || now.tls == Tls::Required)
         && (now.rate_limit.is_some() || before.rate_limit.is_none())
         && (before.closed_parts.iter()).all(|part| now.closed_parts.contains(part));
-    now.is_closed() || (keeps_protections && without_protections(new) == without_protections(old))
+    now.access.is_closed()
+        || (keeps_protections && without_protections(new) == without_protections(old))
 }
 
 fn without_protections(route: &Route) -> Route {
     let options = Options {
-        auth: None,
-        allow: Vec::new(),
-        forward_auth: None,
+        access: Access::Open,
         tls: Tls::default(),
         rate_limit: None,
         closed_parts: Vec::new(),
@@ -62,7 +61,6 @@ fn without_protections(route: &Route) -> Route {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use catalog::route::Auth;
     use serde_json::{Value, json};
 
     use super::*;
@@ -123,7 +121,7 @@ pub(super) mod tests {
         let with = |options: &Value| json!({"routes": [{"host": "a.test", "path": "/", "options": options}]});
         let password = |user: &str| json!({"auth": {"users": {user: "$apr1$Nrd0QJO5$76RXggrPkOZlfhQmzlMKQ0"}}});
         let (open, office) = (json!({}), json!({"allow": ["10.0.0.0/8"]}));
-        let closed = json!({"auth": Auth::closed("a typo")});
+        let closed = json!(Access::closed("a typo"));
         let limit = json!({"rate_limit": {"requests": 1, "period_seconds": 1, "burst": 1}});
         let part =
             json!({"closed_parts": [{"host": "a.test", "path": "/admin", "options": closed}]});

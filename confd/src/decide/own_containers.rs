@@ -156,14 +156,15 @@ fn has_model(record: &Record, service: &str, keys: &Snapshot) -> bool {
 fn has_only_owned_routes(record: &Record, owned: &BTreeSet<(String, String)>) -> bool {
     let mut claimed = record.routes.iter().filter(|one| one.owned_by.is_none());
     claimed.all(|route| {
-        !route.options.is_closed() && owned.contains(&(lock::name(route), record.name.clone()))
+        !route.options.access.is_closed()
+            && owned.contains(&(lock::name(route), record.name.clone()))
     })
 }
 
 #[cfg(test)]
 mod tests {
     use catalog::layout::Kind;
-    use catalog::route::{Auth, Route};
+    use catalog::route::{Protection, Route};
     use serde_json::json;
 
     use super::*;
@@ -180,9 +181,9 @@ mod tests {
         for text in &words[4..] {
             let mut route = Route::parse(text.trim_end_matches(['+', '!'])).unwrap();
             if text.ends_with('+') {
-                route.options.allow = serde_json::from_value(json!(["10.0.0.0/8"])).unwrap();
+                route.options = Protection::Allowlist(vec!["10.0.0.0/8".to_owned()]).into();
             } else if text.ends_with('!') {
-                route.options.auth = Some(Auth::closed("its policy is unknown"));
+                route.options.access.close("its policy is unknown");
             }
             record.routes.push(route);
         }

@@ -29,7 +29,7 @@ pub(crate) type RecordSecrets = Arc<[Arc<RecordSecret>]>;
 impl RecordSecret {
     pub(crate) fn all_of(record: &Record) -> RecordSecrets {
         let options = || record.routes.iter().map(|route| &route.options);
-        let logins = || options().filter_map(|options| options.forward_auth.as_ref());
+        let logins = || options().filter_map(|options| options.access.login());
         let maps = options()
             .flat_map(|options| [&options.request_headers, &options.response_headers])
             .chain(logins().map(|login| &login.request_headers))

@@ -257,7 +257,7 @@ struct Logins(BTreeSet<String>);
 impl Logins {
     fn new(records: &[&Record]) -> Self {
         let routes = records.iter().flat_map(|record| &record.routes);
-        let logins = routes.filter_map(|route| route.options.forward_auth.as_ref());
+        let logins = routes.filter_map(|route| route.options.access.login());
         let names = logins.map(|login| login.host.to_ascii_lowercase());
         Self(names.filter(|name| !name.contains('.')).collect())
     }

@@ -172,7 +172,8 @@ impl Reader {
         let routes = self.reads.routes.get_or_insert_default();
         routes.claimed.append(&mut left_out::fingerprints(table));
         let all = table.routes.iter();
-        let served = all.filter(|one| !one.instances.is_empty() && !one.route.options.is_closed());
+        let served =
+            all.filter(|one| !one.instances.is_empty() && !one.route.options.access.is_closed());
         routes.served = Arc::new(served.map(|one| lock::name(one.route)).collect());
         let removal = left_out::remove(table, &self.left_out, fixed);
         routes.wider.extend(removal.wider.clone());

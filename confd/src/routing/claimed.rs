@@ -67,7 +67,7 @@ pub(super) fn routes(
     }
     let route = |claim: Claim<'_>| {
         let options = &claim.1.route.options;
-        let is_plain = !options.is_protected() && options.prefix.is_empty();
+        let is_plain = options.access == route::Access::Open && options.prefix.is_empty();
         let (route, listed) = match kept.as_mut().filter(|_| is_plain) {
             Some(kept) => kept.copy_or_build(claim, registry, selection, output),
             None => build(claim, registry, selection, output),

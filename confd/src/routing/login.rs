@@ -50,7 +50,7 @@ pub(super) struct ForwardAuth {
 impl Login {
     /// `None` for a route without the option.
     pub(crate) fn find<'a>(served: &ServedRoute<'a>, registry: &Registry<'a>) -> Option<Self> {
-        let option = served.route.options.forward_auth.clone()?;
+        let option = served.route.options.access.login()?.clone();
         let literal = option.literal();
         let askers = &served.instances;
         let asker = askers.first().filter(|_| literal.is_none());

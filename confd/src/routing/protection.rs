@@ -1,7 +1,7 @@
 //! Pure: A route's protection as a template sees it. A template declares what it enforces, and a route that needs more
 //! keeps its place but leads nowhere.
 
-use catalog::route::{self, HASH_KINDS, internal, lock};
+use catalog::route::{self, Access, HASH_KINDS, Protection, internal, lock};
 use serde::Serialize;
 use syntax::secret::{Evidence, evidence};
 
@@ -65,35 +65,40 @@ impl AuthSupport {
 
     /// Sets `protected` and `auth`, and closes the route if the template cannot protect it.
     pub(super) fn protect(&self, view: &mut Route, route: &route::Route, output: &mut Output) {
-        let options = &route.options;
-        if !options.is_protected() && options.prefix.is_empty() {
+        let (access, has_prefix) = (&route.options.access, !route.options.prefix.is_empty());
+        if *access == Access::Open && !has_prefix {
             return;
         }
-        view.protected = options.is_protected();
+        view.protected = *access != Access::Open;
         // Routes and upstreams may be in separate files. A route without the protection must not find this upstream.
         view.upstream = format!("auth_{}", route.upstream());
-        let needs = [
-            (ALLOW, "IP allowlists", !options.allow.is_empty()),
-            (FORWARD_AUTH, "forward auth", options.forward_auth.is_some()),
-            (ADD_PREFIX, "added prefixes", !options.prefix.is_empty()),
-        ];
-        let missing = needs.into_iter().find(|(name, _, is_needed)| {
-            *is_needed && !self.enforces.iter().any(|known| known == name)
-        });
-        let users = match (missing, &options.auth) {
-            (Some((name, ..)), _) => {
+        let needs = access
+            .protections()
+            .iter()
+            .filter_map(|protection| match protection {
+                Protection::Allowlist(_) => Some((ALLOW, "IP allowlists")),
+                Protection::Login(_) => Some((FORWARD_AUTH, "forward auth")),
+                // The template declares kinds of hashes instead.
+                Protection::Password(_) => None,
+            });
+        let missing = needs
+            .chain(has_prefix.then_some((ADD_PREFIX, "added prefixes")))
+            .find(|(name, _)| !self.enforces.iter().any(|known| known == name));
+        let users = match (missing, access.password()) {
+            (Some((name, _)), _) => {
                 output.note(format!(
                     "route {route} is closed: it has the option {name}, which this proxy's template does not enforce"
                 ));
                 Vec::new()
             }
             (None, Some(auth)) => self.users(route, auth, output),
+            (None, None) if access.is_closed() => Vec::new(),
             (None, None) => return,
         };
         if users.is_empty() {
-            if !options.is_closed() {
+            if !access.is_closed() {
                 let protection = match missing {
-                    Some((_, noun, _)) => noun,
+                    Some((_, noun)) => noun,
                     None if self.kinds.is_empty() => "basic auth",
                     None => "basic auth with these kinds of hashes",
                 };

@@ -192,7 +192,7 @@ impl Route {
             prefix: options.prefix.clone(),
             timeout_seconds: route.timeout_seconds,
             body_bytes_max: route.body_bytes_max,
-            allow: options.allow.as_slice().into(),
+            allow: options.access.allowlist().into(),
             compress: options.compress,
             rate_limit: options.rate_limit.map(RateLimit::new),
             redirect: redirect.map(|one| Redirect::new(one, &route.path)),

@@ -728,8 +728,8 @@ mod tests {
         let mut record = crate::record::tests::example();
         record.routes = vec![Route::parse("a.test/x").unwrap()];
         let bare = record.routes.clone();
-        record.routes[0].options.auth =
-            crate::route::Auth::parse(crate::route::auth::tests::ANN).ok();
+        let auth = crate::route::Auth::parse(crate::route::auth::tests::ANN).unwrap();
+        record.routes[0].options = crate::route::Protection::Password(auth).into();
         let withheld = Withheld::new(&record, State::Down, "it fails\nwith output");
         assert_eq!((withheld.routes, &*withheld.reason), (bare, "it fails"));
     }

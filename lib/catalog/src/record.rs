@@ -287,7 +287,7 @@ impl Record {
     /// The host names of the forward auth services that its routes ask.
     pub fn login_hosts(&self) -> impl Iterator<Item = &str> {
         let routes = self.routes.iter();
-        routes.filter_map(|route| Some(route.options.forward_auth.as_ref()?.host.as_str()))
+        routes.filter_map(|route| Some(route.options.access.login()?.host.as_str()))
     }
 
     /// See [`Origin::named`].

@@ -210,6 +210,6 @@ fn a_route_with_a_prefix_is_closed_for_a_reader_that_does_not_know_prefixes() {
     assert_eq!(Record::from_json(json.as_bytes()).unwrap(), record);
     let earlier = json.replace("prefixed_routes", "unknown");
     let routes = Record::from_json(earlier.as_bytes()).unwrap().routes;
-    assert!(routes[0].options.is_closed());
+    assert!(routes[0].options.access.is_closed());
     assert_eq!(routes[1], record.routes[1]);
 }

@@ -236,7 +236,7 @@ pub fn logins_of(record: &Record) -> impl Iterator<Item = Record> {
     let logins = record
         .routes
         .iter()
-        .filter_map(|route| route.options.forward_auth.as_ref());
+        .filter_map(|route| route.options.access.login());
     logins.filter_map(|login| {
         let address = login.literal()?;
         Some(Record {

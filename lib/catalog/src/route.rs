@@ -2,6 +2,7 @@
 //! which contains no character that a proxy configuration treats as syntax. `table.rs` resolves competing claims; the
 //! registrator derives routes from labels.
 
+mod access;
 pub(crate) mod auth;
 pub(crate) mod field;
 pub mod fixed;
@@ -18,6 +19,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::domain;
+pub use access::{Access, Protection, Protections};
 pub use auth::{Auth, HASH_KINDS};
 pub use login::ForwardAuth;
 pub use options::{Headers, Options, RateLimit, SameSite, Sticky, Tls, add_header, parse_size};
@@ -160,9 +162,8 @@ impl Route {
     fn closed_without_prefix(&self) -> Self {
         let mut route = self.clone();
         if !std::mem::take(&mut route.options.prefix).is_empty() {
-            route.options.auth = Some(Auth::closed(
-                "adding a path prefix needs a later muster on the members and proxies",
-            ));
+            let reason = "adding a path prefix needs a later muster on the members and proxies";
+            route.options.access.close(reason);
             route.options.redirect = None;
         }
         route
@@ -186,7 +187,10 @@ impl Route {
         self.check_certificate()?;
         self.options.closed_parts.iter().try_for_each(|part| {
             let options = &part.options;
-            match options.is_closed() && options.closed_parts.is_empty() && self.contains(part) {
+            match options.access.is_closed()
+                && options.closed_parts.is_empty()
+                && self.contains(part)
+            {
                 true => part.check(),
                 false => Err(RouteError::Option {
                     name: "closed part",
@@ -233,7 +237,7 @@ impl Route {
             Ok(()) => (route.owned_by.as_deref()).map(|owner| conflict_reason(owner, service)),
         };
         let exposes = |other: &&Self| {
-            !self.options.is_as_strict_as(&other.options)
+            !self.options.access.covers(&other.options.access)
                 && self.matches(&other.host, &other.path)
                 && own(other).is_some()
         };
@@ -245,24 +249,21 @@ impl Route {
         })
     }
 
-    /// Ranks the instances of one route; the highest decides on access. A working protection ranks above a closed route.
-    pub(crate) fn protection(&self) -> u8 {
-        2 * u8::from(self.options.is_protected()) - u8::from(self.options.is_closed())
-    }
-
     /// Why the route rejects every request, if it does.
     #[must_use]
     pub fn closed_reason(&self) -> Option<&str> {
-        self.options.auth.as_ref()?.closed_reason()
+        self.options.access.closed_reason()
     }
 
     /// Describes the protection, redirect and priority, as a suffix for the route's name.
     #[must_use]
     pub fn notes(&self) -> String {
         let options = &self.options;
-        let access = match options.is_closed() {
-            true => "closed".to_owned(),
-            false => options.protections().collect::<Vec<_>>().join(", "),
+        let access = if options.access.is_closed() {
+            "closed".to_owned()
+        } else {
+            let names = options.access.protections().iter().map(Protection::name);
+            names.collect::<Vec<_>>().join(", ")
         };
         let redirect = options.redirect.as_ref();
         let notes = [

@@ -42,7 +42,7 @@ impl ServedRoute<'_> {
             let mut routes = record.routes.iter();
             routes.any(|route| route.match_key() == self.route.match_key())
         };
-        self.route.options.is_closed() && !self.instances.iter().all(is_claimed)
+        self.route.options.access.is_closed() && !self.instances.iter().all(is_claimed)
     }
 }
 
@@ -103,14 +103,14 @@ impl<'a> Table<'a> {
                 }));
             let latest = own.iter().map(|(_, route)| *route).max_by_key(|route| {
                 (
-                    route.protection(),
-                    route.options.protections().count(),
+                    route.options.access.precedence(),
+                    route.options.access.protections().len(),
                     route.options.tls == Tls::Required,
                 )
             });
             // One kind of protection does not stand in for another, or for the one that closed an instance.
             let is_served = |route: &Route| {
-                latest.is_some_and(|latest| latest.options.has_protections_of(&route.options))
+                latest.is_some_and(|latest| latest.options.access.replaces(&route.options.access))
             };
             let (own, closed): (Vec<_>, Vec<_>) =
                 own.iter().partition(|(_, route)| is_served(route));
@@ -293,8 +293,16 @@ mod tests {
     use super::*;
     use crate::record::Container;
     use crate::record::tests::example;
-    use crate::route::Auth;
     use crate::route::auth::tests::ANN;
+    use crate::route::{Access, Auth, Protection};
+
+    fn password() -> Access {
+        Protection::Password(Auth::parse(ANN).unwrap()).into()
+    }
+
+    fn allowlist(network: &str) -> Access {
+        Protection::Allowlist(vec![network.to_owned()]).into()
+    }
 
     fn record(service: &str, instance: &str, routes: &[&str]) -> Record {
         let routes = routes.iter().map(|text| Route::parse(text).unwrap());
@@ -426,12 +434,12 @@ mod tests {
 
     #[test]
     fn one_instance_with_a_password_protects_the_route() {
-        let with = |auth| {
+        let with = |access| {
             let mut record = record("a", "i", &["a.test"]);
-            record.routes[0].options.auth = auth;
+            record.routes[0].options.access = access;
             record
         };
-        let ranked = [None, Some(Auth::default()), Auth::parse(ANN).ok()].map(with);
+        let ranked = [Access::Open, Access::closed("a typo"), password()].map(with);
         for (old, new) in [(0, 1), (1, 0), (0, 2), (2, 0), (1, 2), (2, 1)] {
             let claims = [(1, &ranked[old]), (2, &ranked[new])];
             let table = Table::new(claims.map(|(since, record)| Claim { since, record }));
@@ -447,7 +455,7 @@ mod tests {
     #[test]
     fn a_protected_path_never_falls_back_to_an_open_route() {
         let mut one = record("a", "i", &["a.test/admin", "a.test", "b.test"]);
-        one.routes[0].options.auth = Auth::parse(ANN).ok();
+        one.routes[0].options.access = password();
         let json = one.to_json();
         assert!(!json.contains("\"routes\""), "older readers see none");
         assert_eq!(Record::from_json(json.as_bytes()).unwrap(), one);
@@ -461,9 +469,13 @@ mod tests {
     fn no_instance_is_served_without_a_kind_of_protection_that_it_has() {
         let with = |instance: &str, has_list: bool, has_password: bool| {
             let mut record = record("a", instance, &["a.test"]);
-            let options = &mut record.routes[0].options;
-            options.allow.extend(has_list.then(|| "10.0.0.0/8".into()));
-            options.auth = Auth::parse(ANN).ok().filter(|_| has_password);
+            let access = &mut record.routes[0].options.access;
+            if has_list {
+                access.inherit(&allowlist("10.0.0.0/8"));
+            }
+            if has_password {
+                access.inherit(&password());
+            }
             record
         };
         let (open, list) = (with("open", false, false), with("list", true, false));
@@ -487,9 +499,9 @@ mod tests {
     fn a_refused_address_list_never_falls_back_to_a_wider_one() {
         for (wider, served) in [("10.0.0.0/8", 0), ("10.1.2.0/24", 1)] {
             let mut one = record("a", "i", &["a.test/admin", "a.test"]);
-            one.routes[0].options.allow = vec!["10.1.0.0/16".into()];
+            one.routes[0].options.access = allowlist("10.1.0.0/16");
             one.routes[0].owned_by = Some("b".into());
-            one.routes[1].options.allow = vec![wider.into()];
+            one.routes[1].options.access = allowlist(wider);
             let claim = Claim {
                 since: 1,
                 record: &one,
@@ -503,7 +515,7 @@ mod tests {
         let with_part = |service: &str, route: &str| {
             let mut record = record(service, service, &[route]);
             let mut part = Route::parse("a.test/x/admin").unwrap();
-            part.options.auth = Some(Auth::closed("protected"));
+            part.options.access.close("protected");
             record.routes[0].options.closed_parts = vec![part];
             record
         };

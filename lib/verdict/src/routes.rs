@@ -145,7 +145,7 @@ impl<'a> RouteVerdict<'a> {
     fn failed_condition(&self) -> Condition {
         let has_ending = |ending| self.outages.iter().any(|(_, one)| one.ending == ending);
         let has_state = |state| self.states().any(|one| one == state);
-        let is_broken = self.route.options.is_closed()
+        let is_broken = self.route.options.access.is_closed()
             || self.instances().iter().any(|one| one.takes_traffic());
         if is_broken || has_state(State::Down) || has_ending(Ending::Failed) {
             Condition::Failing

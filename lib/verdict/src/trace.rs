@@ -273,10 +273,11 @@ impl Trace {
             let hint = "correct that label, policy or flag; `muster registrator lint CONTAINER` on its host lists all";
             return self.fail("auth", format!("the route is closed: {reason}"), hint);
         }
-        if !options.allow.is_empty() {
+        let allowlist = options.access.allowlist();
+        if !allowlist.is_empty() {
             self.pass(
                 "allow",
-                format!("only clients from {}", options.allow.join(", ")),
+                format!("only clients from {}", allowlist.join(", ")),
             );
         }
         if let Some(redirect) = &options.redirect {
@@ -295,7 +296,7 @@ impl Trace {
             );
             self.pass("rate limit", text);
         }
-        if let Some(auth) = &options.auth {
+        if let Some(auth) = options.access.password() {
             self.pass(
                 "auth",
                 format!(
@@ -316,7 +317,7 @@ impl Trace {
     ) -> Option<()> {
         let options = &served.route.options;
         let (Some(login), None, Some(asker)) = (
-            &options.forward_auth,
+            options.access.login(),
             &options.redirect,
             served.instances.first(),
         ) else {

@@ -113,7 +113,7 @@ impl Ledger {
         let claimant = merged::claimant(record);
         for route in &record.routes {
             let (lock, options) = (lock::name(route), lock::digest(route));
-            let login = route.options.forward_auth.as_ref();
+            let login = route.options.access.login();
             let login = login.filter(|login| login.host.contains('.'));
             let login = login.map(|login| Box::new((login.host.clone(), login.uri.clone())));
             if self

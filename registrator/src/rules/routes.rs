@@ -29,7 +29,7 @@ mod unnamed;
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::record::Proto;
-use catalog::route::{Auth, Options, Route, RouteError, covers};
+use catalog::route::{Access, Options, Route, RouteError, covers};
 use syntax::secret::hide_credentials;
 
 use crate::rules::check::ProxyCheck;
@@ -79,8 +79,8 @@ pub struct Claims {
     checks: Vec<(PortSelector, ProxyCheck)>,
     /// Ports that are not registered, with their names and the reasons.
     skipped_ports: Vec<(Option<String>, Port, String)>,
-    /// Applies to every route that has no authentication of its own.
-    default_auth: Option<Auth>,
+    /// Applies to every route that has no password of its own: a password, or closed.
+    default_auth: Access,
     /// The other protections of `muster.route.*`. Each applies to every route that has none of its kind.
     defaults: Options,
     /// What `muster.route.*` says about TLS. It replaces what the labels of other proxies say.
@@ -230,7 +230,9 @@ impl Claims {
 
     /// Whether any label asks to keep clients away from the container.
     pub(crate) fn has_protection(&self) -> bool {
-        self.has_protected_place || self.default_auth.is_some() || self.defaults.keeps_clients_out()
+        self.has_protected_place
+            || self.default_auth.is_protected()
+            || self.defaults.access.is_protected()
     }
 
     /// Names the flags that would serve the routes in the labels of an unnamed proxy, if any are missing.
@@ -297,7 +299,7 @@ impl Claims {
     ) -> BTreeMap<Port, Vec<Route>> {
         self.place_redirects(registered);
         let lacks_port = |claim: &&Claim| {
-            claim.route.options.is_protected() && claim.port.select(registered).is_err()
+            claim.route.options.access.is_protected() && claim.port.select(registered).is_err()
         };
         let skipped = self.claims.iter().filter(lacks_port);
         self.restricted
@@ -384,20 +386,20 @@ impl Claims {
 
     /// Adds the protections of the whole container, and removes the options that contradict others.
     fn complete(&self, options: &mut Options) {
-        if self.defaults.is_closed() && !options.is_closed() {
-            options.auth.clone_from(&self.defaults.auth);
+        if let Some(reason) = self.defaults.access.closed_reason()
+            && !options.access.is_closed()
+        {
+            options.access.close(reason);
         }
-        options.auth = options.auth.take().or_else(|| self.default_auth.clone());
+        options.access.inherit(&self.default_auth);
         options::inherit(options, &self.defaults);
-        if let Some(reason) = options::narrow(options, &self.defaults.allow) {
-            options.auth = Some(Auth::closed(reason));
-        }
+        options::narrow(&mut options.access, &self.defaults.access);
         // A proxy redirects before it asks for a password.
-        if options.is_closed() {
+        if options.access.is_closed() {
             options.redirect = None;
         }
         // A proxy removes the client's values of these headers anyway, and must not remove those of the login service.
-        if let Some(login) = &options.forward_auth {
+        if let Some(login) = options.access.login() {
             let headers = &mut options.request_headers;
             headers.retain(|name, value| !(value.is_empty() && login.headers.contains(name)));
         }
@@ -426,7 +428,7 @@ impl Claims {
         self.wants_route = true;
         if !std::mem::replace(&mut self.is_over_limit, true) {
             let reason = format!("the container exceeds the limit of {ROUTES_MAX} routes");
-            self.defaults.auth = Some(self.closed(label, reason));
+            self.close_all(label, reason);
         }
     }
 
@@ -444,8 +446,8 @@ impl Claims {
         }
     }
 
-    /// Reports authentication that cannot be applied, and returns the setting that rejects every request.
-    fn closed(&mut self, label: &str, reason: impl std::fmt::Display) -> Auth {
+    /// Reports a protection that cannot be applied, and returns the reason with which the caller closes the route.
+    fn closed(&mut self, label: &str, reason: impl std::fmt::Display) -> String {
         let (label, reason) = (without_value(label), hide_credentials(&reason.to_string()));
         let list = match label.starts_with(crate::rules::scheme::PREFIX) {
             true => &mut self.faults,
@@ -455,19 +457,13 @@ impl Claims {
         if !list.contains(&text) {
             list.push(text);
         }
-        Auth::closed(&format!("{label}: {reason}"))
+        format!("{label}: {reason}")
     }
 
-    /// Adds authentication to a route. Two different settings close it.
-    fn require(&mut self, current: &mut Option<Auth>, auth: Auth, label: &str) {
-        *current = Some(match current.take() {
-            Some(known) if known.is_closed() => known,
-            Some(known) if known != auth && !auth.is_closed() => self.closed(
-                label,
-                "the address has two different authentication settings",
-            ),
-            _ => auth,
-        });
+    /// Closes all routes of the container, and reports the label.
+    fn close_all(&mut self, label: &str, reason: impl std::fmt::Display) {
+        let reason = self.closed(label, reason);
+        self.defaults.access.close(&reason);
     }
 
     /// Reports an ignored option; the route is still claimed.

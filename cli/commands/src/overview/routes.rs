@@ -470,14 +470,15 @@ impl View for Routes {
             let instances = served.instances().iter();
             let instances = instances.map(|one| json!({"instance": one.instance, "state": one.state,
                 "address": std::net::SocketAddr::new(one.address, one.port)}));
+            let access = &served.route.options.access;
             let mut value = json!({"host": served.route.host, "path": served.route.path, "exact": served.route.exact,
-                "service": served.service, "auth": served.route.options.auth.is_some(),
+                "service": served.service, "auth": access.is_closed() || access.password().is_some(),
                 "closed": served.route.closed_reason(), "priority": served.route.options.priority, "proxies": front_ends_json(all.iter().copied())});
             value["instances"] = instances.collect();
             let options = &served.route.options;
-            value["protected"] = json!(options.is_protected());
-            value["allow"] = json!(options.allow);
-            value["forward_auth"] = super::redacted("", json!(options.forward_auth));
+            value["protected"] = json!(access.is_protected());
+            value["allow"] = json!(access.allowlist());
+            value["forward_auth"] = super::redacted("", json!(access.login()));
             value["redirect"] = json!(options.redirect);
             value["rate_limit"] = json!(options.rate_limit);
             value["held"] = (served.served.is_some() && served.instances().is_empty()).into();

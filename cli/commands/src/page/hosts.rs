@@ -126,7 +126,7 @@ fn by_host<'a>(verdict: &'a Verdict<'_>) -> Vec<(&'a str, &'a Finding)> {
         };
         let instances = verdict.instances_of(route).into_iter();
         let causing = instances
-            .filter(|instance| !instance.takes_traffic() || route.route.options.is_closed());
+            .filter(|instance| !instance.takes_traffic() || route.route.options.access.is_closed());
         let hosts: BTreeSet<&str> = causing.map(|instance| instance.host).collect();
         all.extend(hosts.into_iter().map(|host| (host, finding)));
     }

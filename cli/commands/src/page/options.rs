@@ -1,7 +1,7 @@
 //! Pure: a route's options in words. Password hashes and the values of request headers, which may be credentials, are
 //! left out.
 
-use catalog::route::{HASH_KINDS, Headers, Route, Tls};
+use catalog::route::{HASH_KINDS, Headers, Protection, Route, Tls};
 use syntax::secret::hide;
 
 /// Name and description of each option that is set, and of the route's match and TLS. `others` are all routes.
@@ -25,20 +25,6 @@ pub(super) fn options<'a>(
         Tls::Optional => "served",
         Tls::Required => "never served",
     };
-    let users = options
-        .auth
-        .as_ref()
-        .filter(|auth| !auth.is_closed())
-        .map(|auth| {
-            let names: Vec<&str> = auth
-                .users(&HASH_KINDS)
-                .iter()
-                .map(|(name, _)| *name)
-                .collect();
-            format!("only for {}", names.join(", "))
-        });
-    let allowlist = format!("only clients from {}", options.allow.join(", "));
-    let login = options.forward_auth.as_ref();
     let redirect = options.redirect.as_ref().map(|redirect| {
         let kind = if redirect.permanent {
             ", permanent"
@@ -63,17 +49,13 @@ pub(super) fn options<'a>(
         0 => "none".to_owned(),
         bytes => format!("{bytes} bytes"),
     });
-    let all = [
+    let before = [
         ("Path", Some(path)),
         ("Plain HTTP", Some(tls.to_owned())),
         ("Certificate to order", options.certificate.clone()),
         ("Closed", route.closed_reason().map(str::to_owned)),
-        ("IP allowlist", when(!options.allow.is_empty(), &allowlist)),
-        ("Basic auth", users),
-        (
-            "Forward auth",
-            login.map(|one| format!("{}:{}{}", one.host, one.port, hide("", &one.uri))),
-        ),
+    ];
+    let after = [
         ("Protected paths", protected_paths(route, others)),
         ("Redirect", redirect),
         ("Rate limit", rate),
@@ -96,7 +78,30 @@ pub(super) fn options<'a>(
         ),
     ];
     let set = |(name, text): (_, Option<String>)| Some((name, text?));
-    all.into_iter().filter_map(set).collect()
+    let protections = options.access.protections().iter().map(protection);
+    let before = before.into_iter().filter_map(set);
+    before
+        .chain(protections)
+        .chain(after.into_iter().filter_map(set))
+        .collect()
+}
+
+fn protection(protection: &Protection) -> (&'static str, String) {
+    match protection {
+        Protection::Allowlist(networks) => (
+            "IP allowlist",
+            format!("only clients from {}", networks.join(", ")),
+        ),
+        Protection::Password(auth) => {
+            let users = auth.users(&HASH_KINDS).into_iter();
+            let names: Vec<&str> = users.map(|(name, _)| name).collect();
+            ("Basic auth", format!("only for {}", names.join(", ")))
+        }
+        Protection::Login(login) => {
+            let address = format!("{}:{}{}", login.host, login.port, hide("", &login.uri));
+            ("Forward auth", address)
+        }
+    }
 }
 
 /// One line for each narrower route that has a protection or is closed.
@@ -109,7 +114,7 @@ fn protected_paths<'a>(
             && other.match_key() != route.match_key()
             && route.matches(&other.host, &other.path)
     });
-    let protected = narrower.filter(|other| other.options.protections().next().is_some());
+    let protected = narrower.filter(|other| other.options.access.is_protected());
     let lines: Vec<String> = protected
         .chain(&route.options.closed_parts)
         .map(|part| format!("{part}{}", part.notes()))

@@ -264,8 +264,7 @@ fn of_routes<'a>(old: Option<&'a Record>, new: Option<&'a Record>) -> Vec<Line> 
     }
     let describe = |[old, new]: [Option<&Route>; 2]| {
         let route = old.or(new).filter(|_| old != new)?;
-        let auth = new.and_then(|new| new.options.auth.as_ref());
-        let text = match (old, new, auth.and_then(|auth| auth.closed_reason())) {
+        let text = match (old, new, new.and_then(Route::closed_reason)) {
             (_, None, _) => format!("{route} would no longer lead to {instance}"),
             (.., Some(reason)) => format!("{route} would be closed for {instance}: {reason}"),
             (None, ..) => format!("{route} would lead to {instance}"),

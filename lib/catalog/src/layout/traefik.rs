@@ -100,8 +100,8 @@ pub(super) fn omissions(record: &Record) -> Vec<String> {
     let notes = record.routes.iter().filter_map(|route| {
         let reason = route
             .options
-            .auth
-            .as_ref()?
+            .access
+            .password()?
             .locked_out(&middlewares::HASH_KINDS)?;
         Some(format!("route {route}: Traefik {reason}"))
     });

@@ -3,48 +3,30 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-
 /// 32: haproxy computes every user's hash at each reload.
 const USERS_MAX: usize = 32;
 const NAME_BYTES_MAX: usize = 64;
-/// Enough for a label's name and one sentence.
-const REASON_CHARS_MAX: usize = 300;
 /// Up to 10: a proxy computes the hash for each request and serves nothing else on that thread meanwhile.
 const BCRYPT_COSTS: [&str; 7] = ["04", "05", "06", "07", "08", "09", "10"];
 
 /// The hash formats of htpasswd's options `-B`, `-m`, `-s`, and `-2` or `-5`.
 pub const HASH_KINDS: [&str; 4] = ["bcrypt", "apr1", "sha1", "sha-crypt"];
 
-/// The users who may use a route. Without users, the route is *closed*: it rejects every request.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(default)]
+/// The users who may use a route. At least one is valid.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Auth {
     /// Hashes by user name. Not validated when read from the registry; [`Auth::users`] skips invalid entries.
     users: BTreeMap<String, String>,
-    /// Why the route is closed, for people.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<String>,
 }
 
 impl Auth {
-    /// Rejects every request. `reason` goes into the record, so it must not quote a secret.
-    #[must_use]
-    pub fn closed(reason: &str) -> Self {
-        Self {
-            users: BTreeMap::new(),
-            reason: Some(reason.chars().take(REASON_CHARS_MAX).collect()),
-        }
+    /// `None` if none of them can log in.
+    pub(super) fn from_stored(users: BTreeMap<String, String>) -> Option<Self> {
+        Some(Self { users }).filter(|auth| !auth.users(&HASH_KINDS).is_empty())
     }
 
-    /// Why the route rejects every request; `None` if a user can log in.
-    #[must_use]
-    pub fn closed_reason(&self) -> Option<&str> {
-        let reason = self
-            .reason
-            .as_deref()
-            .unwrap_or("its access settings are invalid or unsupported");
-        self.is_closed().then_some(reason)
+    pub(super) fn into_stored(self) -> BTreeMap<String, String> {
+        self.users
     }
 
     /// Parses `user:hash` entries, separated by commas or line breaks.
@@ -68,13 +50,7 @@ impl Auth {
             };
             return Err(format!("entry {number} {reason}"));
         }
-        match users.is_empty() {
-            true => Err("it lists no user".to_owned()),
-            false => Ok(Self {
-                users,
-                reason: None,
-            }),
-        }
+        Self::from_stored(users).ok_or_else(|| "it lists no user".to_owned())
     }
 
     /// The valid `(name, hash)` pairs whose hash is of one of these [`HASH_KINDS`].
@@ -86,11 +62,6 @@ impl Auth {
                 is_name(name) && kinds.iter().any(|one| kind(hash) == Some(one.as_ref()))
             })
             .collect()
-    }
-
-    #[must_use]
-    pub fn is_closed(&self) -> bool {
-        self.users(&HASH_KINDS).is_empty()
     }
 
     /// Names the users who cannot log in through a proxy that checks only these kinds.
@@ -165,12 +136,5 @@ pub(crate) mod tests {
                 .unwrap()
                 .ends_with("ann (bcrypt)")
         );
-    }
-
-    #[test]
-    fn unknown_stored_settings_close_the_route() {
-        for json in [r#"{"users":{"a":"x\nb:y"}}"#, r#"{"forward":"x"}"#] {
-            assert!(serde_json::from_str::<Auth>(json).unwrap().is_closed());
-        }
     }
 }

@@ -9,7 +9,7 @@
 
 use serde::{Deserialize, Deserializer, Serializer};
 
-use super::Route;
+use super::{Access, Protection, Route};
 
 pub(crate) fn serialize<S: Serializer>(routes: &[Route], to: S) -> Result<S::Ok, S::Error> {
     let prefixed = routes.iter().filter(|one| !one.options.prefix.is_empty());
@@ -17,10 +17,19 @@ pub(crate) fn serialize<S: Serializer>(routes: &[Route], to: S) -> Result<S::Ok,
     let closed = || Vec::from_iter(routes.iter().map(Route::closed_without_prefix));
     let closed = (!prefixed.is_empty()).then(closed);
     let routes = closed.as_deref().unwrap_or(routes);
-    let is_guarded = |route: &Route| route.options.has_guards() || route.options.redirect.is_some();
+    let is_guard = |protection: &Protection| match protection {
+        Protection::Password(_) => false,
+        Protection::Allowlist(_) | Protection::Login(_) => true,
+    };
+    let is_guarded = |route: &Route| {
+        route.options.access.protections().iter().any(is_guard) || route.options.redirect.is_some()
+    };
     let name = if routes.iter().any(is_guarded) {
         "guarded_routes"
-    } else if routes.iter().any(|route| route.options.auth.is_some()) {
+    } else if routes
+        .iter()
+        .any(|route| route.options.access != Access::Open)
+    {
         "protected_routes"
     } else {
         "routes"

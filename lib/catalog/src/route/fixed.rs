@@ -55,10 +55,10 @@ pub(crate) fn protected_paths<'a>(routes: &[&'a Route]) -> BTreeSet<&'a str> {
     let is_open = |path: &str| {
         let mut open = all
             .iter()
-            .filter(|route| !route.options.keeps_clients_out());
+            .filter(|route| !route.options.access.is_protected());
         open.any(|open| {
             let is_narrower = |other: &&Route| {
-                other.options.keeps_clients_out()
+                other.options.access.is_protected()
                     && other.host == open.host
                     && other.path.len() >= open.path.len()
                     && other.matches(&open.host, path)
@@ -67,7 +67,9 @@ pub(crate) fn protected_paths<'a>(routes: &[&'a Route]) -> BTreeSet<&'a str> {
                 || (!open.exact && open.matches(&open.host, path) && !all.iter().any(is_narrower))
         })
     };
-    let protected = all.iter().filter(|route| route.options.keeps_clients_out());
+    let protected = all
+        .iter()
+        .filter(|route| route.options.access.is_protected());
     if protected.clone().count() == all.len() {
         return all.first().map(|_| "/").into_iter().collect();
     }
@@ -85,6 +87,7 @@ pub(crate) fn protected_paths<'a>(routes: &[&'a Route]) -> BTreeSet<&'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::route::Protection;
 
     #[test]
     fn a_path_is_protected_unless_an_open_route_leads_to_it() {
@@ -103,10 +106,8 @@ mod tests {
         ] {
             let parse = |text: &str| {
                 let mut route = Route::parse(text.trim_end_matches('!')).unwrap();
-                route
-                    .options
-                    .allow
-                    .extend(text.ends_with('!').then(|| "10.0.0.0/8".into()));
+                let networks = text.ends_with('!').then(|| "10.0.0.0/8".to_owned());
+                route.options = Protection::Allowlist(networks.into_iter().collect()).into();
                 route
             };
             let all: Vec<Route> = routes.split_whitespace().map(parse).collect();

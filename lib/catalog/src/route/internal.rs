@@ -64,7 +64,7 @@ impl Route {
     /// catch-all has none: it answers under any other name too.
     #[must_use]
     pub fn is_internal(&self, private_domains: &[String]) -> bool {
-        self.options.allow.is_empty() && is_private(&self.host, private_domains)
+        self.options.access.allowlist().is_empty() && is_private(&self.host, private_domains)
     }
 }
 

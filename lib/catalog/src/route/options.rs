@@ -3,18 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use super::{Auth, ForwardAuth, Redirect, Route, RouteError, is_default};
+use super::{Access, Protection, Redirect, Route, RouteError, is_default};
 
 /// 32 headers in each direction, of 1 KiB each: nginx limits a configuration token to 4 KiB.
 const HEADERS_MAX: usize = 32;
 const VALUE_BYTES_MAX: usize = 1024;
 /// 40: a name must fit into a bucket of nginx's hash of headers, which has 64 bytes.
 const NAME_BYTES_MAX: usize = 40;
-/// 256 networks: more than the largest content delivery networks publish.
-const NETWORKS_MAX: usize = 256;
 /// A million requests, and a day: the proxies count in 32 bits.
 const RATE_REQUESTS_MAX: u32 = 1_000_000;
 const RATE_PERIOD_SECONDS_MAX: u32 = 86_400;
@@ -97,13 +94,8 @@ pub struct Options {
     pub request_headers: Headers,
     #[serde(skip_serializing_if = "is_default")]
     pub response_headers: Headers,
-    #[serde(skip_serializing_if = "is_default")]
-    pub auth: Option<Auth>,
-    /// The networks of the clients that are served, such as `10.0.0.0/8`. Empty for all clients.
-    #[serde(skip_serializing_if = "is_default")]
-    pub allow: Vec<String>,
-    #[serde(skip_serializing_if = "is_default")]
-    pub forward_auth: Option<ForwardAuth>,
+    #[serde(flatten)]
+    pub access: Access,
     #[serde(skip_serializing_if = "is_default")]
     pub redirect: Option<Redirect>,
     #[serde(skip_serializing_if = "is_default")]
@@ -122,79 +114,28 @@ pub struct Options {
     pub priority: i64,
 }
 
+impl From<Access> for Options {
+    fn from(access: Access) -> Self {
+        Self {
+            access,
+            ..Self::default()
+        }
+    }
+}
+
+impl From<Protection> for Options {
+    fn from(protection: Protection) -> Self {
+        Access::from(protection).into()
+    }
+}
+
 impl Options {
-    /// Whether some clients are refused.
-    #[must_use]
-    pub fn is_protected(&self) -> bool {
-        self.auth.is_some() || self.has_guards()
-    }
-
-    /// Like [`Options::is_protected`], but an IP allowlist of all addresses does not count.
-    #[must_use]
-    pub fn keeps_clients_out(&self) -> bool {
-        let has = |network: &&str| self.allow.iter().any(|allowed| allowed == network);
-        let admits_all = self.allow.is_empty() || ["0.0.0.0/0", "::/0"].iter().all(has);
-        self.auth.is_some() || self.forward_auth.is_some() || !admits_all
-    }
-
-    /// Whether it has a protection other than a password.
-    #[must_use]
-    pub fn has_guards(&self) -> bool {
-        !self.allow.is_empty() || self.forward_auth.is_some()
-    }
-
-    /// Whether every client is refused.
-    #[must_use]
-    pub fn is_closed(&self) -> bool {
-        self.auth.as_ref().is_some_and(Auth::is_closed)
-    }
-
-    /// The names of its kinds of protection, in the order in which a proxy applies them.
-    pub fn protections(&self) -> impl Iterator<Item = &'static str> + use<> {
-        let kinds = [
-            (!self.allow.is_empty()).then_some("IP allowlist"),
-            self.auth.as_ref().map(|_| "password"),
-            self.forward_auth.as_ref().map(|_| "login"),
-        ];
-        kinds.into_iter().flatten()
-    }
-
-    /// Whether it has every kind of protection that `other` has, with any users, networks or login service.
-    #[must_use]
-    pub fn has_protections_of(&self, other: &Self) -> bool {
-        let has = |kind| self.protections().any(|own| own == kind);
-        self.is_closed() || (!other.is_closed() && other.protections().all(has))
-    }
-
-    /// Whether it refuses every client that `other` refuses.
-    #[must_use]
-    pub fn is_as_strict_as(&self, other: &Self) -> bool {
-        let is_inside = |own: &String| {
-            other.allow.iter().any(|wide| {
-                matches!((wide.parse::<IpNet>(), own.parse::<IpNet>()), (Ok(wide), Ok(own)) if wide.contains(&own))
-            })
-        };
-        self.is_closed()
-            || (self.has_protections_of(other)
-                && (other.auth.is_none() || other.auth == self.auth)
-                && (other.forward_auth.is_none() || other.forward_auth == self.forward_auth)
-                && (other.allow.is_empty() || self.allow.iter().all(is_inside)))
-    }
-
     /// Checks that every value is valid and canonical.
     pub fn check(&self) -> Result<(), RouteError> {
-        let of_login = self.forward_auth.iter().map(|login| &login.request_headers);
-        for headers in of_login.chain([&self.request_headers, &self.response_headers]) {
-            for (count, (name, value)) in headers.iter().enumerate() {
-                check_header(count, name, value)?;
-            }
-        }
+        check_headers(&self.request_headers)?;
+        check_headers(&self.response_headers)?;
+        self.access.check()?;
         let results = [
-            ("IP allowlist", Some(check_networks(&self.allow))),
-            (
-                "forward auth service",
-                self.forward_auth.as_ref().map(ForwardAuth::check),
-            ),
             ("prefix", Some(check_prefix(&self.prefix))),
             ("redirect", self.redirect.as_ref().map(Redirect::check)),
             ("rate limit", self.rate_limit.map(RateLimit::check)),
@@ -255,14 +196,9 @@ fn check_prefix(prefix: &str) -> Result<(), &'static str> {
         .ok_or("it must be a path like /v2, of letters, digits and /-._~@+=:")
 }
 
-fn check_networks(networks: &[String]) -> Result<(), &'static str> {
-    let is_canonical = |text: &String| {
-        let network = text.parse::<IpNet>();
-        network.is_ok_and(|network| network.trunc().to_string() == *text)
-    };
-    (networks.len() <= NETWORKS_MAX && networks.iter().all(is_canonical))
-        .then_some(())
-        .ok_or("it must be at most 256 networks like 10.0.0.0/8")
+pub(super) fn check_headers(headers: &Headers) -> Result<(), RouteError> {
+    let mut all = headers.iter().enumerate();
+    all.try_for_each(|(count, (name, value))| check_header(count, name, value))
 }
 
 /// Normalises, validates and adds a header from a container label.

@@ -44,7 +44,7 @@ impl Trace {
     /// Whether a front end can enforce the protection of a route.
     fn enforces(&mut self, front_end: &FrontEnd, route: &Route) -> Option<()> {
         self.internal_name(front_end, route)?;
-        let asks = route.options.forward_auth.is_some() && route.options.redirect.is_none();
+        let asks = route.options.access.login().is_some() && route.options.redirect.is_none();
         if asks
             && front_end
                 .dest
@@ -63,7 +63,7 @@ impl Trace {
 
     /// Whether a proxy has what it needs to ask a forward auth service outside the registry.
     fn external_auth(&mut self, front_end: &FrontEnd, route: &Route) -> Option<()> {
-        let auth = route.options.forward_auth.as_ref();
+        let auth = route.options.access.login();
         let Some(auth) = auth.filter(|_| self.has_external_auth) else {
             return Some(());
         };
@@ -110,9 +110,9 @@ impl Trace {
     /// Compares the status of a request without credentials with the one that the options demand.
     pub fn response(&mut self, status: u16, text: &str, options: &Options) -> Option<()> {
         self.status = Some(status);
-        let asks_login = options.forward_auth.is_some();
+        let asks_login = options.access.login().is_some();
         match status {
-            403 if !options.allow.is_empty() || self.is_limited => {
+            403 if !options.access.allowlist().is_empty() || self.is_limited => {
                 self.note(
                     "response",
                     format!("{text}; this host is probably not on the IP allowlist"),
@@ -140,7 +140,7 @@ impl Trace {
                 };
                 return self.fail("response", text, hint);
             }
-            _ if options.auth.is_some() && status != 401 => {
+            _ if options.access.password().is_some() && status != 401 => {
                 let hint = "use a hash that this proxy checks, such as `htpasswd -nB USER`; the log of its confd names the users";
                 return self.fail(
                     "response",

@@ -304,7 +304,7 @@ fn default_host(image: &str, env: &[String]) -> Option<String> {
 fn note_login_ports(claims: &Claims, all: &[Service], remarks: &mut Remarks) {
     for login in claims
         .routes()
-        .filter_map(|route| route.options.forward_auth)
+        .filter_map(|route| route.options.access.login().cloned())
     {
         let (host, port) = (&login.host, login.port);
         let has_other_ports = |one: &&Service| {

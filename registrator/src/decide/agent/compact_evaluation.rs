@@ -154,7 +154,7 @@ impl CompactRecord {
             has_idle_route: record
                 .routes
                 .iter()
-                .any(|one| one.options.is_closed() || !record.takes_traffic()),
+                .any(|one| one.options.access.is_closed() || !record.takes_traffic()),
             is_unpublished: record.is_unpublished(),
             unnamed_in: unnamed_in(record).map(Box::from),
             locks: record
@@ -162,7 +162,8 @@ impl CompactRecord {
                 .iter()
                 .map(|route| {
                     let options = &route.options;
-                    let is_protected = options.is_protected() || !options.closed_parts.is_empty();
+                    let is_protected =
+                        options.access.is_protected() || !options.closed_parts.is_empty();
                     (lock::name(route), route.strip, is_protected)
                 })
                 .collect(),

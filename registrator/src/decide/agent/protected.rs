@@ -43,7 +43,7 @@ impl Protected {
         let mut foreign_logins = Vec::new();
         for record in evaluation.records() {
             let routes = record.routes.iter().filter(|route| {
-                route.options.keeps_clients_out() || !route.options.closed_parts.is_empty()
+                route.options.access.is_protected() || !route.options.closed_parts.is_empty()
             });
             claimants.extend(routes.map(|route| Claimant {
                 lock: lock::name(route),

@@ -54,8 +54,8 @@ impl Demand {
         } else if str::from_utf8(value).is_ok_and(|text| text.contains("\"forward_auth\""))
             && let Ok(record) = Record::from_json(value)
         {
-            let routes = record.routes.into_iter();
-            for login in routes.filter_map(|route| route.options.forward_auth) {
+            let routes = record.routes.iter();
+            for login in routes.filter_map(|route| route.options.access.login()) {
                 self.add_name(&login.host);
             }
         }

@@ -76,7 +76,7 @@ impl Evaluation {
         let protected = record
             .routes
             .iter()
-            .filter(|one| one.options.is_protected());
+            .filter(|one| one.options.access.is_protected());
         self.reserved.extend(protected.map(|route| Claimant {
             lock: lock::name(route),
             owner: catalog::merged::claimant(record),

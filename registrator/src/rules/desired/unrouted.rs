@@ -75,7 +75,7 @@ fn missing_routes(container: &Container, evaluation: &Evaluation) -> Vec<Route> 
         .flat_map(|(_, value)| value.split(','))
         .filter_map(|address| Route::parse(address).ok());
     let claims = Claims::from_container(container, &Context::for_all_proxies());
-    let served = routes(evaluation).filter(|route| !route.options.is_closed());
+    let served = routes(evaluation).filter(|route| !route.options.access.is_closed());
     let mut known: BTreeSet<String> = served.map(lock::name).collect();
     let asked = claims.routes().chain(labelled);
     asked

@@ -113,7 +113,7 @@ pub(super) fn read(
     if let Some(label) = stray_protection(labels, &sections) {
         let reason =
             "it belongs to no site, and may be a mistyped protection; correct or remove it";
-        found.defaults.auth = Some(found.closed(label, reason));
+        found.close_all(label, reason);
     }
     let own = snippets(&sections);
     let shared = neighbours::shared(&sections);
@@ -237,7 +237,9 @@ fn claim(
         );
         let closed = (!faults.is_empty()).then(|| site.found.closed(label, &faults));
         for (mut route, port) in outcome.routes {
-            route.options.auth = closed.clone().or(route.options.auth);
+            if let Some(reason) = &closed {
+                route.options.access.close(reason);
+            }
             set_tls(&mut route, address, &root, outcome.upgrades, site);
             site.found.claim(route, port, label);
         }
@@ -247,7 +249,7 @@ fn claim(
     let is_protected = outcome
         .routes
         .iter()
-        .any(|(route, _)| route.options.is_protected());
+        .any(|(route, _)| route.options.access.is_protected());
     if is_protected || !faults.is_empty() || !outcome.unserved.is_empty() {
         if root.path == "/" {
             hide(address, directives, site);
@@ -276,7 +278,7 @@ fn hide(address: &str, directives: &[Directive], site: &mut Site<'_>) {
     let mut alone = Site::new(site.label, site.names, site.definitions, &mut scratch);
     let routes = alone.routes(&all, directives).routes;
     let has_fault = !site.faults.is_empty() || !alone.faults.is_empty();
-    let is_protected = |(route, _): &(Route, _)| has_fault || route.options.is_protected();
+    let is_protected = |(route, _): &(Route, _)| has_fault || route.options.access.is_protected();
     let binds = match routes.iter().any(is_protected) {
         true => Binds::All,
         false => Binds::Foreign,

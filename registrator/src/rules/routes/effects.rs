@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use catalog::route::{Options, Route, Tls};
+use catalog::route::{Access, Options, Route, Tls};
 
 use super::overlap::contains;
 use super::{Claims, redirect, tls};
@@ -31,10 +31,8 @@ pub(super) struct Effects {
 impl Effects {
     /// Adds options. An error closes the route, and is reported for `label`.
     pub(super) fn add(&mut self, more: Result<Options, String>, label: &str, found: &mut Claims) {
-        let more = more.unwrap_or_else(|reason| Options {
-            auth: Some(found.closed(label, reason)),
-            ..Options::default()
-        });
+        let more =
+            more.unwrap_or_else(|reason| Access::closed(&found.closed(label, reason)).into());
         found.merge(&mut self.options, more, label);
     }
 
@@ -66,7 +64,7 @@ impl Effects {
                 "replacepathregex is supported only for the route's own path prefix {}",
                 route.path
             );
-            route.options.auth = Some(found.closed(label, reason));
+            route.options.access.close(&found.closed(label, reason));
         }
         let mut all: Vec<Route> = Vec::new();
         let derived = self
@@ -81,7 +79,7 @@ impl Effects {
                     }
                 }
             }
-            Err(reason) => route.options.auth = Some(found.closed(label, reason)),
+            Err(reason) => route.options.access.close(&found.closed(label, reason)),
         }
         if !all.iter().any(|one| contains(one, &route)) {
             all.insert(0, self.stripped(route)?);
@@ -107,7 +105,7 @@ impl Effects {
         };
         let overlapping: Vec<&String> = self.prefixes.iter().filter(overlaps).collect();
         match overlapping.as_slice() {
-            [] if self.strip || (self.replaced.is_some() && !route.options.is_closed()) => {
+            [] if self.strip || (self.replaced.is_some() && !route.options.access.is_closed()) => {
                 Ok(route.with_strip())
             }
             [] => Ok(route),

@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use catalog::route::Headers;
+
 use super::caddy::directive::Directive;
 use super::policy::{Definitions, Fields, Policy};
 use super::{Claims, number, options};
@@ -18,8 +20,9 @@ fn key(host: &str) -> String {
 fn address(text: &str) -> Option<(String, u16)> {
     let url = text.split_whitespace().next_back()?;
     let scheme = if url.contains("://") { "" } else { "http://" };
-    let login = options::forward_auth(&format!("{scheme}{url}"), "").ok()?;
-    login.forward_auth.map(|login| (login.host, login.port))
+    let options = options::forward_auth(&format!("{scheme}{url}"), "", Headers::new()).ok()?;
+    let login = options.access.login()?;
+    Some((login.host.clone(), login.port))
 }
 
 fn in_fields(fields: &Fields) -> impl Iterator<Item = (String, u16)> {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use catalog::route::{Auth, Options, add_header};
+use catalog::route::{Headers, Options, add_header};
 
 use super::effects::Effects;
 use super::policy::{CHAINS_MAX, Definitions, Fields};
@@ -210,15 +210,10 @@ impl Chain<'_> {
                 }
                 "basicauth" => basic_auth(one, self.found),
                 "ipallowlist" | "ipwhitelist" => allow_list(one, kind, self.found),
-                "forwardauth" => forward_auth(one, self.found).map(|mut options| {
-                    // The login service sees the headers of earlier middlewares, and may trust them.
-                    if let Some(login) = &mut options.forward_auth {
-                        login
-                            .request_headers
-                            .clone_from(&self.effects.options.request_headers);
-                    }
-                    options
-                }),
+                // The login service sees the headers of earlier middlewares, and may trust them.
+                "forwardauth" => {
+                    forward_auth(one, &self.effects.options.request_headers, self.found)
+                }
                 "ratelimit" => rate_limit(one, self.found),
                 "redirectregex" => redirect_regex(one).map(|rule| {
                     self.effects.redirects.push(rule);
@@ -286,13 +281,12 @@ impl Chain<'_> {
 }
 
 fn basic_auth(one: &Middleware<'_>, found: &mut Claims) -> Result<Options, String> {
-    let mut options = Options::default();
+    let mut request_headers = Headers::new();
     for (field, value) in one.below("basicauth") {
         match (field, boolean(value)) {
             ("users", _) | ("removeheader", Some(false)) => {}
             ("removeheader", Some(true)) => {
-                let headers = &mut options.request_headers;
-                headers.insert("authorization".to_owned(), String::new());
+                request_headers.insert("authorization".to_owned(), String::new());
             }
             ("realm", _) => one.ignore("basicauth", field, NOT_APPLIED, found),
             ("usersfile", _) => {
@@ -301,10 +295,10 @@ fn basic_auth(one: &Middleware<'_>, found: &mut Claims) -> Result<Options, Strin
             _ => return Err(format!("{field} is not supported")),
         }
     }
-    options.auth = Some(Auth::parse(
-        one.get("basicauth", "users").unwrap_or_default(),
-    )?);
-    Ok(options)
+    Ok(Options {
+        request_headers,
+        ..options::password(one.get("basicauth", "users").unwrap_or_default())?
+    })
 }
 
 fn allow_list(one: &Middleware<'_>, kind: &str, found: &mut Claims) -> Result<Options, String> {
@@ -315,7 +309,7 @@ fn allow_list(one: &Middleware<'_>, kind: &str, found: &mut Claims) -> Result<Op
             ("rejectstatuscode", _) => one.ignore(kind, field, NOT_APPLIED, found),
             // Another proxy is in front. Unless the front end trusts it, all clients have that proxy's address.
             ("ipstrategy.depth" | "ipstrategy.excludedips", _) => {
-                if !options::intersection(&list.allow, &options::private_networks()).is_empty() {
+                if options::private_clients().tighten(&list.access).is_ok() {
                     return Err(format!(
                         "{field} is not supported, and the list may contain the proxy in front; name that proxy in --trusted-proxies, then remove {field}"
                     ));
@@ -329,7 +323,11 @@ fn allow_list(one: &Middleware<'_>, kind: &str, found: &mut Claims) -> Result<Op
     Ok(list)
 }
 
-fn forward_auth(one: &Middleware<'_>, found: &mut Claims) -> Result<Options, String> {
+fn forward_auth(
+    one: &Middleware<'_>,
+    sent: &Headers,
+    found: &mut Claims,
+) -> Result<Options, String> {
     let kind = "forwardauth";
     let mut headers = String::new();
     for (field, value) in one.below(kind) {
@@ -354,7 +352,11 @@ fn forward_auth(one: &Middleware<'_>, found: &mut Claims) -> Result<Options, Str
             _ => return Err(format!("{field} is not supported")),
         }
     }
-    options::forward_auth(one.get(kind, "address").unwrap_or_default(), &headers)
+    options::forward_auth(
+        one.get(kind, "address").unwrap_or_default(),
+        &headers,
+        sent.clone(),
+    )
 }
 
 fn rate_limit(one: &Middleware<'_>, found: &mut Claims) -> Result<Options, String> {

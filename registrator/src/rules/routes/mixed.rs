@@ -6,7 +6,7 @@
 //!
 //! That includes the kinds that give no routes; `unnamed.rs` has the rest of their rules.
 
-use catalog::route::{Auth, Options, Route, Tls, covers};
+use catalog::route::{Access, Options, Route, Tls, covers};
 
 use super::kinds::LabelKind;
 use super::overlap::{close_part, intersection};
@@ -67,7 +67,7 @@ impl Claims {
             places.extend(Route::new("", "/"));
         }
         for mut place in places {
-            place.options.auth = Some(Auth::closed(reason));
+            place.options.access.close(reason);
             self.guards.push(Guard {
                 binds,
                 hides: true,
@@ -93,7 +93,7 @@ impl Claims {
         let all = Route::new("", "/").map(|all| Guard {
             only_port: Some(port.clone()),
             binds,
-            hides: options.is_closed(),
+            hides: options.access.is_closed(),
             ..Guard::new(Route { options, ..all })
         });
         self.guards.extend(all);
@@ -128,7 +128,7 @@ impl Claims {
             let mut places = (reading.claims.iter().map(|claim| &claim.route))
                 .chain(&reading.restricted)
                 .chain(guards.map(|guard| &guard.place));
-            self.has_protected_place |= places.any(|place| place.options.keeps_clients_out());
+            self.has_protected_place |= places.any(|place| place.options.access.is_protected());
             self.claims.extend(reading.claims);
             self.restricted.extend(reading.restricted);
         }
@@ -155,7 +155,8 @@ impl Claims {
             let own = merged.iter().find(is_own);
             let mut applying = applying(claim, &guards, registered);
             applying.retain(|(guard, _)| own.is_none() || guard.binds == Binds::All);
-            let is_decided = own.is_some_and(|own| self.protections(own, &[]).is_protected());
+            let is_decided =
+                own.is_some_and(|own| self.protections(own, &[]).access != Access::Open);
             let guarded = match is_decided || !serves(&claim.route) || self.is_unnamed(claim) {
                 true => Some(claim.clone()),
                 false => self.guarded(claim, self.protections(claim, &merged), &applying, &all),
@@ -186,9 +187,9 @@ impl Claims {
         let mut options = claim.route.options.clone();
         for other in merged {
             options::inherit(&mut options, &other.route.options);
-            let conflict = options::narrow(&mut options, &other.route.options.allow);
-            if conflict.is_some() || other.route.options.is_closed() {
-                options.auth = Some(Auth::default());
+            options::narrow(&mut options.access, &other.route.options.access);
+            if let Some(reason) = other.route.closed_reason() {
+                options.access.close(reason);
             }
         }
         self.complete(&mut options);
@@ -206,7 +207,7 @@ impl Claims {
         let (mut route, label) = (claim.route.clone(), &claim.label);
         for (guard, part) in guards {
             let wanted = &guard.place.options;
-            if !lacks(&has, wanted) {
+            if !lacks(&has.access, &wanted.access) {
                 continue;
             }
             let kind = guard.kind.name();
@@ -219,21 +220,23 @@ impl Claims {
                 let takes_it = |other: &Claim| {
                     other.route.match_key() == part.match_key()
                         && other.route.contains(part)
-                        && !lacks(&other.route.options, wanted)
+                        && !lacks(&other.route.options.access, &wanted.access)
                 };
                 if !all.iter().any(takes_it) {
-                    close_part(&mut route, part, &Auth::closed(&reason));
+                    close_part(&mut route, part, &reason);
                     self.ignore(label, format!("has a closed path: {reason}"));
                 }
-            } else if guard.hides && !route.options.is_protected() {
+            } else if guard.hides && !route.options.access.is_protected() {
                 self.reject(label, reason);
                 return None;
-            } else if wanted.is_closed() || options::narrow(&mut has, &wanted.allow).is_some() {
-                route.options.auth = Some(self.closed(label, reason));
-                break;
             } else {
+                options::narrow(&mut has.access, &wanted.access);
+                if wanted.access.is_closed() || has.access.is_closed() {
+                    route.options.access.close(&self.closed(label, reason));
+                    break;
+                }
                 options::inherit(&mut has, wanted);
-                self.adopt(&mut route.options, &has, wanted.tls);
+                self.adopt(&mut route.options, &has.access, wanted.tls);
                 let place = format!("{}{}", guard.place, guard.place.notes());
                 let text = format!(
                     "gives {route} the protection of {place} in the settings for {kind}; repeat it there, or {REMEDY}"
@@ -248,11 +251,10 @@ impl Claims {
     }
 
     /// Copies protections. A password that needed TLS is never asked for in the clear, unless a label allows that.
-    fn adopt(&self, options: &mut Options, from: &Options, tls: Tls) {
-        options.allow.clone_from(&from.allow);
-        options.auth.clone_from(&from.auth);
-        options.forward_auth.clone_from(&from.forward_auth);
-        let has_login = from.auth.is_some() || from.forward_auth.is_some();
+    fn adopt(&self, options: &mut Options, from: &Access, tls: Tls) {
+        options.access.inherit(from);
+        options::narrow(&mut options.access, from);
+        let has_login = from.password().is_some() || from.login().is_some();
         if has_login && tls == Tls::Required && self.tls.tls.is_none() {
             options.tls = tls;
         }
@@ -273,10 +275,13 @@ impl Reading {
         });
         let skipped = self.restricted.iter().filter_map(|route| {
             let mut place = route.clone();
-            if !place.options.is_protected() {
+            if !place.options.access.is_protected() {
                 // A whole host that leads elsewhere says nothing about this container.
                 (place.path != "/").then_some(())?;
-                place.options.auth = Some(Auth::closed(&format!("they do not serve {route}")));
+                place
+                    .options
+                    .access
+                    .close(&format!("they do not serve {route}"));
             }
             Some(Guard::new(place))
         });
@@ -300,12 +305,8 @@ fn port_of(selector: &PortSelector, registered: &[RegisteredPort<'_>]) -> Option
 }
 
 /// Whether `own` lacks a kind of protection that `wanted` has, or admits an address that it refuses.
-fn lacks(own: &Options, wanted: &Options) -> bool {
-    let list = Options {
-        allow: wanted.allow.clone(),
-        ..Options::default()
-    };
-    !own.has_protections_of(wanted) || !own.is_as_strict_as(&list)
+fn lacks(own: &Access, wanted: &Access) -> bool {
+    !own.replaces(wanted) || !own.covers(&options::allowlist(wanted.allowlist()))
 }
 
 /// The guards that apply to a claim, each with the part of its route. Those of the routes that would get its requests come first.

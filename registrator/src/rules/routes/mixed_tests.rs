@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use catalog::route::Protection;
 use ipnet::IpNet;
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -201,10 +202,12 @@ impl Client {
     }
 
     fn passes(self, options: &Options) -> bool {
-        !options.is_closed()
-            && (options.auth.is_none() || self.has_password)
-            && (options.forward_auth.is_none() || self.has_login)
-            && (options.allow.is_empty() || self.is_in(options.allow.iter().map(String::as_str)))
+        let passes = |protection: &Protection| match protection {
+            Protection::Allowlist(networks) => self.is_in(networks.iter().map(String::as_str)),
+            Protection::Password(_) => self.has_password,
+            Protection::Login(_) => self.has_login,
+        };
+        !options.access.is_closed() && options.access.protections().iter().all(passes)
     }
 }
 
@@ -334,7 +337,7 @@ fn wishes(count: usize, protections: &[Access]) -> impl Strategy<Value = Vec<Wis
 
 /// The wishes of muster's labels, Traefik's, Caddy's and nginx-proxy's.
 fn container() -> impl Strategy<Value = [Vec<Wish>; 4]> {
-    use Access::{Internal, List, Login, Password, Private, Unsupported};
+    use self::Access::{Internal, List, Login, Password, Private, Unsupported};
     let all = [
         Password,
         Login,

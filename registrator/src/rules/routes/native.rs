@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 
 use catalog::route::{
-    Auth, Keep, Options, Redirect, Route, TIMEOUT_SECONDS_MAX, Tls, add_header, parse_size,
+    Access, Headers, Keep, Options, Redirect, Route, TIMEOUT_SECONDS_MAX, Tls, add_header,
+    parse_size,
 };
 
 use super::effects::{BOTH_SCHEMES, Effects};
@@ -60,7 +61,7 @@ pub(super) fn read(labels: &Fields, definitions: &Definitions, found: &mut Claim
                 .is_some_and(|key| PROTECTIONS.contains(&key))
             && !labels.contains_key(&format!("{PREFIX}ports.{name}.route"))
         {
-            found.defaults.auth = Some(found.closed(label, "its port has no route label"));
+            found.close_all(label, "its port has no route label");
         }
         if key != "route" {
             continue;
@@ -89,7 +90,7 @@ pub(super) fn close_for_invalid_label(labels: &Fields, found: &mut Claims) {
             .push(format!("{start}: correct or remove the label"));
     }
     let reason = format!("correct or remove the label {label}: {reason}");
-    found.defaults.auth = Some(Auth::closed(&reason));
+    found.defaults.access.close(&reason);
 }
 
 /// Closes all routes of a container whose protection is only an environment variable, as after a slip in a Compose file.
@@ -109,7 +110,10 @@ pub(super) fn close_for_variable(labels: &Fields, env: &[String], found: &mut Cl
         found
             .faults
             .push(format!("variable {name} closes the route: {remedy}"));
-        found.defaults.auth = Some(Auth::closed(&format!("variable {name}: {remedy}")));
+        found
+            .defaults
+            .access
+            .close(&format!("variable {name}: {remedy}"));
     }
 }
 
@@ -129,9 +133,11 @@ fn is_protection(name: &str) -> bool {
 fn read_defaults(labels: &Fields, definitions: &Definitions, found: &mut Claims) {
     let label = format!("{PREFIX}route");
     let mut fields = below(&label, labels);
-    let auth = fields.remove("auth").map(|text| {
-        Auth::parse(&text).unwrap_or_else(|reason| found.closed(&format!("{label}.auth"), reason))
-    });
+    found.default_auth = match fields.remove("auth").map(|text| options::password(&text)) {
+        Some(Ok(options)) => options.access,
+        Some(Err(reason)) => Access::closed(&found.closed(&format!("{label}.auth"), reason)),
+        None => Access::Open,
+    };
     // A redirect belongs to the label's own routes.
     fields.retain(|key, _| !matches!(key.as_str(), "redirect" | "redirect.permanent"));
     let mut effects = Effects::default();
@@ -143,10 +149,13 @@ fn read_defaults(labels: &Fields, definitions: &Definitions, found: &mut Claims)
     }
     if fields.contains_key("tls") && effects.tls.tls.is_none() {
         let reason = "it or another option is invalid, so the route could be served without TLS";
-        effects.options.auth = Some(Auth::closed(&format!("{label}.tls: {reason}")));
+        effects
+            .options
+            .access
+            .close(&format!("{label}.tls: {reason}"));
     }
     found.tls = effects.tls;
-    (found.default_auth, found.defaults) = (auth, effects.options);
+    found.defaults = effects.options;
 }
 
 fn below(label: &str, labels: &Fields) -> Fields {
@@ -176,7 +185,7 @@ fn claim(
         let mut route = match Route::parse(text) {
             Ok(route) => route,
             Err(reason) => {
-                let meant = nearest(text).filter(|_| effects.options.is_protected());
+                let meant = nearest(text).filter(|_| effects.options.access.is_protected());
                 found.restricted.extend(meant.map(|route| Route {
                     options: effects.options.clone(),
                     ..route
@@ -192,7 +201,7 @@ fn claim(
                 route.options = effects.options.clone();
                 found
                     .restricted
-                    .extend(route.options.is_protected().then_some(route));
+                    .extend(route.options.access.is_protected().then_some(route));
                 found.reject(label, reason);
             }
         }
@@ -239,12 +248,11 @@ pub(super) fn apply(
         let label = format!("{label}.{key}");
         let field = |name: &str| fields.get(&format!("{key}.{name}")).map(|text| text.trim());
         let more = match key.as_str() {
-            "auth" => Auth::parse(value).map(|auth| Options {
-                auth: Some(auth),
-                ..Options::default()
-            }),
+            "auth" => options::password(value),
             "allow" => options::allow(value),
-            "forward-auth" => options::forward_auth(value, field("headers").unwrap_or_default()),
+            "forward-auth" => {
+                options::forward_auth(value, field("headers").unwrap_or_default(), Headers::new())
+            }
             "rate-limit" => rate_limit(value, field("burst")),
             "redirect" => redirect(value, field("permanent")).map(|rule| {
                 effects.redirects.insert(0, rule);

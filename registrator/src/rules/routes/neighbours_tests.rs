@@ -216,7 +216,7 @@ fn a_protection_is_kept_beside_another_address_list_or_a_mistyped_label() {
             .flatten()
             .find(|route| route.path == address);
         assert!(
-            route.is_some_and(|route| route.options.is_closed()),
+            route.is_some_and(|route| route.options.access.is_closed()),
             "{settings}: {routes:?}"
         );
     }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use catalog::certificate::{self, NONE};
-use catalog::route::{Auth, Keep, Options, Redirect, Route, Tls};
+use catalog::route::{Keep, Options, Redirect, Route, Tls};
 
 use super::mixed::Binds;
 use super::settings::Settings;
@@ -61,7 +61,10 @@ pub(super) fn read(
         *name != ACCESS && *value == "internal" && (upper == ACCESS || is_typo(&upper, ACCESS))
     };
     if let Some((name, _)) = variables.clone().find(is_mistyped) {
-        found.defaults.auth = Some(Auth::closed(&format!("{name}: did you mean {ACCESS}?")));
+        found
+            .defaults
+            .access
+            .close(&format!("{name}: did you mean {ACCESS}?"));
         found.ignore(name, format!("closes the routes; did you mean {ACCESS}?"));
     }
     let variables = variables.filter(|(name, _)| is_ours(name));
@@ -100,7 +103,7 @@ pub(super) fn read(
 fn guard_other_kinds(settings: &Settings<'_>, found: &mut Claims) {
     let mut guard = Options::default();
     if settings.peek(ACCESS) == Some("internal") {
-        guard.allow = options::private_networks();
+        guard.access.inherit(&options::private_clients());
     }
     // An application may have a variable of that name for its own purposes.
     let is_internal = |text: &str| {
@@ -109,25 +112,27 @@ fn guard_other_kinds(settings: &Settings<'_>, found: &mut Claims) {
     };
     let is_meant = |name: &&str| *name != ACCESS || settings.peek(ACCESS).is_some_and(is_internal);
     if let Some(name) = restriction(settings).filter(is_meant) {
-        guard.auth = Some(Auth::closed(&format!("{name} may restrict access")));
+        guard.access.close(&format!("{name} may restrict access"));
     }
-    if guard.is_protected() {
+    if guard.access.is_protected() {
         found.guard_all(&guard, Binds::All);
     }
 }
 
 fn claim(hosts: &str, settings: &Settings<'_>, public: &EntryPoints, found: &mut Claims) {
     found.notes.insert(NOTE.to_owned());
-    let auth = restriction(settings)
+    let closure = restriction(settings)
         .map(|name| found.closed(name, "it is not supported and may restrict access"));
     let is_internal = settings.peek("NETWORK_ACCESS") == Some("internal");
     // A restricted route that cannot be expressed may overlap any other route of the container.
     let reject = |found: &mut Claims, name: &str, reason: String| {
         let cause = "it may restrict access to any address of the container";
         if is_internal {
-            found.defaults.auth = Some(found.closed("NETWORK_ACCESS", cause));
+            found.close_all("NETWORK_ACCESS", cause);
         }
-        found.default_auth = auth.clone().or(found.default_auth.take());
+        if let Some(closure) = &closure {
+            found.default_auth.close(closure);
+        }
         found.reject(name, reason);
     };
     let own_ports = own_ports(settings, public);
@@ -135,9 +140,11 @@ fn claim(hosts: &str, settings: &Settings<'_>, public: &EntryPoints, found: &mut
         Ok(parsed) => parsed,
         Err((name, reason)) => return reject(found, name, reason),
     };
-    parsed.options.auth.clone_from(&auth);
+    if let Some(closure) = &closure {
+        parsed.options.access.close(closure);
+    }
     if is_internal {
-        parsed.options.allow = options::private_networks();
+        parsed.options.access.inherit(&options::private_clients());
     }
     if parsed.options.tls != Tls::Optional && settings.peek("HSTS").is_none() {
         found.notes.insert(HSTS_NOTE.to_owned());
@@ -176,11 +183,11 @@ fn claim(hosts: &str, settings: &Settings<'_>, public: &EntryPoints, found: &mut
 /// nginx redirects `/shop` to a proxied location `/shop/`, with the query.
 fn slash_redirect(route: &Route) -> Option<Route> {
     let path = route.path.strip_suffix('/').filter(|path| !path.is_empty());
-    let path = path.filter(|_| !route.exact && !route.options.is_closed())?;
+    let path = path.filter(|_| !route.exact && !route.options.access.is_closed())?;
     let options = Options {
         tls: route.options.tls,
         certificate: route.options.certificate.clone(),
-        allow: route.options.allow.clone(),
+        access: route.options.access.clone(),
         redirect: Some(Redirect {
             to: route.path.clone(),
             keep: Keep::Rest,
@@ -245,7 +252,7 @@ fn skip(route: Route, reason: &str, found: &mut Claims) {
     found.hide(vec![route.clone()], &cause, Binds::Foreign);
     found
         .restricted
-        .extend(route.options.is_protected().then_some(route));
+        .extend(route.options.access.is_protected().then_some(route));
 }
 
 /// The names for which acme-companion orders a trusted certificate that nginx-proxy serves.

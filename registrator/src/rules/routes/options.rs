@@ -3,7 +3,9 @@
 
 use std::net::IpAddr;
 
-use catalog::route::{ForwardAuth, Options, RateLimit, Route, Sticky, Tls};
+use catalog::route::{
+    Access, Auth, ForwardAuth, Headers, Options, Protection, RateLimit, Route, Sticky, Tls,
+};
 use ipnet::IpNet;
 
 use super::{Claims, number};
@@ -15,17 +17,8 @@ impl Claims {
     /// Adds `more` to the options of a route. A client must pass the protections of both; if a route cannot express that,
     /// it is closed.
     pub(super) fn merge(&mut self, options: &mut Options, more: Options, label: &str) {
-        if let Some(auth) = more.auth {
-            self.require(&mut options.auth, auth, label);
-        }
-        let mut conflict = narrow(options, &more.allow);
-        match (&options.forward_auth, more.forward_auth) {
-            (None, login) => options.forward_auth = login,
-            (Some(known), Some(login)) if *known != login => {
-                conflict = Some("the address has two different forward auth services");
-            }
-            (Some(_), _) => {}
-        }
+        let was_closed = options.access.is_closed() || more.access.is_closed();
+        let mut conflict = options.access.tighten(&more.access).err();
         let limits = options.rate_limit.into_iter().chain(more.rate_limit);
         options.rate_limit = limits.min_by_key(|limit| {
             (u64::from(limit.requests) << 20) / u64::from(limit.period_seconds)
@@ -45,36 +38,34 @@ impl Claims {
         options.request_headers.extend(more.request_headers);
         options.response_headers.extend(more.response_headers);
         if let Some(reason) = conflict {
-            let closed = self.closed(label, reason);
-            self.require(&mut options.auth, closed, label);
+            let reason = self.closed(label, reason);
+            if !was_closed {
+                options.access.close(&reason);
+            }
         }
     }
 }
 
-/// Limits the clients to those that `allow` has too. Returns why the route must be closed instead.
-pub(super) fn narrow(options: &mut Options, allow: &[String]) -> Option<&'static str> {
-    if options.allow.is_empty() {
-        options.allow = allow.to_vec();
-    } else if !allow.is_empty() && options.allow != allow {
-        match intersection(&options.allow, allow) {
-            common if common.is_empty() => {
-                return Some("its IP allowlists have no address in common");
-            }
-            common => options.allow = common,
-        }
-    }
-    None
+/// Limits the clients to those that the IP allowlist of `other` has too. If there are none, the route is closed.
+pub(super) fn narrow(access: &mut Access, other: &Access) {
+    // The reason stays in the closed access.
+    _ = access.tighten(&allowlist(other.allowlist()));
+}
+
+/// Open if there are no networks.
+pub(super) fn allowlist(networks: &[String]) -> Access {
+    Protection::Allowlist(networks.to_vec()).into()
 }
 
 /// Copies the kinds of protection that `options` lacks, and the rate limit.
 pub(super) fn inherit(options: &mut Options, from: &Options) {
-    if options.allow.is_empty() {
-        options.allow.clone_from(&from.allow);
-    }
-    options.auth = options.auth.take().or_else(|| from.auth.clone());
-    let login = options.forward_auth.take();
-    options.forward_auth = login.or_else(|| from.forward_auth.clone());
+    options.access.inherit(&from.access);
     options.rate_limit = options.rate_limit.or(from.rate_limit);
+}
+
+/// Parses `user:hash` entries.
+pub(super) fn password(text: &str) -> Result<Options, String> {
+    Ok(Protection::Password(Auth::parse(text)?).into())
 }
 
 /// The items of a list that commas or whitespace separate.
@@ -93,6 +84,10 @@ pub(super) fn private_networks() -> Vec<String> {
     items(PRIVATE).map(str::to_owned).collect()
 }
 
+pub(super) fn private_clients() -> Access {
+    allowlist(&private_networks())
+}
+
 /// Parses a list of addresses and networks.
 pub(super) fn allow(text: &str) -> Result<Options, String> {
     let network = |item: &str| {
@@ -104,10 +99,7 @@ pub(super) fn allow(text: &str) -> Result<Options, String> {
     if networks.is_empty() {
         return Err("it lists no address".to_owned());
     }
-    checked(Options {
-        allow: canonical(&networks),
-        ..Options::default()
-    })
+    checked(Protection::allowing(&networks).into())
 }
 
 /// Turns `192.168.001.0/24` into `192.168.1.0/24`. `ipnet` refuses the first spelling, but a stored policy keeps its text as it
@@ -123,27 +115,8 @@ fn without_leading_zeros(network: &str) -> String {
     stripped
 }
 
-fn canonical(networks: &Vec<IpNet>) -> Vec<String> {
-    let merged = IpNet::aggregate(networks);
-    merged.iter().map(ToString::to_string).collect()
-}
-
-/// The addresses that are in both lists. Two networks are either disjoint, or one contains the other.
-pub(super) fn intersection(one: &[String], other: &[String]) -> Vec<String> {
-    let parse = |list: &[String]| -> Vec<IpNet> {
-        list.iter().filter_map(|text| text.parse().ok()).collect()
-    };
-    let (one, other) = (parse(one), parse(other));
-    let inside = |narrow: &[IpNet], wide: &[IpNet]| {
-        let mut narrow = narrow.to_vec();
-        narrow.retain(|network| wide.iter().any(|wide| wide.contains(network)));
-        narrow
-    };
-    canonical(&[inside(&one, &other), inside(&other, &one)].concat())
-}
-
-/// Parses the URL of a login service, and the list of headers to copy from its answer.
-pub(super) fn forward_auth(url: &str, headers: &str) -> Result<Options, String> {
+/// Parses the URL of a login service, and the list of headers to copy from its answer. The proxy sets the headers `sent`.
+pub(super) fn forward_auth(url: &str, headers: &str, sent: Headers) -> Result<Options, String> {
     let expected =
         || "it needs a URL such as http://authelia:9091/api/authz/forward-auth".to_owned();
     let (scheme, rest) = url.trim().split_once("://").ok_or_else(expected)?;
@@ -162,17 +135,15 @@ pub(super) fn forward_auth(url: &str, headers: &str) -> Result<Options, String> 
         Err(_) => Route::new(host, "/").map_err(|_| expected())?.host,
     };
     let slash = if uri.starts_with('/') { "" } else { "/" };
-    checked(Options {
-        forward_auth: Some(ForwardAuth {
-            https,
-            host,
-            port,
-            uri: format!("{slash}{uri}"),
-            headers: items(headers).map(str::to_ascii_lowercase).collect(),
-            ..ForwardAuth::default()
-        }),
-        ..Options::default()
-    })
+    let login = ForwardAuth {
+        https,
+        host,
+        port,
+        uri: format!("{slash}{uri}"),
+        headers: items(headers).map(str::to_ascii_lowercase).collect(),
+        request_headers: sent,
+    };
+    checked(Protection::Login(login).into())
 }
 
 /// `period` is a duration, or a number of seconds.
@@ -262,7 +233,7 @@ mod tests {
             ("::ffff:010.000.001.0/120", "::ffff:10.0.1.0/120"),
             ("fd00:00a0:0000::/48", "fd00:a0::/48"),
         ] {
-            assert_eq!(allow(text).unwrap().allow, [network], "{text}");
+            assert_eq!(allow(text).unwrap().access.allowlist(), [network], "{text}");
         }
         for text in ["0x10.0.0.0/8", "10..0.0/8", "10.0.0.0256/32"] {
             assert!(allow(text).is_err(), "{text}");

@@ -28,7 +28,7 @@ pub(super) fn labels(text: &str) -> BTreeMap<String, String> {
 
 fn describe(route: &Route) -> String {
     let options = &route.options;
-    if options.is_closed() {
+    if options.access.is_closed() {
         assert_eq!(options.redirect, None);
         return format!("{route} closed");
     }
@@ -41,9 +41,12 @@ fn describe(route: &Route) -> String {
         Some(route.to_string().replace(" (this path only)", "$")),
         flag(route.strip, "strip"),
         flag(!options.prefix.is_empty(), &format!("+{}", options.prefix)),
-        flag(!options.allow.is_empty(), &options.allow.join("+")),
-        flag(options.auth.is_some(), "password"),
-        options.forward_auth.as_ref().map(|login| {
+        flag(
+            !options.access.allowlist().is_empty(),
+            &options.access.allowlist().join("+"),
+        ),
+        flag(options.access.password().is_some(), "password"),
+        options.access.login().map(|login| {
             let headers: Vec<_> = login.headers.iter().cloned().collect();
             format!(
                 "login {}:{}{} [{}]",
@@ -490,7 +493,7 @@ fn a_login_service_gets_the_literal_headers_of_caddys_forward_auth() {
     let text = "caddy=a.test; caddy.reverse_proxy={{upstreams}}; caddy.forward_auth=login:1; caddy.forward_auth.uri=/v; \
                 caddy.forward_auth.header_up=X-Group staff";
     let claims = Claims::new(&labels(text), &[]);
-    let login = claims.claims[0].route.options.forward_auth.as_ref();
+    let login = claims.claims[0].route.options.access.login();
     assert_eq!(login.unwrap().request_headers["x-group"], "staff");
 }
 
@@ -642,7 +645,7 @@ fn a_login_service_gets_the_headers_of_earlier_middlewares_only() {
              M.f.forwardauth.address=http://login/"
         );
         let claims = Claims::new(&labels(&text), &[]);
-        let login = claims.claims[0].route.options.forward_auth.as_ref();
+        let login = claims.claims[0].route.options.access.login();
         assert_eq!(login.unwrap().request_headers.len(), expected, "{order}");
     }
 }

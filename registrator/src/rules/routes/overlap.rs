@@ -3,7 +3,7 @@
 //! lies within a claimed one, and its owner is decided like that of any other.
 
 use catalog::certificate;
-use catalog::route::{Auth, Options, Route, covers};
+use catalog::route::{Access, Route, covers};
 
 use super::{ByHost, Claim, Claims, LabelKind, PortSelector, ROUTES_MAX, options};
 
@@ -19,9 +19,9 @@ impl Claims {
     /// Keeps requests for a skipped route from reaching a service through a wider one.
     pub(super) fn close_restricted(&mut self) {
         for skipped in std::mem::take(&mut self.restricted) {
-            let wanted = &skipped.options;
+            let wanted = &skipped.options.access;
             let is_weaker = |claim: &&Claim| {
-                !wanted.is_protected() || !claim.route.options.is_as_strict_as(wanted)
+                !wanted.is_protected() || !claim.route.options.access.covers(wanted)
             };
             let mut reason =
                 format!("the route {skipped} may restrict access and cannot be served");
@@ -48,7 +48,7 @@ impl Claims {
                 });
             }
             for mut claim in closed {
-                claim.route.options.auth = Some(Auth::closed(&reason));
+                claim.route.options.access.close(&reason);
                 self.add(claim);
             }
         }
@@ -61,11 +61,11 @@ impl Claims {
         let lowest = all.iter().map(|claim| claim.route.options.priority).min();
         let may_win = |wide: &&Claim| {
             let options = &wide.route.options;
-            Some(options.priority) > lowest || !Options::default().has_protections_of(options)
+            Some(options.priority) > lowest || options.access != Access::Open
         };
         for wide in all.iter().filter(may_win) {
             for Claim { route: narrow, .. } in by_host.near(&wide.route) {
-                let guards = !narrow.options.has_protections_of(&wide.route.options)
+                let guards = !narrow.options.access.replaces(&wide.route.options.access)
                     && wide.route.path != narrow.path;
                 if (guards || outranks(&wide.route, narrow))
                     && let Some(mut route) = within(&wide.route, narrow)
@@ -132,12 +132,12 @@ impl Claims {
 pub(super) fn would_protect(high: &Route, low: &Route) -> bool {
     high.match_key() != low.match_key()
         && contains(high, low)
-        && !low.options.is_as_strict_as(&high.options)
+        && !low.options.access.covers(&high.options.access)
 }
 
 /// A priority never removes a protection.
 fn outranks(high: &Route, low: &Route) -> bool {
-    high.options.priority > low.options.priority && high.options.is_as_strict_as(&low.options)
+    high.options.priority > low.options.priority && high.options.access.covers(&low.options.access)
 }
 
 /// Whether `wide` matches every request that `narrow` matches.
@@ -162,14 +162,14 @@ pub(super) fn intersection(one: &Route, other: &Route) -> Option<Route> {
 }
 
 /// Keeps the requests of `place` from a route, and returns whether they are all of its requests. The caller then closes it.
-pub(super) fn close_part(route: &mut Route, place: &Route, closed: &Auth) -> bool {
+pub(super) fn close_part(route: &mut Route, place: &Route, reason: &str) -> bool {
     let Some(mut part) = intersection(route, place) else {
         return false;
     };
     if part.match_key() == route.match_key() {
         return true;
     }
-    part.options.auth = Some(closed.clone());
+    part.options.access.close(reason);
     route.options.closed_parts.push(part);
     false
 }
@@ -177,15 +177,15 @@ pub(super) fn close_part(route: &mut Route, place: &Route, closed: &Auth) -> boo
 /// Limits the closed parts to their route, which may have been narrowed or merged since, and gives them its use of TLS.
 pub(super) fn fit_closed_parts(route: &mut Route) {
     for wide in std::mem::take(&mut route.options.closed_parts) {
-        if let Some(closed) = &wide.options.auth
-            && close_part(route, &wide, closed)
+        if let Some(reason) = wide.closed_reason()
+            && close_part(route, &wide, reason)
         {
-            route.options.auth = Some(closed.clone());
+            route.options.access.close(reason);
             route.options.redirect = None;
         }
     }
     let options = &mut route.options;
-    if options.is_closed() {
+    if options.access.is_closed() {
         options.closed_parts.clear();
     }
     options.closed_parts.sort();
@@ -311,7 +311,7 @@ mod tests {
             let claims = Claims::new(&labels.into_iter().collect(), &[]);
             let closed: Vec<bool> = claims
                 .routes()
-                .map(|route| route.options.is_closed())
+                .map(|route| route.options.access.is_closed())
                 .collect();
             assert!(closed.contains(&is_closed) && !closed.contains(&!is_closed));
             let reports = claims.faults.iter().chain(&claims.unsupported);

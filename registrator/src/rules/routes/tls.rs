@@ -61,7 +61,7 @@ pub(super) fn join_schemes(claims: &mut [Claim]) {
             && other.tls != Tls::Required
             && (secure.route.match_key(), &secure.port) == (plain.route.match_key(), &plain.port)
             && one.redirect == other.redirect
-            && other.is_as_strict_as(one)
+            && other.access.covers(&one.access)
     };
     let by_host = ByHost::new(&all);
     for claim in claims {

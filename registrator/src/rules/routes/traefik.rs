@@ -11,7 +11,7 @@ mod tcp;
 
 use std::collections::BTreeMap;
 
-use catalog::route::{ANY_HOST, Options, Route};
+use catalog::route::{ANY_HOST, Options, Protection, Route};
 
 use super::effects::Effects;
 use super::entry_points::Kind;
@@ -122,7 +122,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, context: &Context, found: 
     tcp::guard(&settings, context, true, found);
     if let Some(label) = mistyped_protection(labels).filter(|_| !routers.is_empty()) {
         let reason = "it is unknown, and may be a mistyped protection; correct or remove it";
-        found.defaults.auth = Some(found.closed(label, reason));
+        found.close_all(label, reason);
     }
     if routers.len() > ROUTES_MAX {
         return found.exceed_limit("traefik.http.routers");
@@ -246,12 +246,13 @@ impl<'s> Router<'s> {
                 let cause = format!("the router {} has middlewares and no rule", self.name);
                 found.hide(Vec::new(), &cause, Binds::All);
                 let (effects, applied) = self.middlewares(None, found);
-                if self.all.names.len() > 1 && (applied.is_err() || effects.options.is_protected())
+                if self.all.names.len() > 1
+                    && (applied.is_err() || effects.options.access.is_protected())
                 {
                     let label = format!("{PREFIX}{}", self.key("middlewares"));
                     let reason =
                         "its router has no rule; correct the router's name, or add the rule";
-                    found.defaults.auth = Some(found.closed(&label, reason));
+                    found.close_all(&label, reason);
                 }
             }
             let reason = "it is missing, and Traefik's defaultRule is not applied";
@@ -271,12 +272,12 @@ impl<'s> Router<'s> {
         // The HTTP router of such a pair usually redirects, and the other one decides on access.
         let twin_fault = restriction.take_if(|_| self.has_https_twin());
         if let Some(reason) = restriction {
-            effects.options.auth = Some(found.closed(&label, reason));
+            effects.options.access.close(&found.closed(&label, reason));
         }
         self.read_certificates(&mut effects, found);
         self.note_redirecting_entry_point(&effects, found);
         if let Err(reason) = self.check_missing_entry_points(&effects, found) {
-            effects.options.auth = Some(found.closed(&label, reason));
+            effects.options.access.close(&found.closed(&label, reason));
         }
         let known = addresses.as_deref().unwrap_or_default();
         let only_upgrades = self.only_upgrades(&effects, known, is_foreign);
@@ -314,19 +315,19 @@ impl<'s> Router<'s> {
             Err(reason) => (reason, known.to_vec()),
         };
         found.reject(&label, reason);
-        if effects.options.is_protected() && !is_foreign {
+        if effects.options.access.is_protected() && !is_foreign {
             self.hide_stripped(found);
         }
         // Traefik keeps these requests from the container. A router for plain HTTP does not count.
         let diverts =
             public.is_ok() && is_foreign && !self.is_only_on(Kind::Http) && self.has_service(found);
-        if effects.options.is_protected() && addresses.is_err() {
+        if effects.options.access.is_protected() && addresses.is_err() {
             let reason = "it may restrict access to any address of the container";
-            let closed = Some(found.closed(&label, reason));
+            let reason = found.closed(&label, reason);
             // A route's own password stands in for another password, but not for another kind of protection.
-            match effects.options.has_guards() {
-                true => found.defaults.auth = closed,
-                false => found.default_auth = closed,
+            match effects.options.access.protections() {
+                [] | [Protection::Password(_)] => found.default_auth.close(&reason),
+                _ => found.defaults.access.close(&reason),
             }
             found
                 .restricted
@@ -334,7 +335,7 @@ impl<'s> Router<'s> {
                     options: effects.options.clone(),
                     ..route
                 }));
-        } else if effects.options.is_protected() || diverts {
+        } else if effects.options.access.is_protected() || diverts {
             // No route of the container is as strict as a router that leads elsewhere.
             for route in &mut skipped {
                 route.options = if diverts {
@@ -393,7 +394,7 @@ impl<'s> Router<'s> {
         if !effects.upgrades && !routes.iter().any(|route| effects.upgrades(route)) {
             return false;
         }
-        let is_open = !effects.options.is_protected();
+        let is_open = !effects.options.access.is_protected();
         let is_catch_all = routes
             .iter()
             .all(|route| route.host == ANY_HOST && route.path == "/");

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::certificate;
-use catalog::route::{Auth, Options, Route, covers};
+use catalog::route::{Access, Options, Route, covers};
 
 use super::kinds::LabelKind;
 use super::overlap::intersection;
@@ -49,8 +49,12 @@ impl Claims {
     pub(super) fn add_unnamed(&mut self, kind: LabelKind, alone: Self) {
         self.unnamed.kinds.push(kind);
         self.references.join(alone.references);
-        self.defaults.auth = alone.defaults.auth.or(self.defaults.auth.take());
-        self.default_auth = alone.default_auth.or(self.default_auth.take());
+        if let Some(reason) = alone.defaults.access.closed_reason() {
+            self.defaults.access.close(reason);
+        }
+        if let Some(reason) = alone.default_auth.closed_reason() {
+            self.default_auth.close(reason);
+        }
         self.network = self.network.take().or(alone.network);
         self.checks.extend(alone.checks);
         if self.wants_route {
@@ -75,7 +79,7 @@ impl Claims {
                 }
                 let options = &claim.route.options;
                 if !self.is_published(&claim, &by_host) {
-                    if !options.is_protected() && options.closed_parts.is_empty() {
+                    if !options.access.is_protected() && options.closed_parts.is_empty() {
                         continue;
                     }
                     claim.port = PortSelector::Any;
@@ -112,7 +116,7 @@ impl Claims {
                     continue;
                 }
                 let options = Options {
-                    auth: Some(Auth::closed(&reason)),
+                    access: Access::closed(&reason),
                     certificate: Some(certificate::NONE.to_owned()),
                     ..Options::default()
                 };
@@ -134,6 +138,6 @@ fn needs_closing(place: &Route, served: &[Route]) -> bool {
     };
     let mut wider = served.iter().filter(gets_requests);
     let is_covered = served.iter().any(|route| route.contains(place));
-    place.options.is_protected()
-        && (!is_covered || wider.any(|route| !route.options.is_as_strict_as(&place.options)))
+    place.options.access.is_protected()
+        && (!is_covered || wider.any(|route| !route.options.access.covers(&place.options.access)))
 }

@@ -168,7 +168,7 @@ fn a_value_after_a_colon_closes_the_route_and_is_in_no_message() {
         );
         let closed: Vec<Route> = claims
             .routes()
-            .filter(|route| route.options.is_closed())
+            .filter(|route| route.options.access.is_closed())
             .collect();
         let shown = format!("{closed:?} {:?} {:?}", claims.faults, scheme.faults);
         assert_eq!(closed.len(), 1, "{shown}");
@@ -275,7 +275,7 @@ fn a_protection_in_a_variable_closes_the_routes() {
         let env = [variable.to_owned()];
         let claims = Claims::read(&labels, &env, &[], &Context::default());
         let route = claims.routes().next().unwrap();
-        assert_eq!(route.options.is_closed(), is_closed, "{variable}");
+        assert_eq!(route.options.access.is_closed(), is_closed, "{variable}");
         let (name, _) = variable.split_once('=').unwrap();
         assert_eq!(
             claims.faults.concat().contains(name),

@@ -314,13 +314,13 @@ pub fn parse(put: &PutRequest) -> Result<Record, String> {
 fn logins(others: &[Other]) -> impl Iterator<Item = &ForwardAuth> {
     let records = others.iter().filter(|other| !other.is_of_worker);
     let routes = records.flat_map(|other| &other.record.routes);
-    routes.filter_map(|route| route.options.forward_auth.as_ref())
+    routes.filter_map(|route| route.options.access.login())
 }
 
 /// Front ends connect to a login service directly, wherever it is.
 fn check_login(route: &Route, others: &[Other]) -> Result<(), String> {
     let parts = route.options.closed_parts.iter().chain([route]);
-    let mut own = parts.filter_map(|part| part.options.forward_auth.as_ref());
+    let mut own = parts.filter_map(|part| part.options.access.login());
     match own.find(|own| !logins(others).any(|login| login == *own)) {
         Some(login) => Err(format!(
             "route {route} has the forward auth service {}; a worker may use only one that a member's route uses alike",

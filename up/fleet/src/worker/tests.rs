@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use catalog::fleet::{Host, Limits, Role};
 use catalog::record::Record;
-use catalog::route::{Auth, ForwardAuth, Route};
+use catalog::route::{ForwardAuth, Protection, Route};
 use serde_json::json;
 use store_machine::reply::KeyValue;
 use store_machine::request::{CompareTarget, DeleteRequest, KeyRange, PutRequest, RangeEnd, TxnOp};
@@ -178,7 +178,7 @@ fn with_login(record: Record, host: &str) -> Record {
         ..ForwardAuth::default()
     };
     changed(record, |one| {
-        one.routes[0].options.forward_auth = Some(login);
+        one.routes[0].options.access = Protection::Login(login).into();
     })
 }
 
@@ -515,7 +515,7 @@ fn a_shared_route_keeps_the_options_of_a_member_or_an_older_worker() {
     let open = |node| record(node, "web", &["a.test"]);
     let closed = |node| {
         changed(open(node), |one| {
-            one.routes[0].options.auth = Some(Auth::closed("no"));
+            one.routes[0].options.access.close("no");
         })
     };
     for (fleet, expected) in [
@@ -545,7 +545,7 @@ fn a_members_stopped_container_still_sets_the_options() {
     let open = |node| record(node, "web", &["a.test"]);
     let closed = |node| {
         changed(open(node), |one| {
-            one.routes[0].options.auth = Some(Auth::closed("no"));
+            one.routes[0].options.access.close("no");
         })
     };
     let stopped = |one: Record| {

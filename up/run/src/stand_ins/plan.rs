@@ -101,8 +101,8 @@ fn succeeds(record: &Record, stand_in: &Record) -> bool {
             .find(|old| old.match_key() == new.match_key());
         let mut wider = stand_in.routes.iter().filter(|old| old.contains(new));
         match same {
-            Some(old) => old.options.is_as_strict_as(&new.options),
-            None => wider.all(|old| old.options.is_as_strict_as(&new.options)),
+            Some(old) => old.options.access.covers(&new.options.access),
+            None => wider.all(|old| old.options.access.covers(&new.options.access)),
         }
     });
     let is_same_port = match stand_in.routes.is_empty() {
@@ -123,7 +123,7 @@ fn succeeds(record: &Record, stand_in: &Record) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use catalog::route::Route;
+    use catalog::route::{Protection, Route};
     use serde_json::json;
 
     use super::*;
@@ -145,7 +145,7 @@ mod tests {
 
     fn protected(route: &str) -> Route {
         let mut route = Route::parse(route).unwrap();
-        route.options.allow = vec!["10.0.0.0/8".to_owned()];
+        route.options = Protection::Allowlist(vec!["10.0.0.0/8".to_owned()]).into();
         route
     }
 

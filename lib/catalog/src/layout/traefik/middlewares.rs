@@ -1,6 +1,6 @@
 //! A route's options as Traefik's middlewares. Kinds and fields are those that Traefik 2 and 3 both know.
 
-use crate::route::{ForwardAuth, Keep, RateLimit, Redirect, Route};
+use crate::route::{Access, ForwardAuth, Keep, Protection, RateLimit, Redirect, Route};
 
 /// The hashes that Traefik checks.
 pub(super) const HASH_KINDS: [&str; 3] = ["bcrypt", "apr1", "sha1"];
@@ -16,7 +16,7 @@ pub(super) fn all(route: &Route, redirects: bool) -> Vec<(&'static str, Fields)>
     let options = &route.options;
     let https = redirects.then(|| field("scheme", &"https"));
     let limit = options.rate_limit.map(rate_limit);
-    let login = options.forward_auth.as_ref().map(forward_auth);
+    let [allow, users, login] = protections(&options.access);
     let target = options.redirect.as_ref().map(|to| redirect(route, to));
     let strip = route.strip.then(|| field("prefixes/0", &route.path));
     let body = route.body_bytes_max.filter(|bytes| *bytes > 0);
@@ -25,10 +25,10 @@ pub(super) fn all(route: &Route, redirects: bool) -> Vec<(&'static str, Fields)>
     let mut all = vec![
         ("redirectscheme", Vec::from_iter(https)),
         // Traefik 2.10 rejects the whole configuration for the newer name, `ipallowlist`.
-        ("ipwhitelist", allow(route)),
+        ("ipwhitelist", allow),
         ("ratelimit", limit.unwrap_or_default()),
-        ("basicauth", users(route)),
-        ("forwardauth", login.unwrap_or_default()),
+        ("basicauth", users),
+        ("forwardauth", login),
         ("redirectregex", target.unwrap_or_default()),
         ("stripprefix", Vec::from_iter(strip)),
         ("addprefix", add_prefix(route)),
@@ -38,8 +38,8 @@ pub(super) fn all(route: &Route, redirects: bool) -> Vec<(&'static str, Fields)>
     ];
     // The login service expects some of the route's headers.
     if options
-        .forward_auth
-        .as_ref()
+        .access
+        .login()
         .is_some_and(|login| !login.request_headers.is_empty())
     {
         all.sort_by_key(|(kind, _)| *kind != "headers");
@@ -55,18 +55,31 @@ fn add_prefix(route: &Route) -> Fields {
 
 /// The fields of the protections other than a password. A prefix keeps clients from the service's other paths.
 pub(super) fn guards(route: &Route) -> Fields {
-    let login = route.options.forward_auth.as_ref().map(forward_auth);
-    [allow(route), login.unwrap_or_default(), add_prefix(route)].concat()
+    let [allow, _, login] = protections(&route.options.access);
+    [allow, login, add_prefix(route)].concat()
 }
 
 fn field(name: &str, value: &impl ToString) -> (String, String) {
     (name.to_owned(), value.to_string())
 }
 
-/// One key for the whole list, so that it fits into the transaction that writes its router.
-fn allow(route: &Route) -> Fields {
-    let networks = &route.options.allow;
-    Vec::from_iter((!networks.is_empty()).then(|| field("sourcerange", &networks.join(","))))
+/// The fields of the IP allowlist, of basic auth and of forward auth.
+fn protections(access: &Access) -> [Fields; 3] {
+    let (mut allow, mut passwords, mut login) = (Fields::new(), Fields::new(), Fields::new());
+    if access.is_closed() {
+        passwords = users(Vec::new());
+    }
+    for protection in access.protections() {
+        match protection {
+            // One key for the whole list, so that it fits into the transaction that writes its router.
+            Protection::Allowlist(networks) => {
+                allow = vec![field("sourcerange", &networks.join(","))];
+            }
+            Protection::Password(auth) => passwords = users(auth.users(&HASH_KINDS)),
+            Protection::Login(service) => login = forward_auth(service),
+        }
+    }
+    [allow, passwords, login]
 }
 
 fn rate_limit(limit: RateLimit) -> Fields {
@@ -77,13 +90,12 @@ fn rate_limit(limit: RateLimit) -> Fields {
     ]
 }
 
-fn users(route: &Route) -> Fields {
-    let all = route.options.auth.iter();
-    let users = all.flat_map(|auth| match auth.users(&HASH_KINDS) {
-        users if users.is_empty() => vec![NO_USER],
-        users => users,
-    });
+fn users(mut users: Vec<(&str, &str)>) -> Fields {
+    if users.is_empty() {
+        users.push(NO_USER);
+    }
     users
+        .into_iter()
         .enumerate()
         .map(|(at, (name, hash))| (format!("users/{at}"), format!("{name}:{hash}")))
         .collect()

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use super::middlewares::{self, Fields};
-use crate::route::{ANY_HOST, Route, Sticky, Tls, internal, lock};
+use crate::route::{ANY_HOST, Protection, Route, Sticky, Tls, internal, lock};
 
 /// Prefix of generated names. They cannot collide with service labels, which have no underscore.
 pub(super) const PREFIX: &str = "route_";
@@ -42,7 +42,8 @@ pub(super) fn keys(
     // Traefik reads no records, so the limit of a private name has to be in its keys.
     let mut route = route.clone();
     if route.is_internal(&[]) {
-        route.options.allow = internal::networks(&[]);
+        let private = Protection::Allowlist(internal::networks(&[]));
+        route.options.access.inherit(&private.into());
     }
     let route = &route;
     let default = [TraefikRouter {
@@ -73,7 +74,9 @@ fn group(route: &Route, router: &TraefikRouter, service: &str) -> String {
     parts.extend(settings.iter().map(|(key, value)| format!("{key}={value}")));
     parts.extend(router.middlewares.iter().cloned());
     parts.extend(router.redirects.then(|| "redirects".to_owned()));
-    let protected = route.options.auth.as_ref().map_or("", |_| "_auth");
+    let access = &route.options.access;
+    let has_users = access.is_closed() || access.password().is_some();
+    let protected = if has_users { "_auth" } else { "" };
     let hash = super::hash(parts.join("\n").bytes());
     format!("{PREFIX}{service}_{hash:x}{protected}")
 }
@@ -190,7 +193,7 @@ fn priority(route: &Route) -> i64 {
         _ => 255,
     };
     let rank = host * 2_000 + usize::from(route.exact) * 1_000 + route.path.len();
-    i64::try_from(rank).unwrap_or(0) * 3 + i64::from(route.protection()) - 2_000_000
+    i64::try_from(rank).unwrap_or(0) * 3 + i64::from(route.options.access.precedence()) - 2_000_000
 }
 
 #[cfg(test)]
@@ -241,7 +244,8 @@ mod tests {
     fn an_internal_name_without_an_address_list_gets_the_private_networks() {
         let list = |text: &str, own: &[&str]| {
             let mut route = Route::parse(text).unwrap();
-            route.options.allow = own.iter().map(ToString::to_string).collect();
+            route.options =
+                Protection::Allowlist(own.iter().map(ToString::to_string).collect()).into();
             let keys = keys(
                 &route,
                 None,
@@ -279,7 +283,7 @@ mod tests {
         let (first, second) = (keys(&route, 1), keys(&route, 2));
         assert!(first.iter().all(|key| !second.contains(key)));
         assert!(first[1].eq_ignore_ascii_case(&second[1]), "{first:?}");
-        route.options.allow = vec!["10.0.0.0/8".into()];
+        route.options.access = Protection::Allowlist(vec!["10.0.0.0/8".into()]).into();
         assert_ne!(keys(&route, 1)[0], first[0]);
     }
 

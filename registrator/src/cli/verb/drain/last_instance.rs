@@ -131,7 +131,7 @@ fn is_serving(record: &Record, started_by_nanos: i64) -> bool {
 /// The routes that are neither closed nor owned by another service.
 fn open_routes(record: &Record) -> impl Iterator<Item = &Route> {
     let routes = record.routes.iter();
-    routes.filter(|route| !route.options.is_closed() && route.owned_by.is_none())
+    routes.filter(|route| !route.options.access.is_closed() && route.owned_by.is_none())
 }
 
 fn steady_since_nanos() -> i64 {

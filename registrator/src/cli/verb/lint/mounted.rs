@@ -4,7 +4,7 @@
 
 use std::path::{Path, PathBuf};
 
-use catalog::route::Route;
+use catalog::route::{Access, Route};
 
 use super::Remarks;
 use crate::cli::verb::compose::{Mount, Service};
@@ -164,16 +164,17 @@ pub(super) fn read(all: &[(&Service, Claims)], base: &Path, remarks: &mut Remark
 pub(super) fn faults(files: &[File], claims: &Claims, remarks: &mut Remarks) -> Vec<String> {
     let mut faults = Vec::new();
     for route in claims.routes() {
-        let (host, options) = (&route.host, &route.options);
+        let (host, access) = (&route.host, &route.options.access);
+        let asks = access.is_closed() || access.password().is_some() || access.login().is_some();
         for File { name, effect, .. } in files.iter().filter(|file| file.is_for(&route)) {
             let advice = addition_for(name, host);
             let text = match effect {
-                Effect::Password if options.auth.is_none() && options.forward_auth.is_none() => {
+                Effect::Password if !asks => {
                     format!(
                         "{host} would be served without the password in nginx-proxy's {name}; put its users into the label muster.route.auth"
                     )
                 }
-                Effect::MayRestrict if !options.is_protected() => format!(
+                Effect::MayRestrict if *access == Access::Open => format!(
                     "{host} would be served without nginx-proxy's {name}, which may restrict access; protect it with the label \
                      muster.route.allow or muster.route.auth, or set muster.route=none{advice}"
                 ),

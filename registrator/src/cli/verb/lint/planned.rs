@@ -160,8 +160,9 @@ fn lint_together(mut context: Context, all: &[Planned], replaced: &[&str]) -> Ve
 fn lint_one(planned: &Planned, context: &Context) -> Linted {
     let Planned { labels, env, .. } = planned;
     let claims = Claims::read(labels, env, &planned.names, context);
-    let (closed, mut open): (Vec<_>, Vec<_>) =
-        claims.routes().partition(|route| route.options.is_closed());
+    let (closed, mut open): (Vec<_>, Vec<_>) = claims
+        .routes()
+        .partition(|route| route.options.access.is_closed());
     // The routers for HTTP and HTTPS become one route.
     open.retain(|route| {
         closed

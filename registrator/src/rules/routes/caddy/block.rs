@@ -2,12 +2,13 @@
 //! options to the routes of their block, and split a route if they apply to a part of it. Where Caddy's order would let
 //! a request pass a protection, the protection applies anyway.
 
-use catalog::route::{Options, Route, Tls};
+use catalog::route::{Access, Options, Route, Tls};
 
 use super::directive::Directive;
 use super::matcher::Scope;
 use super::options::{self, unsupported};
 use crate::rules::routes::effects::Effects;
+use crate::rules::routes::options::allowlist;
 use crate::rules::routes::overlap::contains;
 use crate::rules::routes::policy::Definitions;
 use crate::rules::routes::redirect::target_within;
@@ -117,14 +118,14 @@ impl<'a> Site<'a> {
         // One route cannot let some addresses skip a login. Both together would refuse all other clients.
         let all = block.entries.clone();
         block.entries.retain(|entry| {
-            let mut general = entry.route.clone();
-            let is_limited = !std::mem::take(&mut general.options.allow).is_empty();
+            let limited = &entry.route.options.access;
+            let is_limited = !limited.allowlist().is_empty();
             let replaces = |Entry { route, .. }: &Entry| {
-                route.match_key() == general.match_key()
-                    && route.options.allow.is_empty()
-                    && route.options.is_protected()
-                    && !route.options.is_closed()
-                    && route.options.is_as_strict_as(&general.options)
+                let mut access = route.options.access.clone();
+                let asks_all =
+                    matches!(access, Access::Restricted(_)) && access.allowlist().is_empty();
+                access.inherit(&allowlist(limited.allowlist()));
+                route.match_key() == entry.route.match_key() && asks_all && access.covers(limited)
             };
             let is_replaced = is_limited && all.iter().any(replaces);
             if is_replaced {
@@ -139,8 +140,8 @@ impl<'a> Site<'a> {
         }
         let has_routes = !block.entries.is_empty();
         let rest = block.modifiers.into_iter();
-        let rest =
-            rest.filter(|one| one.options.is_protected() && !(has_routes && one.place == *root));
+        let rest = rest
+            .filter(|one| one.options.access.is_protected() && !(has_routes && one.place == *root));
         let unserved = rest.map(|one| Route {
             options: one.options,
             ..one.place
@@ -166,8 +167,8 @@ impl<'a> Site<'a> {
     ) -> Vec<Route> {
         let block = self.block(directives, &Scope::new(root), &[]);
         let modifiers = block.modifiers.into_iter();
-        let guards =
-            modifiers.filter(|one| one.options.is_protected() && (is_last || !one.is_fallback));
+        let guards = modifiers
+            .filter(|one| one.options.access.is_protected() && (is_last || !one.is_fallback));
         guards
             .map(|one| Route {
                 options: one.options,
@@ -259,13 +260,17 @@ impl<'a> Site<'a> {
                 continue;
             }
             if entry.route.strip && entry.route.path != part.path {
-                if !modifier.options.is_protected() && modifier.options.redirect.is_none() {
+                if !modifier.options.access.is_protected() && modifier.options.redirect.is_none() {
                     continue;
                 }
                 let reason = format!(
                     "{part} has its own settings below a stripped path, which is not supported"
                 );
-                entry.route.options.auth = Some(self.found.closed(self.label, reason));
+                entry
+                    .route
+                    .options
+                    .access
+                    .close(&self.found.closed(self.label, reason));
                 entry.route.strip = false;
             }
             (entry.route.host, entry.route.path, entry.route.exact) =
@@ -468,7 +473,7 @@ impl<'a> Site<'a> {
                 directive.key
             ));
         }
-        options.allow.clone_from(&scope.inside);
+        options.access.inherit(&allowlist(&scope.inside));
         block.entries.extend(scope.places.iter().map(|place| Entry {
             route: Route {
                 options: options.clone(),
@@ -527,19 +532,15 @@ impl<'a> Site<'a> {
 
     /// Keeps the requests of `scope` from the service.
     fn refuse(&mut self, scope: &Scope, reason: &str, is_fallback: bool, block: &mut Block) {
-        let mut options = Options::default();
         let is_list = scope.inside.is_empty() && !scope.outside.is_empty();
-        if is_list {
-            options.allow.clone_from(&scope.outside);
+        let access = if is_list {
+            allowlist(&scope.outside)
         } else {
             self.found
                 .ignore(self.label, format!("refuses requests: {reason}"));
-            options.auth = Some(catalog::route::Auth::closed(&format!(
-                "{}: {reason}",
-                self.label
-            )));
-        }
-        block.modify(scope, &options, is_fallback && !is_list);
+            Access::closed(&format!("{}: {reason}", self.label))
+        };
+        block.modify(scope, &access.into(), is_fallback && !is_list);
     }
 }
 

@@ -103,7 +103,8 @@ impl Scope {
 
 fn networks(values: &[String]) -> Result<Vec<String>, String> {
     let private = options::private_networks().join(",");
-    Ok(options::allow(&values.join(",").replace("private_ranges", &private))?.allow)
+    let list = options::allow(&values.join(",").replace("private_ranges", &private))?;
+    Ok(list.access.allowlist().to_vec())
 }
 
 /// The requests of `place` that have this host or path.

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use catalog::route::{ANY_HOST, Auth, Route};
+use catalog::route::{ANY_HOST, Route};
 
 use super::block::Site;
 use super::directive::Directive;
@@ -125,12 +125,15 @@ impl Places {
                 .map(|(route, _)| route);
             places
                 .served
-                .extend(routes.filter(|route| route.options.is_protected()));
+                .extend(routes.filter(|route| route.options.access.is_protected()));
             is_unknown |= !std::mem::take(&mut other.faults).is_empty();
         }
         if is_unknown {
             let mut whole = root.clone();
-            whole.options.auth = Some(Auth::default());
+            whole
+                .options
+                .access
+                .close("it has an unsupported directive");
             places.guarded.push(whole);
         }
         site.found.references.join(scratch.references);
@@ -188,8 +191,8 @@ pub(super) fn guard(
         {
             for (route, _) in &mut *routes {
                 let competes = is_rival && place.contains(root) && route.contains(root);
-                if route.options.is_as_strict_as(&place.options)
-                    || (competes && route.options.is_protected())
+                if route.options.access.covers(&place.options.access)
+                    || (competes && route.options.access.is_protected())
                     || intersection(route, place).is_none()
                 {
                     continue;
@@ -197,8 +200,11 @@ pub(super) fn guard(
                 let reason = format!(
                     "another container protects {place}; repeat its directives on this one"
                 );
-                if close_part(route, place, &Auth::closed(&reason)) && covers_routes {
-                    route.options.auth = Some(site.found.closed(site.label, reason));
+                if close_part(route, place, &reason) && covers_routes {
+                    route
+                        .options
+                        .access
+                        .close(&site.found.closed(site.label, reason));
                 }
             }
         }

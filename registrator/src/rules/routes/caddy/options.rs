@@ -4,7 +4,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use catalog::certificate;
-use catalog::route::{Auth, Headers, Keep, Options, Redirect, add_header};
+use catalog::route::{Headers, Keep, Options, Redirect, add_header};
 
 use super::directive::Directive;
 use crate::rules::routes::tls::Choice;
@@ -248,10 +248,7 @@ fn basic_auth(directive: &Directive) -> Result<Options, String> {
             .and_then(|bytes| String::from_utf8(bytes).ok());
         format!("{}:{}", user.name, decoded.unwrap_or(hash))
     });
-    Ok(Options {
-        auth: Some(Auth::parse(&entries.collect::<Vec<_>>().join(","))?),
-        ..Options::default()
-    })
+    options::password(&entries.collect::<Vec<_>>().join(","))
 }
 
 fn forward_auth(
@@ -286,12 +283,7 @@ fn forward_auth(
     } else {
         "http://"
     };
-    let mut options =
-        options::forward_auth(&format!("{scheme}{address}{uri}"), &headers.join(","))?;
-    if let Some(login) = &mut options.forward_auth {
-        login.request_headers = sent;
-    }
-    Ok(options)
+    options::forward_auth(&format!("{scheme}{address}{uri}"), &headers.join(","), sent)
 }
 
 /// Reads `target [status]` for the requests of one host. `None` if it only redirects to HTTPS.

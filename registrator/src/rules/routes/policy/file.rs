@@ -381,12 +381,7 @@ fn own_options(value: &Value) -> Result<Fields, String> {
         &mut Claims::default(),
         0,
     )?;
-    match effects
-        .options
-        .auth
-        .as_ref()
-        .and_then(|auth| auth.closed_reason())
-    {
+    match effects.options.access.closed_reason() {
         Some(reason) => Err(reason.trim_start_matches("options.").to_owned()),
         None => Ok(options),
     }

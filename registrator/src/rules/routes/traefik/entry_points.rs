@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use catalog::route::Auth;
-
 use super::{Router, is_false, settings};
 use crate::rules::routes::effects::{BOTH_SCHEMES, Effects};
 use crate::rules::routes::entry_points::Kind;
@@ -28,7 +26,7 @@ pub(in crate::rules::routes) fn guard_with_entry_points(context: &Context, found
         .apply_entry_points(&mut effects, &mut scratch)
         .and_then(|()| everywhere.check_missing_entry_points(&effects, &mut scratch));
     if let Err(reason) = applied {
-        effects.options.auth = Some(Auth::closed(&reason));
+        effects.options.access.close(&reason);
     }
     found.references.join(scratch.references);
     found.guard_all(&effects.options, Binds::Foreign);
@@ -140,7 +138,7 @@ impl Router<'_> {
             let (mut effects, mut scratch) = (Effects::default(), Claims::default());
             let applied = policy.apply(name, definitions, &mut effects, &mut scratch, 0);
             found.references.join(scratch.references);
-            if applied.is_err() || !own.options.is_as_strict_as(&effects.options) {
+            if applied.is_err() || !own.options.access.covers(&effects.options.access) {
                 return Err(format!(
                     "Traefik's container may protect its entry point, and there is no policy {name}; run `muster policy apply` \
                      on its Compose file or static configuration"
@@ -151,7 +149,7 @@ impl Router<'_> {
             .policies
             .keys()
             .any(|name| name.ends_with(ENTRY_POINT));
-        if !is_known && !own.options.is_protected() {
+        if !is_known && !own.options.access.is_protected() {
             let points = self.peek("entrypoints").unwrap_or("all");
             found.notes.insert(format!(
                 "Traefik routers without a protection of their own are served open (entry points: {points}). If Traefik's static \

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use catalog::certificate;
-use catalog::route::{ANY_HOST, Auth, Route, Tls, covers};
+use catalog::route::{ANY_HOST, Route, Tls, covers};
 
 use super::{PREFIX, Router, Siblings, is_enabled, settings};
 use crate::rules::routes::entry_points::Kind;
@@ -181,7 +181,7 @@ impl Router<'_> {
         let own_service = service.clone().unwrap_or_default();
         let (mut effects, applied) = self.middlewares(own_service.as_deref(), found);
         if let Some(reason) = self.restriction(own_service.as_deref(), applied, found) {
-            effects.options.auth = Some(Auth::closed(&reason));
+            effects.options.access.close(&reason);
         }
         let diverts = self
             .peek("service")
@@ -195,8 +195,8 @@ impl Router<'_> {
             // An unknown middleware of such a router is usually the redirect to HTTPS.
             let may_upgrade =
                 self.has_https_twin() || (self.is_only_on(Kind::Http) && is_catch_all);
-            match effects.options.is_protected() {
-                true => !(effects.options.is_closed() && may_upgrade),
+            match effects.options.access.is_protected() {
+                true => !(effects.options.access.is_closed() && may_upgrade),
                 false => diverts && (effects.redirects.is_empty() || place.path != "/"),
             }
         };
@@ -257,16 +257,17 @@ impl Router<'_> {
             let shares_requests = schemes.iter().any(|scheme| guard.schemes.contains(scheme))
                 && (!guard.is_private || self.peek("entrypoints").is_none())
                 && intersection(route, place).is_some();
-            let is_safe = route.options.is_closed()
-                || (place.options.is_protected() && route.options.is_as_strict_as(&place.options));
+            let is_safe = route.options.access.is_closed()
+                || (place.options.access.is_protected()
+                    && route.options.access.covers(&place.options.access));
             if outranks && shares_requests && !is_safe {
                 let reason = format!(
                     "the router {router} of another container outranks it and keeps clients from {place}; give this one the \
                      same middlewares or a priority above {}",
                     guard.priority
                 );
-                if close_part(route, place, &Auth::closed(&reason)) {
-                    route.options.auth = Some(found.closed(label, reason));
+                if close_part(route, place, &reason) {
+                    route.options.access.close(&found.closed(label, reason));
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! Traefik's TCP routers. They get no route, but one that limits its clients protects its port.
 //! `mixed.rs` applies that to the container's other kinds of label.
 
-use catalog::route::{Auth, Options};
+use catalog::route::{Access, Options};
 
 use crate::rules::routes::middlewares::local_name;
 use crate::rules::routes::mixed::Binds;
@@ -17,10 +17,8 @@ pub(super) fn guard(
 ) {
     for name in settings.groups("tcp.routers.") {
         let get = |option: &str| settings.peek(&format!("tcp.routers.{name}.{option}"));
-        let closed = |cause: &str| Options {
-            auth: Some(Auth::closed(&format!("the TCP router {name} {cause}"))),
-            ..Options::default()
-        };
+        let closed =
+            |cause: &str| Options::from(Access::closed(&format!("the TCP router {name} {cause}")));
         let mut guards = Vec::new();
         let is_private = |names: &str| {
             names
@@ -59,7 +57,10 @@ pub(super) fn guard(
             }
         }
         for port in ports(settings, get("service")) {
-            for (options, binds) in guards.iter().filter(|(one, _)| one.is_protected()) {
+            for (options, binds) in guards
+                .iter()
+                .filter(|(guard, _)| guard.access != Access::Open)
+            {
                 found.guard_port(&port, options.clone(), *binds);
             }
         }

@@ -127,8 +127,9 @@ impl ContainerState {
 
     pub(crate) fn closed_port(&self, open: &BTreeSet<u16>) -> Option<String> {
         let (port, _) = self.ports.iter().find(|(port, routes)| {
-            let is_served =
-                |route: &Route| route.options.redirect.is_none() && !route.options.is_closed();
+            let is_served = |route: &Route| {
+                route.options.redirect.is_none() && !route.options.access.is_closed()
+            };
             (routes.iter().any(is_served) || open.contains(port)) && !self.open_ports.contains(port)
         })?;
         let others = Vec::from_iter(
@@ -273,7 +274,7 @@ impl Observation {
 
     fn lost_route(&self, before: &Baseline, may_drop: bool) -> Option<Failure> {
         let mut served = (before.routes.iter())
-            .filter(|route| !route.options.is_closed() && route.owned_by.is_none());
+            .filter(|route| !route.options.access.is_closed() && route.owned_by.is_none());
         served.find_map(|route| {
             let found = self
                 .new_routes()
@@ -291,7 +292,7 @@ impl Observation {
                     format!("has another service name than {owner}, which owns the route {route}"),
                     format!("label it with muster.name={owner}"),
                 ),
-                Some(own) if own.options.is_closed() => (
+                Some(own) if own.options.access.is_closed() => (
                     format!(
                         "would close the route {route}: {}",
                         own.closed_reason().unwrap_or("an option is invalid")

@@ -7,7 +7,7 @@ use catalog::connection::Connection;
 use catalog::drain::Wait;
 use catalog::overrides::Stage;
 use catalog::record::State;
-use catalog::route::{Auth, Route};
+use catalog::route::Route;
 use catalog::traffic::Tally;
 
 use super::baseline::{Answers, Baseline};
@@ -240,7 +240,10 @@ fn a_version_that_is_not_ready_or_loses_a_route_is_never_released() {
         &["^0 failed", "lacks the route a.test"],
     );
     let closed = |_, seen: &mut Observation| {
-        seen.new[0].ports.get_mut(&80).unwrap()[0].options.auth = Some(Auth::closed("no user"));
+        seen.new[0].ports.get_mut(&80).unwrap()[0]
+            .options
+            .access
+            .close("no user");
     };
     check(closed, &["^0 failed", "would close the route"]);
     let renamed = |_, seen: &mut Observation| {
