@@ -25,7 +25,7 @@ pub enum Health {
     Failing,
     /// A service that has an instance up, and has lost another, for example.
     Impaired,
-    /// An operator has stopped it.
+    /// An operator has stopped or paused it.
     Stopped,
     Maintenance,
     Draining,
@@ -47,6 +47,8 @@ pub struct InstanceVerdict<'a> {
     pub has_failed: bool,
     /// Follows its name in a sentence.
     pub reason: Option<String>,
+    /// Whether its container has ended without a failure. Such a container may be years old.
+    is_retired: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -103,6 +105,7 @@ impl<'a> InstanceVerdict<'a> {
             health: Health::Up,
             has_failed: false,
             reason: None,
+            is_retired: false,
         }
     }
 
@@ -120,7 +123,6 @@ impl<'a> InstanceVerdict<'a> {
     fn of_outage(service: &'a str, (host, outage): (&'a str, &'a Outage)) -> Option<Self> {
         let health = match outage.ending {
             Ending::Failed => Health::Down,
-            Ending::Stopped if outage.state == ContainerState::Paused => Health::Down,
             Ending::Stopped => Health::Stopped,
             _ => return None,
         };
@@ -133,6 +135,7 @@ impl<'a> InstanceVerdict<'a> {
             health,
             has_failed: outage.ending == Ending::Failed,
             reason: Some(line(&outage.reason)),
+            is_retired: health == Health::Stopped && outage.state != ContainerState::Paused,
         })
     }
 
@@ -152,8 +155,7 @@ fn complete<'a>(instances: &mut Vec<InstanceVerdict<'a>>, outages: Vec<InstanceV
             .map(|instance| (instance.host, instance.container))
             .collect();
         instances.extend(outages.into_iter().filter(|absent| {
-            (absent.health == Health::Down || !is_replaced)
-                && known.insert((absent.host, absent.container))
+            !(absent.is_retired && is_replaced) && known.insert((absent.host, absent.container))
         }));
     }
     instances.sort_by_key(|instance| (instance.health, instance.container, instance.host));
@@ -197,15 +199,20 @@ impl RouteVerdict<'_> {
 }
 
 impl<'a> Verdict<'a> {
-    fn of_record(&self, record: &'a Record, outages: &[(&str, &Outage)]) -> InstanceVerdict<'a> {
-        let deaf = outages.iter().find(|outage| is_deaf(record, **outage));
-        let (health, reason) = match deaf {
+    /// The health of a record, and the reason if its state does not tell it.
+    pub(crate) fn health(&self, record: &Record) -> (Health, Option<String>) {
+        let mut outages = self.not_listening.iter();
+        match outages.find(|outage| is_deaf(record, **outage)) {
             _ if self.keys.places.silent.contains(&record.node) => (Health::Silent, None),
             Some((_, outage)) if record.state == State::Up => {
                 (Health::Down, Some(line(&outage.reason)))
             }
             _ => (record.state.into(), None),
-        };
+        }
+    }
+
+    fn of_record(&self, record: &'a Record) -> InstanceVerdict<'a> {
+        let (health, reason) = self.health(record);
         let address = SocketAddr::new(record.address, record.port);
         InstanceVerdict {
             host: &record.node,
@@ -220,13 +227,9 @@ impl<'a> Verdict<'a> {
     /// The health of each record.
     #[must_use]
     pub fn registered(&self) -> Vec<InstanceVerdict<'a>> {
-        let deaf = self
-            .outages()
-            .filter(|(_, outage)| outage.state == ContainerState::NotListening);
-        let deaf: Vec<_> = deaf.collect();
         self.records
             .iter()
-            .map(|record| self.of_record(record, &deaf))
+            .map(|record| self.of_record(record))
             .collect()
     }
 
@@ -236,10 +239,10 @@ impl<'a> Verdict<'a> {
         let served = route
             .instances()
             .iter()
-            .map(|record| self.of_record(record, &route.outages));
+            .map(|record| self.of_record(record));
         let rejected = route.rejected.iter().map(|claim| InstanceVerdict {
             reason: Some(format!("does not count: {}", claim.reason)),
-            ..self.of_record(claim.record, &route.outages)
+            ..self.of_record(claim.record)
         });
         let withheld = route
             .withheld
@@ -319,11 +322,10 @@ impl<'a> Verdict<'a> {
             .filter(|route| route.condition == Condition::Failing);
         let failing: BTreeSet<&str> = failing.map(|route| route.service).collect();
         let services = all.into_iter().filter_map(|(name, mut parts)| {
-            // A stopped container that nothing misses may be years old.
             let is_missed = !parts.findings.is_empty();
             parts
                 .absent
-                .retain(|absent| absent.health == Health::Down || is_missed);
+                .retain(|absent| !absent.is_retired || is_missed);
             complete(&mut parts.instances, parts.absent);
             let is_listed =
                 !parts.instances.is_empty() || parts.findings.iter().any(Finding::is_warning);

@@ -28,6 +28,7 @@ use std::collections::BTreeMap;
 
 use catalog::agent::{FrontEnd, Withheld};
 use catalog::record::Record;
+use catalog::report::{ContainerState, Outage};
 use catalog::table::Table;
 use serde::Serialize;
 
@@ -55,6 +56,8 @@ pub struct Verdict<'a> {
     pub withheld: Vec<(&'a str, &'a Withheld)>,
     pub front_ends: Vec<FrontEnd>,
     pub fleet: Fleet,
+    /// The containers that have a port without a listener, each with its host.
+    not_listening: Vec<(&'a str, &'a Outage)>,
     keys: &'a Keys,
 }
 
@@ -73,8 +76,13 @@ pub fn judge(keys: &Keys) -> Verdict<'_> {
             hosts: keys.places.hosts.clone(),
             statuses: keys.statuses.clone(),
         },
+        not_listening: Vec::new(),
         keys,
     };
+    verdict.not_listening = verdict
+        .outages()
+        .filter(|(_, outage)| outage.state == ContainerState::NotListening)
+        .collect();
     verdict.routes = verdict.judge_routes();
     let mut all = Vec::from_iter(verdict.engine_faults());
     all.extend(verdict.lost_hosts());

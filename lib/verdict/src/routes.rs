@@ -398,7 +398,7 @@ impl<'a> Verdict<'a> {
             routes: routes.cloned().collect(),
             rejected: one.rejected.clone(),
         };
-        let served = trace.route(&table, one.route, None, &self.keys.lock_prefix())?;
+        let served = trace.route(&table, one.route, None, self)?;
         trace.login(served, &self.table, &self.records)?;
         let mut way = Way {
             is_open: self.front_ends.is_empty(),

@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use serde::Serialize;
 
 use crate::outages::dismissed_by;
-use crate::word;
+use crate::{Health, Verdict, word};
 use catalog::agent::Withheld;
 use catalog::record::{Record, State};
 use catalog::route::{HASH_KINDS, Route, RouteError, lock};
@@ -162,15 +162,15 @@ impl Trace {
         self.absent(text, hint, is_served);
     }
 
-    /// Finds the route that matches a request, restricted to `service` if given. `locks` is the key prefix of the route
-    /// locks.
+    /// Finds the route that matches a request, restricted to `service` if given.
     pub fn route<'a>(
         &mut self,
         table: &'a Table<'a>,
         requested: &Route,
         service: Option<&str>,
-        locks: &str,
+        verdict: &Verdict<'_>,
     ) -> Option<&'a ServedRoute<'a>> {
+        let locks = verdict.keys.lock_prefix();
         let is_match = |route: &Route| route.matches(&requested.host, &requested.path);
         let served = table.routes.iter().find(|served| is_match(served.route));
         let served = served.filter(|served| service.is_none_or(|name| name == served.service));
@@ -239,7 +239,7 @@ impl Trace {
                 "{} on {} is {}{weight}",
                 SocketAddr::new(one.address, one.port),
                 one.node,
-                one.state
+                verdict.health(one).0
             )
         };
         let instances = served
@@ -251,7 +251,13 @@ impl Trace {
         if !served.instances.iter().any(|one| one.takes_traffic()) {
             return self.fail("instances", instances, idle_hint(served.instances.first()?));
         }
-        self.pass("instances", instances);
+        let is_up = |record: &&Record| verdict.health(record).0 == Health::Up;
+        if served.instances.iter().any(is_up) {
+            self.pass("instances", instances);
+        } else {
+            // The step of its container or its host has the failure.
+            self.note("instances", instances);
+        }
         Some(served)
     }
 

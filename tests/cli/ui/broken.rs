@@ -26,7 +26,7 @@ const ROUTED: [(&str, &str, &str, &str, &str); 6] = [
     ("looping", "failing", "down", "bad", "docker logs"),
     ("sick", "failing", "down", "bad", "docker inspect"),
     ("closed", "failing", "failing", "bad", "correct that label"),
-    ("paused", "stopped", "down", "warn", "docker unpause"),
+    ("paused", "stopped", "stopped", "warn", "docker unpause"),
 ];
 /// The containers whose label `muster.route` is mistyped, each with that label.
 const MISTYPED: [(&str, &str); 2] = [("blog", "muster.rout"), ("wiki", "muster.routes")];
@@ -284,6 +284,8 @@ fn every_view_agrees_with_doctor_on_ten_broken_states() {
     lists_agree(&browser, &mut doctor);
     pages_agree(&browser, &mut doctor);
 
+    go(&browser, "route/port.test");
+    browser.wait("main .steps", ":9999 on h1 is down");
     let services = run(&node, "services port").unwrap();
     assert!(plain(&services).contains("\nport down "), "{services}");
     let routes = run(&node, "routes port.test").unwrap();

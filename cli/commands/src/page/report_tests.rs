@@ -353,11 +353,45 @@ fn only_the_port_without_a_listener_is_down() {
         ["web down 0", "admin up 1"]
     );
     assert_eq!(lines(&report["route"]["instances"], &["state"]), ["down"]);
+    let steps = lines(&report["route"]["steps"], &["verdict", "name", "text"]);
+    assert!(
+        steps.contains(&"note instances 10.0.0.1:80 on n1 is down".to_owned()),
+        "{steps:?}"
+    );
     let hints = lines(&report["route"]["problems"], &["hint"]);
     assert!(
         hints[0].starts_with("on n1, set its label muster.port=8080; "),
         "{hints:?}"
     );
+}
+
+#[test]
+fn a_paused_container_is_stopped_and_stays_listed_beside_a_replica() {
+    let (key, mut status) = withheld(&[]);
+    status["report"] = json!({"outages": [{"container": "web-2", "services": ["web"], "reason": "is paused",
+        "routes": [route("a.test")], "ending": "stopped", "state": "paused"}]});
+    let pairs = [
+        front_end(json!({})),
+        (key, status),
+        record("web", 1, "up", &route("a.test")),
+    ];
+    for (count, route_state, service_state, states) in [
+        (2, "stopped", "stopped", &["stopped"][..]),
+        (3, "routed", "up", &["stopped", "up"]),
+    ] {
+        let lock = (
+            "/muster/routes/services/a.test/".to_owned(),
+            json!({"service": "web"}),
+        );
+        let report = ask(&[&pairs[..count], &[lock]].concat(), "a.test", &[]).unwrap();
+        let (route, service) = (&report["route"], &report["services"]["rows"][0]);
+        assert_eq!(
+            [&route["state"], &service["state"]],
+            [route_state, service_state]
+        );
+        assert_eq!(lines(&route["instances"], &["state"]), states);
+        assert_eq!(lines(&service["instances"], &["state"]), states);
+    }
 }
 
 #[test]

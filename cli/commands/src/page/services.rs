@@ -16,7 +16,7 @@ use crate::overview::services::tone;
 /// The Services view.
 #[derive(Debug, Default, serde::Serialize)]
 pub(super) struct Services {
-    /// Those that are down or fail come first. The other states pass within seconds, and would make the rows jump.
+    /// Those that are down, stopped or fail come first. The other states pass within seconds, and would make the rows jump.
     rows: Vec<Value>,
     /// The number of instances in each state, the best state first.
     counts: Vec<Value>,
@@ -51,7 +51,13 @@ pub(super) fn services(
         json!({"state": health.to_string(), "tone": tone(health, has_failed), "count": count})
     });
     let mut sorted: Vec<_> = all.iter().collect();
-    sorted.sort_by_key(|(_, service)| (!service.has_failed, service.health.min(Health::Stopped)));
+    sorted.sort_by_key(|(_, service)| {
+        let rank = match service.health {
+            Health::Stopped => Health::Down,
+            health => health.min(Health::Stopped),
+        };
+        (!service.has_failed, rank)
+    });
     let rows = sorted.into_iter().map(|(name, service)| {
         let instances: Vec<Value> = service.instances.iter().map(|one| instance(one, registry)).collect();
         json!({"name": name, "state": service.health.to_string(), "tone": tone(service.health, service.has_failed),

@@ -301,7 +301,7 @@ async fn trace_route(
         front_ends,
         ..
     } = verdict;
-    let served = trace.route(table, requested, service, &keys.lock_prefix())?;
+    let served = trace.route(table, requested, service, verdict)?;
     trace.login(served, table, &verdict.records)?;
     if keys.unread.iter().any(|prefix| prefix == CONFD_PREFIX) {
         let hint = "grant the user read access to /muster/status/";
