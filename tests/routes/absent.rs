@@ -74,7 +74,12 @@ fn explain_names_the_reason_why_a_labelled_container_gets_no_requests() {
     let plain = start(routed("plain"));
     fixture.answers(&host("plain"), "/", &plain, "/");
     fixture.prints(&["drain", plain.id()], 0, &[]);
-    explains("plain", &["is draining", "`muster undrain` with"]);
+    let name = plain.inspect("{{.Name}}").unwrap();
+    let undrain = format!(
+        "`muster undrain {}` on ",
+        name.trim().trim_start_matches('/')
+    );
+    explains("plain", &["is draining", &undrain]);
     fixture.prints(&["undrain", plain.id()], 0, &[]);
     plain.pause();
     explains("plain", &["it is paused", "docker unpause"]);

@@ -12,8 +12,9 @@ import { readErrors } from "./traffic.js";
 
 // Two ranges, because a worker may not read the invitations between them.
 export const FLEET = ["/muster/fleet/hosts/", "/muster/fleet/status/"];
+const OVERRIDES = ["single", "node", "service"].map((kind) => `/muster/overrides/${kind}/`);
 /** What the verdicts on routes and calls need besides the records. */
-export const OTHERS = ["/muster/status/", "/muster/certificates/", "/muster/routes/", "/muster/grants/", "/muster/overrides/single/", ...FLEET];
+export const OTHERS = ["/muster/status/", "/muster/certificates/", "/muster/routes/", "/muster/grants/", ...OVERRIDES, ...FLEET];
 
 // 5,000 instances are about 5 MB, more than a user would browse. The key browser shows the rest.
 export const INSTANCES_MAX = 5_000;

@@ -188,10 +188,10 @@ async fn read_stored(link: &Link) -> Result<Vec<Stored>, Failure> {
 
 async fn read_keys(link: &Link, registry: &str) -> Result<Keys, Failure> {
     let keys = registrator::survey::read_all(&link.client().kv_client(), registry).await;
-    match keys.unread.first() {
-        Some(prefix) => Err(Failure::error(format!("cannot read {prefix}"))),
-        None => Ok(keys),
+    if let Some(prefix) = keys.missing_prefixes().next() {
+        return Err(Failure::error(format!("cannot read {prefix}")));
     }
+    Ok(keys)
 }
 
 /// Repeats `check` until it passes, and returns its last failure after [`WAIT`].

@@ -292,7 +292,7 @@ impl<'a> Graph<'a> {
         {
             return Vec::new();
         }
-        let unread = self.keys.unread.iter();
+        let unread = self.keys.missing_prefixes();
         let mut all = Vec::from_iter(unread.map(|prefix| format!("{prefix} could not be read")));
         let gap = |host: &str| {
             let status = self.keys.registrators.iter().find(|one| one.node == host);

@@ -10,6 +10,7 @@ use catalog::expected;
 use catalog::fleet::{self, Host, HostStatus};
 use catalog::grant::service::Places;
 use catalog::grant::{self, Grant, RECORDS, RIGHTS_PREFIX, USAGE_PREFIX};
+use catalog::overrides::{Override, Target};
 use catalog::record::Record;
 use catalog::route::{Route, lock};
 use catalog::served::{Served, named_service};
@@ -30,6 +31,9 @@ pub const PREFIXES: [&str; 5] = [
     fleet::STATUS_PREFIX,
     single::PREFIX,
 ];
+
+/// The overrides of whole hosts and services. They only make a hint more exact.
+const OVERRIDE_PREFIXES: [&str; 2] = ["/muster/overrides/node/", "/muster/overrides/service/"];
 
 #[derive(Clone, Debug, Default)]
 pub struct Keys {
@@ -64,6 +68,8 @@ pub struct Keys {
     pub grants: BTreeMap<String, Option<Grant>>,
     /// What each agent reports as wrong, by the key of its status.
     pub(crate) reported: BTreeMap<String, Vec<Finding>>,
+    /// Those below [`OVERRIDE_PREFIXES`].
+    pub(crate) overrides: BTreeMap<Target, Override>,
     /// The prefixes that could not be read.
     pub unread: Vec<String>,
 }
@@ -91,7 +97,10 @@ impl Keys {
     /// What a verdict needs besides the records. Grants lead only to the default registry.
     #[must_use]
     pub fn prefixes(&self) -> Vec<String> {
-        let all = PREFIXES.into_iter().chain([CONFD_PREFIX]);
+        let all = PREFIXES
+            .into_iter()
+            .chain([CONFD_PREFIX])
+            .chain(OVERRIDE_PREFIXES);
         let all = all.filter(|one| *one != grant::PREFIX || self.registry() == RECORDS);
         all.map(str::to_owned).chain([self.lock_prefix()]).collect()
     }
@@ -112,6 +121,9 @@ impl Keys {
             self.statuses.insert(host.to_owned(), status);
         } else if let Some((service, holder)) = single::entry(key, value) {
             self.places.holders.insert(service, holder);
+        } else if let Some(target) = Target::from_key(key) {
+            let stored = serde_json::from_slice::<Override>(value);
+            self.overrides.extend(stored.map(|stored| (target, stored)));
         } else if key.starts_with(CONFD_PREFIX) {
             self.expects_proxy |= key == expected::proxy_key(self.registry());
             if let Some(Agent::Confd(confd)) = Agent::from_json(value) {
@@ -173,6 +185,12 @@ impl Keys {
     #[must_use]
     pub fn may_read(&self, prefix: &str) -> bool {
         !self.unread.iter().any(|one| prefix.starts_with(one))
+    }
+
+    /// The unread prefixes without which a result may be wrong.
+    pub fn missing_prefixes(&self) -> impl Iterator<Item = &str> {
+        let unread = self.unread.iter().map(String::as_str);
+        unread.filter(|prefix| !OVERRIDE_PREFIXES.contains(prefix))
     }
 
     pub(crate) fn table(&self) -> Table<'_> {

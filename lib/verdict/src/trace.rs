@@ -14,8 +14,9 @@ use std::net::SocketAddr;
 use serde::Serialize;
 
 use crate::outages::dismissed_by;
-use crate::{Health, Verdict, word};
+use crate::{Health, Keys, Verdict, word};
 use catalog::agent::Withheld;
+use catalog::overrides::Target;
 use catalog::record::{Record, State};
 use catalog::route::{HASH_KINDS, Route, RouteError, lock};
 use catalog::table::{ServedRoute, Table};
@@ -249,7 +250,11 @@ impl Trace {
             .collect::<Vec<_>>()
             .join(", ");
         if !served.instances.iter().any(|one| one.takes_traffic()) {
-            return self.fail("instances", instances, idle_hint(served.instances.first()?));
+            return self.fail(
+                "instances",
+                instances,
+                idle_hint(served.instances.first()?, verdict.keys),
+            );
         }
         let is_up = |record: &&Record| verdict.health(record).0 == Health::Up;
         if served.instances.iter().any(is_up) {
@@ -381,14 +386,25 @@ impl Trace {
 }
 
 /// What to do about a registered instance that takes no requests.
-fn idle_hint(record: &Record) -> String {
+fn idle_hint(record: &Record, keys: &Keys) -> String {
     let (node, service) = (&record.node, &record.name);
     let name = record
         .container
         .as_ref()
         .map_or(&record.id, |one| &one.name);
-    let undrain =
-        format!("`muster undrain` with {name} (on {node}), service/{service} or node/{node}");
+    let is_cause = |target: Target| {
+        keys.overrides.get(&target).is_some_and(|stored| {
+            stored.state == Some(record.state)
+                || (record.state == State::Up && stored.weight == Some(0))
+        })
+    };
+    let undrain = if is_cause(Target::Node(node.clone())) {
+        format!("`muster undrain node/{}`", word(node))
+    } else if is_cause(Target::Service(service.clone())) {
+        format!("`muster undrain service/{}`", word(service))
+    } else {
+        format!("`muster undrain {}` on {node}", word(name))
+    };
     let logs = format!("see `docker logs {name}` on {node}");
     match (record.state, &record.health) {
         (State::Draining, _) => format!("it is stopping, or was drained: {undrain} returns it"),

@@ -235,6 +235,21 @@ fn pages_agree(browser: &Browser, doctor: &mut Doctor<'_>) {
     }
 }
 
+fn drains_name_their_command(browser: &Browser, node: &Node, engine: &str) {
+    go(browser, "route/fine.test");
+    // The mock engine finds a container only by its id.
+    for (target, shown) in [
+        ("fine", "shop-fine-1"),
+        ("service/fine", "service/fine"),
+        ("node/h1", "node/h1"),
+    ] {
+        run(node, &format!("drain {target} {engine} --node=h1")).unwrap();
+        browser.wait("main .finding code", &format!("muster undrain {shown}"));
+        run(node, &format!("undrain {target} {engine} --node=h1")).unwrap();
+        browser.wait("main .summary", "routed");
+    }
+}
+
 #[test]
 fn every_view_agrees_with_doctor_on_ten_broken_states() {
     // The registrator reads the sockets of a real container. A mock engine lists it, so that no other test's containers appear.
@@ -324,6 +339,7 @@ fn every_view_agrees_with_doctor_on_ten_broken_states() {
             ));
         }
     }
+    drains_name_their_command(&browser, &node, &doctor.engine);
     assert_eq!(browser.console_errors(), [""; 0]);
     confd.stop();
 }

@@ -255,6 +255,32 @@ fn a_route_whose_requests_fail_is_failing_unless_it_is_drained() {
 }
 
 #[test]
+fn the_hint_of_a_drained_route_has_the_one_command_that_ends_the_drain() {
+    let draining = json!({"state": "draining"});
+    for (state, target, stored, command) in [
+        ("draining", "node/n1", &draining, "node/n1`"),
+        ("draining", "service/web", &draining, "service/web`"),
+        ("draining", "node/n2", &draining, "web-1` on n1"),
+        ("draining", "node/n1", &json!({"weight": 5}), "web-1` on n1"),
+        ("maintenance", "node/n1", &draining, "web-1` on n1"),
+        ("up", "service/web", &json!({"weight": 0}), "service/web`"),
+    ] {
+        let mut instance = record("web", 1, state, &route("a.test"));
+        instance.1["weight"] = 0.into();
+        let pairs = [
+            instance,
+            (format!("/muster/overrides/{target}"), stored.clone()),
+        ];
+        let report = ask(&pairs, "a.test", &[]).unwrap();
+        let hint = lines(&report["route"]["problems"], &["hint"]).concat();
+        assert!(
+            hint.contains(&format!("`muster undrain {command}")),
+            "{hint}"
+        );
+    }
+}
+
+#[test]
 fn services_have_dns_names_while_a_dns_server_runs() {
     let dns = json!({"agent": "dns", "version": 1, "node": "n1", "program": "", "since": "", "revision": 1,
         "domains": ["muster.internal"], "services": 1});

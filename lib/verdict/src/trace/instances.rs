@@ -10,8 +10,8 @@ use catalog::record::{Proto, Record};
 use catalog::served::Served;
 
 use super::{Mark, Trace, idle_hint};
-use crate::listed;
 use crate::services::name_of;
+use crate::{Keys, listed};
 
 const OTHER_HOST_HINT: &str = "to reach a container of another host, publish its port and drop the registrator's --internal; in a fleet, set `reach: fleet` in the resource instead";
 
@@ -127,7 +127,8 @@ impl Trace {
         }
     }
 
-    pub fn record(&mut self, instance: &Instance) {
+    /// `keys` needs only the overrides.
+    pub fn record(&mut self, instance: &Instance, keys: &Keys) {
         let Instance { key, address, .. } = instance;
         let Some(record) = &instance.record else {
             return self.pass("record", format!("{key} is {address}"));
@@ -142,7 +143,7 @@ impl Trace {
         if record.takes_traffic() {
             self.pass("record", text);
         } else {
-            self.note_with_hint("record", text, &idle_hint(record));
+            self.note_with_hint("record", text, &idle_hint(record, keys));
         }
     }
 

@@ -138,14 +138,11 @@ async fn trace(args: &Args, question: &Question<'_>) -> Option<Trace> {
     if is_answered && !question.connect {
         return Some(trace);
     }
-    instances.iter().for_each(|instance| trace.record(instance));
+    trace_records(&mut trace, &*store, &instances).await;
     if container.is_none() && !is_address {
         trace_withheld(&mut trace, &*store, name).await;
         if instances.is_empty() {
-            trace_container_name(&mut trace, &all, name);
-            if let Err(reason) = Box::pin(Inspector::new(&config)).await {
-                trace.note("container", format!("not looked up: {reason}"));
-            }
+            trace_container_name(&mut trace, &config, &all, name).await;
         }
     }
     if instances.is_empty() {
@@ -167,6 +164,17 @@ async fn trace(args: &Args, question: &Question<'_>) -> Option<Trace> {
         None => trace.note("file", format!("not checked: cannot read {CONFD_PREFIX}")),
     }
     Some(trace)
+}
+
+async fn trace_records(trace: &mut Trace, store: &dyn OverrideStore, instances: &[Instance]) {
+    let mut keys = verdict::Keys::default();
+    let overrides = store.read_prefix(catalog::overrides::PREFIX).await;
+    for (key, value) in overrides.unwrap_or_default() {
+        keys.add(&key, &value, 0);
+    }
+    for instance in instances {
+        trace.record(instance, &keys);
+    }
 }
 
 /// The entries of the layouts `native` and `registrator`, by key. Without an engine the agent's layouts are unknown, so each
@@ -275,13 +283,21 @@ async fn trace_withheld(trace: &mut Trace, store: &dyn OverrideStore, service: &
 }
 
 /// Names the service of a container that only the records know.
-fn trace_container_name(trace: &mut Trace, all: &BTreeMap<String, ParsedInstance>, name: &str) {
+async fn trace_container_name(
+    trace: &mut Trace,
+    config: &Config,
+    all: &BTreeMap<String, ParsedInstance>,
+    name: &str,
+) {
     let is_named = |found: &&ParsedInstance| container_of(found).is_some_and(|own| own.1 == name);
     if let Some(ParsedInstance { name: service, .. }) = all.values().find(is_named) {
         let text = format!(
             "{name} is a container of the service {service}; without its engine, run `muster explain {service}`"
         );
         trace.note("record", text);
+    }
+    if let Err(reason) = Box::pin(Inspector::new(config)).await {
+        trace.note("container", format!("not looked up: {reason}"));
     }
 }
 
