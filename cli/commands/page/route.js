@@ -5,7 +5,7 @@ import * as chain from "./chain.js";
 import { breakable, columns, h } from "./dom.js";
 import { matches, plural } from "./format.js";
 import { toEntry, toHost, toList } from "./registry.js";
-import { site, sourceText } from "./routes.js";
+import { heading, site, sourceText } from "./routes.js";
 import { hostLink, reasonRow } from "./service.js";
 import { findings, problemRow, verdict, withCode } from "./state.js";
 
@@ -46,7 +46,14 @@ const parts = (route, prefix, query, traffic) => [
   route.certificate ? certificate(route.certificate) : h("p.muted", "None is known."),
   h("h3", "Options"),
   pairs("options", route.options),
+  route.protected_paths.length > 0 && [
+    h("h3", "Protected paths"),
+    h("table.list.protected", columns("State", "Route", "Instances"), route.protected_paths.map((path) => protectedPath(path, prefix))),
+  ],
 ];
+
+const protectedPath = (path, prefix) =>
+  h("tbody", h("tr", h("td.status", verdict(path)), heading(path, prefix), h("td.muted", path.up > 0 ? `${path.up} up` : "none is up")));
 
 const step = ({ verdict, name, text }) =>
   h(

@@ -69,15 +69,19 @@ const drawRoutes = (all, prefix, query, hasOtherResults) => {
 export const site = ({ url, text }, label) =>
   url && h("a", { href: url, target: "_blank", rel: "noreferrer", "aria-label": `open ${text}` }, breakable(label), "\u00a0↗");
 
+/** The cell that leads to a route's page. */
+export const heading = ({ name, text, notes }, prefix) =>
+  h("th", { scope: "row" }, h("a.row", { href: toEntry("route", prefix, name) }, breakable(text)), notes && [" ", h("small.notes", notes)]);
+
 const row = (route, prefix) => {
-  const { name, text, notes, service, up, total, https } = route;
+  const { name, service, up, total, https } = route;
   return h(
     "tbody",
     { "data-key": name },
     h(
       "tr",
       h("td.status", verdict(route)),
-      h("th", { scope: "row" }, h("a.row", { href: toEntry("route", prefix, name) }, breakable(text)), notes && [" ", h("small.notes", notes)]),
+      heading(route, prefix),
       h("td", h("a.quiet", { href: toEntry("service", prefix, service) }, breakable(service))),
       h("td.muted.short", total === 0 ? "none" : up < total ? `${up} of ${total} up` : `${up} up`),
       h("td.muted.short", https && sourceText(https)),

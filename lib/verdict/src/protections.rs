@@ -8,6 +8,13 @@ use crate::routes::RouteVerdict;
 use crate::{Finding, Kind, Severity, Verdict, word};
 
 impl Verdict<'_> {
+    /// Whether a route has a protection. Without an instance, only its lock tells that.
+    #[must_use]
+    pub fn is_protected(&self, route: &RouteVerdict<'_>) -> bool {
+        route.route.options.access.is_protected()
+            || self.keys.held_by.contains_key(&lock::name(route.route))
+    }
+
     /// Names the container that holds a protected route without an instance, and says how to release the route.
     #[must_use]
     pub fn hold(&self, route: &RouteVerdict<'_>) -> Option<Finding> {

@@ -134,6 +134,9 @@ fn running(service: &str, port: u16) -> Value {
     found["NetworkSettings"]["Ports"] = json!({format!("{port}/tcp"): null});
     if service == "closed" {
         found["Config"]["Labels"]["muster.route.allow"] = "<img src=x>".into();
+    } else if service == "admin" {
+        found["Config"]["Labels"]["muster.route"] = "fine.test/admin".into();
+        found["Config"]["Labels"]["muster.route.allow"] = "10.0.0.0/8".into();
     } else if service == "worker" {
         found["Config"]["Labels"] = json!({"com.docker.compose.oneoff": "False"});
         (
@@ -235,6 +238,29 @@ fn pages_agree(browser: &Browser, doctor: &mut Doctor<'_>) {
     }
 }
 
+fn a_protected_path_stays_listed(browser: &Browser, engine: &FakeEngine, port: u16) {
+    let mut admin = running("admin", port);
+    engine.put(admin.clone());
+    engine.emit_action("start", "admin");
+    go(browser, "route/fine.test");
+    browser.wait(
+        "main .protected",
+        "routed fine.test/admin (IP allowlist) 1 up",
+    );
+    admin["State"]["Status"] = "exited".into();
+    admin["State"]["Running"] = false.into();
+    admin["State"]["ExitCode"] = 1.into();
+    engine.put(admin);
+    engine.emit_action("die", "admin");
+    browser.wait("main .protected", "failing fine.test/admin none is up");
+    for size in [DESKTOP, LARGE_PHONE] {
+        browser.resize(size);
+        browser.run("scrollTo(0, document.body.scrollHeight)");
+        assert_eq!(browser.run(MISFITS), json!([]), "{size:?}");
+        browser.screenshot(&format!("protected-{}", size.0));
+    }
+}
+
 fn drains_name_their_command(browser: &Browser, node: &Node, engine: &str) {
     go(browser, "route/fine.test");
     // The mock engine finds a container only by its id.
@@ -314,6 +340,7 @@ fn every_view_agrees_with_doctor_on_ten_broken_states() {
     assert!(explained.contains(ROUTED[0].4), "{explained}");
     await_text(&node, "agents", "(the value of /shop/port)");
 
+    a_protected_path_stays_listed(&browser, &engine, server.port);
     for size in [LARGE_PHONE, DESKTOP] {
         browser.resize(size);
         for (view, seen) in [

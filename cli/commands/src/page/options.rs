@@ -4,11 +4,8 @@
 use catalog::route::{HASH_KINDS, Headers, Protection, Route, Tls};
 use syntax::secret::hide;
 
-/// Name and description of each option that is set, and of the route's match and TLS. `others` are all routes.
-pub(super) fn options<'a>(
-    route: &'a Route,
-    others: impl Iterator<Item = &'a Route>,
-) -> Vec<(&'static str, String)> {
+/// Name and description of each option that is set, and of the route's match and TLS.
+pub(super) fn options(route: &Route) -> Vec<(&'static str, String)> {
     let options = &route.options;
     let when = |is_set: bool, text: &str| is_set.then(|| text.to_owned());
     let path = match (route.exact, route.strip) {
@@ -56,7 +53,6 @@ pub(super) fn options<'a>(
         ("Closed", route.closed_reason().map(str::to_owned)),
     ];
     let after = [
-        ("Protected paths", protected_paths(route, others)),
         ("Redirect", redirect),
         ("Rate limit", rate),
         (
@@ -102,24 +98,6 @@ fn protection(protection: &Protection) -> (&'static str, String) {
             ("Forward auth", address)
         }
     }
-}
-
-/// One line for each narrower route that has a protection or is closed.
-fn protected_paths<'a>(
-    route: &'a Route,
-    others: impl Iterator<Item = &'a Route>,
-) -> Option<String> {
-    let narrower = others.filter(|other| {
-        other.host == route.host
-            && other.match_key() != route.match_key()
-            && route.matches(&other.host, &other.path)
-    });
-    let protected = narrower.filter(|other| other.options.access.is_protected());
-    let lines: Vec<String> = protected
-        .chain(&route.options.closed_parts)
-        .map(|part| format!("{part}{}", part.notes()))
-        .collect();
-    (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
 /// One line for each header.

@@ -333,13 +333,25 @@ fn a_route_names_its_restrictions_and_its_protected_paths() {
                 json!({"auth": {"users": {}, "reason": "its allowlist is invalid"}}),
             ),
         ),
-    ];
-    for (name, option, text) in [
         (
-            "a.test",
-            "Protected paths",
-            "a.test/office (IP allowlist)\na.test/shut (closed)",
+            "/muster/routes/services/a.test/admin".to_owned(),
+            json!({"service": "admin", "held_by": {"host": "n1", "container": "admin-1"}}),
         ),
+        (
+            "/muster/routes/services/a.test/open".to_owned(),
+            json!({"service": "open"}),
+        ),
+    ];
+    let paths = ask(&pairs, "a.test", &[]).unwrap()["route"]["protected_paths"].take();
+    assert_eq!(
+        lines(&paths, &["up", "text", "notes"]),
+        [
+            "0 a.test/admin ",
+            "1 a.test/office  (IP allowlist)",
+            "1 a.test/shut  (closed)"
+        ]
+    );
+    for (name, option, text) in [
         (
             "a.test/office",
             "IP allowlist",

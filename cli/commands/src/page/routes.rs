@@ -216,13 +216,22 @@ impl<'a> Routes<'a> {
             self.certificate(route)
                 .map(|row| certificate(row, self.now))
         );
-        value["options"] = json!(options(
-            route,
-            all.values()
-                .filter(|other| other.is_listed())
-                .map(|other| other.route)
-        ));
+        value["options"] = json!(options(route));
+        value["protected_paths"] = self.protected_paths(route).into();
         Some(value)
+    }
+
+    /// The rows of the narrower routes that have a protection or are closed.
+    fn protected_paths(&self, route: &Route) -> Vec<Value> {
+        let narrower = self.verdict.routes.values().filter(|other| {
+            other.route.host == route.host
+                && other.route.match_key() != route.match_key()
+                && route.matches(&other.route.host, &other.route.path)
+        });
+        narrower
+            .filter(|other| other.is_listed() && self.verdict.is_protected(other))
+            .map(|other| self.row(other).1)
+            .collect()
     }
 
     fn row(&self, judged: &'a RouteVerdict<'a>) -> (Tone, Value) {
