@@ -2,7 +2,7 @@
 
 import { breakable, columns, h } from "./dom.js";
 import { toHost } from "./registry.js";
-import { verdict } from "./state.js";
+import { verdict, withKeys } from "./state.js";
 import { age, matches, number, plural } from "./format.js";
 
 export const draw = (agents) =>
@@ -102,7 +102,7 @@ const file = ({ name, dest, state, tone, revision, content, succeeded, failure }
         "td",
         { colspan: 4 },
         h("b", `${failure.outcome}${failure.since ? ` for ${age(failure.since)}` : ""}`),
-        breakable(`: ${failure.message}`),
+        withKeys(`: ${failure.message}`),
       ),
     ),
 ];

@@ -114,6 +114,17 @@ fn failing_file(
     } else if listing.is_some_and(|listing| listing.is_frozen_proxy) {
         Kind::File
     } else {
+        note.hint = match &**step {
+            "load" => format!(
+                "on {}, correct the resource or its template; confd then loads it by itself",
+                confd.node
+            ),
+            "render" | "check" => format!(
+                "correct the value, or the template on {}; confd then updates the file by itself",
+                confd.node
+            ),
+            _ => format!("confd's log on {} has the details", confd.node),
+        };
         return note;
     };
     Finding::warning(note.check, note.text, hint).about(kind, format!("{}/{name}", confd.node))

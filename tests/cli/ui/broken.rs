@@ -193,7 +193,14 @@ fn lists_agree(browser: &Browser, doctor: &mut Doctor<'_>) {
         seen.lines().count() == texts.len() && seen.lines().all(|line| texts.contains(&line))
     };
     doctor.agrees("", || browser.text("main .finding"), are_same);
-    browser.wait("main .finding", "(the value of /shop/port)");
+    browser.wait(
+        "main .finding",
+        "(the value of /shop/port) correct the value",
+    );
+    browser.wait("header nav a.marked", "Hosts");
+    browser.wait("main .files .reason a", "/shop/port");
+    browser.click("main .finding a");
+    browser.wait("main .detail .value", "many");
 
     go(browser, "services");
     for (service, _, state, tone, _) in ROUTED {

@@ -28,6 +28,9 @@ pub(super) struct Host {
     state: &'static str,
     /// Its own, and those of its containers.
     problems: Vec<Problem>,
+    /// Whether confd cannot update one of its files. `doctor` has only a note for that, unless a proxy reads the file.
+    #[serde(skip)]
+    pub(super) has_stale_file: bool,
 }
 
 impl Host {
@@ -49,6 +52,8 @@ impl Host {
             (false, true) => {}
             _ => self.mark(Tone::Warn, "warning"),
         }
+        // A file that an operator has rolled back needs no fix.
+        self.has_stale_file |= finding.kind == Kind::Agent && !finding.hint.is_empty();
         self.problems.push(finding.into());
     }
 

@@ -259,7 +259,7 @@ pub(super) fn report(body: &[u8], now: i64) -> Result<Value, ReportError> {
             || rows.iter().any(|row| row["tone"] == json!(Tone::Bad))
             || verdict.routes.values().any(has_failing_call),
         "services": services.has_problem,
-        "hosts": hosts.iter().any(|host| host.tone == Tone::Bad) || notes.iter().any(Problem::is_bad),
+        "hosts": hosts.iter().any(|host| host.tone == Tone::Bad || host.has_stale_file) || notes.iter().any(Problem::is_bad),
         "certificates": listed.iter().any(|row| row.state(now).tone == Tone::Bad),
         "grants": grants.has_problem(),
     });

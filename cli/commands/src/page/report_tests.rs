@@ -444,6 +444,22 @@ fn without_the_records_no_route_or_service_is_said_to_fail() {
 }
 
 #[test]
+fn a_stale_file_marks_the_hosts_unless_an_operator_has_rolled_it_back() {
+    for (state, step, is_marked) in [
+        ("retrying", "render", true),
+        ("rolled-back", "restore", false),
+    ] {
+        let (key, mut status) = front_end(json!({}));
+        status["resources"] = json!([{"name": "app", "dest": "app.conf", "state": state, "revision": 1,
+            "failure": {"step": step, "message": "no port"}}]);
+        let report = ask(&[(key, status)], "", &[]).unwrap();
+        assert_eq!(report["marks"]["hosts"], is_marked);
+        let hint = lines(&report["hosts"][0]["problems"], &["hint"]).concat();
+        assert_eq!(hint.starts_with("correct the value"), is_marked, "{hint}");
+    }
+}
+
+#[test]
 fn a_failing_link_marks_the_grants() {
     let usage = |problem: Option<&str>| json!({"grants": {"app": {"services": {"db": {"failure": problem}}}}});
     for (problem, state) in [(None, "ready"), (Some("the instance refuses"), "failing")] {
