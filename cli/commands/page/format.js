@@ -32,8 +32,20 @@ export const holds = (text, query) => {
     .every((word) => all.includes(word));
 };
 
-/** Whether the texts in a row of the report contain every word of `query`. */
-export const matches = (row, query) => !query || holds(textsOf(row), query);
+/** Whether the texts in a row of the report contain every word of `query`. A URL stands for its host. */
+export const matches = (row, query) => {
+  if (!query) return true;
+  const all = textsOf(row).toLowerCase();
+  return query
+    .toLowerCase()
+    .split(/\s+/)
+    .every((word) => spellings(word).some((spelling) => all.includes(spelling)));
+};
+
+const spellings = (word) => {
+  const host = /^https?:\/\/([^/:?#]+)/.exec(word)?.[1];
+  return host ? [word, host, host.replace(/^[^.]+\./, "*.")] : [word];
+};
 
 const textsOf = (value) => {
   if (typeof value !== "object") return typeof value === "string" ? value : "";

@@ -12,7 +12,7 @@ import { findings, problemRow, tally, verdict } from "./state.js";
 const AGENTS_MAX = 2_000;
 
 export class Hosts {
-  static hint = "Search hosts, files, errors…";
+  static hint = "Search hosts, containers, files…";
 
   constructor({ root, section, path, linked, changed }) {
     this.root = root;
@@ -67,6 +67,7 @@ const one = (name, hosts, own, query) => {
     findings(host?.problems.filter((problem) => matches(problem, query))),
     host ? table([{ ...host, problems: [] }]) : h("p.empty", "No host has this name."),
     found.length > 0 && [h("h3", "Agents"), agents.draw(found)],
+    host && !matches([host, own], query) && h("p.empty", `No results for “${query}”.`),
   ];
 };
 

@@ -50,6 +50,7 @@ export const draw = (name, service, names, prefix, query) => {
     service ? h("p.summary", verdict(service), count(service, " up")) : h("p.empty", "No instance is registered under this name."),
     findings(service?.problems),
     reached(names(name)),
+    service && query && found.length === 0 && h("p.empty", `No results for “${query}”.`),
     found.length > 0 &&
       h(
         "table.instances",

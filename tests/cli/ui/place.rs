@@ -44,6 +44,9 @@ fn the_url_keeps_the_search_the_filter_and_the_position() {
     await_place(&browser, "#/routes", "", 20);
     browser.press("/10.0.1.17");
     await_place(&browser, "#/routes?q=10.0.1.17", "10.0.1.17", 1);
+    browser.press(format!("{}https://S19.test:8443/cart?id=1", key::ESCAPE));
+    browser
+        .wait_true("document.querySelector('main table.routes th a')?.textContent === 's19.test'");
     browser.press(format!("{}app-23", key::ESCAPE));
     let is_back = || await_place(&browser, "#/routes?q=app-23", "app-23", 1);
     for way_back in [
@@ -82,6 +85,8 @@ fn the_url_keeps_the_search_the_filter_and_the_position() {
 
     go(&browser, "service/s12");
     browser.wait("main .instances", "api_token [redacted]");
+    browser.press("/nothing");
+    browser.wait("main section", "No results for “nothing”");
     assert_eq!(browser.console_errors(), [""; 0]);
 }
 

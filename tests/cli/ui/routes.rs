@@ -131,6 +131,11 @@ fn a_failing_check_leads_the_page_until_it_passes() {
     browser.wait("main tbody:nth-of-type(1)", "silent n2 127.0.0.1 worker");
     browser.wait("main .problem", MARKUP);
     browser.wait("main [data-key=n1]", "member, leader");
+    go(&browser, "hosts?q=shop-1");
+    browser.wait_empty("main [data-key=n2]");
+    browser.wait("main [data-key=n1]", "member, leader");
+    go(&browser, "host/n1?q=nothing");
+    browser.wait("main", "No results for “nothing”");
     engine.put(inspection(4, "docs", "https://docs.test/", "healthy"));
     engine.emit_action("start", &"4".repeat(64));
     browser.run("location.hash = '#/routes'");

@@ -28,6 +28,8 @@ pub(super) struct Host {
     state: &'static str,
     /// Its own, and those of its containers.
     problems: Vec<Problem>,
+    /// What the search also finds: its containers, with their services and addresses.
+    words: BTreeSet<String>,
     /// Whether confd cannot update one of its files. `doctor` has only a note for that, unless a proxy reads the file.
     #[serde(skip)]
     pub(super) has_stale_file: bool,
@@ -184,6 +186,15 @@ pub(super) fn hosts<'a>(
                 .entry(name.to_owned())
                 .or_default()
                 .add_finding(finding);
+        }
+    }
+    let services = verdict.services(Vec::new());
+    for instance in services.values().flat_map(|service| &service.instances) {
+        if let Some(host) = hosts.get_mut(instance.host) {
+            host.words
+                .extend([instance.container, instance.service].map(str::to_owned));
+            host.words
+                .extend(instance.address.map(|address| address.to_string()));
         }
     }
     let finish = |(name, mut host): (String, Host)| {
