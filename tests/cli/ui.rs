@@ -372,8 +372,7 @@ fn only_users_with_write_permission_can_edit() {
     let _ = root(&["put", "/config/app", "\u{feff}two"]);
     browser.click("main button[type=submit]");
     browser.wait("main form .error", "the key changed after you opened it");
-    browser.click("main button[data-do=leave]");
-    browser.wait("main .value", "two");
+    keys::an_edit_outlasts_a_conflict_and_other_views(&browser, &root);
 
     forms_keep_what_is_written_and_can_be_left(&browser, &root, &log_in);
     browser.run("location.hash = '#/key//other'");

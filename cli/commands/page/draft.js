@@ -1,4 +1,4 @@
-// The form for an unsaved change to a key: create, edit or delete.
+// The form for an unsaved change to a key: create, edit or delete. What the user has typed is kept until Save or Cancel.
 
 import { account } from "./account.js";
 import { bytesOf, shown } from "./bytes.js";
@@ -7,17 +7,50 @@ import { call } from "./gateway.js";
 
 let lastId = 0;
 
+/** The drafts with a changed value, by `placeOf`. They outlast their views. */
+const unsaved = new Map();
+
+const placeOf = ({ key = "", folder = "" }) => (key ? `key ${key}` : `new ${folder}`);
+
+/** The unsaved draft of a `key`, or that of a new key in a `folder`. */
+export const unsavedDraft = (place) => unsaved.get(placeOf(place)) ?? null;
+
+/** Forgets what another user must not see. */
+export const discardDrafts = () => unsaved.clear();
+
+addEventListener("beforeunload", (event) => unsaved.size > 0 && event.preventDefault());
+
 export class Draft {
   /** `pair` is the key when editing began, or null for a new key in `folder`. */
   constructor({ pair = null, folder = "", text = "", isDelete = false }) {
     lastId += 1;
-    Object.assign(this, { id: lastId, pair, folder, text, isDelete, problem: null, isSaving: false });
+    Object.assign(this, { id: lastId, key: pair?.key, pair, folder, name: shown(folder), original: text, text, isDelete });
+    Object.assign(this, { problem: null, hasConflict: false, isSaving: false });
   }
 
-  /** Saves the form unless the key has changed since editing began. Returns the key, or null on failure. */
-  async save({ key: name, value }) {
+  get isUnsaved() {
+    return unsavedDraft(this) === this;
+  }
+
+  /** Takes what the user has typed into the form. */
+  note({ key: name, value }) {
+    Object.assign(this, { name: name?.value, text: value.value });
+    if (this.text === this.original) this.discard();
+    else unsaved.set(placeOf(this), this);
+  }
+
+  discard() {
+    if (this.isUnsaved) unsaved.delete(placeOf(this));
+  }
+
+  /**
+   * Saves the form unless the key has changed since editing began. After a conflict, the form shows `current`, which it may then
+   * replace. Returns the key, or null on failure.
+   */
+  async save({ key: name, value }, current) {
+    if (this.hasConflict) this.pair = current;
     const { pair, isDelete } = this;
-    const bytes = pair?.key ?? this.named(name.value);
+    const bytes = this.key ?? this.named(name.value);
     const key = btoa(bytes);
     const compare = pair ? { target: "MOD", mod_revision: String(pair.revision) } : { target: "VERSION", version: "0" };
     const write = isDelete
@@ -27,8 +60,12 @@ export class Draft {
     this.isSaving = true;
     try {
       const { succeeded } = await call("kv/txn", { compare: [{ key, result: "EQUAL", ...compare }], success: [write] });
-      if (succeeded) return bytes;
-      this.problem = pair ? "the key changed after you opened it: review the new value first" : "this key already exists";
+      if (succeeded) {
+        this.discard();
+        return bytes;
+      }
+      this.hasConflict = Boolean(this.key);
+      this.problem = this.key ? "the key changed after you opened it: review the new value first" : "this key already exists";
     } catch (error) {
       this.problem = error.needsLogin ? "not saved because your session expired: save again" : error.message;
     } finally {
@@ -43,18 +80,20 @@ export class Draft {
     return name.startsWith(start) ? this.folder + bytesOf(name.slice(start.length)) : bytesOf(name);
   }
 
-  draw() {
-    const { id, pair, folder, text, isDelete, problem, isSaving: readonly } = this;
+  /** `current` is the drawn value of the key. */
+  draw(current) {
+    const { id, key, name, text, isDelete, problem, hasConflict, isSaving: readonly } = this;
+    const action = isDelete ? "Delete" : hasConflict ? "Overwrite" : "Save";
     return h(
       "form.edit",
       { "data-key": `form ${id}` },
-      !pair &&
+      !key &&
         h(
           "label",
           "Key",
           h("input.mono", {
             name: "key",
-            value: shown(folder),
+            value: name,
             required: true,
             readonly,
             autocomplete: "off",
@@ -65,9 +104,10 @@ export class Draft {
         ? h("p", "Delete this key?")
         : h("label", "Value", h("textarea.mono", { name: "value", rows: 12, spellcheck: "false", readonly }, text)),
       problem && h("p.error", { role: "alert" }, problem),
+      hasConflict && current,
       h(
         "p.buttons",
-        h("button.main", { type: "submit" }, isDelete ? "Delete" : "Save"),
+        h("button.main", { type: "submit" }, action),
         h("button", { type: "button", "data-do": "leave" }, "Cancel"),
         account.name && h("small", `as ${account.name}`),
       ),

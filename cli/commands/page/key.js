@@ -14,7 +14,7 @@ import { number, size } from "./format.js";
 const SHOWN_BYTES = 32 * 1024;
 
 export class Key {
-  /** For a new key, `key` is "" and `draft` holds the form. */
+  /** `draft` is the open form. For a new key, `key` is "". */
   constructor(key, changed, draft = null) {
     Object.assign(this, { key, changed, draft, history: new History(key), secrets: new Secrets(changed) });
     /** The current pair; null if the key does not exist; undefined while loading or denied (`cause` has the error). */
@@ -25,7 +25,7 @@ export class Key {
     /** Ids of long values that are shown in full. */
     this.expanded = new Set();
     /** Selector to focus after the next draw; null keeps the focus. */
-    this.focus = draft && "input";
+    this.focus = draft && "input, textarea";
   }
 
   /** Reads the key. Returns the read revision, or undefined for a new or forbidden key. */
@@ -79,7 +79,7 @@ export class Key {
   async submit(form) {
     const { draft } = this;
     if (draft.isSaving) return;
-    const saved = draft.save(form.elements);
+    const saved = draft.save(form.elements, this.pair);
     this.changed();
     const key = await saved;
     // The user may have closed this form and opened another while it was saving.
@@ -87,7 +87,7 @@ export class Key {
     if (key === null) this.changed();
     else if (this.key) this.do("leave");
     // The user switched views: do not navigate, only reset the form.
-    else if (!form.isConnected) this.write(new Draft(draft), "input");
+    else if (!form.isConnected) this.write(new Draft({ folder: draft.folder }), "input");
     // Replace the history entry so that Back skips the form.
     else location.replace(`#/key/${toPath(key)}`);
   }
@@ -124,7 +124,7 @@ export class Key {
       pair ? this.facts() : h(pair === null || cause ? "p.error" : "p.muted", { "data-key": "facts" }, missing),
       secrets.hasAny &&
         h("p", { "data-key": "reveal" }, h("button", { "data-do": "reveal" }, secrets.isRevealed ? "Hide secrets" : "Show secrets")),
-      draft ? draft.draw() : last && this.value("now", last),
+      draft ? draft.draw(draft.hasConflict && pair && this.value("now", pair)) : last && this.value("now", last),
       history.steps.length > 0 && history.draw(this.unfolded, secrets, (id, step) => this.value(id, step)),
     ];
   }

@@ -3,7 +3,7 @@
 import { account } from "./account.js";
 import { fromPath, shown, toPath } from "./bytes.js";
 import { breakable, h, show } from "./dom.js";
-import { Draft } from "./draft.js";
+import { Draft, unsavedDraft } from "./draft.js";
 import { SEARCHED_MAX, find } from "./find.js";
 import { forget } from "./freshness.js";
 import { Key } from "./key.js";
@@ -40,11 +40,11 @@ export class Keys {
     if (section === "key") {
       // Keep the list while the user steps through its keys.
       if (this.folder === undefined || !bytes.startsWith(this.prefix)) this.enter(above(bytes));
-      if (this.open?.key !== bytes) this.open = new Key(bytes, this.changed);
+      if (this.open?.key !== bytes) this.open = new Key(bytes, this.changed, unsavedDraft({ key: bytes }));
     } else {
       if (this.folder !== bytes) this.enter(bytes);
       const isNew = section === "new" && account.writable.length > 0;
-      this.open = isNew ? new Key("", this.changed, new Draft({ folder: bytes })) : null;
+      this.open = isNew ? new Key("", this.changed, unsavedDraft({ folder: bytes }) ?? new Draft({ folder: bytes })) : null;
     }
     if (this.open !== before) forget(SOURCE);
     this.turn();
@@ -95,7 +95,12 @@ export class Keys {
     return Boolean(this.open?.draft);
   }
 
+  type(form) {
+    this.open.draft.note(form.elements);
+  }
+
   do(action, name) {
+    if (action === "leave") this.open.draft?.discard();
     if (action === "new") location.hash = `#/new/${toPath(this.folder)}`;
     else if (action === "leave") this.leave();
     else if (action === "entries") this.maxItems += ENTRIES;
@@ -108,9 +113,9 @@ export class Keys {
     this.link.run();
   }
 
-  /** Closes the form, or else the key, or else moves to the parent folder. */
+  /** Closes a form without changes, or else the key, or else moves to the parent folder. */
   leave() {
-    if (this.open?.draft && this.open.key) this.open.do("leave");
+    if (this.open?.draft && this.open.key && !this.open.draft.isUnsaved) this.open.do("leave");
     else location.hash = `#/keys/${toPath(this.open ? this.folder : above(this.folder))}`;
   }
 
@@ -141,7 +146,7 @@ export class Keys {
         "nav.crumbs",
         { "aria-label": "Folders" },
         crumbs(prefix.slice(0, prefix.lastIndexOf("/") + 1)),
-        account.writable.length > 0 && h("button", { "data-do": "new" }, "New key"),
+        account.writable.length > 0 && h("button", { "data-do": "new" }, "New key", unsavedMark({ folder: this.folder })),
       ),
       entries?.length === 0 && h("p.empty", query ? `No results for “${query}”.` : none),
       this.isPartial && h("p.warn", `Only the first ${number(SEARCHED_MAX)} keys were searched. Open a folder, or type a prefix.`),
@@ -167,12 +172,14 @@ export class Keys {
         : h(
             "a.row",
             { href: `#/key/${toPath(key)}`, "aria-current": this.open?.key === key && "true" },
-            h("span", name),
+            h("span", name, unsavedMark({ key })),
             h("small", { title: "revision" }, number(revision)),
           ),
     );
   }
 }
+
+const unsavedMark = (place) => unsavedDraft(place) && [" ", h("small.warn", "unsaved")];
 
 /** Returns the parent folder of a key or folder. */
 const above = (bytes) => bytes.slice(0, bytes.lastIndexOf("/", bytes.length - 2) + 1);

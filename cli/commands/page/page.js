@@ -4,6 +4,7 @@ import { account, begin } from "./account.js";
 import { fromPath, shown } from "./bytes.js";
 import { Changes } from "./changes.js";
 import { h } from "./dom.js";
+import { discardDrafts } from "./draft.js";
 import { forget, onStale } from "./freshness.js";
 import { Grants } from "./grants.js";
 import { Hosts } from "./hosts.js";
@@ -169,6 +170,7 @@ const reset = () => {
   view = null;
   viewer = account.name;
   left.clear();
+  discardDrafts();
   resetSurvey();
   open();
 };
@@ -187,6 +189,11 @@ main.addEventListener("click", (event) => {
   const button = event.target.closest("button[data-do]");
   if (!button) return;
   view.do(button.dataset.do, button.dataset.name);
+  changed();
+});
+
+main.addEventListener("input", (event) => {
+  view.type(event.target.form);
   changed();
 });
 

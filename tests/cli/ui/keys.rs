@@ -1,11 +1,12 @@
-//! The Keys view: secrets, and the search.
+//! The Keys view: secrets, the search, and unsaved edits.
 
 use std::process::Command;
 
-use end_to_end::browser::{Browser, LARGE_PHONE};
+use end_to_end::browser::{Browser, DESKTOP, LARGE_PHONE, key};
 use end_to_end::store::{Store, StoreKind};
+use serde_json::json;
 
-use super::{MUSTER, go, run_commands};
+use super::{MISFITS, MUSTER, go, run_commands};
 
 const LOG: &str = "/muster-config/log/shop/@0000000001";
 
@@ -101,4 +102,55 @@ fn secrets_are_hidden_until_asked_for_and_a_search_needs_no_slash() {
     browser.click("main .entries a");
     browser.wait("main .detail h2", "/shop/workers");
     assert_eq!(browser.console_errors(), [""; 0]);
+}
+
+/// Begins in the form of `/config/app`, which has "one and a half" and has lost against another client's "two". Ends with that value.
+pub(super) fn an_edit_outlasts_a_conflict_and_other_views(
+    browser: &Browser,
+    root: &impl Fn(&[&str]) -> String,
+) {
+    let has_text =
+        || browser.wait_true("document.querySelector('main textarea')?.value === 'one and a half'");
+    browser.wait("main form .value", "two");
+    browser.press(key::ESCAPE.to_string());
+    browser.wait("main .detail", "Choose a key");
+    browser.wait("main .entries", "app unsaved");
+    browser.click("main .entries a");
+    has_text();
+    for (view, seen) in [
+        ("key//other", "revision"),
+        ("store", "Members"),
+        ("keys//config/", "app unsaved"),
+    ] {
+        go(browser, view);
+        browser.wait("main", seen);
+    }
+    go(browser, "key//config/app");
+    has_text();
+    let is_unload_stopped =
+        "return !dispatchEvent(new Event('beforeunload', { cancelable: true }))";
+    assert_eq!(browser.run(is_unload_stopped), true);
+    for size in [LARGE_PHONE, DESKTOP] {
+        browser.resize(size);
+        browser.wait("main form .value", "two");
+        assert_eq!(browser.run(MISFITS), json!([]), "{size:?}");
+        browser.screenshot(&format!("conflict-{}", size.0));
+    }
+    browser.wait("main button[type=submit]", "Overwrite");
+    browser.click("main button[type=submit]");
+    browser.wait_empty("main form");
+    assert_eq!(
+        root(&["get", "/config/app", "--print-value-only"]),
+        "one and a half\n"
+    );
+
+    // Cancel discards the text.
+    let _ = root(&["put", "/config/app", "\u{feff}two"]);
+    browser.wait("main .value", "two");
+    browser.click("main button[data-do=edit]");
+    browser.wait_true("document.activeElement.matches('textarea')");
+    browser.press("no ");
+    browser.click("main button[data-do=leave]");
+    browser.wait_empty("main form");
+    assert_eq!(browser.run(is_unload_stopped), false);
 }
