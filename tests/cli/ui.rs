@@ -541,7 +541,8 @@ fn shown_by_muster_ui(browser: &Browser, store_kind: StoreKind, version: &str) {
     assert!(keyless.body.contains("has printed"), "{keyless:?}");
 
     browser.open(&url);
-    browser.wait("#account", "root · log out");
+    browser.wait("#account:disabled", "root");
+    assert_eq!(browser.text("#account"), "root");
     assert_eq!(browser.run("return location.search"), "");
     browser.wait("main", "No container claims a host name");
     run_commands(

@@ -14,10 +14,11 @@ let renewed = -RENEWED_MS;
 /** Updates the account button. `isAsked` is true if the store requires a login. */
 export const showAccount = (isAsked) => {
   button.hidden = account.name === null && !isAsked;
-  show(
-    button,
-    account.name === null ? "log in" : `${account.name}${account.writable.length > 0 ? "" : " · read only"} · log out`,
-  );
+  // Whoever has the address of `muster ui` acts as its user, so a logout would protect nothing.
+  button.disabled = account.name !== null && account.name === session.user;
+  button.title = button.disabled ? "To log out, stop muster ui" : "";
+  const parts = [account.name, account.writable.length === 0 && "read only", !button.disabled && "log out"];
+  show(button, account.name === null ? "log in" : parts.filter(Boolean).join(" · "));
 };
 
 /** Fetches the permissions if needed, then calls `changed` with whether the readable ranges differ. */
