@@ -1,6 +1,6 @@
 //! The web UI in a fleet: on a worker, which may read only a part of the store, and while the fleet loses its leader.
 
-use end_to_end::browser::Browser;
+use end_to_end::browser::{Browser, DESKTOP, LARGE_PHONE};
 use end_to_end::wait;
 
 use super::{Host, fleet_of};
@@ -21,7 +21,9 @@ fn a_workers_page_shows_the_routes_and_hosts() {
     browser.press("4");
     browser.wait("main", "no permission to read /muster/certificates/");
     browser.press("5");
-    browser.wait("main .members", "leader muster");
+    browser.wait("main .members", "m leader muster");
+    browser.wait("main .members", &member.address.to_string());
+    browser.wait("main .figures", "Leader m ");
     browser.wait_empty("#banner");
     assert_eq!(browser.console_errors(), Vec::<String>::new());
 }
@@ -55,6 +57,19 @@ fn the_web_ui_follows_a_new_leader_and_says_when_there_is_none() {
     );
     browser.wait("header nav a.marked", "Hosts");
     browser.wait("#link", "live");
+
+    browser.press("5");
+    browser.wait("main .members", &format!("{} silent", leader.name));
+    for host in [&*viewed, &*third] {
+        browser.wait("main .members th", &host.name);
+        browser.wait("main .members", &host.address.to_string());
+    }
+    for size in [LARGE_PHONE, DESKTOP] {
+        browser.resize(size);
+        browser.screenshot(&format!("fleet-store-{}", size.0));
+    }
+    browser.press("3");
+    browser.wait("main .summary", "3 hosts");
 
     third.kill();
     browser.wait("#link", "no leader");

@@ -1,15 +1,17 @@
 // The Store view: members, leader, revision, quota, alarms and leases. These cannot be watched, so the view polls.
 
 import { session } from "./account.js";
-import { shown, toPath } from "./bytes.js";
+import { endOf, shown, toPath } from "./bytes.js";
 import { breakable, columns, h, show } from "./dom.js";
 import { call, metrics, range, stream } from "./gateway.js";
 import { Link, sleep } from "./link.js";
+import { json, toHost } from "./registry.js";
+import { FLEET } from "./report.js";
 import { number, size, duration } from "./format.js";
 
 // 3 s: a leader change appears promptly, and 100 open pages cause about 30 polls per second.
 const POLL_MS = 3_000;
-// Leases, the compact revision and the metrics are fetched every fifth round.
+// Leases, the compact revision, the hosts and the metrics are fetched every fifth round.
 const SLOW_ROUNDS = 5;
 // 50 leases with their keys; each costs one request.
 const LEASES_SHOWN = 50;
@@ -89,30 +91,30 @@ const quotaFigure = ({ size: used, quota }) => {
   ]);
 };
 
-const row = (member, { leader, applied, members, pages }) => {
-  const { id, name, isLearner, status, cause } = member;
-  // In a fleet every member has the same loopback URL, which identifies none.
-  const urls = member.urls.filter((url) => !members.some((other) => other.id !== id && other.urls.includes(url)));
+const row = (member, { leader, applied, pages }) => {
+  const { id, name, host, urls, isLearner, status, cause } = member;
   const hex = BigInt(id).toString(16);
-  const sample = (pattern) => new RegExp(`^${pattern}`, "m").exec(pages.get(session.members ? id : OWN) ?? "")?.[1];
+  const sample = (pattern) => new RegExp(`^${pattern}`, "m").exec(pages.get(id) ?? pages.get(OWN) ?? "")?.[1];
   const connected = status ? "1" : sample(`etcd_network_active_peers{.*Remote="${hex}"} (\\d)`);
   const isAway = cause || connected === "0";
   const version = session.version ?? sample('muster_build_info{version="(.*?)"');
   const role = id === leader ? "leader" : isLearner ? "learner" : "follower";
+  const absence = host ? "silent" : "away";
+  // The web UI of a member that cannot be queried from here.
+  const links = urls.map((url) => h("a.row", { href: `${url}/ui/#/store` }, url));
   const behind = status ? applied - status.applied : 0;
   return h(
     "tr",
     { "data-key": id },
-    h("th", { scope: "row", title: hex }, name || "never started"),
+    h("th", { scope: "row", title: hex }, host ? h("a.row", { href: toHost(name) }, name) : name || "never started"),
     h(
       "td.status",
-      h(`span.state.${isAway ? "bad" : connected || id === leader ? "good" : "plain"}`, { title: cause?.message }, isAway ? "away" : role),
+      h(`span.state.${isAway ? "bad" : connected || id === leader ? "good" : "plain"}`, { title: cause?.message }, isAway ? absence : role),
     ),
     h("td.version", status && (version ? `muster ${version}` : `etcd ${status.version}`)),
     h("td.size", { "data-label": "Size" }, status && size(status.size)),
     h("td.applied", { "data-label": "Applied" }, status && number(status.applied), behind > 0 && h("small", ` ${number(behind)} behind`)),
-    // Link to the web page of members that cannot be queried from here.
-    h("td.address", status || cause ? urls.join(", ") : urls.map((url) => h("a.row", { href: `${url}/ui/#/store` }, url))),
+    h("td.address", host?.address ?? (status || cause ? urls.join(", ") : links)),
   );
 };
 
@@ -132,20 +134,23 @@ const lease = ({ id, left, granted, keys }) =>
 
 // ---- requests ----
 
-/** Polls the store. `leases`, `kept` and `pages` are reused if passed in, even if they record a failure. */
-const fetchOverview = async ({ leases: leasesAsked = leasesNow(), kept: keptAsked = compactRevision().catch(() => null), pages }) => {
+/** Polls the store. `leases`, `kept`, `hosts` and `pages` are reused if passed in, even if they record a failure. */
+const fetchOverview = async ({ leases: leasesAsked = leasesNow(), kept: keptAsked = compactRevision().catch(() => null), hosts, pages }) => {
   const [{ members: list }, alarms, leases, kept] = await Promise.all([
     call("cluster/member/list"),
     call("maintenance/alarm").catch(() => ({})),
     leasesAsked,
     keptAsked,
   ]);
-  const members = await fetchStatuses(list);
+  const isInFleet = list.some(hostIdOf);
+  if (isInFleet && !list.every((member) => hosts?.has(hostIdOf(member)))) hosts = await fetchHosts();
+  const isEachAsked = session.members && !isInFleet;
+  const members = await fetchStatuses(list, hosts, isEachAsked);
   const replies = members.map(({ status }) => status).filter(Boolean);
   if (replies.length === 0) throw members[0].cause;
   const newest = replies.reduce((a, b) => (b.term > a.term || (b.term === a.term && b.revision > a.revision) ? b : a));
   const maxOf = (field) => Math.max(...replies.map((status) => status[field]));
-  const name = (id) => list.find(({ ID }) => ID === id)?.name ?? id;
+  const name = (id) => members.find((member) => member.id === id)?.name ?? id;
   return {
     members: members.sort((a, b) => (a.name < b.name ? -1 : 1)),
     leader: newest.leader,
@@ -157,23 +162,40 @@ const fetchOverview = async ({ leases: leasesAsked = leasesNow(), kept: keptAske
     alarms: (alarms.alarms ?? []).map(({ alarm, memberID }) => `${alarm} on ${name(memberID)}`),
     leases,
     kept,
-    pages: pages ?? (await fetchMetrics(members)),
+    hosts,
+    pages: pages ?? (await fetchMetrics(members, isEachAsked)),
   };
 };
 
+/** The id of a member's host in a fleet, as in `catalog::fleet::server_name`. */
+const hostIdOf = ({ peerURLs: [url] = [] }) => /^https:\/\/(\w+)\.fleet\.invalid\b/.exec(url)?.[1];
+
+/** The fleet's hosts by id; none if this user may not read them. */
+const fetchHosts = async () => {
+  const [prefix] = FLEET;
+  const { pairs } = await range(prefix, endOf(prefix), { serializable: true }).catch(() => ({ pairs: [] }));
+  const hosts = pairs.map(({ value }) => json(value)).filter((host) => typeof host?.name === "string");
+  return new Map(hosts.map((host) => [host.id, host]));
+};
+
 // The metrics name muster's version, and the members that a member is connected to.
-const fetchMetrics = async (members) => {
-  if (!session.members) return new Map([[OWN, members.length > 1 ? await metrics() : ""]]);
+const fetchMetrics = async (members, isEachAsked) => {
+  // `muster ui` needs to be told which member to ask.
+  const own = { "muster-member": members.find(({ status }) => status).id };
+  if (!isEachAsked) return new Map([[OWN, members.length > 1 || session.members ? await metrics(own) : ""]]);
   const answering = members.filter(({ status }) => status);
   return new Map(await Promise.all(answering.map(async ({ id }) => [id, await metrics({ "muster-member": id })])));
 };
 
-// A member reports only its own status. `muster ui` can query every member; a store's own page only that member.
-const fetchStatuses = async (list) => {
-  const own = session.members ? null : statusOf(await call("maintenance/status"));
+// A member reports only its own status. `muster ui` can query every member, except in a fleet, whose client URLs are local to their
+// hosts. A store's own page can query only that member.
+const fetchStatuses = async (list, hosts, isEachAsked) => {
+  const own = isEachAsked ? null : statusOf(await call("maintenance/status"));
   return Promise.all(
-    list.map(async ({ ID: id, name = "", clientURLs: urls = [], isLearner = false }) => {
-      const member = { id, name, urls, isLearner };
+    list.map(async (listed) => {
+      const { ID: id, name = "", clientURLs = [], isLearner = false } = listed;
+      const host = hosts?.get(hostIdOf(listed));
+      const member = { id, name: host?.name ?? name, host, urls: hostIdOf(listed) ? [] : clientURLs, isLearner };
       if (own) return own.id === id ? { ...member, status: own } : member;
       try {
         return { ...member, status: statusOf(await call("maintenance/status", {}, { "muster-member": id })) };
