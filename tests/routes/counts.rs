@@ -424,6 +424,7 @@ fn the_page_lists_failing_traffic_first_and_plots_it() {
         true
     );
     browser.wait_true("['5xx', 'p99'].every((name) => document.querySelector(`td[data-label='${name}']`).getBoundingClientRect().right <= 390)");
+    assert_eq!(browser.text(".counts thead th"), "Last minute");
     browser.screenshot("traffic-phone");
     browser.run("location.hash = '#/services'");
     under_load("main [data-key=shop] .problem", "failing shop.test: ");

@@ -13,11 +13,11 @@ const [alert, more] = banner.children;
 /** Displays a Link state. Called every second during a retry countdown. */
 export const showConnection = ({ revision, cause, until, ...link }) => {
   const state = link.state === "live" && staleReason() ? "stale" : link.state;
-  const at = ` · revision ${number(revision ?? 0)}`;
+  const at = h("span", ` · revision ${number(revision ?? 0)}`);
   const labels = {
     connecting: "connecting…",
-    live: `live${at}`,
-    leaderless: `no leader${at}`,
+    live: ["live", at],
+    leaderless: ["no leader", at],
     stale: "out of date",
     lost: "not connected",
     refused: "refused",

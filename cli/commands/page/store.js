@@ -87,7 +87,8 @@ const quotaFigure = ({ size: used, quota }) => {
   const percent = Math.round((used * 100) / quota);
   return figure("Size", size(used), [
     h("meter", { value: used, max: quota, high: (quota * FULL) / 100, optimum: 0 }),
-    ` ${percent} % of ${size(quota)}`,
+    " ",
+    h("span.count", `${percent} % of ${size(quota)}`),
   ]);
 };
 

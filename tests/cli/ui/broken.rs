@@ -268,6 +268,21 @@ fn a_protected_path_stays_listed(browser: &Browser, engine: &FakeEngine, port: u
     }
 }
 
+/// At the end of a route's page on a phone.
+fn a_lost_connection_is_seen_anywhere(browser: &Browser) {
+    browser.resize(LARGE_PHONE);
+    browser.wait_true("document.querySelector('dd').offsetLeft > document.querySelector('dt').getBoundingClientRect().right");
+    browser.run("scrollTo(0, document.body.scrollHeight)");
+    browser.fail_requests(Some("v3"));
+    browser.wait("#banner", "The data shown may be out of date");
+    browser.wait_true(
+        "scrollY > 200 && document.querySelector('#banner').getBoundingClientRect().top === 0",
+    );
+    browser.screenshot("not-connected-390");
+    browser.fail_requests(None);
+    browser.wait_empty("#banner");
+}
+
 fn drains_name_their_command(browser: &Browser, node: &Node, engine: &str) {
     go(browser, "route/fine.test");
     // The mock engine finds a container only by its id.
@@ -348,6 +363,7 @@ fn every_view_agrees_with_doctor_on_ten_broken_states() {
     await_text(&node, "agents", "(the value of /shop/port)");
 
     a_protected_path_stays_listed(&browser, &engine, server.port);
+    a_lost_connection_is_seen_anywhere(&browser);
     for size in [LARGE_PHONE, DESKTOP] {
         browser.resize(size);
         for (view, seen) in [
