@@ -4,6 +4,7 @@
 use std::process::{Command, Output};
 
 use end_to_end::authority::{Authority, Holder};
+use end_to_end::browser::Browser;
 use end_to_end::confdir::Confdir;
 use end_to_end::fake_engine::{FakeEngine, container};
 use end_to_end::process::Process;
@@ -164,6 +165,45 @@ fn every_part_and_command_reaches_the_store_through_the_variables() {
             "{line}: {output:?}"
         );
     }
+}
+
+#[test]
+fn the_web_ui_acts_as_the_user_of_a_client_certificate() {
+    let fixture = Fixture::start();
+    for line in [
+        "ctl put /other x",
+        "ctl role add greeter",
+        "ctl role grant-permission greeter --prefix read /",
+        "ctl role grant-permission greeter write /greeting",
+        "ctl user add somebody --no-password",
+        "ctl user grant-role somebody greeter",
+    ] {
+        let output = fixture.output(line, &[]);
+        assert!(output.status.success(), "{line}: {output:?}");
+    }
+    let mut command = fixture.command("ui");
+    command
+        .env_remove("MUSTER_USER")
+        .env_remove("MUSTER_PASSWORD");
+    let mut served = Process::spawn("muster ui", &mut command);
+    let browser = Browser::start();
+    browser.open(&served.wait_line("http://", wait::LONG));
+    browser.wait("#account:disabled", "somebody");
+    browser.wait("main", "No container claims a host name");
+    browser.run("location.hash = '#/key//greeting'");
+    browser.click("main button[data-do=edit]");
+    browser.wait_true("document.activeElement.matches('textarea')");
+    browser.press("say ");
+    browser.click("main button[type=submit]");
+    fixture.wait_for("ctl get /greeting", "say hello");
+    fixture.wait_for("ctl put /greeting bye", "OK");
+    browser.wait("main .value", "bye");
+
+    browser.run("location.hash = '#/key//other'");
+    browser.wait("main .detail h2", "/other");
+    browser.wait("main .value", "x");
+    assert_eq!(browser.text("main button[data-do=edit]"), "");
+    assert_eq!(browser.console_errors(), [""; 0]);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use end_to_end::authority::{Authority, Holder};
+use end_to_end::browser::{Browser, DESKTOP, LARGE_PHONE};
 use end_to_end::pebble::Release;
 use serde_json::json;
 
@@ -42,9 +43,34 @@ fn an_imported_certificate_is_served_instead_of_an_order_until_it_is_deleted() {
         status == 1 && text.contains("no proxy has the sealing key"),
         "{text}"
     );
+    let browser = Browser::start();
+    the_web_ui_shows_each_source_and_a_failed_order(&host, &browser);
     assert_eq!(host.certs(&["delete", "*.example.com"]).0, 0);
     host.serves(SHOP);
+    browser.wait("main .certificate", "Source ACME Issuer Pebble");
     assert_eq!(host.certs(&["delete", "*.example.com"]).0, 1);
+    assert_eq!(browser.console_errors(), [""; 0]);
+}
+
+/// Ends on the page of the route that has the imported certificate.
+fn the_web_ui_shows_each_source_and_a_failed_order(host: &Host, browser: &Browser) {
+    host.pebble.point("elsewhere.example.org", "127.0.0.9");
+    claim(&host.store, "blog", &["elsewhere.example.org"]);
+    browser.open(&format!("{}/ui/#/certificates", host.store));
+    browser.wait("main .certificates", "*.example.com imported Old CA until");
+    browser.wait("main .certificates", "ok example.org ACME Pebble");
+    browser.wait(
+        "main tbody:nth-of-type(1)",
+        "problem elsewhere.example.org ACME",
+    );
+    browser.wait("main .problem", "the CA cannot reach port 80 of this name");
+    browser.wait("header nav a.marked", "Certificates");
+    for size in [LARGE_PHONE, DESKTOP] {
+        browser.resize(size);
+        browser.screenshot(&format!("acme-{}", size.0));
+    }
+    browser.run(&format!("location.hash = '#/route/{SHOP}'"));
+    browser.wait("main .certificate", "Source imported Issuer Old CA");
 }
 
 /// Runs in a mount namespace with copies of the system's store, and prints what curl and Chromium make of the page.
