@@ -16,9 +16,10 @@ use std::time::Duration;
 use end_to_end::docker::{Engine, Spec};
 use end_to_end::process::{Signal, kill_by_pid};
 use end_to_end::{http, port, wait, web};
+use rustix::process::kill_process;
 
 use super::site::{Shape, Site, container_id, read};
-use super::traffic::HOST;
+use super::traffic::{self, HOST};
 use super::{KEEP, PROXIES};
 
 /// Waits for a guard other than `earlier`, and returns its PID.
@@ -457,4 +458,56 @@ fn nginx_that_cannot_load_its_file_closes_only_the_route_of_a_reused_address() {
             assert_taken_out(&site, "gone.test");
         }
     }
+}
+
+#[test]
+fn a_slow_reload_does_not_close_a_route_whose_workers_have_no_ended_container() {
+    let mut site = Site::new(Shape::Up, "nginx");
+    site.mount_one_processor();
+    site.start(&[]);
+    site.labels = vec![("muster.route.allow", "127.0.0.1/32".to_owned())];
+    site.follows("pair");
+    let port = traffic::service();
+    site.run_instance("gone", ("pair", port));
+    await_servers(&site, 3);
+    let file = site.folder().unwrap().join("nginx.cfg");
+    let await_file = |what: &str, is_wanted: &dyn Fn(&str) -> bool| {
+        wait::until(what, wait::LONG, || {
+            is_wanted(&read(&file))
+                .then_some(())
+                .ok_or_else(String::new)
+        });
+    };
+    site.follows("barrier");
+    let before = workers(&site);
+
+    site.muster.as_mut().unwrap().signal(Signal::STOP);
+    site.end_container("gone");
+    await_file("the guard's edit", &|text| {
+        text.contains(&format!(":{port} down"))
+    });
+    wait::until("only workers of the edited file", wait::LONG, || {
+        let now = workers(&site);
+        let is_replaced = !now.is_empty() && now.iter().all(|pid| !before.contains(pid));
+        is_replaced.then_some(()).ok_or_else(|| now.join(" "))
+    });
+    site.answers("pair.test", 200);
+
+    let master = site.master();
+    kill_process(master, Signal::STOP).unwrap();
+    site.muster.as_mut().unwrap().signal(Signal::CONT);
+    await_file("confd's next file", &|text| {
+        !text.contains(&format!(":{port} "))
+    });
+    // The guard gives a reload 2 s.
+    let failure = wait::try_until(
+        "a failure",
+        Duration::from_secs(3),
+        || match http::get_from(site.address, "pair.test", "/").map(|response| response.status) {
+            Ok(200) => Err(String::new()),
+            other => Ok(other),
+        },
+    );
+    kill_process(master, Signal::CONT).unwrap();
+    assert_eq!(failure.ok(), None);
 }

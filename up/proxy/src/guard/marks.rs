@@ -50,35 +50,74 @@ pub(crate) fn marks(text: &str) -> Vec<Mark<'_>> {
     marks.collect()
 }
 
-/// The edits that take the servers of these marks out of nginx's file, and give their routes new flags. Each keeps the
-/// file's length.
-pub(crate) fn nginx_edits(text: &str, marks: &[Mark<'_>]) -> Vec<(Range<usize>, String)> {
-    let (mut edits, mut upstream, mut offset) = (Vec::new(), "", 0);
-    let mut flags = BTreeSet::new();
+/// A server in nginx's file that is not down.
+struct NginxServer<'a> {
+    upstream: &'a str,
+    address: &'a str,
+    /// The place of its parameters in the file.
+    parameters: Range<usize>,
+}
+
+fn nginx_servers(text: &str) -> Vec<NginxServer<'_>> {
+    let (mut servers, mut upstream, mut offset) = (Vec::new(), "", 0);
     for line in text.split_inclusive('\n') {
         let mut words = line.split_whitespace();
         match (words.next(), words.next()) {
             (Some("upstream"), Some(name)) => upstream = name.trim_matches('"'),
             (Some("server"), Some(address)) => {
-                let mark = marks.iter().find(|mark| mark.covers(upstream, address));
                 let start = line.find(address).unwrap_or_default() + address.len();
                 let end = line.find(';').unwrap_or_default();
-                if let Some(mark) = mark
-                    && end >= start + DOWN.len()
-                    && line[start..end].trim_end() != DOWN
-                {
-                    let padded = format!("{DOWN:<width$}", width = end - start);
-                    edits.push((offset + start..offset + end, padded));
-                    flags.insert(mark.flag);
+                if end >= start + DOWN.len() && line[start..end].trim_end() != DOWN {
+                    servers.push(NginxServer {
+                        upstream,
+                        address,
+                        parameters: offset + start..offset + end,
+                    });
                 }
             }
             _ => {}
         }
         offset += line.len();
     }
+    servers
+}
+
+/// The marks to whose servers nginx sends requests once it has loaded this file. A mark stays in the file when its servers go down.
+pub(crate) fn nginx_marked<'a, 'b>(text: &str, marks: &'a [Mark<'b>]) -> Vec<&'a Mark<'b>> {
+    let mut upstreams = BTreeMap::<&str, Vec<&str>>::new();
+    for server in nginx_servers(text) {
+        upstreams
+            .entry(server.address)
+            .or_default()
+            .push(server.upstream);
+    }
+    let has_server = |mark: &&Mark<'b>| {
+        let mut names = upstreams.get(mark.address).into_iter().flatten();
+        names.any(|upstream| mark.covers(upstream, mark.address))
+    };
+    marks.iter().filter(has_server).collect()
+}
+
+/// The edits that take the servers of these marks out of nginx's file, and give their routes new flags. Each keeps the
+/// file's length.
+pub(crate) fn nginx_edits(text: &str, marks: &[Mark<'_>]) -> Vec<(Range<usize>, String)> {
+    let (mut edits, mut flags) = (Vec::new(), BTreeSet::new());
+    for server in nginx_servers(text) {
+        if let Some(mark) = marks
+            .iter()
+            .find(|mark| mark.covers(server.upstream, server.address))
+        {
+            let padded = format!("{DOWN:<width$}", width = server.parameters.len());
+            edits.push((server.parameters, padded));
+            flags.insert(mark.flag);
+        }
+    }
     for flag in flags {
+        // Workers share a flag only if they have the same servers, also if confd writes an earlier file again.
         let mut hasher = DefaultHasher::new();
-        flag.hash(&mut hasher);
+        for mark in marks.iter().filter(|mark| mark.flag == flag) {
+            (flag, mark.run).hash(&mut hasher);
+        }
         let new = format!("{:016x}", hasher.finish());
         let places = text.match_indices(flag).filter(|_| new.len() == flag.len());
         edits.extend(places.map(|(at, _)| (at..at + flag.len(), new.clone())));
@@ -186,13 +225,60 @@ if (-e /ended/0123456789abcdef) { return 444; }
 # process b/n/1/2 serves 10.0.0.2:80 under 0123456789abcdef in shop sticky_ab*
 ";
 
+    /// The process `c` has no server, as with a weight of 0.
+    const REPLICAS: &str = "\
+upstream \"shop\" {
+    server 10.0.0.2:80 weight=100;
+    server 10.0.0.3:80 weight=100;
+}
+upstream login_ab {
+    server 10.0.0.9:80 max_fails=0;
+}
+upstream other {
+    server 10.0.0.2:80 weight=100;
+}
+# process a serves 10.0.0.2:80 under 0123456789abcdef in shop sticky_ab*
+# process b serves 10.0.0.3:80 under 0123456789abcdef in shop sticky_ab*
+# process c serves 10.0.0.4:80 under 0123456789abcdef in shop sticky_ab*
+# process login serves 10.0.0.9:80 under 0123456789abcdef in login_ab
+";
+
+    /// The file after the guard has taken out these processes.
+    fn without(text: &str, runs: &[&str]) -> String {
+        let mut ended = marks(text);
+        ended.retain(|mark| runs.contains(&mark.run));
+        let mut edited = text.to_owned();
+        for (range, new) in nginx_edits(text, &ended) {
+            assert_eq!(range.len(), new.len());
+            edited.replace_range(range, &new);
+        }
+        edited
+    }
+
+    #[test]
+    fn a_process_counts_only_while_nginx_has_its_server() {
+        for (ended, expected) in [("", "a b login"), ("a", "b login"), ("login", "a b")] {
+            let text = without(REPLICAS, &[ended]);
+            let all = marks(&text);
+            let runs: Vec<_> = nginx_marked(&text, &all)
+                .iter()
+                .map(|mark| mark.run)
+                .collect();
+            assert_eq!(runs.join(" "), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn files_with_different_servers_have_different_flags() {
+        let ended: [&[&str]; 4] = [&[], &["a"], &["b"], &["a", "b"]];
+        let texts = ended.map(|runs| without(REPLICAS, runs));
+        let flags: BTreeSet<_> = texts.iter().map(|text| marks(text)[0].flag).collect();
+        assert_eq!(flags.len(), texts.len());
+    }
+
     #[test]
     fn only_the_marked_servers_of_nginx_go_down_and_only_once() {
-        let mut text = NGINX.to_owned();
-        for (range, new) in nginx_edits(NGINX, &marks(NGINX)) {
-            assert_eq!(range.len(), new.len());
-            text.replace_range(range, &new);
-        }
+        let text = without(NGINX, &["b/n/1/2"]);
         let is_down = |line: &str| line.split([' ', ';']).any(|word| word == "down");
         let down = text.lines().enumerate().filter(|(_, line)| is_down(line));
         assert_eq!(Vec::from_iter(down.map(|(at, _)| at)), [1, 3, 6], "{text}");

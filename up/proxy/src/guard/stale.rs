@@ -16,7 +16,7 @@ use agent::process::Stat;
 use serde::{Deserialize, Serialize};
 
 use super::exits::Exits;
-use super::marks::{Mark, haproxy_marked, peers};
+use super::marks::{Mark, haproxy_marked, nginx_marked, peers};
 use super::reuse::{Interfaces, POLL_INTERVAL, accepting};
 use super::take_out::Haproxy;
 use super::waiting;
@@ -49,7 +49,7 @@ struct Server {
 
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Stale {
-    /// Those of the proxy's file.
+    /// Those of the proxy's file, without nginx's that are down.
     current: BTreeSet<Server>,
     /// Those of its earlier versions, each with the time at which it left the file.
     earlier: Vec<(Server, SystemTime)>,
@@ -91,7 +91,9 @@ impl Stale {
             name,
         };
         let current: BTreeSet<Server> = match kind {
-            Proxy::Nginx => (marks.iter().map(|mark| server(mark, mark.flag.to_owned()))).collect(),
+            Proxy::Nginx => (nginx_marked(text, marks).into_iter())
+                .map(|mark| server(mark, mark.flag.to_owned()))
+                .collect(),
             Proxy::Haproxy => (haproxy_marked(text, marks).into_iter())
                 .map(|(mark, name)| server(mark, name))
                 .collect(),
