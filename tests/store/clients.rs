@@ -52,7 +52,7 @@ fn run(program: &str, path_variable: &str, packages: &str, script: &str, port: u
     );
 }
 
-fn python(packages: &str, script: &str, port: u16, input: &str) {
+pub(super) fn python(packages: &str, script: &str, port: u16, input: &str) {
     run("python3", "PYTHONPATH", packages, script, port, input);
 }
 

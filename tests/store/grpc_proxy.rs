@@ -11,6 +11,11 @@ use end_to_end::etcdctl::{Etcdctl, RELEASES, Release};
 use end_to_end::process::Process;
 use end_to_end::store::{Store, StoreKind};
 use end_to_end::{http, port, programs, wait};
+use store_proto::etcdserverpb as pb;
+use tonic::Code;
+use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::Endpoint;
+use tonic_prost::ProstCodec;
 
 const MUSTER: &str = env!("CARGO_BIN_EXE_muster");
 
@@ -118,6 +123,71 @@ fn official_clients_and_our_own_see_no_difference() {
         assert_eq!(muster_ctl(&proxy, &["get", "k"]), "k\nv\n");
         let health = http::get(proxy.address, "/proxy/health").expect("an answer");
         assert_eq!(health.status, 200);
+    }
+}
+
+/// Its `refresh()` sends one renewal, and reads until the stream ends.
+#[test]
+fn python_etcd3_sees_no_difference() {
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
+    let proxy = Proxy::start(&store.endpoint(), &[]);
+    super::clients::python("etcd3", "etcd3_client.py", proxy.address.port(), "");
+}
+
+/// Sends these requests and their end. Returns the number of responses, and the status that ends the stream.
+async fn exchange<Q: prost::Message + 'static>(
+    url: &str,
+    path: &'static str,
+    requests: Vec<Q>,
+) -> (usize, Code) {
+    let endpoint = Endpoint::from_shared(url.to_owned()).expect("a URL");
+    let mut client = tonic::client::Grpc::new(endpoint.connect().await.expect("a connection"));
+    client.ready().await.expect("a ready channel");
+    let mut count = 0;
+    let read = async {
+        let request = tonic::Request::new(tokio_stream::iter(requests));
+        let (path, codec) = (
+            PathAndQuery::from_static(path),
+            ProstCodec::<Q, ()>::default(),
+        );
+        let mut responses = client.streaming(request, path, codec).await?.into_inner();
+        while responses.message().await?.is_some() {
+            count += 1;
+        }
+        Ok::<_, tonic::Status>(())
+    };
+    let ended = tokio::time::timeout(wait::LONG, read).await;
+    let ended = ended.unwrap_or_else(|_| panic!("{path} at {url} does not end"));
+    (count, ended.err().map_or(Code::Ok, |status| status.code()))
+}
+
+#[tokio::test]
+async fn streams_end_as_they_do_in_the_store() {
+    const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+    let store = Store::start(StoreKind::Muster(MUSTER.into()));
+    let proxy = Proxy::start(&store.endpoint(), &["--namespace=/n/"]);
+    // Without a key, its bytes are a valid renewal. With one, they are a valid range request, and an invalid renewal.
+    let put = |key: &'static [u8]| pb::PutRequest {
+        key: key.into(),
+        ..pb::PutRequest::default()
+    };
+    for url in [store.endpoint(), format!("http://{}", proxy.address)] {
+        for leases in [&[][..], &[7], &[7, 7, 8, 7]] {
+            let renewals = leases.iter().map(|&id| pb::LeaseKeepAliveRequest { id });
+            let ended = exchange(&url, KEEP_ALIVE, renewals.collect()).await;
+            assert_eq!(ended, (leases.len(), Code::Ok), "{url}");
+        }
+        let ended = exchange(&url, KEEP_ALIVE, vec![put(b""), put(b"\xff")]).await;
+        assert_eq!(ended, (1, Code::Internal), "{url}");
+        let ended = exchange(&url, "/etcdserverpb.Watch/Watch", vec![put(b"\xff")]).await;
+        assert_eq!(ended, (0, Code::Internal), "{url}");
+        for path in [
+            "/etcdserverpb.KV/RangeStream",
+            "/etcdserverpb.Maintenance/Snapshot",
+        ] {
+            let (count, code) = exchange(&url, path, vec![put(b"k")]).await;
+            assert!(count > 0 && code == Code::Ok, "{path} at {url}: {code}");
+        }
     }
 }
 

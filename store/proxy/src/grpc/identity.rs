@@ -104,6 +104,12 @@ impl Outbox {
         waiting > WAITING_BYTES_MAX && !self.slow.swap(true, SeqCst)
     }
 
+    /// Ends the client's stream with an error, after the queued responses.
+    pub(crate) fn fail(&self, status: Status) {
+        // The client may have left.
+        let _ = self.sender.send(Err(status));
+    }
+
     /// Records that a response was read. Returns true if a slow client has now caught up.
     pub(crate) fn on_read(&self, response: &WatchResponse) -> bool {
         let bytes = response.encoded_len();
@@ -401,7 +407,7 @@ impl Streams {
         self.coalescer.on_upstream_lost();
         if self.is_permanent(status) {
             for (client, outbox) in std::mem::take(&mut self.outboxes) {
-                let _ = outbox.sender.send(Err(status.clone()));
+                outbox.fail(status.clone());
                 self.coalescer.on_client_closed(client);
             }
             self.watch_retry = Retry::new();

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use futures::stream;
+use futures::{StreamExt as _, stream};
 use http::{HeaderMap, Request, Response};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -356,10 +356,15 @@ impl Proxy {
             Input::WatchOpened(client, outbox.clone()),
         );
         let guard = DisconnectGuard(sender.clone(), Some(Input::WatchClosed(client)));
-        let (namespace, inputs) = (self.namespace.clone(), sender.clone());
+        let (namespace, inputs, failures) =
+            (self.namespace.clone(), sender.clone(), outbox.clone());
         tokio::spawn(async move {
-            // The end of the requests does not end the watch. The client leaves when its response stream is dropped.
-            while let Ok(Some(mut request)) = requests.message().await {
+            // As in the store, an invalid request ends the watch, and the end of the requests does not.
+            while let Some(request) = requests.next().await {
+                let mut request = match request {
+                    Ok(request) => request,
+                    Err(status) => return failures.fail(status),
+                };
                 if let Some(RequestUnion::CreateRequest(create)) = &mut request.request_union
                     && !namespace.is_none()
                 {
@@ -411,7 +416,7 @@ impl Proxy {
     fn renewal_stream(
         self: &Arc<Self>,
         headers: &HeaderMap,
-        mut requests: Streaming<LeaseKeepAliveRequest>,
+        requests: Streaming<LeaseKeepAliveRequest>,
     ) -> impl stream::Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send + use<> {
         let client = self.next_client.fetch_add(1, Relaxed);
         let identity_key = identity::identity(headers);
@@ -421,17 +426,17 @@ impl Proxy {
             headers,
             Input::KeepAliveOpened(client, sender),
         );
-        let guard = DisconnectGuard(inputs.clone(), Some(Input::KeepAliveClosed(client)));
-        tokio::spawn(async move {
-            while let Ok(Some(request)) = requests.message().await {
-                if inputs.send(Input::Renew(client, request.id)).is_err() {
-                    return;
-                }
-            }
-        });
-        stream::unfold((responses, guard), |mut state| async move {
-            let response = state.0.recv().await?;
-            Some((response, state))
+        let renewals = Renewals {
+            client,
+            requests,
+            requests_ended: None,
+            unanswered: 0,
+            responses,
+            inputs: DisconnectGuard(inputs, Some(Input::KeepAliveClosed(client))),
+        };
+        stream::unfold(renewals, |mut renewals| async move {
+            let response = renewals.next_response().await?;
+            Some((response, renewals))
         })
     }
 
@@ -451,6 +456,42 @@ impl Proxy {
             Ok(Err(status)) => Err(status.message().to_owned()),
             Err(_) => Err("health check timed out".to_owned()),
         }
+    }
+}
+
+/// A client's keep-alive stream. As in the store, it ends once the last request has its response.
+struct Renewals {
+    client: u64,
+    requests: Streaming<LeaseKeepAliveRequest>,
+    /// Set when the request stream has ended or failed. An error is sent after the pending responses.
+    requests_ended: Option<Result<(), Status>>,
+    unanswered: usize,
+    responses: UnboundedReceiver<Result<LeaseKeepAliveResponse, Status>>,
+    inputs: DisconnectGuard,
+}
+
+impl Renewals {
+    async fn next_response(&mut self) -> Option<Result<LeaseKeepAliveResponse, Status>> {
+        while self.unanswered > 0 || self.requests_ended.is_none() {
+            tokio::select! {
+                // Safe to cancel: a response stays in the channel.
+                response = self.responses.recv() => {
+                    // The error of an upstream stream also comes without a request.
+                    self.unanswered = self.unanswered.saturating_sub(1);
+                    return response;
+                }
+                // Safe to cancel: a partly read request stays in the request stream.
+                request = self.requests.next(), if self.requests_ended.is_none() => match request {
+                    Some(Ok(request)) => {
+                        self.unanswered += 1;
+                        self.inputs.0.send(Input::Renew(self.client, request.id)).ok()?;
+                    }
+                    Some(Err(status)) => self.requests_ended = Some(Err(status)),
+                    None => self.requests_ended = Some(Ok(())),
+                },
+            }
+        }
+        self.requests_ended.replace(Ok(()))?.err().map(Err)
     }
 }
 
