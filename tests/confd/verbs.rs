@@ -483,6 +483,34 @@ fn history_lists_generations_and_rollback_restores_one() {
 }
 
 #[test]
+fn onetime_does_not_wait_for_a_bad_file_of_keys() {
+    let setup = Setup::new();
+    setup.applied("one");
+    for content in [Some("name: [two\n"), Some(""), None] {
+        match content {
+            Some(content) => setup.confdir.write("keys.yaml", content),
+            None => std::fs::remove_file(setup.path("keys.yaml")).expect("the file"),
+        }
+        let (code, text) = setup.asked("--onetime");
+        assert_eq!(code, Some(1), "{text}");
+        assert!(text.contains("keys.yaml"), "{text}");
+        assert!(
+            !text.contains("no keys within") && !text.contains("last known"),
+            "{text}"
+        );
+        assert_eq!(setup.confdir.rendered("web"), Some(Setup::file("one")));
+    }
+
+    // A resource with a backend of its own is still rendered.
+    setup
+        .confdir
+        .add("own", "/", "x", "backends: [{backend: env}]");
+    let (code, text) = setup.asked("--onetime --startup-timeout 2s");
+    assert_eq!(code, Some(1), "{text}");
+    assert_eq!(setup.confdir.rendered("own").as_deref(), Some("x"));
+}
+
+#[test]
 fn an_unreachable_backend_fails_onetime_and_blocks_no_other_resource() {
     let setup = Setup::new();
     let away = "backends: [{backend: consul, nodes: ['127.0.0.1:1']}]";

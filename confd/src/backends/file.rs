@@ -182,8 +182,12 @@ impl Reader for FileReader {
             let found = match tokio::task::spawn_blocking(move || files.scan()).await {
                 Ok(Ok(found)) => found,
                 Ok(Err(error)) => {
-                    let hint = "the last known keys stay in use until the file is fixed";
-                    return Err(SourceError::hinted(error.to_string(), hint).with_reason(Reason::Invalid));
+                    let mut error = SourceError::new(error.to_string());
+                    if !self.non_empty.is_empty() {
+                        let hint = "the last known keys stay in use until the file is fixed";
+                        error.hint = Some(hint.to_owned());
+                    }
+                    return Err(error.with_reason(Reason::Invalid));
                 }
                 Err(error) => return Err(SourceError::new(error.to_string())),
             };
@@ -206,8 +210,7 @@ impl Reader for FileReader {
             };
             let reason = SourceError::hinted(
                 format!("{} is empty", blank.display()),
-                "the last known keys stay in use. If there should be no keys, write {} into a file there or \
-                 pass --accept-partial",
+                "if there should be no keys, write {} into a file there or pass --accept-partial",
             );
             Ok(vec![PrefixRead {
                 prefix: String::new(),

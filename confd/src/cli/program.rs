@@ -373,9 +373,11 @@ async fn run_once(agent: &Agent, timeout: Duration, connect_timeout: Duration) -
         let _ = status.wait_for(is_match).await;
     };
     let timed_out = tokio::select! {
-        // Both arms only observe.
+        biased;
+        // All arms only observe.
         listed = tokio::time::timeout(timeout, listed) => listed.err().map(|_| timeout),
         () = unreachable => Some(connect_timeout),
+        Some(failure) = file_failure(agent) => return failure.report(),
     };
     if let Some(timeout) = timed_out {
         let status = status.borrow();
@@ -410,6 +412,14 @@ async fn run_once(agent: &Agent, timeout: Duration, connect_timeout: Duration) -
             ExitCode::FAILURE
         }
     }
+}
+
+/// Waits for an error of the source, if that has only files. Returns `None` when the agent has ended.
+async fn file_failure(agent: &Agent) -> Option<Failure> {
+    let mut status = agent.status();
+    let has_failed = |status: &Status| status.reads_only_files && status.source.error.is_some();
+    let source = status.wait_for(has_failed).await.ok()?.source.clone();
+    Some(Failure::new(source.error?).maybe_hint(source.hint))
 }
 
 fn fail(status: u8, error: &dyn std::error::Error, hint: Option<&str>) -> ExitCode {

@@ -20,9 +20,8 @@ use std::sync::Arc;
 
 use agent::failure::FAILED;
 use agent::{Failure, chain};
-use store_client::mirror::{Event, KeyRange, Reason, Snapshot};
+use store_client::mirror::{Event, KeyRange, Snapshot};
 
-use crate::backends::BackendKind;
 use crate::daemon::run;
 use crate::daemon::run::instances::Instances;
 use crate::daemon::run::preview::SecretsFinder;
@@ -170,6 +169,7 @@ pub(crate) async fn snapshot(
         .flatten()
         .map(|compiled| &*compiled.resource);
     let (ranges, seed) = (KeyRange::normalise(ranges), std::process::id().into());
+    let reads_only_files = layers::reads_only_files(config, resources.clone());
     let mut source = layers::open(&rest, config, resources, ranges, seed);
     let is_complete = |keys: &Snapshot| {
         let mut valid = compiled_resources.values().flatten();
@@ -189,19 +189,11 @@ pub(crate) async fn snapshot(
             }
         }
     };
-    // A file does not come up like a server, so its error needs no wait.
-    let reads_only_files = matches!(config.backend, BackendKind::Files(_))
-        && compiled_resources
-            .values()
-            .flatten()
-            .all(|compiled| compiled.resource.layers.is_empty());
     let outcome = tokio::select! {
         // All arms only wait.
         outcome = tokio::time::timeout(config.startup_timeout, complete) => outcome,
         Ok(failed) = status.wait_for(|status| status.error.is_some()), if reads_only_files => {
-            // The hint for an invalid file is about the agent's last keys.
-            let hint = failed.hint.clone().filter(|_| failed.reason != Some(Reason::Invalid));
-            return Err(Fault::new(failed.error.clone().unwrap_or_default()).maybe_hint(hint));
+            return Err(Fault::new(failed.error.clone().unwrap_or_default()).maybe_hint(failed.hint.clone()));
         }
     };
     let problem = match outcome {

@@ -32,6 +32,9 @@ pub struct Status {
     pub old_workers: Option<catalog::agent::OldWorkers>,
     /// With `onetime`: whether the run succeeded, once it has finished.
     pub finished: Option<bool>,
+    /// All keys come from files, so `onetime` does not wait for an error of the source to pass.
+    #[serde(skip)]
+    pub reads_only_files: bool,
     /// For the status in the store.
     #[serde(skip)]
     pub settings: std::sync::Arc<catalog::change::Reader>,

@@ -77,6 +77,16 @@ pub(crate) fn reads_vault(config: &Config, resource: &Resource) -> bool {
         || layers.any(|layer| config.layer(layer).as_ref().map_or(true, is_vault))
 }
 
+/// Whether all keys come from the default backend's files. A file does not come up like a server, so a run that ends by itself
+/// need not wait after an error.
+pub(crate) fn reads_only_files<'a>(
+    config: &Config,
+    mut resources: impl Iterator<Item = &'a Resource>,
+) -> bool {
+    matches!(config.backend, BackendKind::Files(_))
+        && resources.all(|resource| resource.layers.is_empty())
+}
+
 fn is_store(backend: &str) -> bool {
     matches!(backend, "store" | "etcd" | "etcdv3")
 }

@@ -11,6 +11,7 @@ use crate::decide::agent::{Fault, FaultKind, Phase, Report};
 use crate::decide::child::Failure;
 use crate::decide::for_each;
 use crate::decide::resource::Resource;
+use crate::settings::layers;
 
 /// Minimum interval between such updates once the agent is ready. 50 ms looks immediate, and at a thousand changes per
 /// second it skips 49 of 50 updates, each of which costs more than handling the change.
@@ -96,6 +97,10 @@ impl Runner {
                 || (self.config.built_in.is_none() && self.machine.has_rolled_back(&one.name));
             has_file && !self.machine.start_withholds_readiness(&one.name)
         };
+        let loaded = self
+            .jobs
+            .compiled_resources()
+            .map(|compiled| &*compiled.resource);
         let status = Status {
             ready: self.saved.revision().is_some() && resources.iter().all(is_ready),
             source: status::Source::new(
@@ -117,6 +122,10 @@ impl Runner {
             service_failure,
             old_workers: self.old_workers,
             finished: self.finished(),
+            reads_only_files: layers::reads_only_files(
+                &self.config,
+                loaded.chain(self.instances.bases()),
+            ),
             settings: self.trial.reader(),
         };
         self.status_tx.send_if_modified(|old| {
