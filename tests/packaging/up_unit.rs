@@ -281,6 +281,16 @@ fn a_boot_clears_the_old_addresses_first_and_starts_docker_even_if_that_fails() 
     machine.shell("systemctl restart muster");
     assert_eq!(machine.property("muster-boot", "InvocationID"), started);
 
+    // The two transactions of a soft reboot, which systemd has only from version 254.
+    machine.until(&is_current);
+    machine.write(
+        "/etc/systemd/system/soft.target",
+        "[Unit]\nDefaultDependencies=no\nWants=shutdown.target\nAfter=shutdown.target\n",
+    );
+    machine.shell("rm /run/*.found; systemctl start soft.target; systemctl start test.target");
+    machine.shell("for file in /run/docker.found /run/nginx.found; do grep ^239.0.0. $file; done");
+    machine.until(&is_current);
+
     machine.shell("systemctl stop muster; echo damaged >/var/lib/muster/confd/addresses.json");
     machine.reboot();
     machine.shell(
