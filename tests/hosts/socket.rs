@@ -2,6 +2,8 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::net::UnixStream;
+use std::time::Duration;
 
 use end_to_end::host::Host;
 use end_to_end::net::Net;
@@ -204,5 +206,44 @@ fn a_dns_server_that_started_first_reads_only_what_it_needs() {
             let refusal = host.try_run(&line).unwrap_err();
             assert!(refusal.contains("permission denied"), "{refusal}");
         }
+    }
+}
+
+#[test]
+fn idle_clients_of_the_socket_leave_a_reserve_of_open_files() {
+    const FILES_MAX: usize = 400;
+    let net = Net::new(2);
+    let [mut voter, mut worker] = hosts_with_users(&net);
+    let up = format!("prlimit --nofile={FILES_MAX} {UP}");
+    start(&mut voter, &up);
+    let token = voter.run("muster invite --quiet --worker");
+    start(&mut worker, &format!("{up} --join {token}"));
+
+    for host in [&voter, &worker] {
+        host.run(&format!("chmod 666 {SOCKET}"));
+        let path = host.folder().join(SOCKET.trim_start_matches('/'));
+        let pids = host.processes(&["muster"]);
+        let open_files = || {
+            let count = |pid| host.run(&format!("ls /proc/{pid}/fd")).lines().count();
+            pids.iter().map(count).max().unwrap()
+        };
+        let clients: Vec<_> = (0..FILES_MAX)
+            .map(|_| UnixStream::connect(&path).unwrap())
+            .collect();
+        // The store's reserve is 150 files, of which muster needs some.
+        wait::until("the accepted connections", wait::LONG, || {
+            let count = open_files();
+            (count >= FILES_MAX - 150)
+                .then_some(())
+                .ok_or_else(|| count.to_string())
+        });
+        wait::stays("the reserve", Duration::from_millis(500), || {
+            let count = open_files();
+            (count < FILES_MAX - 50)
+                .then_some(())
+                .ok_or_else(|| count.to_string())
+        });
+        drop(clients);
+        await_text(host, "muster ctl lease grant 60", "granted with TTL");
     }
 }

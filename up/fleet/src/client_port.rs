@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use store_server::config::address::Address;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use transport::{Bound, Listener, Remote, Reuse, Socket, Stream};
 
 use crate::local_store::LocalStore;
@@ -31,12 +33,51 @@ const FALLBACK_AFTER: Duration = Duration::from_millis(900);
 const LEARNER_TIME: Duration = Duration::from_secs(5);
 /// Between two searches for a leader by a voter that has none.
 const SEARCH_PAUSE: Duration = Duration::from_secs(1);
+/// The open files of a connection that is passed to a voter.
+const FILES_PER_CONNECTION: u32 = 2;
+/// Between two warnings that the connection limit is reached.
+const WARNING_PAUSE: Duration = Duration::from_mins(1);
 
 /// Leads this host's clients to the store, in a fleet or outside one.
 #[derive(Clone)]
 pub struct ClientPort {
     pub(crate) store: Arc<LocalStore>,
     pub(crate) node: Arc<OnceLock<Arc<Node>>>,
+    pub(crate) limit: Arc<ConnectionLimit>,
+}
+
+/// The store's connection limit, for the listeners that the store does not run itself. It keeps a reserve of open files.
+pub(crate) struct ConnectionLimit {
+    /// One permit for each open file.
+    files: Arc<Semaphore>,
+    warned: Mutex<Option<Instant>>,
+}
+
+impl ConnectionLimit {
+    pub(crate) fn new(connections_max: usize) -> Self {
+        // The last connection needs its second permit too, if only for a moment.
+        let files = (connections_max + 1).min(Semaphore::MAX_PERMITS);
+        Self {
+            files: Arc::new(Semaphore::new(files)),
+            warned: Mutex::default(),
+        }
+    }
+
+    /// Waits until there are files for another connection. Safe to cancel.
+    async fn admit(&self) -> Option<OwnedSemaphorePermit> {
+        if self.files.available_permits() < FILES_PER_CONNECTION as usize {
+            let mut warned = self.warned.lock();
+            if warned.is_none_or(|time| time.elapsed() >= WARNING_PAUSE) {
+                *warned = Some(Instant::now());
+                tracing::warn!(
+                    hint = "raise the limit of open files (ulimit -n, or systemd's LimitNOFILE=)",
+                    "the store's connection limit is reached; new connections wait"
+                );
+            }
+        }
+        let files = Arc::clone(&self.files);
+        files.acquire_many_owned(FILES_PER_CONNECTION).await.ok()
+    }
 }
 
 pub(crate) fn bind(addresses: &[Address]) -> Result<Vec<Listener>, Problem> {
@@ -85,12 +126,26 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
     listener: &Listener,
     serve: impl Fn(Socket, Remote) -> F,
 ) {
+    let admit = || std::future::ready(());
+    accept_admitted(listener, admit, move |socket, remote, ()| {
+        serve(socket, remote)
+    })
+    .await;
+}
+
+/// Like [`accept`], but clients wait in the listener's backlog until `admit` has returned.
+async fn accept_admitted<A: Future, F: Future<Output = ()> + Send + 'static>(
+    listener: &Listener,
+    admit: impl Fn() -> A,
+    serve: impl Fn(Socket, Remote, A::Output) -> F,
+) {
     let mut connections = JoinSet::new();
     loop {
+        let admission = admit();
         tokio::select! {
-            // Safe to cancel: a pending connection stays in the backlog.
-            accepted = listener.accept() => match accepted {
-                Ok((socket, remote)) => drop(connections.spawn(serve(socket, remote))),
+            // Safe to cancel: a pending connection stays in the backlog, and an unused permit is released.
+            (permit, accepted) = async { (admission.await, listener.accept().await) } => match accepted {
+                Ok((socket, remote)) => drop(connections.spawn(serve(socket, remote, permit))),
                 Err(_) => sleep(ACCEPT_PAUSE).await,
             },
             // Safe to cancel: a task stays in the set until it is returned.
@@ -102,20 +157,33 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(
 impl ClientPort {
     /// Serves the listener's connections. Dropping the future ends them.
     pub async fn run(self, listener: Listener) {
-        accept(&listener, |socket, _| {
+        let admit = || self.limit.admit();
+        accept_admitted(&listener, admit, |socket, _, files| {
             let loopback = matches!(&socket, Socket::Tcp(socket)
                 if socket.local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback()));
             let port = self.clone();
-            async move { port.serve(socket, loopback).await }
+            async move { port.serve_admitted(socket, loopback, files).await }
         })
         .await;
     }
 
     /// Serves a connection until it ends. With `loopback`, the store's rules for web pages apply.
-    pub async fn serve(&self, mut socket: Socket, loopback: bool) {
+    pub async fn serve(&self, socket: Socket, loopback: bool) {
+        self.serve_admitted(socket, loopback, None).await;
+    }
+
+    /// `files` is the connection's part of the [`ConnectionLimit`].
+    async fn serve_admitted(
+        &self,
+        mut socket: Socket,
+        loopback: bool,
+        mut files: Option<OwnedSemaphorePermit>,
+    ) {
         // Without it, replies are only later.
         let _ = socket.set_nodelay();
         if let Some(store) = self.store.usable_voter().await {
+            // It needs no second file.
+            drop(files.as_mut().and_then(|files| files.split(1)));
             return tokio::select! {
                 // Cancelling it closes the connection, and the client comes again.
                 () = store.entrance.serve(socket.into(), loopback) => {}

@@ -24,7 +24,7 @@ use transport::Listener;
 
 use crate::address::{self, Given};
 use crate::admission::{Refusal, is_name};
-use crate::client_port::{self, ClientPort};
+use crate::client_port::{self, ClientPort, ConnectionLimit};
 use crate::commands;
 use crate::config::Config;
 use crate::contact;
@@ -73,6 +73,7 @@ pub struct Status {
 struct Service {
     config: Arc<Config>,
     store: Arc<LocalStore>,
+    limit: Arc<ConnectionLimit>,
     relay: Arc<RelayEnds>,
     grants: Arc<dyn GrantServer>,
     node: Arc<OnceLock<Arc<Node>>>,
@@ -112,6 +113,7 @@ impl Fleet {
             addresses,
             relay_port: Some(relay_port),
             service: Arc::new(Service {
+                limit: Arc::new(ConnectionLimit::new(config.store.connections_max)),
                 config: Arc::new(config),
                 store,
                 relay: Arc::new(relay),
@@ -346,6 +348,7 @@ impl Service {
 
     fn client_port(&self) -> ClientPort {
         ClientPort {
+            limit: Arc::clone(&self.limit),
             store: Arc::clone(&self.store),
             node: Arc::clone(&self.node),
         }
