@@ -127,6 +127,29 @@ fn the_store_of_a_user_is_closed_to_other_users() {
     assert_eq!(read(&host, ROOT).as_deref(), Ok("hunter2"));
     assert_refused(&host, NOBODY, "/tmp/muster-up/store.sock");
 
+    // With an age of 0, every file is old. `as` mounts the host's own /tmp.
+    fs::write(
+        host.folder().join("run/clean.conf"),
+        "e /tmp/muster-up - - - 0\n",
+    )
+    .unwrap();
+    let clean = "touch muster-up/old; systemd-tmpfiles --clean /run/clean.conf; echo muster-up/*";
+    let left = host.run(&format!("{ROOT} sh -ec '{clean}'"));
+    assert_eq!(
+        left,
+        "muster-up/dns.sock muster-up/network muster-up/store.sock"
+    );
+    for deleted in ["muster-up/store.sock", "muster-up/network", "muster-up"] {
+        host.run(&format!("{ANN} rm -r {deleted}"));
+        await_text(
+            &host,
+            &format!("{ANN} muster ctl get /shop/password"),
+            "hunter2",
+        );
+    }
+    let modes = host.run(&format!("{ROOT} stat -c %a muster-up muster-up/store.sock"));
+    assert_eq!(modes, "755\n600");
+
     host.stop(Signal::TERM);
     start(&mut host, &format!("{OPERATOR} {UP}"));
     assert_eq!(read(&host, "as 1500 1600").as_deref(), Ok(""));
@@ -185,6 +208,8 @@ fn a_dns_server_that_started_first_reads_only_what_it_needs() {
     start(first, &format!("{ROOT} {UP}"));
     let token = first.run("muster invite --quiet --worker");
     start(second, &format!("{ROOT} {UP} --join {token}"));
+    second.run("rm /run/muster-up/dns.sock");
+    await_text(second, "stat -c %a:%g /run/muster-up/dns.sock", "660:1601");
     first.run("muster ctl put /shop/password hunter2");
     let _service = first.spawn("muster ctl service register db --address 192.0.2.7 --port 5432");
 

@@ -1,5 +1,7 @@
 //! The store's Unix sockets, which `muster up` serves unless `--listen-client-urls` is given. File permissions decide who may
 //! use them. `store_client::local` is the clients' side, and `closed_port.rs` answers on the default port.
+//!
+//! If a file is deleted, all are created again. That closes the clients' connections, as a restart of the store does.
 
 use std::fs::{self, Permissions};
 use std::io;
@@ -7,10 +9,12 @@ use std::os::unix::fs::{
     DirBuilderExt as _, FileTypeExt as _, MetadataExt as _, PermissionsExt as _,
 };
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::time::Duration;
 
 use agent::Failure;
 use confd::decide::resource::Account;
-use fleet::Fleet;
+use fleet::{ClientPort, Fleet, GrantPort};
 use store_client::local::{
     self, ADDRESS, DNS_SOCKET, NETWORK_FILE, STORE_SOCKET, SYSTEM_FOLDER, USER_FOLDER,
 };
@@ -23,13 +27,30 @@ use crate::closed_port;
 const STORE_GROUP: &str = "docker";
 /// The group of `muster-dns.service`, which the package creates.
 const DNS_GROUP: &str = "muster-resolver";
+/// Readable by all. The sticky bit keeps systemd-tmpfiles from deleting an old file in `/tmp`; it spares live sockets anyway.
+const NETWORK_MODE: u32 = 0o1644;
+/// Between two looks at the files. A command waits 2 s for the store.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The bound sockets. Clients wait in their backlogs until the store runs. Dropping it removes the files.
 pub(crate) struct Sockets {
-    store: Listener,
-    dns: Option<Listener>,
+    listeners: Listeners,
+    files: Files,
     port: Listener,
     folder: Folder,
+}
+
+struct Listeners {
+    store: Listener,
+    dns: Option<Listener>,
+}
+
+/// Where the sockets are, and who may use them.
+struct Files {
+    folder: &'static Path,
+    store_group: Option<u32>,
+    /// Without this group there is no socket for DNS.
+    dns_group: Option<u32>,
 }
 
 /// Dropping it removes the user's folder once its socket is gone, so that another user can run `muster up` next.
@@ -64,25 +85,23 @@ impl Sockets {
             ))
         })?;
         let folder = own_folder()?;
-        let bind = || {
-            let store = bind(&folder.0.join(STORE_SOCKET), store_group(docker_host))?;
-            let dns = group(DNS_GROUP).map(|group| bind(&folder.0.join(DNS_SOCKET), Some(group)));
-            let network = folder.0.join(NETWORK_FILE);
-            fs::write(&network, local::own_network())?;
-            fs::set_permissions(network, Permissions::from_mode(0o644))?;
-            io::Result::Ok((store, dns.transpose()?))
+        let files = Files {
+            folder: folder.0,
+            store_group: store_group(docker_host),
+            dns_group: group(DNS_GROUP),
         };
-        let bound = bind();
+        let bound = files
+            .listen()
+            .and_then(|listeners| files.write_network().map(|()| listeners));
         // Also after a failure, because the folder may have the sockets of another process.
-        let opened = fs::set_permissions(folder.0, Permissions::from_mode(0o755));
-        let (store, dns) = opened.and(bound).map_err(|error| {
+        let listeners = open(folder.0).and(bound).map_err(|error| {
             let operation = format!("create the store's socket in {}", folder.0.display());
             Failure::during(&operation, &error)
                 .hint("a second `muster up` on this machine needs --listen-client-urls")
         })?;
         Ok(Self {
-            store,
-            dns,
+            listeners,
+            files,
             port,
             folder,
         })
@@ -91,20 +110,107 @@ impl Sockets {
     /// `host` is this host's name.
     pub(crate) fn serve(self, fleet: &Fleet, host: &str) -> Served {
         let mut tasks = JoinSet::new();
-        tasks.spawn(fleet.client_port().run(self.store));
+        let (clients, grants, host) = (fleet.client_port(), fleet.grant_port(), host.to_owned());
+        let serve = move |listeners: Listeners| -> Serving {
+            Box::pin(listeners.serve(clients.clone(), grants.clone(), host.clone()))
+        };
+        tasks.spawn(self.files.keep(serve(self.listeners), serve));
         tasks.spawn(closed_port::run(
             self.port,
             fleet.client_port(),
             self.folder.0,
         ));
-        if let Some(dns) = self.dns {
-            tasks.spawn(grants::serve_dns(dns, fleet.grant_port(), host.to_owned()));
-        }
         Served {
             path: self.folder.0.join(STORE_SOCKET),
             tasks,
             _folder: self.folder,
         }
+    }
+}
+
+/// Never completes. Dropping it closes the sockets and their connections, and removes their files.
+type Serving = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+impl Listeners {
+    async fn serve(self, clients: ClientPort, grants: GrantPort, host: String) {
+        let Self { store, dns } = self;
+        let dns = async {
+            if let Some(dns) = dns {
+                grants::serve_dns(dns, grants, host).await;
+            }
+        };
+        tokio::join!(clients.run(store), dns);
+    }
+}
+
+impl Files {
+    /// The folder must be closed to other users.
+    fn listen(&self) -> io::Result<Listeners> {
+        let store = bind(&self.folder.join(STORE_SOCKET), self.store_group)?;
+        let dns = self
+            .dns_group
+            .map(|group| bind(&self.folder.join(DNS_SOCKET), Some(group)));
+        Ok(Listeners {
+            store,
+            dns: dns.transpose()?,
+        })
+    }
+
+    fn write_network(&self) -> io::Result<()> {
+        let path = self.folder.join(NETWORK_FILE);
+        fs::write(&path, local::own_network())?;
+        fs::set_permissions(path, Permissions::from_mode(NETWORK_MODE))
+    }
+
+    fn are_complete(&self) -> bool {
+        let exists = |name: &str| self.folder.join(name).exists();
+        exists(STORE_SOCKET)
+            && exists(NETWORK_FILE)
+            && (self.dns_group.is_none() || exists(DNS_SOCKET))
+    }
+
+    /// Runs `serving`, and replaces it when a file is missing. Never completes.
+    async fn keep(self, mut serving: Serving, serve: impl Fn(Listeners) -> Serving) {
+        let (folder, mut is_reported) = (self.folder.display().to_string(), false);
+        loop {
+            // Only the time ends this wait, and the future goes on in the next round.
+            let _ = tokio::time::timeout(CHECK_INTERVAL, &mut serving).await;
+            if self.are_complete() {
+                continue;
+            }
+            let restored = self.restore(&mut serving, &serve);
+            match &restored {
+                Ok(()) => tracing::warn!(
+                    folder,
+                    "the store's socket or a file beside it was deleted; created it again"
+                ),
+                Err(_) if is_reported => {}
+                Err(error) => {
+                    tracing::error!(folder, %error, "cannot create the store's deleted socket again; retrying");
+                }
+            }
+            is_reported = restored.is_err();
+        }
+    }
+
+    /// The connected clients keep the store unless the folder can be written.
+    fn restore(
+        &self,
+        serving: &mut Serving,
+        serve: impl Fn(Listeners) -> Serving,
+    ) -> io::Result<()> {
+        if !close(self.folder) {
+            return Err(io::Error::other(
+                "the folder belongs to another user, or is read-only",
+            ));
+        }
+        let restored = self.write_network().and_then(|()| {
+            // First, because the old sockets remove the files that have their names.
+            *serving = Box::pin(std::future::pending::<()>());
+            *serving = serve(self.listen()?);
+            Ok(())
+        });
+        open(self.folder).and(restored)
     }
 }
 
@@ -127,14 +233,23 @@ pub(crate) fn remove_stale() {
     }
 }
 
-/// Returns the folder closed to other users, because a new socket has the permissions of the umask at first.
+/// Creates the folder, and closes it to other users, because a new socket has the permissions of the umask at first. Returns
+/// false if this user cannot have it.
+fn close(folder: &Path) -> bool {
+    // If the folder is missing afterwards, it is not this user's.
+    let _ = fs::DirBuilder::new().mode(0o700).create(folder);
+    is_own(folder) && fs::set_permissions(folder, Permissions::from_mode(0o700)).is_ok()
+}
+
+fn open(folder: &Path) -> io::Result<()> {
+    fs::set_permissions(folder, Permissions::from_mode(0o755))
+}
+
+/// Returns the folder closed to other users.
 fn own_folder() -> Result<Folder, Failure> {
-    let close = |folder: &'static str| {
+    let take = |folder: &'static str| {
         let folder = Path::new(folder);
-        // If the folder is missing afterwards, it is not this user's.
-        let _ = fs::DirBuilder::new().mode(0o700).create(folder);
-        (is_own(folder) && fs::set_permissions(folder, Permissions::from_mode(0o700)).is_ok())
-            .then(|| Folder(folder))
+        close(folder).then(|| Folder(folder))
     };
     let refusal = |folder: &str| {
         Failure::new(format!(
@@ -144,13 +259,13 @@ fn own_folder() -> Result<Folder, Failure> {
             "run `sudo rm -r {folder}`, or make {SYSTEM_FOLDER} a writable folder of this user"
         ))
     };
-    if let Some(folder) = close(SYSTEM_FOLDER) {
+    if let Some(folder) = take(SYSTEM_FOLDER) {
         return Ok(folder);
     }
     if Path::new(SYSTEM_FOLDER).join(STORE_SOCKET).exists() {
         return Err(refusal(SYSTEM_FOLDER));
     }
-    close(USER_FOLDER).ok_or_else(|| refusal(USER_FOLDER))
+    take(USER_FOLDER).ok_or_else(|| refusal(USER_FOLDER))
 }
 
 fn is_own(folder: &Path) -> bool {
