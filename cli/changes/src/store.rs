@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use agent::Failure;
-use store_client::error::{DEADLINE_EXCEEDED, Error};
+use store_client::error::Error;
 use tokio::time::{Instant, sleep};
 
 /// 10 s: outlasts an election, and bounds the time for which a killed run leaves the traffic with an unproven version.
@@ -20,7 +20,7 @@ pub(crate) fn unreachable(error: Error) -> Failure {
     let failure = |cause: &str| Failure::new(format!("ask muster's store: {cause}"));
     match error.hint {
         // This message names no cause, and the hint does.
-        Some(cause) if error.message == DEADLINE_EXCEEDED => failure(&cause).hint(
+        Some(cause) if error.is_timeout => failure(&cause).hint(
             "check that `muster up` runs on this host; `muster status` shows the store's state",
         ),
         hint => failure(&error.message).hint(

@@ -277,11 +277,10 @@ impl Connector {
             }),
             Ok(Err(source)) => Err(ConnectError::Failed {
                 endpoint: endpoint.clone(),
-                reason: match failure::describe(&source) {
-                    reason if !endpoint.is_tls() && failure::is_hang_up(&reason) => {
-                        failure::HANG_UP.to_owned()
-                    }
-                    reason => reason,
+                reason: if has_hung_up(endpoint, &source) {
+                    failure::HANG_UP.to_owned()
+                } else {
+                    failure::describe(&source)
                 },
                 class: if failure::is_refused_login(&source) {
                     Class::Forbidden
@@ -389,6 +388,11 @@ pub fn certificate_hint(reason: &str) -> Option<&'static str> {
     }
 }
 
+/// With TLS, a closed connection rather means a refused certificate.
+fn has_hung_up(endpoint: &Endpoint, error: &etcd_client::Error) -> bool {
+    !endpoint.is_tls() && failure::is_hang_up(&failure::describe(error))
+}
+
 impl ConnectError {
     /// The error in one line, with the hint about a certificate if it applies.
     #[must_use]
@@ -439,7 +443,7 @@ impl ConnectError {
             ),
             Self::Failed { endpoint, .. } | Self::TimedOut { endpoint, .. } => {
                 let usual = match self {
-                    Self::Failed { reason, .. } if reason == failure::HANG_UP => {
+                    Self::Failed { source, .. } if has_hung_up(endpoint, source) => {
                         failure::HANG_UP_HINT
                     }
                     _ => "check that the store runs there",

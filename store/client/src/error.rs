@@ -27,6 +27,8 @@ pub struct Error {
     pub cause: Option<EtcdError>,
     /// The other end kept closing the connection without a response.
     pub is_hang_up: bool,
+    /// No response came before the deadline.
+    pub is_timeout: bool,
     /// Set if no endpoint accepted a connection: the same failure as muster's own commands report it.
     pub unanswered: Option<Box<agent::Failure>>,
 }
@@ -68,8 +70,16 @@ impl Error {
             message,
             hint: None,
             is_hang_up: false,
+            is_timeout: false,
             unanswered: None,
             kind,
+        }
+    }
+
+    pub(crate) fn timeout(kind: Kind) -> Self {
+        Self {
+            is_timeout: true,
+            ..Self::new(kind, DEADLINE_EXCEEDED)
         }
     }
 
@@ -85,7 +95,7 @@ impl Error {
         // No deadline has kept this user out.
         let as_etcd = match endpoints.first().and_then(crate::local::denial_hint) {
             Some(remedy) => Self::failed(reason).hint(remedy),
-            None => Self::failed(DEADLINE_EXCEEDED).hint(reason),
+            None => Self::timeout(Kind::Failed).hint(reason),
         };
         Self {
             unanswered: Some(Box::new(agent::Failure::new(message).hint(hint))),
@@ -127,6 +137,7 @@ impl From<etcd_client::Error> for Error {
 impl From<Status> for Error {
     fn from(status: Status) -> Self {
         let mut failure = Self::failed(status.message());
+        failure.is_timeout = status.code() == tonic::Code::DeadlineExceeded;
         failure.kind = match FailureKind::from_status(&status) {
             FailureKind::Forbidden => Kind::Forbidden,
             kind if kind.may_resume() => Kind::Transient,

@@ -9,7 +9,7 @@ use tonic::codegen::http::{HeaderMap, HeaderValue};
 
 use crate::channel::Connection;
 use crate::connect::Options;
-use crate::error::{DEADLINE_EXCEEDED, Error, Kind};
+use crate::error::{Error, Kind};
 
 /// The login method, which is called without a token.
 pub(crate) const AUTHENTICATE: &str = "/etcdserverpb.Auth/Authenticate";
@@ -94,7 +94,7 @@ impl Login {
                 return Err(Error {
                     hint: Some(format!("no member responded to the login request{reason}")),
                     is_hang_up: cause.is_hang_up,
-                    ..Error::new(Kind::Login, DEADLINE_EXCEEDED)
+                    ..Error::timeout(Kind::Login)
                 });
             }
             Err(status) => return Err(Error::new(Kind::Login, status.message())),

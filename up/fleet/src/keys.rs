@@ -202,7 +202,11 @@ impl From<Failure> for Problem {
 }
 
 pub(crate) fn no_majority() -> Problem {
-    Problem::temporary("no majority of the voters answers").hint(
+    let problem = Problem {
+        lacks_majority: true,
+        ..Problem::temporary("no majority of the voters answers")
+    };
+    problem.hint(
         "`muster status` names the silent ones; if that fails or they are lost for good, run `muster recover`",
     )
 }

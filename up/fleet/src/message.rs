@@ -257,6 +257,9 @@ pub struct Problem {
     /// Asking again, or another member, may succeed, and the request may have taken effect.
     #[serde(default)]
     pub is_temporary: bool,
+    /// No majority of the voters answers.
+    #[serde(default)]
+    pub lacks_majority: bool,
 }
 
 impl Problem {
@@ -265,6 +268,7 @@ impl Problem {
             message: message.into(),
             hint: None,
             is_temporary: false,
+            lacks_majority: false,
         }
     }
 

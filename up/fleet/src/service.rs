@@ -410,7 +410,7 @@ impl Service {
         }
         let is_invite = matches!(command, Command::Invite(_));
         let outcome = match commands::submit(&node, command).await {
-            Err(problem) if is_invite && problem == keys::no_majority() && node.is_member() => {
+            Err(problem) if is_invite && problem.lacks_majority && node.is_member() => {
                 return Err(commands::locator(&node)?);
             }
             outcome => outcome?,

@@ -4,7 +4,6 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use store_client::error::DEADLINE_EXCEEDED;
 use store_client::link::{Link, Retry};
 use store_client::mirror::{Follow, KeyRange};
 use store_client::ops;
@@ -122,18 +121,15 @@ async fn readable_ranges<V: View>(view: &V, link: &Link) -> Result<Vec<KeyRange>
             count_only: true,
             ..ops::read(&range(&prefix))
         };
-        match link
-            .range(Retry::Once, request)
-            .await
-            .map_err(Failure::from)
-        {
+        match link.range(Retry::Once, request).await {
             Ok(_) => ranges.push(range(&prefix)),
             // Each further range would take as long.
-            Err(failure) if failure.one_line().starts_with(DEADLINE_EXCEEDED) => {
-                return Err(failure);
-            }
+            Err(error) if error.is_timeout => return Err(error.into()),
             Err(_) if context.contains(&prefix) => {}
-            Err(failure) => eprintln!("note: shown without {prefix}: {}", failure.one_line()),
+            Err(error) => eprintln!(
+                "note: shown without {prefix}: {}",
+                Failure::from(error).one_line()
+            ),
         }
     }
     Ok(ranges)

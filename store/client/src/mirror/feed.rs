@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use super::driver::{Disconnect, Driver};
 use super::effect::Event;
 use super::machine::Stats;
-use super::permissions::denial;
+use super::permissions::{Denial, denial};
 use super::ranges::KeyRange;
 use super::reason::Reason;
 use crate::backoff::Backoff;
@@ -119,7 +119,7 @@ struct Runner {
     updates: mpsc::Sender<Update>,
     report: watch::Sender<FeedStatus>,
     /// The denial that was logged; `None` once keys have been read.
-    denied: Option<String>,
+    denied: Option<Denial>,
     seed: u64,
     /// Since the last connection was made. A store that only cancels a watch, as for a slow reader, is still the same one.
     has_lost_store: bool,
@@ -172,7 +172,8 @@ impl Runner {
             }
         }
         self.denied.clone_from(&denied);
-        self.publish_error(lost.to_string(), denied, lost.reason());
+        let hint = denied.map(|denial| denial.to_string());
+        self.publish_error(lost.to_string(), hint, lost.reason());
     }
 
     /// Returns when the denial has changed. Asks on the same connection, because each login costs the store a password hash.

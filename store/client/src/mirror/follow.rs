@@ -10,7 +10,7 @@ use tokio::task::JoinHandle;
 
 use super::driver::{Disconnect, Driver};
 use super::effect::Event;
-use super::permissions::denial;
+use super::permissions::{Denial, denial};
 use super::ranges::KeyRange;
 use crate::channel::backoff;
 use crate::error::{Error, Kind};
@@ -62,7 +62,10 @@ impl Follow {
                     backoff.reset();
                 };
                 if error.is(EtcdError::PermissionDenied) {
-                    error.hint = Box::pin(denial(&client, driver.ranges())).await;
+                    error.hint = match Box::pin(denial(&client, driver.ranges())).await {
+                        Some(Denial::Ranges(commands)) => Some(commands),
+                        Some(Denial::Restriction) | None => None,
+                    };
                 }
                 let Some((connection, number)) =
                     connection.filter(|_| error.kind == Kind::Transient)

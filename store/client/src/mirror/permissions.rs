@@ -12,6 +12,16 @@ use crate::failure::{self, Class};
 /// 5 s, as for any short read.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Denial {
+    /// Names the ranges that the user's roles lack, and the commands that grant them.
+    #[error("{0}")]
+    Ranges(String),
+    /// The store's own message has the reason; see [`failure::is_restriction`].
+    #[error("waiting for that right")]
+    Restriction,
+}
+
 /// Returns for each range whether the configured user may read it. Fails on any error other than a denied permission.
 pub async fn may_read(
     options: &connect::Options,
@@ -20,24 +30,24 @@ pub async fn may_read(
     let connection = Connector::new(options.clone()).connect().await;
     let client = connection.map_err(|error| error.to_string())?.client;
     let is_forbidden = |error: &Error| failure::classify(error) == Class::Forbidden;
-    readable(&client, ranges, is_forbidden).await
+    let found = readable(&client, ranges, is_forbidden).await;
+    found.map_err(|error| match error {
+        Some(error) => failure::describe(&error),
+        None => format!("read a key: no response within {TIMEOUT:?}"),
+    })
 }
 
-/// Names the ranges that the user may not read, and the commands that grant them. `None` if it finds none.
-pub(super) async fn denial(client: &Client, ranges: &[KeyRange]) -> Option<String> {
+/// Why the user may not read all ranges. `None` if it finds no reason.
+pub(super) async fn denial(client: &Client, ranges: &[KeyRange]) -> Option<Denial> {
     let lacks_grant = |error: &Error| failure::is_denial(error) && !failure::is_restriction(error);
     let may = match readable(client, ranges, lacks_grant).await {
         Ok(may) => may,
-        // The refusal of a grant's socket names its own remedy.
-        Err(text) => {
-            return text
-                .contains("permission denied: the grant ")
-                .then(|| "waiting for that right".to_owned());
-        }
+        Err(Some(error)) if failure::is_restriction(&error) => return Some(Denial::Restriction),
+        Err(_) => return None,
     };
     let denied = ranges.iter().zip(may).filter(|(_, may)| !may);
     let grants: Vec<String> = denied.map(|(range, _)| grant(range)).collect();
-    (!grants.is_empty()).then(|| grants.join("; "))
+    (!grants.is_empty()).then(|| Denial::Ranges(grants.join("; ")))
 }
 
 fn grant(range: &KeyRange) -> String {
@@ -62,11 +72,12 @@ fn grant(range: &KeyRange) -> String {
     )
 }
 
+/// Fails with `None` after a timeout.
 async fn readable(
     client: &Client,
     ranges: &[KeyRange],
     is_denied: fn(&Error) -> bool,
-) -> Result<Vec<bool>, String> {
+) -> Result<Vec<bool>, Option<Box<Error>>> {
     let mut found = Vec::with_capacity(ranges.len());
     for range in ranges {
         let (key, range_end) = range.to_wire();
@@ -78,8 +89,8 @@ async fn readable(
         match tokio::time::timeout(TIMEOUT, reads.get(key, Some(get))).await {
             Ok(Ok(_)) => found.push(true),
             Ok(Err(error)) if is_denied(&error) => found.push(false),
-            Ok(Err(error)) => return Err(failure::describe(&error)),
-            Err(_) => return Err(format!("read a key: no response within {TIMEOUT:?}")),
+            Ok(Err(error)) => return Err(Some(Box::new(error))),
+            Err(_) => return Err(None),
         }
     }
     Ok(found)
