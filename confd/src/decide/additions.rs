@@ -171,34 +171,36 @@ fn choose<'a, C: Configuration>(
 }
 
 /// Gives a proxy's message about the `text` at `path` the operator's file and line. A message without a line gets the first one
-/// that has a word which it quotes.
-pub(crate) fn locate(message: &str, path: &str, text: &str) -> Option<String> {
+/// that has a word which it quotes. Returns the name of that file, and the new message.
+pub(crate) fn locate(message: &str, path: &str, text: &str) -> Option<(String, String)> {
     let origin = |line: &str| {
         let (_, origin) = line.rsplit_once(" # ")?;
-        target(origin.rsplit_once(':')?.0).map(|_| origin.to_owned())
+        let (file, _) = origin.rsplit_once(':')?;
+        target(file).map(|_| (file.to_owned(), origin.to_owned()))
     };
     let reason = message.split_once("] ").map_or(message, |(_, rest)| rest);
     let numbered = || {
         let (before, rest) = reason.split_once(&format!("{path}:"))?;
         let after = rest.trim_start_matches(|char: char| char.is_ascii_digit());
         let line: usize = rest.strip_suffix(after)?.parse().ok()?;
-        let origin = origin(text.lines().nth(line.checked_sub(1)?)?)?;
-        Some(match before.strip_suffix(" in ") {
+        let (file, origin) = origin(text.lines().nth(line.checked_sub(1)?)?)?;
+        let message = match before.strip_suffix(" in ") {
             Some(before) => format!("{origin}: {before}"),
             None if before.ends_with("parsing [") => {
                 format!("{origin}: {}", after.trim_start_matches([']', ' ', ':']))
             }
             None => format!("{before}{origin}{after}"),
-        })
+        };
+        Some((file, message))
     };
     numbered().or_else(|| {
         let quoted = Vec::from_iter(reason.split(['"', '\'']).skip(1).step_by(2));
         let lines_with = |word| text.lines().filter(move |line| line.contains(word));
-        let origin = quoted
+        let (file, origin) = quoted
             .into_iter()
             .rev()
             .flat_map(lines_with)
             .find_map(origin)?;
-        Some(format!("{origin}: {reason}"))
+        Some((file, format!("{origin}: {reason}")))
     })
 }

@@ -15,7 +15,7 @@ use crate::decide::reload::Driver;
 use crate::decide::resource::{MissingKeys, Resource};
 use crate::render::directives;
 use crate::render::engine::{EngineName, Globals, Template};
-use crate::render::reads::{Read, ReadSet};
+use crate::render::reads::{Read, ReadSet, WrongCall};
 use crate::render::relayed::Way;
 
 /// Reserved for documentation (RFC 5737), so no real file has it.
@@ -85,7 +85,7 @@ pub(crate) fn warnings(
             .result
             .as_ref()
             .err()
-            .filter(|fault| is_certain(output) || is_wrong_call(&fault.message))?;
+            .filter(|_| is_certain(output) || has_wrong_call(&output.reads))?;
         let hint = fault.hint.as_ref().map(|hint| format!("; {hint}"));
         Some(format!(
             "{case}, the render fails: {}{}",
@@ -131,9 +131,12 @@ pub(crate) fn warnings(
 }
 
 /// Whether the error is about a call that fails whatever the keys and the host are.
-fn is_wrong_call(message: &str) -> bool {
-    message.contains("has no argument")
-        || (message.contains("unknown service state") && !message.contains(&format!("\"{GUESS}\"")))
+fn has_wrong_call(reads: &ReadSet) -> bool {
+    match &reads.wrong_call {
+        Some(WrongCall::UnknownArgument) => true,
+        Some(WrongCall::UnknownState(name)) => name != GUESS,
+        None => false,
+    }
 }
 
 /// Warns of a file that nginx rejects. `unserved` has the outputs while no instance is up.

@@ -24,6 +24,14 @@ use crate::render::relayed::RelayRead;
 pub(crate) use crate::routing::SideFileKind;
 pub use crate::routing::{Expiry, HttpsRead};
 
+/// The mistake in the call that has failed a render.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum WrongCall {
+    UnknownArgument,
+    /// The name that is no service's state.
+    UnknownState(String),
+}
+
 /// Reads of one render, as paths of the resource's view.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReadSet {
@@ -43,6 +51,7 @@ pub struct ReadSet {
     host: bool,
     /// Whether a DNS lookup has failed and its last answer was used, so that the render should be repeated soon.
     pub has_stale_lookup: bool,
+    pub(crate) wrong_call: Option<WrongCall>,
     /// Whether the table of a fleet's hosts was read.
     pub(crate) has_fleet: bool,
     /// A secret that the template got, other than a key's value: decrypted, from the environment, or with a route.

@@ -199,6 +199,10 @@ impl Reader {
         }
     }
 
+    pub(crate) fn record_wrong_call(&mut self, call: super::reads::WrongCall) {
+        self.reads.wrong_call = Some(call);
+    }
+
     /// Records that the output depends on the time.
     pub fn record_time(&mut self) {
         self.reads.record_time();

@@ -89,13 +89,12 @@ pub async fn lint(
                 .faults
                 .extend(problem.chain(state.refused.iter().cloned()));
         }
-        let Some(error) = check(&compiled.resource, &merged, &mut found.doubts).await? else {
+        let Some((blamed, error)) = check(&compiled.resource, &merged, &mut found.doubts).await?
+        else {
             break;
         };
-        let mut names = additions.files.keys();
-        let blamed = names.find(|name| error.contains(&format!("{name}:")));
         found.faults.insert(error);
-        if blamed.is_none_or(|name| left_out.insert(suspect(name), Form::Omitted).is_some()) {
+        if blamed.is_none_or(|name| left_out.insert(suspect(&name), Form::Omitted).is_some()) {
             break;
         }
     }
@@ -199,12 +198,13 @@ fn behind_sockets(text: &str, proxy: &str) -> String {
     lines.collect()
 }
 
-/// Runs the proxy's check, and returns its first error. Its warnings about the operator's lines go to `doubts`.
+/// Runs the proxy's check, and returns its first error after the addition that has it, if that is known. Its warnings about the
+/// operator's lines go to `doubts`.
 async fn check(
     resource: &Resource,
     text: &str,
     doubts: &mut BTreeSet<String>,
-) -> Result<Option<String>, Fault> {
+) -> Result<Option<(Option<String>, String)>, Fault> {
     let (dest, path) = (&resource.dest, resource.dest.to_string_lossy());
     let failed = |error| Fault::new(format!("check {path}: {error}"));
     std::fs::write(dest, text).map_err(failed)?;
@@ -220,8 +220,9 @@ async fn check(
     };
     let warnings = lines(["[warn]", "[WARNING]"])
         .filter(|line| line.contains(&*path) && !line.contains(AFTER_FINAL_RULE));
-    doubts.extend(warnings.filter_map(|line| locate(line, &path, text)));
+    doubts.extend(warnings.filter_map(|line| Some(locate(line, &path, text)?.1)));
     let first = lines(["[emerg]", "[ALERT]"]).next().unwrap_or(said.trim());
-    let error = locate(first, &path, text).unwrap_or_else(|| first.to_owned());
-    Ok((!output.status.success()).then_some(error))
+    let (file, error) = locate(first, &path, text).unzip();
+    let error = error.unwrap_or_else(|| first.to_owned());
+    Ok((!output.status.success()).then_some((file, error)))
 }

@@ -144,3 +144,7 @@ impl Protection {
 pub(super) fn reject(input: &[u8]) {
     with_frame(|frame| frame.reader.rejected = Some(input.to_vec()));
 }
+
+pub(super) fn record_wrong_call(call: crate::render::reads::WrongCall) {
+    with_frame(|frame| frame.reader.record_wrong_call(call));
+}

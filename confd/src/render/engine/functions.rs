@@ -13,9 +13,10 @@ use jiff::tz::TimeZone;
 use tera::{Error, Kwargs, Map, State, Tera, TeraResult, Value};
 
 use self::routing::{route_allow, route_certificates, routes, routing};
-use super::frame::Protection;
+use super::frame::{Protection, record_wrong_call};
 use super::host::{SrvRecord, sorted_services, srv_name};
 use super::tera::with_frame;
+use crate::render::reads::WrongCall;
 use crate::render::tree::{Node, Pair, ReadError, Reader, Registration, TOO_DEEP_HINT};
 
 /// Separates message and hint inside a Tera error, which carries only one string.
@@ -102,6 +103,7 @@ pub(super) fn check(subject: &str, kwargs: &Kwargs, known: &[&str]) -> TeraResul
     for (key, _) in kwargs.iter() {
         let name = key.as_str().unwrap_or_default();
         if !known.contains(&name) {
+            record_wrong_call(WrongCall::UnknownArgument);
             let message = format!("`{subject}` has no argument `{name}`");
             return Err(
                 match syntax::spelling::nearest(name, known.iter().copied()) {
@@ -492,6 +494,7 @@ pub(super) fn named_states<'a>(
             Some(state) => states.push(state),
             None if name == ALL_STATES => states.extend(STATES),
             None => {
+                record_wrong_call(WrongCall::UnknownState(name.to_owned()));
                 let hint = format!("known: {}, {ALL_STATES}", STATES.join(", "));
                 return Err((format!("unknown service state {name:?}"), hint));
             }

@@ -164,7 +164,7 @@ impl Jobs {
             let mut outcome = services::check(&resource, &staged).await;
             let path = staged.first().map_or(&resource.dest, |one| &one.path);
             if let Err(fault) = &mut outcome.0
-                && let Some(message) = locate(
+                && let Some((_, message)) = locate(
                     &fault.message,
                     &path.to_string_lossy(),
                     &String::from_utf8_lossy(&text),
