@@ -28,6 +28,8 @@ pub(crate) struct Target {
     pub(crate) address: SocketAddr,
     pub(crate) is_tls: bool,
     pub(crate) host: String,
+    /// Whether the command has made up the `Host`, which a good version may reject.
+    pub(crate) has_invented_host: bool,
     pub(crate) path: String,
 }
 
@@ -68,13 +70,9 @@ impl Target {
             address: (record.address, record.port).into(),
             is_tls: protocol == Protocol::Https,
             host: served.host(key).unwrap_or(INVENTED_HOST).to_owned(),
+            has_invented_host: served.host(key).is_none_or(|host| host == INVENTED_HOST),
             path: "/".to_owned(),
         })
-    }
-
-    /// Whether the command has made up the `Host`, which a good version may reject.
-    pub(crate) fn has_invented_host(&self) -> bool {
-        self.name.contains('*') || (self.name.starts_with("GET ") && self.host == INVENTED_HOST)
     }
 
     /// Describes a result that does not pass.

@@ -225,7 +225,7 @@ fn of_route(
     let text = target.describe(&format!("answers {status}"));
     let is_outage = match status {
         ..400 => return None,
-        400 if target.has_invented_host() => return None,
+        400 if target.has_invented_host => return None,
         400..500 => {
             let (_, earlier) = before
                 .iter()

@@ -129,7 +129,7 @@ impl Answers {
     /// Records which targets answered with a status below 400. One with an invented `Host` never counts.
     pub(crate) fn successes(responses: &[Response]) -> Self {
         Self::passing(responses, |(target, result)| {
-            matches!(result, Ok(..400)) && !target.has_invented_host()
+            matches!(result, Ok(..400)) && !target.has_invented_host
         })
     }
 

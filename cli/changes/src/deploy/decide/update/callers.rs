@@ -105,6 +105,7 @@ impl Fleet {
                 address,
                 is_tls,
                 host: host_of(route),
+                has_invented_host: host_of(route) != route.host,
                 path: route.path.clone(),
             }));
         }

@@ -37,6 +37,7 @@ impl Target {
                 address: (record.address, record.port).into(),
                 is_tls: route.options.https,
                 host: host_of(route),
+                has_invented_host: host_of(route) != route.host,
                 path: format!(
                     "{}{}",
                     route.options.prefix,
@@ -53,6 +54,8 @@ impl Target {
                 all.push(Self {
                     name: format!("the health check {path}"),
                     is_check: true,
+                    // The labels ask for this request, so a 400 is a failure.
+                    has_invented_host: false,
                     host: host.unwrap_or_else(|| plain.host.clone()),
                     path,
                     ..plain
@@ -103,6 +106,23 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn only_a_wildcard_gives_a_route_an_invented_host() {
+        let routes =
+            ["localhost", "a.test", "*.a.test", "/api"].map(|text| Route::parse(text).unwrap());
+        let record = json!({"version": 1, "id": "a", "instance": "a", "name": "a", "node": "n1", "address": "10.0.0.1",
+            "addresses": [{"address": "10.0.0.1", "family": "ipv4"}], "port": 80, "proto": "tcp", "port_name": "80", "weight": 100,
+            "priority": 10, "state": "up", "tags": [], "meta": {}, "routes": routes, "updated_at": ""});
+        let record = Record::from_json(record.to_string().as_bytes()).unwrap();
+        let (container, key) = (Container(json!({})), "/services/a/a".to_owned());
+        let targets = Target::all_of(&container, [(&key, &record)], &Served::default());
+        let invented: Vec<bool> = targets
+            .iter()
+            .map(|target| target.has_invented_host)
+            .collect();
+        assert_eq!(invented, [false, false, true, true]);
+    }
 
     #[test]
     fn traefiks_health_check_applies_to_the_port_of_its_service() {

@@ -147,6 +147,7 @@ pub(crate) fn probe(service: &str, second: u64, failing: &std::ops::Range<u64>) 
             address: ([127, 0, 0, 1], 80).into(),
             is_tls: false,
             host: String::new(),
+            has_invented_host: false,
             path: String::new(),
         },
         passed: if has_failed {

@@ -270,7 +270,7 @@ impl Update {
             .iter()
             .any(|state| !state.proxied.is_empty());
         let is_refused =
-            |probe: &Probe| probe.status == Some(400) && probe.target.has_invented_host();
+            |probe: &Probe| probe.status == Some(400) && probe.target.has_invented_host;
         let checked = match (observation.probes.is_empty(), is_proxied) {
             (false, true) if observation.probes.iter().all(is_refused) => {
                 "only its ports, exits and health: it answers 400 to `Host: localhost`; give nginx's template a server_name, or the service a health check"
