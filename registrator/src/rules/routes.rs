@@ -94,6 +94,10 @@ pub struct Claims {
     pub unsupported: Vec<String>,
     /// Those of `unsupported` that change neither the routes nor who may use them.
     pub harmless: BTreeSet<String>,
+    /// Those of `unsupported` that close a route or concern a health check. They count also for an unnamed proxy.
+    shared: BTreeSet<String>,
+    /// The labels that are reported for closing a route.
+    closing_labels: BTreeSet<String>,
     /// What the other proxies may have been set to do outside of the container's labels.
     pub notes: BTreeSet<String>,
     /// Whether a label asks for a route, with or without success.
@@ -455,8 +459,10 @@ impl Claims {
         };
         let text = format!("label {label} closes the route: {reason}");
         if !list.contains(&text) {
-            list.push(text);
+            list.push(text.clone());
         }
+        self.shared.insert(text);
+        self.closing_labels.insert(label.clone());
         format!("{label}: {reason}")
     }
 
@@ -469,14 +475,19 @@ impl Claims {
     /// Reports an ignored option; the route is still claimed.
     fn ignore(&mut self, label: &str, reason: impl std::fmt::Display) {
         let text = format!("{label} {reason}");
-        // A setting that closes a route is left unread too, and the reason has named it.
-        let cause = format!(": {label} ");
-        let is_cause = |known: &String| *known != text && known.contains(&cause);
-        if reason.to_string() == NOT_APPLIED && !self.unsupported.iter().any(is_cause) {
-            self.harmless.insert(text.clone());
+        if label.to_ascii_lowercase().contains(".healthcheck.") {
+            self.shared.insert(text.clone());
         }
         if !self.unsupported.contains(&text) {
             self.unsupported.push(text);
+        }
+    }
+
+    /// Reports an ignored option that is harmless, unless it has closed a route: such a setting is left unread too.
+    fn omit(&mut self, label: &str) {
+        self.ignore(label, NOT_APPLIED);
+        if !self.closing_labels.contains(label) {
+            self.harmless.insert(format!("{label} {NOT_APPLIED}"));
         }
     }
 }

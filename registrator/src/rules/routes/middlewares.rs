@@ -8,7 +8,7 @@ use catalog::route::{Headers, Options, add_header};
 use super::effects::Effects;
 use super::policy::{CHAINS_MAX, Definitions, Fields};
 use super::settings::Settings;
-use super::{Claims, NOT_APPLIED, options, pattern, redirect, static_config};
+use super::{Claims, options, pattern, redirect, static_config};
 use crate::rules::labels::boolean;
 
 /// Middlewares that are safe to ignore: they affect neither access nor content.
@@ -85,6 +85,10 @@ impl Middleware<'_> {
 
     fn ignore(&self, kind: &str, field: &str, reason: &str, found: &mut Claims) {
         found.ignore(&(self.label)(&format!("{kind}.{field}")), reason);
+    }
+
+    fn omit(&self, kind: &str, field: &str, found: &mut Claims) {
+        found.omit(&(self.label)(&format!("{kind}.{field}")));
     }
 }
 
@@ -240,7 +244,7 @@ impl Chain<'_> {
             return Err(format!("its middleware {name} ({kind}) is not supported"));
         }
         if one.fields.contains_key(kind) {
-            self.found.ignore(&(one.label)(kind), NOT_APPLIED);
+            self.found.omit(&(one.label)(kind));
         }
         for (field, value) in one.below(kind) {
             let effects = &mut *self.effects;
@@ -272,9 +276,12 @@ impl Chain<'_> {
                     Ok(()) => continue,
                     Err(reason) => reason,
                 },
-                _ => NOT_APPLIED.to_owned(),
+                _ => None,
             };
-            one.ignore(kind, field, &ignored, self.found);
+            match ignored {
+                Some(reason) => one.ignore(kind, field, &reason, self.found),
+                None => one.omit(kind, field, self.found),
+            }
         }
         Ok(())
     }
@@ -288,7 +295,7 @@ fn basic_auth(one: &Middleware<'_>, found: &mut Claims) -> Result<Options, Strin
             ("removeheader", Some(true)) => {
                 request_headers.insert("authorization".to_owned(), String::new());
             }
-            ("realm", _) => one.ignore("basicauth", field, NOT_APPLIED, found),
+            ("realm", _) => one.omit("basicauth", field, found),
             ("usersfile", _) => {
                 return Err("usersfile is read only by `muster policy apply`".to_owned());
             }
@@ -306,7 +313,7 @@ fn allow_list(one: &Middleware<'_>, kind: &str, found: &mut Claims) -> Result<Op
     for (field, value) in one.below(kind) {
         match (field, value) {
             ("sourcerange", _) | ("ipstrategy.depth", "0") => {}
-            ("rejectstatuscode", _) => one.ignore(kind, field, NOT_APPLIED, found),
+            ("rejectstatuscode", _) => one.omit(kind, field, found),
             // Another proxy is in front. Unless the front end trusts it, all clients have that proxy's address.
             ("ipstrategy.depth" | "ipstrategy.excludedips", _) => {
                 if options::private_clients().tighten(&list.access).is_ok() {
@@ -347,7 +354,7 @@ fn forward_auth(
             }
             "forwardbody" | "preserverequestmethod" if boolean(value) == Some(false) => {}
             _ if IGNORABLE_LOGIN.iter().any(|start| field.starts_with(start)) => {
-                one.ignore(kind, field, NOT_APPLIED, found);
+                one.omit(kind, field, found);
             }
             _ => return Err(format!("{field} is not supported")),
         }
@@ -400,7 +407,13 @@ fn redirect_regex(one: &Middleware<'_>) -> Result<redirect::Rule, String> {
 }
 
 /// Applies one field of the middleware `headers`; `all` are its fields (Traefik documentation, "Headers").
-fn header(field: &str, value: &str, all: &Fields, options: &mut Options) -> Result<(), String> {
+/// Fails without a reason for a field that is not known.
+fn header(
+    field: &str,
+    value: &str,
+    all: &Fields,
+    options: &mut Options,
+) -> Result<(), Option<String>> {
     let is_on = |field: &str| {
         all.get(&format!("headers.{field}"))
             .and_then(|text| boolean(text))
@@ -410,10 +423,10 @@ fn header(field: &str, value: &str, all: &Fields, options: &mut Options) -> Resu
         ("customrequestheaders", name) => {
             return add_header(&mut options.request_headers, name, value).map_err(|reason| {
                 // The service trusts this header, so the client's value must not take its place.
-                match add_header(&mut options.request_headers, name, "") {
+                Some(match add_header(&mut options.request_headers, name, "") {
                     Ok(()) => format!("{reason}; the header is removed instead"),
                     Err(_) => reason.to_string(),
-                }
+                })
             });
         }
         ("customresponseheaders", name) => (name, value),
@@ -448,7 +461,8 @@ fn header(field: &str, value: &str, all: &Fields, options: &mut Options) -> Resu
                 &*format!("max-age={}{}", value.trim(), extra.concat()),
             )
         }
-        _ => return Err(NOT_APPLIED.to_owned()),
+        _ => return Err(None),
     };
-    add_header(&mut options.response_headers, name, value).map_err(|reason| reason.to_string())
+    add_header(&mut options.response_headers, name, value)
+        .map_err(|reason| Some(reason.to_string()))
 }

@@ -83,11 +83,9 @@ pub(super) fn close_for_invalid_label(labels: &Fields, found: &mut Claims) {
         return;
     };
     // `Scheme` reports the reason.
-    let start = format!("label {label} closes the route");
-    if !found.faults.iter().any(|fault| fault.starts_with(&start)) {
-        found
-            .faults
-            .push(format!("{start}: correct or remove the label"));
+    if found.closing_labels.insert(label.clone()) {
+        let fault = format!("label {label} closes the route: correct or remove the label");
+        found.faults.push(fault);
     }
     let reason = format!("correct or remove the label {label}: {reason}");
     found.defaults.access.close(&reason);

@@ -65,7 +65,9 @@ pub(super) fn read(
             .defaults
             .access
             .close(&format!("{name}: did you mean {ACCESS}?"));
-        found.ignore(name, format!("closes the routes; did you mean {ACCESS}?"));
+        let reason = format!("closes the routes; did you mean {ACCESS}?");
+        found.shared.insert(format!("{name} {reason}"));
+        found.ignore(name, reason);
     }
     let variables = variables.filter(|(name, _)| is_ours(name));
     let labels = labels.iter().filter(|(label, _)| label.starts_with(LABELS));

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Claims, NOT_APPLIED};
+use super::Claims;
 
 #[derive(Debug)]
 pub(super) struct Setting<'a> {
@@ -86,7 +86,7 @@ impl<'a> Settings<'a> {
     /// Reports every unread setting. Values are left out, because they may be secrets.
     pub(super) fn report_unread(self, found: &mut Claims) {
         for (_, setting) in self.unread("") {
-            found.ignore(setting.name, NOT_APPLIED);
+            found.omit(setting.name);
         }
     }
 }

@@ -421,12 +421,12 @@ impl<'s> Router<'s> {
     ) -> Option<String> {
         let certificates = self.check_client_certificates(found).err();
         certificates
-            .or_else(|| self.unknown_restriction(service))
+            .or_else(|| self.unknown_restriction(service, found))
             .or(applied.err())
     }
 
     /// Names a setting that was not read and may restrict access.
-    fn unknown_restriction(&self, service: Option<&str>) -> Option<String> {
+    fn unknown_restriction(&self, service: Option<&str>, found: &mut Claims) -> Option<String> {
         let own = self.settings.unread(&self.key("")).into_iter();
         let own = own.filter(|(key, _)| !IGNORABLE.iter().any(|start| key.starts_with(start)));
         let of_service = service
@@ -437,6 +437,7 @@ impl<'s> Router<'s> {
             .map(|(_, setting)| setting.name)
             .chain(self.all.unknown_label)
             .next()?;
+        found.closing_labels.insert(label.to_owned());
         Some(format!("{label} is not supported and may restrict access"))
     }
 

@@ -58,12 +58,11 @@ impl Claims {
         self.network = self.network.take().or(alone.network);
         self.checks.extend(alone.checks);
         if self.wants_route {
-            let is_check = |text: &String| text.to_ascii_lowercase().contains(".healthcheck.");
-            let matters = |text: &String| text.contains(" closes the route") || is_check(text);
+            let is_shared = |report: &String| alone.shared.contains(report);
             self.unsupported
-                .extend(alone.unsupported.into_iter().filter(matters));
+                .extend(alone.unsupported.into_iter().filter(is_shared));
             self.harmless
-                .extend(alone.harmless.into_iter().filter(is_check));
+                .extend(alone.harmless.into_iter().filter(is_shared));
         }
     }
 

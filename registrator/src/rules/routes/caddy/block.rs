@@ -12,7 +12,7 @@ use crate::rules::routes::options::allowlist;
 use crate::rules::routes::overlap::contains;
 use crate::rules::routes::policy::Definitions;
 use crate::rules::routes::redirect::target_within;
-use crate::rules::routes::{Claims, NOT_APPLIED, PortSelector, tls};
+use crate::rules::routes::{Claims, PortSelector, tls};
 
 /// Directives that are safe to ignore with everything below them: they affect neither access nor content.
 const IGNORABLE: [&str; 6] = [
@@ -135,8 +135,7 @@ impl<'a> Site<'a> {
             !is_replaced
         });
         for key in std::mem::take(&mut self.ignored) {
-            self.found
-                .ignore(&format!("{}.{key}", self.label), NOT_APPLIED);
+            self.found.omit(&format!("{}.{key}", self.label));
         }
         let has_routes = !block.entries.is_empty();
         let rest = block.modifiers.into_iter();
